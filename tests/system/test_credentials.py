@@ -8,6 +8,7 @@ import socket
 import ssl
 import subprocess
 import sys
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -16,7 +17,7 @@ from apps.counting import Add, Total
 from certificates import Authority
 from cluster import Cluster
 from gateway_thread import Fold, RunningGateway
-from replica import APPS, DEADLINE_S
+from replica import APPS, DEADLINE_S, figure, replica, wait_until
 
 from leftfold.actors.ledger import BalanceOf, Deposit, app
 from leftfold.actors.limits import Limits
@@ -26,7 +27,9 @@ from leftfold.runtime.client.credentials import Credentials
 from leftfold.runtime.client.errors import Disconnected
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.gateway.tls import TlsFiles, client_context
+from leftfold.runtime.gateway.tls_renewal import announcement
 from leftfold.runtime.protocol.slots import CONTROL_STATUS
+from leftfold.tools.cli import call
 from leftfold.tools.replicas.find_leader import ask
 from leftfold.tools.replicas.local_cluster import free_ports
 
@@ -154,6 +157,31 @@ def options(files: TlsFiles) -> dict[str, str]:
         "tls_key": str(files.key),
         "tls_authority": str(files.authority),
     }
+
+
+def test_status_asks_a_member_by_the_name_in_its_certificate_and_announces_its_end(
+    tmp_path: Path,
+    authority: Authority,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    end_s = int(time.time()) + 10 * 86_400
+    end = time.strftime("%Y%m%d%H%M%SZ", time.gmtime(end_s))
+    files = options(authority.issue("named", "localhost", end=end))
+    directory, peer = tmp_path / "data", f"localhost:{free_ports('127.0.0.1', 1)[0]}"
+    with replica(directory, host="localhost", peer_address=peer, **files) as running:
+        wait_until(lambda: figure(directory, "gateway", "certificate_end_s") == end_s, "the metric")
+        announced = announcement(end_s, time.time())
+        wait_until(lambda: announced in running.output(), "the warning")
+        call(["status", str(directory)])
+        without = capsys.readouterr().out
+        monkeypatch.setenv("LEFTFOLD_TLS_AUTHORITY", str(authority.certificate))
+        call(["status", str(directory)])
+        shown = capsys.readouterr().out
+
+    assert "disk and clock are not known" in without and "LEFTFOLD_TLS_AUTHORITY" in without
+    assert "of the app is in force" in shown and "no leader" not in shown
+    assert announced and announced in shown
 
 
 @pytest.mark.campaign

@@ -151,16 +151,17 @@ def other_offer(said: dict[str, Any]) -> str | None:
 
 def answers(directory: Path) -> dict[str, Any]:
     """The build in force, the one that this replica offers, leftfold's rules, whether clocks are
-    wrong, and why commands are refused; None if the replica does not say."""
-    names = ("build", "offers", "rules", "clock", "refusing")
+    wrong, and why commands are refused; None if the replica does not say. If it runs, `unanswered`
+    then has the reason."""
+    names = ("build", "offers", "rules", "clock", "refusing", "unanswered")
     address = address_of(directory)
     if address is None:
         return dict.fromkeys(names)
     try:
         with AdminClient(address, ANSWER_S) as client:
             found: dict[str, Any] = json_module.loads(client.control(CONTROL_STATUS).body)
-    except OperatorError:
-        return dict.fromkeys(names)
+    except OperatorError as error:
+        return {**dict.fromkeys(names), "unanswered": str(error)}
     return {name: found.get(name) for name in names}
 
 
@@ -245,6 +246,10 @@ def _headline(report: dict[str, Any]) -> Text:
     ends = announcement(report["certificate_end_s"] or 0, time.time())
     if ends:
         lines.append(ends)
+    if report["unanswered"]:
+        lines.append(f"its build, disk and clock are not known: {report['unanswered']}")
+    if state == "ready" and report["counters"].get("consensus", {}).get("leader") == 0:
+        lines.append("no leader is known: a majority of the replicas must run and reach each other")
     if report["refusing"]:
         lines.append(f"commands are refused: {report['refusing']}")
     if report["clock"]:

@@ -19,10 +19,12 @@ from ...actors.slot_layout import COMMAND, SlotType, Status
 from ...actors.system_requests import NO_KEY, SYSTEM
 from ...runtime.client.cluster_client import reason_of
 from ...runtime.client.codec import Reply, call
-from ...runtime.client.credentials import Credentials
+from ...runtime.client.credentials import AUTHORITY_VARIABLE, Credentials
 from ...runtime.errors import OperatorError
 from ...runtime.protocol import client_frames as frames
 from ...runtime.protocol.slots import CONTROL
+from ...runtime.replica.host_address import host_and_port
+from ...runtime.replica.start_options import StartOptions
 from ...runtime.supervisor.supervisor import read_status
 from .status_file import is_leftfold
 
@@ -53,6 +55,12 @@ def address_of(directory: Path) -> Address | None:
         return None
     if record["state"] != "ready" or not is_leftfold(record["pids"]["supervisor"]):
         return None
+    started = StartOptions.load(directory)
+    if started.tls_certificate and started.peer_address:
+        # The certificate is for the name that other replicas use, not for the address behind it.
+        name, _ = host_and_port(started.peer_address)
+        if started.host == name or record["address"] in ("0.0.0.0", "::"):
+            return name, record["port"]
     return record["address"], record["port"]
 
 
@@ -149,7 +157,9 @@ class AdminClient:
             except OSError as error:
                 raise self._gone(error.strerror or str(error)) from None
             if not data:
-                raise self._gone("it closed the connection")
+                hint = f" (if it uses TLS, set {AUTHORITY_VARIABLE})"
+                plain = self.credentials.authority is None
+                raise self._gone(f"it closed the connection{hint if plain else ''}")
             try:
                 self._received = self._decoder.receive(data)
             except frames.ProtocolError as error:
