@@ -50,6 +50,7 @@ from leftfold.actors.slot_layout import Status
 from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.replica.config import TransportLimits
 from leftfold.runtime.replica.topology import PROCESSES
+from leftfold.tools.cli import call
 from leftfold.tools.history.log_reader import open_history
 
 YEAR_S = 365 * 86_400.0
@@ -311,7 +312,9 @@ def test_a_start_in_an_unwritable_directory_names_the_directory() -> None:
         shutil.rmtree(place)
 
 
-def test_a_replica_serves_with_any_clock_and_log_time_never_goes_back(directory: Path) -> None:
+def test_a_replica_serves_with_any_clock_and_log_time_never_goes_back(
+    directory: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     """The clock is right, a year ahead, right again, and a year behind. The session stays valid,
     and the operator is told."""
     with replica(directory) as running, connected(running) as client:
@@ -327,6 +330,10 @@ def test_a_replica_serves_with_any_clock_and_log_time_never_goes_back(directory:
         ):
             assert total_of(client.ask(request, ADD, amount=1))["value"] == request
             client.close()
+            if offset_s < 0:
+                for command in ("status", "doctor"):
+                    call([command, str(directory), "--json"])
+                    assert told[-1] in capsys.readouterr().out
             assert running.stop() == 0
             assert told[request - 2] in running.output()
     times = log_times(directory)
