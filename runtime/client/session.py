@@ -33,7 +33,7 @@ from attrs import define, field
 
 from ...actors.slot_layout import COMMAND, SlotType, Status
 from ..protocol import client_frames as frames
-from ..protocol.client_frames import END_OF_INDEX, Position
+from ..protocol.client_frames import END_OF_INDEX, KEY_BYTES_MAX, Position
 from .errors import BadRequest, DiskFull, OutOfOrder, SessionExpired, WrongCluster, failure
 from .session_resume import PROBE, Resumption
 from .subscriptions import Subscription, Subscriptions
@@ -48,8 +48,6 @@ WHY = {
     DRAINING: "the replica is stopping",
 }
 
-KEY_BYTES_MAX = 1024
-"""The longest key that a gateway takes."""
 
 NO_MESSAGE = 0
 """No message has this id, so no actor takes such a command. It only uses up its number."""

@@ -36,6 +36,8 @@ TOKEN_BYTES_MAX = 64
 TOKEN_VARIABLE = "LEFTFOLD_TOKEN"
 """The environment variable with the token, for clients and replicas."""
 CALLER_BYTES_MAX = 256
+KEY_BYTES_MAX = 1024
+"""The longest key that a gateway takes; no more than a quarter of its longest frame."""
 
 HELLO = Struct("<IHH16s8s")
 WELCOME = Struct("<IHH16sIIQ")

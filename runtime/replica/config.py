@@ -14,7 +14,7 @@ import attrs
 from attrs import field, frozen
 
 from ..errors import OperatorError
-from ..protocol.client_frames import TOKEN_BYTES_MAX
+from ..protocol.client_frames import KEY_BYTES_MAX, TOKEN_BYTES_MAX
 from .host_address import host_and_port
 
 KIB = 1024
@@ -123,7 +123,7 @@ class GatewayLimits:
     sessions_max: int = 262_144
     subscriptions_max: int = 16_384
     frame_bytes_max: int = 64 * 1024
-    key_bytes_max: int = 1024
+    key_bytes_max: int = KEY_BYTES_MAX
     output_bytes_max: int = 4 * 1024 * 1024
     hello_ns: int = 5 * NS_PER_S
     idle_ns: int = 300 * NS_PER_S
@@ -137,7 +137,7 @@ class GatewayLimits:
             connections_max=limits.connections_max,
             sessions_max=limits.sessions_routed_max,
             frame_bytes_max=limits.frame_bytes_max,
-            key_bytes_max=min(1024, limits.frame_bytes_max // 4),
+            key_bytes_max=min(KEY_BYTES_MAX, limits.frame_bytes_max // 4),
             output_bytes_max=limits.connection_output_bytes_max,
         )
 

@@ -38,7 +38,6 @@ from .event_stream import Cursor, EventStream
 from .live_queries import LiveQueries
 
 SESSION = slice(8, 24)
-KEY_BYTES_MAX = 1024
 RUN_BYTES_MAX = 64 * 1024
 """Events that are sent at once. The next follow when the browser has room."""
 
@@ -298,7 +297,7 @@ class BrowserConnection(WSListener):
         if kind == LIVE:  # But for the type it is a query.
             checked = HEADER.pack(len(frame), SlotType.QUERY, tag) + frame[HEADER.size :]
         bytes_max = self.shared.frame_bytes_max - len(self.caller)
-        key_bytes_max = min(KEY_BYTES_MAX, bytes_max // 4)
+        key_bytes_max = min(frames.KEY_BYTES_MAX, bytes_max // 4)
         wrong = lib.wire_check(checked, len(frame), bytes_max, key_bytes_max)
         if wrong:
             return f"This is no frame of leftfold's, or it has more than {bytes_max} bytes."
