@@ -27,6 +27,7 @@ routes.py          which method takes a message, and how keys become bytes
 resp_commands.py   the commands that an App offers to Redis's clients
 system_requests.py what workers, exporters and importers ask of the machine
 limits.py          the limits that are part of the replicated state
+build_record.py    which build of the App is in force from an entry on
 failure.py         why a handler failed, in the same words on every replica
 slot_layout.py     the bytes of commands, replies and events
 message_codec.py   messages that C reads and writes itself

@@ -5,6 +5,7 @@ execution.py      one command, timer or query, in every case       execution.c  
 command_loop.c    the commands of an entry, one after the other    outputs.c       what an entry puts out
 quarantines.py    quarantines for different results, and when quarantines end
 system.py         requests for the machine itself; effects.py and imports.py carry out theirs
+build_change.py   gives the state to another build of the App
 session_slots.py  opens and closes sessions
 prefetch.c        fetches what the next commands will read
 handler_times.c   how often each handler ran, and how long

@@ -16,7 +16,8 @@ log_compaction.py     snapshots taken, the log behind them discarded, and what h
                       disk
 disk_handover.py      hands the leadership over when the leader's disk is full or slow
 standstill.py         tells the operator that nothing can be committed, or nobody elected
-build_check.py        whether this build of the app may replay the log of another build
+upgrades.py           when another build of the application comes into force
+member_addresses.py   updates the list of members when one comes back at another address
 admin_requests.py     operators' requests: status, snapshot, leader, members
 admin_replies.py      the answers to them
 raft_trace.py         writes each step of Raft as a JSON line, for tests and debugging

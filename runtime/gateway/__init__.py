@@ -14,5 +14,6 @@ listeners.py          opens the listening sockets
 python_sockets.py     the sockets that Python reads itself
 tls.py                TLS in memory, without a socket
 tls_clients.py        clients that speak TLS
+tls_renewal.py        reads a renewed certificate, and warns before one ends
 peers/                the links to the other replicas
 """

@@ -5,9 +5,9 @@ code tells whether it is (code_hash.py). Releases up to c87f290 use another name
 which identifies the code to such replicas and in their logs.
 
 The names are in the log, in each TERM_START, and in the header of each snapshot. At a start,
-entries of another build that no snapshot covers are refused (runtime/consensus/build_check.py),
-unless the operator accepts them. A clean stop takes a snapshot, so for new code it is enough to
-stop the old code cleanly and start the new one.
+entries of another build that no snapshot covers are replayed with that build's sources, which the
+log keeps (build_loader.py). In a log without them they are refused, unless the operator accepts
+them (build_check.py).
 """
 
 import json

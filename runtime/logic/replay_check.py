@@ -4,7 +4,7 @@ log.
 A message whose class is gone, or whose fields no longer fit, is reported before the replica serves
 anybody. Otherwise the replay would answer it with an error that no client receives.
 
-Only entries that an operator has accepted are checked here (runtime/consensus/build_check.py). A
+Only entries that an operator has accepted are checked here (build_check.py). A
 command that no build could ever read looks the same. So the operator has two choices: start the old
 code, or skip the command for ever.
 """

@@ -3,6 +3,10 @@
 run.py  up.py  dev.py  demo.py               start replicas, and show what they do
 config.py  deploy.py                         settings, and files for machines and containers
 join.py  members.py  transfer.py             change a cluster
+upgrade.py  certificates.py                  new code, new certificates
+web.py  types.py                             serve browsers
+work.py  effects.py                          run effects, and list those that are pending
+export.py  import_.py  streams.py            write to streams, and read from them
 kill.py  pause.py                            disturb a cluster on this machine
 status.py  stat.py  top.py  profile.py  metrics.py    show what a replica does
 log.py  trace.py  state.py  replay.py  diff.py        look into a log
@@ -10,8 +14,8 @@ snapshot.py  backup.py  restore.py  schema.py         keep data
 bench.py  doctor.py                          measure and check this machine
 
 Some files are parts of a command: run_membership.py founds or joins a cluster,
-log_stat.py is `leftfold log stat`, demo_cluster.py the demo
-with three replicas, profile.html the page that `leftfold profile` fills in.
+log_stat.py is `leftfold log stat`, demo_cluster.py the demo with three replicas,
+demo_web.py the one for browsers, profile.html the page that `leftfold profile` fills in.
 
 To add a command: write its file, and its line in COMMANDS in tools/cli.py. The function's signature
 and docstring are its options and its help; it raises OperatorError, with cause and remedy in one
