@@ -91,6 +91,8 @@ class BlockingClient(ClusterClient):
     _in_step: bool = field(default=False, init=False)
     _process: int = field(factory=os.getpid, init=False)
     """The process to which the session belongs."""
+    _child_locks: dict[int, Any] = field(factory=dict[int, Any], init=False)
+    """The lock of a forked child, by its process id."""
     _pumped_s: float = field(default=0.0, init=False)
     _unresolved: dict[int, _Asked] = field(factory=dict[int, _Asked], init=False)
     _joining: deque[_Asked] = field(factory=deque[_Asked], init=False)
@@ -345,10 +347,17 @@ class BlockingClient(ClusterClient):
     def _check_process(self) -> None:
         """In a forked child, begin with a session and a connection of its own: those that it has
         are its parent's."""
-        if self._process == os.getpid():
+        process = os.getpid()
+        if self._process == process:
             return
-        self._process = os.getpid()
-        self._lock = RLock()  # A thread of the parent may hold the other one.
+        # A thread of the parent may hold its lock. All threads of the child get the same new one.
+        self._lock = self._child_locks.setdefault(process, RLock())
+        with self._lock:
+            if self._process != process:
+                self._leave_parent()
+                self._process = process  # Last, so that an interrupted change is made again.
+
+    def _leave_parent(self) -> None:
         parents = self.session
         self._drop()
         parents.expire(ClientClosed("the request was made by the parent process"))

@@ -18,6 +18,7 @@ from types import FrameType
 from typing import Any
 
 import pytest
+import uvloop
 from cells import Cell, Look, Swapped, Value, Write, Written
 from cells import app as cells_app
 from cutting_proxy import CuttingProxy
@@ -249,6 +250,41 @@ def test_a_forked_child_has_a_session_of_its_own(served: RunningGateway) -> None
 
         assert len(childs_session) == 16 and childs_session != client.session_id
         assert client.ask("bank", Deposit("alice", 100)).cents == 111
+
+
+@pytest.mark.parametrize("meanwhile", ["another thread asks", "an interrupt"])
+def test_a_child_gets_its_session_whatever_happens_meanwhile(
+    meanwhile: str, served: RunningGateway, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    sessions: list[bytes] = []
+
+    def ask() -> None:
+        client.ask("bank", Deposit("alice", 1))
+        sessions.append(client.session_id)
+
+    def waits_or_has_ended() -> bool:
+        frame = sys._current_frames().get(other.ident or 0)
+        return frame is None or frame.f_code.co_name == "_check_process"
+
+    def drop(client: BlockingClient) -> None:
+        monkeypatch.undo()
+        if meanwhile == "an interrupt":
+            raise KeyboardInterrupt
+        other.start()
+        until(waits_or_has_ended, "the other thread has asked")
+        client._drop()
+
+    with BlockingClient(served.host, served.port) as client:
+        parents, other = client.session_id, threading.Thread(target=ask)
+        client._process = 0  # As after a fork.
+        monkeypatch.setattr(BlockingClient, "_drop", drop)
+        try:
+            ask()
+            other.join()
+        except KeyboardInterrupt:
+            ask()
+            ask()
+    assert sessions[0] == sessions[1] != parents
 
 
 def test_a_forked_child_receives_events_on_its_own_connection(cells: RunningGateway) -> None:
@@ -484,6 +520,40 @@ def test_using_a_client_in_another_event_loop_raises_an_error(served: RunningGat
     for ask in (client.ask, client.query):
         with pytest.raises(RuntimeError, match="opened in another event loop"):
             asyncio.run(ask("bank", Deposit("alice", 1)))
+
+
+def test_an_asyncio_client_names_its_loop_to_another_thread_and_goes_on(
+    served: RunningGateway,
+) -> None:
+    async def run() -> None:
+        async with Client(served.host, served.port) as client:
+            with pytest.raises(RuntimeError, match="opened in another event loop"):
+                await asyncio.to_thread(asyncio.run, client.ask("bank", Deposit("alice", 5)))
+            assert (await client.ask("bank", Deposit("alice", 1))).cents == 1
+
+    asyncio.run(run())
+
+
+def test_the_asyncio_client_works_under_uvloop(served: RunningGateway) -> None:
+    async def run() -> None:
+        async with Client(served.host, served.port) as client:
+            assert (await client.ask("bank", Deposit("alice", 1))).cents == 1
+
+    uvloop.run(run())
+
+
+def test_under_uvloop_commands_and_events_outlast_cut_connections(cells: RunningGateway) -> None:
+    async def run(port: int) -> None:
+        async with Client("127.0.0.1", port) as client:
+            events = client.subscribe(actor=Cell, key="a", after=None)
+            for value in range(40):
+                await client.ask("a", Write(value))
+                assert (await anext(events)).message.value == value
+
+    proxy = CuttingProxy(cells.port, random.Random(1), 1500)
+    with proxy.in_thread() as port:
+        uvloop.run(run(port))
+    assert proxy.cuts
 
 
 def test_a_subscription_from_now_on_begins_with_its_call(cells: RunningGateway) -> None:

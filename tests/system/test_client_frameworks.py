@@ -1,0 +1,121 @@
+"""The clients work in gunicorn, uvicorn, Celery and pytest-asyncio.
+
+These are not among the tools of development: `pip install --group frameworks`.
+"""
+
+import socket
+import subprocess
+import sys
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from http.client import HTTPConnection
+from importlib.util import find_spec
+from pathlib import Path
+
+import pytest
+from paths import ROOT
+from replica import replica, wait_until
+
+pytestmark = [
+    pytest.mark.long,
+    pytest.mark.skipif(not find_spec("celery"), reason="pip install --group frameworks"),
+]
+
+PAYMENTS = range(1, 201)
+SOURCES = {
+    "paying": """
+from leftfold import BlockingClient
+from leftfold.actors.ledger import Deposit
+client = BlockingClient.connect("127.0.0.1:7700").__enter__()
+client.ask("bank", Deposit("before the fork", 1))
+def pay(cents):
+    return client.ask("bank", Deposit(str(cents), cents)).cents
+def service(request, start):
+    start("200 OK", [])
+    return [b"%d" % pay(int(request["QUERY_STRING"].removeprefix("cents=")))]
+""",
+    "tasks": """
+from pathlib import Path
+import celery, paying
+app = celery.Celery(broker="filesystem://")
+app.conf.broker_transport_options = {"data_folder_in": "queue", "data_folder_out": "queue"}
+app.conf.worker_prefetch_multiplier = 0
+@app.task
+def pay(cents):
+    Path(f"{cents}-{paying.pay(cents)}.paid").touch()
+""",
+    "test_paying": """
+import pytest, pytest_asyncio
+from leftfold import Client
+from leftfold.actors.ledger import Deposit
+@pytest_asyncio.fixture
+async def client():
+    async with Client.connect("127.0.0.1:7700") as client:
+        yield client
+@pytest.mark.asyncio
+@pytest.mark.parametrize("cents", [1, 2, 3])
+async def test_pay(client, cents):
+    assert (await client.ask("bank", Deposit(str(cents), cents))).cents == cents
+""",
+}
+
+
+@pytest.fixture(autouse=True)
+def programs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    """A ledger, and its clients in the current directory; `service` is that of the docs."""
+    page = (ROOT / "docs/clients.md").read_text()
+    service = page.partition("# service.py\n")[2].partition("```")[0]
+    with replica(tmp_path / "data", "leftfold.actors.ledger:app") as served:
+        monkeypatch.chdir(tmp_path)
+        monkeypatch.setenv("HOME", str(tmp_path))
+        for name, source in (SOURCES | {"service": service}).items():
+            Path(f"{name}.py").write_text(source.replace(":7700", f":{served.port}"))
+        yield
+
+
+@contextmanager
+def running(command: str, *descriptors: int) -> Iterator[None]:
+    with subprocess.Popen([sys.executable, "-m", *command.split()], pass_fds=descriptors) as child:
+        try:
+            yield
+        finally:
+            child.terminate()
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "gunicorn paying:service --preload --workers 3 --threads 4 --bind fd://{}",
+        "gunicorn service:service --workers 2 -k uvicorn.workers.UvicornWorker --bind fd://{}",
+        "uvicorn service:service --loop uvloop --fd {}",
+    ],
+)
+def test_each_request_to_a_web_server_has_its_own_answer(command: str) -> None:
+    def pay(cents: int) -> int:
+        connection = HTTPConnection(*listening.getsockname(), timeout=60)
+        try:
+            connection.request("POST", f"/accounts/{cents}/payments?cents={cents}")
+            return int(connection.getresponse().read())
+        finally:
+            connection.close()
+
+    with (
+        socket.create_server(("127.0.0.1", 0)) as listening,
+        running(command.format(listening.fileno()), listening.fileno()),
+        ThreadPoolExecutor(12) as pool,
+    ):
+        assert [*pool.map(pay, PAYMENTS)] == [*PAYMENTS]
+
+
+def test_each_task_of_celery_has_its_own_answer(tmp_path: Path) -> None:
+    Path("queue").mkdir()
+    send = f"import tasks\nfor cents in {PAYMENTS}: tasks.pay.delay(cents)"
+    subprocess.run([sys.executable, "-c", send], check=True)
+    with running("celery -A tasks worker --concurrency 3"):
+        wait_until(lambda: len([*tmp_path.glob("*.paid")]) == len(PAYMENTS), "all are paid")
+    assert {one.stem for one in tmp_path.glob("*.paid")} == {f"{n}-{n}" for n in PAYMENTS}
+
+
+def test_pytest_asyncio_gives_each_test_a_client() -> None:
+    subprocess.run([sys.executable, "-m", "pytest", "-q", "test_paying.py"], check=True)
