@@ -1,0 +1,72 @@
+"""Commands a second of threads that share a blocking client, and of threads that have one each.
+
+    python -m leftfold.tools.benchmarks.threads [--threads N] [--commands N] [--runs N] [--json]
+
+Each thread waits for its reply before it sends the next command. Both ways take turns at one
+replica. No threshold decides.
+"""
+
+import tempfile
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+from pathlib import Path
+from statistics import median
+from typing import Any
+
+from ...actors.ledger import Deposit
+from ...runtime.client import BlockingClient
+from ..replicas.child_process import Child
+from .measure.report import command_line, machine, print_report
+from .replica import LEDGER_APP
+
+
+def measure(port: int, clients: int, threads: int, commands: int) -> float:
+    """Commands a second, if each thread sends so many."""
+    with ExitStack() as stack, ThreadPoolExecutor(threads) as pool:
+        opened = [stack.enter_context(BlockingClient("127.0.0.1", port)) for _ in range(clients)]
+
+        def send(thread: int) -> None:
+            for _ in range(commands):
+                opened[thread % clients].ask("bank", Deposit(str(thread), 1))
+
+        began_s = time.perf_counter()
+        list(pool.map(send, range(threads)))
+        return threads * commands / (time.perf_counter() - began_s)
+
+
+def run(threads: int, commands: int, runs: int) -> dict[str, Any]:
+    """The rates of each run."""
+    rates: dict[str, list[float]] = {"shared": [], "own": []}
+    with tempfile.TemporaryDirectory(prefix="leftfold-bench-") as place:
+        child = Child(LEDGER_APP, Path(place) / "ledger")
+        child.start()
+        try:
+            for _ in range(runs):
+                rates["shared"].append(measure(child.port, 1, threads, commands))
+                rates["own"].append(measure(child.port, threads, threads, commands))
+        finally:
+            child.kill()
+    return {"machine": machine(), "threads": threads, **rates}
+
+
+def show(found: dict[str, Any]) -> None:
+    """Print the medians."""
+    print(
+        f"{found['threads']} threads: {median(found['shared']):,.0f} commands a second with one "
+        f"client, {median(found['own']):,.0f} with one each"
+    )
+
+
+def main() -> None:
+    """Measure and print."""
+    parser = command_line(__doc__)
+    parser.add_argument("--threads", type=int, default=8)
+    parser.add_argument("--commands", type=int, default=500)
+    parser.add_argument("--runs", type=int, default=5)
+    given = parser.parse_args()
+    print_report(run(given.threads, given.commands, given.runs), show, as_json=given.json)
+
+
+if __name__ == "__main__":
+    main()
