@@ -1,0 +1,281 @@
+"""The functions of `math` whose last bit depends on the processor and the C library, computed in
+integers. Handlers get these in their place (machine/handler_calls.py).
+
+A number is held as an integer, in units of 2 ** -bits, with so many bits that the result is the
+nearest float unless it lies almost exactly between two. Then too it is the same everywhere. The
+results are replicated state: a change of any step here is a new rule (rules.py).
+
+Errors, and results for zeros, infinities and NaN, are left to `math`: the C standard fixes them.
+"""
+
+import math
+from collections.abc import Callable
+from functools import cache, lru_cache
+from typing import Any
+
+BITS = 104
+TABLE_BITS = 7
+EXACT_POWER_MAX = 64
+STIRLING_MIN = 100
+STIRLING = (
+    (1, 12), (-1, 360), (1, 1260), (-1, 1680), (1, 1188), (-691, 360360), (1, 156),
+    (-3617, 122400), (43867, 244188), (-174611, 125400), (77683, 5796),
+)  # fmt: skip
+"""The coefficients of Stirling's series."""
+
+
+def call(original: Callable[..., float], arguments: tuple[Any, ...]) -> float:
+    """What this function of `math` gives for the arguments, on every machine."""
+    name, found = original.__name__, original(*arguments)
+    if name == "log" and len(arguments) == 2:
+        return call(original, arguments[:1]) / call(original, arguments[1:])
+    if not math.isfinite(found) or (not found and name != "lgamma"):
+        return found
+    if name in ("log", "log2", "log10") and isinstance(arguments[0], int):  # It may be of any size.
+        return FUNCTIONS[name](*arguments)
+    numbers = [*map(float, arguments)]
+    return FUNCTIONS[name](*numbers) if all(numbers) and all(map(math.isfinite, numbers)) else found
+
+
+# In integers
+
+
+def _bits(x: float) -> int:
+    """How many bits it takes where the result is as small as the argument."""
+    return BITS + max(0, -math.frexp(x)[1])
+
+
+def _fixed(x: float, bits: int) -> int:
+    over, under = x.as_integer_ratio()
+    return (over << bits) // under
+
+
+def _float(number: int, bits: int) -> float:
+    return number / (1 << bits) if bits >= 0 else float(number << -bits)
+
+
+def _odd_series(x: int, bits: int, sign: int) -> int:
+    """atanh of a small x >= 0; with sign -1, atan."""
+    total, square, divisor, factor = 0, x * x >> bits, 1, 1
+    while x:
+        total += factor * (x // divisor)
+        x, divisor, factor = x * square >> bits, divisor + 2, factor * sign
+    return total
+
+
+@cache
+def _pi(bits: int) -> int:
+    one, more = 1 << bits + 16, bits + 16
+    return 16 * _odd_series(one // 5, more, -1) - 4 * _odd_series(one // 239, more, -1) >> 16
+
+
+@lru_cache(maxsize=4096)
+def _table_log(top: int, bits: int) -> int:
+    """log(top / 2 ** TABLE_BITS)."""
+    one, more = 1 << TABLE_BITS, bits + 16
+    return 2 * _odd_series((top - one << more) // (top + one), more, 1) >> 16
+
+
+def _log_of_2(bits: int) -> int:
+    return _table_log(2 << TABLE_BITS, bits)
+
+
+def _log(number: int, scale: int, bits: int) -> int:
+    """log(number / 2 ** scale)."""
+    exponent = number.bit_length() - 1
+    mantissa = number << bits >> exponent
+    top = mantissa >> bits - TABLE_BITS
+    near = top << bits - TABLE_BITS
+    rest = 2 * _odd_series((mantissa - near << bits) // (mantissa + near), bits, 1)
+    return (exponent - scale) * _log_of_2(bits) + _table_log(top, bits) + rest
+
+
+def _log_of(x: float, bits: int = BITS + 53) -> int:
+    """The default has bits enough for the floats next to 1."""
+    over, under = x.as_integer_ratio()
+    return _log(over, under.bit_length() - 1, bits)
+
+
+def _exp(x: int, bits: int) -> tuple[int, int]:
+    """e ** x, and the bits of this result."""
+    twos, rest = divmod(x, _log_of_2(bits))
+    bits += TABLE_BITS  # This divides `rest`, and the squares below make up for it.
+    total, term, count = 1 << bits, rest, 1
+    while term:
+        total, count = total + term, count + 1
+        term = (term * rest >> bits) // count
+    for _ in range(TABLE_BITS):
+        total = total * total >> bits
+    return total, bits - twos
+
+
+def _exp_fixed(x: int, bits: int) -> int:
+    number, scale = _exp(x, bits)
+    return number >> scale - bits if scale > bits else number << bits - scale
+
+
+def _sin(x: int, bits: int) -> int:
+    pi = _pi(bits)
+    turns, x = divmod(x, pi)
+    x = min(x, pi - x)
+    total, square, count, sign = 0, x * x >> bits, 1, -1 if turns & 1 else 1
+    while x:
+        total += sign * x
+        x, count, sign = (x * square >> bits) // ((count + 1) * (count + 2)), count + 2, -sign
+    return total
+
+
+def _sin_of(x: float, quarters: int) -> tuple[int, int]:
+    """sin(x + quarters * pi / 2) and its bits. A float may be as near as 2 ** -61 to a zero."""
+    bits = BITS + 61 + abs(math.frexp(x)[1])
+    return _sin(_fixed(x, bits) + quarters * _pi(bits) // 2, bits), bits
+
+
+def _angle(y: int, x: int, bits: int) -> float:
+    """atan2."""
+    small, large = sorted((abs(y), abs(x)))
+    one, tangent = 1 << bits, (small << bits) // large
+    for _ in range(3):  # Each halves the angle.
+        tangent = (tangent << bits) // (one + math.isqrt(one * one + tangent * tangent))
+    angle = 8 * _odd_series(tangent, bits, -1)
+    if abs(y) > abs(x):
+        angle = _pi(bits) // 2 - angle
+    if x < 0:
+        angle = _pi(bits) - angle
+    return _float(-angle if y < 0 else angle, bits)
+
+
+def _erf(x: float, bits: int) -> int:
+    term = _fixed(abs(x), bits)
+    total, square, count = 0, term * term >> bits, 1
+    while term:
+        total, count = total + term, count + 2
+        term = (2 * term * square >> bits) // count
+    factor, scale = _exp(-square, bits)
+    found = (2 * total * factor << bits >> scale) // math.isqrt(_pi(bits) << bits)
+    return -found if x < 0 else found
+
+
+def _log_gamma(x: int, bits: int) -> int:
+    """log(abs(gamma(x)))."""
+    one, pi = 1 << bits, _pi(bits)
+    if x < 0:
+        sine = _sin(x % one * pi >> bits, bits)
+        return _log(pi, 0, bits) - _log(sine, 0, bits) - _log_gamma(one - x, bits)
+    product = one
+    while x < STIRLING_MIN * one:
+        product, x = product * x >> bits, x + one
+    total = ((x - one // 2) * _log(x, bits, bits) >> bits) - x + _log(2 * pi, bits, bits) // 2
+    term = (one << bits) // x
+    square = term * term >> bits
+    for over, under in STIRLING:
+        total, term = total + term * over // under, term * square >> bits
+    return total - _log(product, bits, bits)
+
+
+# Of finite floats other than 0, whose result is finite
+
+
+def _pow(x: float, y: float) -> float:
+    if y.is_integer() and abs(y) <= EXACT_POWER_MAX:
+        over, under = x.as_integer_ratio()[:: 1 if y > 0 else -1]
+        return over ** int(abs(y)) / under ** int(abs(y))
+    bits = BITS + max(0, math.frexp(y)[1])
+    over, under = y.as_integer_ratio()
+    found = _float(*_exp(_log_of(abs(x), bits) * over // under, bits))
+    return -found if x < 0 and y % 2 else found
+
+
+def _expm1(x: float) -> float:
+    bits = _bits(x)
+    return _float(_exp_fixed(_fixed(max(x, -50), bits), bits) - (1 << bits), bits)
+
+
+def _log1p(x: float) -> float:
+    bits = _bits(x)
+    return _float(_log((1 << bits) + _fixed(x, bits), bits, bits), bits)
+
+
+def _atan2(y: float, x: float) -> float:
+    bits = BITS + max(0, math.frexp(x)[1] - math.frexp(y)[1])
+    scale = max(_bits(x), _bits(y))
+    return _angle(_fixed(y, scale), _fixed(x, scale), bits)
+
+
+def _arc(x: float, *, of_sine: bool) -> float:
+    bits = _bits(x) + 27  # acos next to 1 is as small as that.
+    side = _fixed(x, bits)
+    other = math.isqrt((1 << 2 * bits) - side * side)
+    return _angle(side, other, bits) if of_sine else _angle(other, side, bits)
+
+
+def _hyperbolic(x: float, sign: int) -> tuple[int, int]:
+    """cosh and its bits; with sign -1, sinh."""
+    bits = _bits(x)
+    number = _fixed(x, bits)
+    return _exp_fixed(number, bits) + sign * _exp_fixed(-number, bits), bits + 1
+
+
+def _tanh(x: float) -> float:
+    x = min(max(x, -50), 50)
+    return _hyperbolic(x, -1)[0] / _hyperbolic(x, 1)[0]
+
+
+def _area(x: float, sign: int) -> float:
+    """asinh; with sign -1, acosh."""
+    bits = _bits(x) + 27
+    number = _fixed(abs(x), bits)
+    root = math.isqrt(number * number + (sign << 2 * bits))
+    return math.copysign(_float(_log(number + root, bits, bits), bits), x)
+
+
+def _atanh(x: float) -> float:
+    bits = _bits(x)
+    one, number = 1 << bits, _fixed(x, bits)
+    return _float(_log(one + number, bits, bits) - _log(one - number, bits, bits), bits + 1)
+
+
+def _erfc(x: float) -> float:
+    x = max(x, -7)
+    bits = BITS + 8 + int(1.5 * x * x)  # The result is as small as e ** -(x * x).
+    return _float((1 << bits) - _erf(x, bits), bits)
+
+
+def _gamma(x: float) -> float:
+    bits = _bits(x) + 61
+    found = _float(*_exp(_log_gamma(_fixed(x, bits), bits), bits))
+    return -found if x < 0 and math.floor(x) % 2 else found
+
+
+def _lgamma(x: float) -> float:
+    bits = _bits(x) + 61
+    return 0.0 if x in (1, 2) else _float(_log_gamma(_fixed(x, bits), bits), bits)
+
+
+_OF_ONE: dict[str, Callable[[float], float]] = {
+    "exp": lambda x: _float(*_exp(_fixed(x, BITS), BITS)),
+    "exp2": lambda x: _pow(2.0, x),
+    "expm1": _expm1,
+    "log": lambda x: _float(_log_of(x), BITS + 53),
+    "log2": lambda x: _log_of(x) / _log_of(2),
+    "log10": lambda x: _log_of(x) / _log_of(10),
+    "log1p": _log1p,
+    "cbrt": lambda x: math.copysign(_float(*_exp(_log_of(abs(x), BITS) // 3, BITS)), x),
+    "sin": lambda x: _float(*_sin_of(x, 0)),
+    "cos": lambda x: _float(*_sin_of(x, 1)),
+    "tan": lambda x: _sin_of(x, 0)[0] / _sin_of(x, 1)[0],
+    "asin": lambda x: _arc(x, of_sine=True),
+    "acos": lambda x: _arc(x, of_sine=False),
+    "atan": lambda x: _atan2(x, 1.0),
+    "sinh": lambda x: _float(*_hyperbolic(x, -1)),
+    "cosh": lambda x: _float(*_hyperbolic(x, 1)),
+    "tanh": _tanh,
+    "asinh": lambda x: _area(x, 1),
+    "acosh": lambda x: _area(x, -1),
+    "atanh": _atanh,
+    "erf": lambda x: _float(_erf(min(max(x, -7), 7), _bits(x)), _bits(x)),
+    "erfc": _erfc,
+    "gamma": _gamma,
+    "lgamma": _lgamma,
+}
+FUNCTIONS: dict[str, Callable[..., float]] = {"pow": _pow, "atan2": _atan2, **_OF_ONE}
