@@ -8,6 +8,7 @@ Rejected   refuses a command with a reason            @state     a class for a p
 Fields, @upcast  read what an older version of a class wrote
 @effect, Effect, Retry, GaveUp, @on_result, @runs  what is done outside (effect.py, webhook.py)
 setting    a value of [app] in leftfold.toml (settings.py)
+unchecked  lets measurements read the clock within a handler (handler_code.py)
 Table      a dict for large state (table/)
 Returned, @on_returned  commands for other clusters (post.py)
 
@@ -21,6 +22,7 @@ field_rules.py     which fields messages and actors may have
 handler_code.py    what handlers may not use: the clock, random numbers, files
 default_values.py  gives each object a default value of its own
 float_functions.py powers and logarithms that are the same on every machine
+portable_math.py   what `**` and `math` compute in a handler
 integers.py        integers of any size in msgpack
 plain_text.py      shows text that a stranger chose
 routes.py          which method takes a message, and how keys become bytes
@@ -44,6 +46,7 @@ from .app import App
 from .context import Context
 from .effect import Effect, GaveUp, Retry, effect, runs
 from .errors import ActorsError, DefinitionError, Rejected, TargetQuarantined
+from .handler_code import unchecked
 from .message import Command, message
 from .post import Returned
 from .settings import setting
@@ -75,5 +78,6 @@ __all__ = [
     "runs",
     "setting",
     "state",
+    "unchecked",
     "upcast",
 ]

@@ -22,6 +22,7 @@ class Code(StrEnum):
     REJECTED_INSIDE = "A103"  # Rejected by a timer's method or by the receiver of a send
     WRONG_REPLY = "A104"  # the reply is of a class that the command does not promise
     UNDECODABLE = "A105"  # a message it sent, or put into a timer, holds a wrong value
+    REFUSED_CALL = "A110"  # the handler reached the clock, randomness, I/O or the like
     # Codes of quarantines alone:
     LOST_STATE = "A106"  # the handler left a value that no snapshot can hold
     DIFFERENT = "A107"  # it came to different results on the replicas; all have the leader's state
@@ -35,6 +36,14 @@ class WrongReply(TypeError):
 
 class Undecodable(TypeError):
     """A message that was sent, or put into a timer, cannot be decoded again."""
+
+
+class RefusedCall(BaseException):
+    """A handler reached something that differs between replicas. It is no `Exception`, which a
+    library might catch to try again, for ever."""
+
+    line = ""
+    """The call, with file and line. They may differ between replicas, so the text lacks them."""
 
 
 def describe_error(error: BaseException) -> str:

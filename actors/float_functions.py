@@ -2,7 +2,8 @@
 
 Those of Python come from the C library, which chooses its code by the processor: their last bit differs
 between machines, and then so does the state. These are computed with 40 decimal digits, in integers,
-and rounded to the nearest float. They take some microseconds.
+and rounded to the nearest float. They take some microseconds. Within handlers `**` and `math` are the
+same everywhere too (portable_math.py); these are for other places, such as a module's constants.
 """
 
 import math

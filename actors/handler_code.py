@@ -4,7 +4,8 @@ handlers change. The text names line and remedy.
 
 It reads the code of handlers and timers' methods, and of the functions of the same module and the
 methods of the same class that they name. It does not see what libraries do, nor values that are
-passed on. Queries may ask the clock, because one replica answers them and nothing stays of it.
+passed on: machine/handler_calls.py finds those when they are called. Queries may ask the clock,
+because one replica answers them and nothing stays of it.
 
 Code that comes from a log has run already, and is not refused (rules.py).
 """
@@ -12,13 +13,14 @@ Code that comes from a log has run already, and is not refused (rules.py).
 import builtins
 import dis
 import sys
-from collections.abc import Callable, Iterator
-from contextlib import suppress
+from collections.abc import Callable, Generator, Iterator
+from contextlib import contextmanager, suppress
 from types import BuiltinMethodType, CodeType, FunctionType, ModuleType
 from typing import Any, cast
 
 import attrs
 
+from . import _native
 from .errors import DefinitionError
 from .rules import Definitions
 
@@ -64,6 +66,18 @@ class Unloaded:
 
     module: str
     name: str = ""
+
+
+@contextmanager
+def unchecked() -> Generator[None]:
+    """Let a function of another module use the clock, files and the like within a handler, for
+    measurements and reports. Nothing of it may reach the state, a reply or an event."""
+    mode = _native.swap_call_mode(0)
+    _native.swap_call_mode(mode & ~_native.CHECKED_CALLS)
+    try:
+        yield
+    finally:
+        _native.swap_call_mode(mode)
 
 
 def check_method(cls: type, function: Callable[..., object], where: str) -> None:

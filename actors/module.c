@@ -4,6 +4,7 @@
  *   CommandLoop     machine/command_loop.c            the commands of an entry, one after the other
  *                   machine/execution.c               how one of them runs
  *   HandlerTimes    machine/handler_times.c           how often each handler was called, and how long it took
+ *   intercept       machine/handler_calls.c           the clock, files and `**`, when a handler reaches them
  *   Sessions        machine_state/session_table.c     the session table; its rules are in machine_state/sessions.c
  *   RetainedEvents  machine_state/retained_events.c   the last events
  *   Table           table/table.c                     a dict for large state; machine/prefetch.c fetches from it ahead
@@ -63,7 +64,8 @@ PyMODINIT_FUNC PyInit__native(void)
         add_type(module, &table_spec, &table_type) && add_type(module, &table_iterator_spec, &table_iterator_type) &&
         add_type(module, &command_loop_spec, &command_loop_type) &&
         add_type(module, &message_codec_spec, &message_codec_type) &&
-        add_type(module, &handler_times_spec, &handler_times_type) && add_type(module, &message_spec, &message_type))
+        add_type(module, &handler_times_spec, &handler_times_type) && add_type(module, &message_spec, &message_type) &&
+        add_handler_calls(module))
         return module;
     Py_XDECREF(module);
     return NULL;

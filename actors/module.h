@@ -27,6 +27,7 @@ struct handler_times {
     size_t rows;     /* 0: nothing is counted */
     uint32_t until;  /* calls until one is timed again */
     uint32_t chance;
+    int mode;        /* in which handlers are called: see call_in_mode */
 };
 
 struct retained_events {
@@ -63,6 +64,14 @@ PyObject *fifo_list(const struct fifo *fifo);
 /* An instance with zeros for its fields. */
 void *new_instance(PyTypeObject *type);
 void end_instance(PyObject *self);
+
+/* handler_calls.c */
+
+/* The bits of a mode: which calls of a handler are intercepted. */
+enum { PORTABLE_FLOATS = 1, CHECKED_CALLS = 2 };
+/* Call with the arguments up to the first NULL; a new reference, or NULL with what it raised or was refused. */
+PyObject *call_in_mode(int mode, PyObject *call, PyObject *instance, PyObject *message, PyObject *context);
+int add_handler_calls(PyObject *module);
 
 /* handler_times.c */
 

@@ -36,7 +36,12 @@ ANY_INTEGER = 3
 SYSTEM_REQUESTS = 4
 """The machine answers workers, exporters and importers (system_requests.py); before, no actor took
 their commands."""
-NEWEST = SYSTEM_REQUESTS
+FLOATS_PORTABLE = 5
+"""`**` and `math` in a method are computed by portable_math.py; before, by the C library."""
+CALLS_CHECKED = 5
+"""A handler that reaches the clock, randomness, threads, I/O or the environment has failed
+(machine/handler_calls.py). A build that was in force before this rule goes on without it."""
+NEWEST = CALLS_CHECKED
 """The rules that this release knows are FIRST to NEWEST."""
 
 

@@ -27,6 +27,7 @@ from .limits import SECOND_NS, Limits
 from .machine.machine import Machine, Outputs
 from .machine.system import QUERIES
 from .machine_state.pending_effects import PendingEffect, decode_effect
+from .machine_state.state import Quarantine
 from .message import Command, message_version
 from .post import POST, Post, decode_post
 from .routes import Key, encode_body, encode_key, reply_types
@@ -132,7 +133,9 @@ class Folded:
         else:
             self.ask_system(requests.FinishEffect(key, self.app.encode_result(effect, result)))
         if len(quarantined) > before:
-            raise CommandFailed(Status.FAILED, str(next(reversed(quarantined.values()))))
+            raise CommandFailed(
+                Status.FAILED, self._explained(next(reversed(quarantined.values())))
+            )
 
     def _effects(self) -> list[tuple[PendingEffect, Any]]:
         timers = self.machine.state.timers
@@ -213,7 +216,10 @@ class Folded:
         """Why this actor is quarantined; None if it is not."""
         actor = self.app.actor_type(cls)
         found = self.machine.state.quarantined.get((actor.id, encode_key(actor.key, key)))
-        return None if found is None else str(found)
+        return None if found is None else self._explained(found)
+
+    def _explained(self, why: Quarantine) -> str:
+        return f"{why}{self.machine.refused_line(why.index, why.ordinal)}"
 
     def check_replay(self, every: int = 1) -> None:
         """Fold the log again, through a snapshot after every so many entries (I7).
@@ -231,13 +237,15 @@ class Folded:
         assert machine.state_digest() == self.machine.state_digest(), "the state differs"
 
     def _reply(self, slot: bytes) -> Any:
-        length, _, tag, _, _, _, _, status, version = REPLY.unpack_from(slot)
+        length, _, tag, _, _, index, ordinal, status, version = REPLY.unpack_from(slot)
         body = slot[REPLY.size : length]
         if status == Status.OK:
             return self.app.decode(tag, body, version)
         if status == Status.REJECTED:
             raise Rejected(body.decode())
-        raise CommandFailed(Status(status), body.decode())
+        is_command = slot[4] == SlotType.REPLY
+        line = self.machine.refused_line(index, ordinal) if is_command else ""
+        raise CommandFailed(Status(status), body.decode() + line)
 
     def _event(self, slot: bytes) -> Event:
         length, _, tag, index, ordinal, number, actor_type, key_length, version, time_ns = (

@@ -34,7 +34,7 @@ from ..app import App
 from ..context import CancelTimer, Context, Output, Send, SetTimer
 from ..default_values import DefaultValue
 from ..errors import NoTimersLeft, Rejected, StrictViolation
-from ..failure import Code, Undecodable, WrongReply, describe_error, encoded_text
+from ..failure import Code, RefusedCall, Undecodable, WrongReply, describe_error, encoded_text
 from ..integers import encode_64_bits
 from ..limits import Limits
 from ..machine_state.state import Quarantine, State
@@ -49,16 +49,18 @@ from ..rules import (
     DIFFERENCES_SETTLED,
     FIELDS_CHECKED,
     FIRST,
+    FLOATS_PORTABLE,
     TIMERS_REFUSED,
     UNKNOWN_FIELDS_REFUSED,
 )
 from ..slot_layout import HANDLER_WORDS, Status
 from ..system_requests import SYSTEM
 from ..table import Table
-from . import quarantines, strict_mode
+from . import handler_calls, quarantines, strict_mode
 
 OK = int(Status.OK)
 INDIRECT_MAX = 50_000
+REFUSED_LINES_MAX = 1_000
 SKIPPED_TEXT = b"an operator had this command skipped"
 
 # status, id of the reply's message, body
@@ -99,6 +101,7 @@ class Executor:
         rules: int = FIRST,
         system: AnswerSystem | None = None,
         skips: Container[tuple[int, int]] = (),
+        checks_calls: bool = False,
     ) -> None:
         """`system` answers the commands that are for the machine itself. Of those in `skips`, only
         the application's method is left out: their senders would repeat them for ever."""
@@ -123,7 +126,14 @@ class Executor:
         # The actors to which the running command has sent, and the method that runs, for a failure.
         self._touched: list[tuple[ActorType, bytes]] = []
         self._method = ""
-        self.handlers = _native.HandlerTimes(figures)
+        floats = _native.PORTABLE_FLOATS if rules >= FLOATS_PORTABLE else 0
+        self._call_mode = floats | (_native.CHECKED_CALLS if checks_calls else 0)
+        if self._call_mode:
+            handler_calls.install(app)
+        self.handlers = _native.HandlerTimes(figures, self._call_mode)
+        self._query_handlers = _native.HandlerTimes(figures, floats)
+        self.refused_lines = deque[tuple[tuple[int, int], str]](maxlen=REFUSED_LINES_MAX)
+        """Position and line of the last refused calls."""
         self._rows = _rows(app, figures)
         is_checked = rules >= FIELDS_CHECKED
         self._states = {
@@ -337,7 +347,9 @@ class Executor:
         context._key = key
         context._mode = "query"
         try:
-            result: object = self.handlers.call(target.row, target.call, instance, message, context)
+            result: object = self._query_handlers.call(
+                target.row, target.call, instance, message, context
+            )
             reply_id = target.replies.get(type(result))
             if reply_id is None:
                 raise WrongReply(f"returned {type(result).__name__}, which it does not promise")
@@ -414,7 +426,7 @@ class Executor:
         return None
 
     def _create(self, actor: ActorType, key: bytes) -> Any:
-        instance = actor.cls()
+        instance = _native.create_in_mode(self._call_mode, actor.cls)
         self._state.actors[actor.id][key] = instance
         self._state.actors_count += 1
         return instance
@@ -539,8 +551,11 @@ class Executor:
         actor = target.actor
         if self._strict:
             instance = target.instances[key]
-            old = before if not created else strict_mode.encoded(actor, key, actor.cls())
-            if strict_mode.encoded(actor, key, instance) != old:
+            if created:
+                before = strict_mode.encoded(
+                    actor, key, _native.create_in_mode(self._call_mode, actor.cls)
+                )
+            if strict_mode.encoded(actor, key, instance) != before:
                 raise StrictViolation(
                     f"{target.route.method.name} changed its actor, then rejected"
                 )
@@ -570,6 +585,8 @@ class Executor:
         if code is None:
             code = CODES.get(type(error), Code.RAISED)
         context = self.context
+        if isinstance(error, RefusedCall):
+            self.refused_lines.append((context.position, error.line))
         name = self._method or target.route.method.name
         quarantine = Quarantine(
             context._index, self._position[1], str(code), name, describe_error(error)
@@ -591,6 +608,7 @@ class Executor:
 
 
 CODES: dict[type[BaseException], Code] = {
+    RefusedCall: Code.REFUSED_CALL,
     WrongReply: Code.WRONG_REPLY,
     Undecodable: Code.UNDECODABLE,
 }

@@ -39,15 +39,15 @@ PyObject *call_handler(struct handler_times *self, size_t row, PyObject *call, P
                        PyObject *context)
 {
     if (!self->rows)
-        return PyObject_CallFunctionObjArgs(call, instance, message, context, NULL);
+        return call_in_mode(self->mode, call, instance, message, context);
     uint64_t *words = (uint64_t *)self->words.buf + row * ROW_WORDS;
     add(&words[CALLS], 1);
     if (words[CALLS] > FIRST_TIMED && --self->until)
-        return PyObject_CallFunctionObjArgs(call, instance, message, context, NULL);
+        return call_in_mode(self->mode, call, instance, message, context);
     self->until = distance(self);
     uint64_t untimed = words[CALLS] - words[TIMED];
     int64_t began_ns = now_ns();
-    PyObject *new_result = PyObject_CallFunctionObjArgs(call, instance, message, context, NULL);
+    PyObject *new_result = call_in_mode(self->mode, call, instance, message, context);
     add(&words[TIMED_NS], (uint64_t)(now_ns() - began_ns) * untimed);
     add(&words[TIMED], untimed);
     return new_result;
@@ -73,11 +73,13 @@ static PyObject *handlers_new(PyTypeObject *type, PyObject *arguments, PyObject 
 {
     (void)names;
     PyObject *words;
-    if (!PyArg_ParseTuple(arguments, "O", &words))
+    int mode = 0;
+    if (!PyArg_ParseTuple(arguments, "O|i", &words, &mode))
         return NULL;
     struct handler_times *self = new_instance(type);
     if (!self)
         return NULL;
+    self->mode = mode;
     self->until = 1;
     self->chance = 2463534242;
     if (words == Py_None)
@@ -110,7 +112,7 @@ static PyMethodDef methods[] = {
 };
 
 static PyType_Slot parts[] = {
-    {Py_tp_doc, "(words or None): calls of handlers, counted in rows of four words."},
+    {Py_tp_doc, "(words or None[, mode]): calls of handlers, counted in rows of four words."},
     {Py_tp_new, handlers_new},
     {Py_tp_dealloc, handlers_end},
     {Py_tp_methods, methods},

@@ -30,7 +30,7 @@ from ..machine_state.pending_effects import EFFECT
 from ..machine_state.state import State
 from ..machine_state.timers import Timer
 from ..routes import Key, Route, encode_key
-from ..rules import DIFFERENCES_SETTLED, FIRST, SYSTEM_REQUESTS
+from ..rules import CALLS_CHECKED, DIFFERENCES_SETTLED, FIRST, SYSTEM_REQUESTS
 from ..slot_layout import CALLER_FOLLOWS, COMMAND, EntryKind, SlotType, Status, reply_slot
 from ..snapshot import comparison, reader, writer
 from ..snapshot.reader import LoadBuild
@@ -107,6 +107,7 @@ class Machine:
         self._watch = watch
         self._figures = figures
         self._load = load
+        self._checks_calls: bool | None = None
         self._prepare()
 
     def _prepare(self) -> None:
@@ -114,6 +115,8 @@ class Machine:
         state, limits = self.state, self.limits
         self.build = BuildRecord.read(state.build)
         """The build in force, or None if the log has not named one."""
+        is_spared = self.build is not None and self.build.is_called(state.unchecked_build)
+        checks_calls = self.rules >= CALLS_CHECKED and not is_spared
         self._executor = Executor(
             self.app,
             state,
@@ -127,6 +130,7 @@ class Machine:
             self.rules,
             system.answer if self.rules >= SYSTEM_REQUESTS else None,
             self._skips,
+            checks_calls if self._checks_calls is None else self._checks_calls,
         )
         self._executor.begin_entry(state.index, state.time_ns)
         self._commands = _native.CommandLoop(
@@ -229,6 +233,10 @@ class Machine:
             state.previous_build = b"" if withdrawn else former.build
             state.withdrawn_build = withdrawn
         state.build = body
+        # The oldest logs name no build, and their application comes with the first that is named.
+        has_run = is_same or (before is None and state.actors_count > 0)
+        if has_run and self.rules < CALLS_CHECKED <= found.rules:
+            state.unchecked_build = found.name
         if found.rules >= DIFFERENCES_SETTLED:
             if before is None or before.rules < DIFFERENCES_SETTLED:
                 quarantines.keep_all(state)
@@ -290,6 +298,17 @@ class Machine:
         """Whose effect or imported command ran at a recent position, if one did."""
         recent = reversed(self._executor.indirect)
         return next(((route, key) for at, route, key in recent if at == (index, ordinal)), None)
+
+    def refused_line(self, index: int, ordinal: int) -> str:
+        """What to append to the failure at a recent position: the line of the call that was
+        refused, if one was. It is no part of the state."""
+        recent = reversed(self._executor.refused_lines)
+        return next((f"; {line}" for at, line in recent if at == (index, ordinal)), "")
+
+    def check_calls(self, checks: bool) -> None:
+        """Check the calls of handlers or not, whatever the log says: for tools that try other code."""
+        self._checks_calls = checks
+        self._prepare()
 
     def skip(self, index: int, ordinal: int) -> None:
         """Do not run this command or timer when its entry is applied, or do not change the build if

@@ -53,6 +53,8 @@ class State:
     withdrawn_build: str = ""
     # A context that a handler shows is part of its reply, so this is left out.
     streams: Streams = field(factory=Streams, repr=False)
+    # The name of the build that was in force before calls were checked (rules.py), if it stayed.
+    unchecked_build: str = field(default="", repr=False)
 
     @property
     def clock_ns(self) -> int:

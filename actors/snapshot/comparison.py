@@ -140,6 +140,7 @@ def _table(state: State, group: Group) -> Table:
         if name not in state.quarantined:
             add(*name, encode_body(timer))
     rest = crc32(state.build + state.previous_build + state.withdrawn_build.encode())
+    rest = crc32(state.unchecked_build.encode(), rest)
     for part in _sessions(state):
         rest = crc32(part, rest)
     values[REST] = rest

@@ -3,8 +3,9 @@
     u32 length of all of it │ u8 kind │ u32 CRC-32 of length, kind and payload │ payload
 
     BUILD        a msgpack array: the records of the build in force and of the one before it
-                 (build_record.py), and the name of one that was taken back; missing if the log has
-                 named no build
+                 (build_record.py), and the name of one that was taken back; then, if there is one,
+                 the name of the build whose calls are not checked. Missing if the log has named no
+                 build
     HEADER       u32 format, then a msgpack map: `Header`
     ACTORS       many actors of one type: `ACTORS`, a msgpack array of keys, one of states
     PART         items of a large dict or list of an actor in the ACTORS record before: `PART`, the
@@ -51,6 +52,15 @@ FORMAT_NUMBER = Struct("<I")
 ACTORS = Struct("<HHII")
 # actor type, version of the state, items, bytes of the actor's key, of the path, of the keys
 PART = Struct("<HHIHHI")
+
+
+class Builds(NamedTuple):
+    """The payload of BUILD."""
+
+    in_force: bytes
+    previous: bytes
+    withdrawn: str
+    unchecked: str = ""
 
 
 class Kind(IntEnum):
@@ -133,7 +143,7 @@ SESSION_BYTES = 16
 # id and caller, last, floor, active_ns, replies
 SessionFields = tuple[bytes, int, int, int, list[bytes]]
 
-decode_builds = msgspec.msgpack.Decoder(tuple[bytes, bytes, str]).decode
+decode_builds = msgspec.msgpack.Decoder(Builds).decode
 decode_keys = msgspec.msgpack.Decoder(list[bytes]).decode
 decode_quarantines = msgspec.msgpack.Decoder(list[Quarantined]).decode
 decode_sessions = msgspec.msgpack.Decoder(list[SessionFields]).decode

@@ -153,7 +153,7 @@ class Reader:
             builds = records.decode_builds(payload)
         except msgspec.DecodeError as error:
             raise SnapshotRefused(f"record 1 of the snapshot, BUILD: {error}") from error
-        state.build, state.previous_build, state.withdrawn_build = builds
+        state.build, state.previous_build, state.withdrawn_build, state.unchecked_build = builds
         found = BuildRecord.read(state.build)
         if found is not None:
             DefaultValue.rules_in_force = found.rules

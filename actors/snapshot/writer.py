@@ -113,8 +113,10 @@ class Writer:
         """Everything but the end."""
         state = self.state
         if state.build:
-            builds = encode_body((state.build, state.previous_build, state.withdrawn_build))
-            yield records.record(Kind.BUILD, builds)
+            builds = [state.build, state.previous_build, state.withdrawn_build]
+            if state.unchecked_build:
+                builds.append(state.unchecked_build)
+            yield records.record(Kind.BUILD, encode_body(builds))
         header = self.header()
         payload = records.encode_header(header)
         assert not self.verify or records.decode_header(payload) == header

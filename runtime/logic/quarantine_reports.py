@@ -50,7 +50,7 @@ class QuarantineReports:
                 "index": why.index,
                 "ordinal": why.ordinal,
                 "code": why.code,
-                "error": why.error,
+                "error": why.error + machine.refused_line(why.index, why.ordinal),
             }
             for (actor, key), why in islice(reversed(quarantined.items()), NAMED_MAX)
         ]

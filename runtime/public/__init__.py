@@ -34,6 +34,7 @@ if TYPE_CHECKING:
         runs,
         setting,
         state,
+        unchecked,
         upcast,
     )
     from leftfold.actors.testing import Folded
@@ -126,6 +127,7 @@ __all__ = [
     "runs",
     "setting",
     "state",
+    "unchecked",
     "upcast",
 ]
 

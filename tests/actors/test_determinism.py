@@ -22,6 +22,11 @@ ALLOWED = {  # Random is seeded from the position.
     ("actors/context.py", "random"),
     ("cache/execution.py", "random"),
     ("game/__init__.py", "random"),
+    # It refuses their functions to handlers.
+    *(
+        ("machine/handler_calls.py", name)
+        for name in ("datetime", "os", "random", "threading", "time")
+    ),
 }
 
 

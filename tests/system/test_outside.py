@@ -344,7 +344,7 @@ def test_two_clusters_keep_the_sum_while_everything_is_killed(tmp_path):
 
 @pytest.mark.campaign
 def test_an_effect_that_differs_between_the_replicas_costs_its_actor_alone(tmp_path):
-    (tmp_path / "library.py").write_text("import os\ndef number():\n    return os.getpid()\n")
+    (tmp_path / "library.py").write_text("import os\nPID = os.getpid()\nnumber = lambda: PID\n")
     source = (APPS / "charging.py").read_text().replace('"nothing"', "-library.number()")
     (tmp_path / "differing.py").write_text(f"import library\n{source}")
     with (

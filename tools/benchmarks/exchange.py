@@ -86,6 +86,7 @@ def fold_timed(directory: Path) -> tuple[dict[str, Spent], int]:
     entries = [(entry, bytes(body)) for entry, body in history.entries(1, history.last)]
     with _clocks(app) as handlers:
         machine = new_machine(history, app)
+        machine.check_calls(False)
         outputs = Outputs()
         began_ns = time.perf_counter_ns()
         for entry, body in entries:

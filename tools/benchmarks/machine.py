@@ -17,7 +17,7 @@ import gc
 import statistics
 import time
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from itertools import repeat
 from random import Random
 from typing import Any
@@ -26,11 +26,13 @@ from attrs import define
 from rich.console import Console
 from rich.table import Table
 
+from ...actors.build_record import BuildRecord
 from ...actors.ledger import Ledger, Transfer, Transferred
 from ...actors.ledger import app as ledger
 from ...actors.machine.machine import Machine, Outputs
 from ...actors.message_codec import codec_for
 from ...actors.routes import encode_body
+from ...actors.rules import CALLS_CHECKED
 from ...actors.slot_layout import COMMAND, EntryKind, SlotType, padded
 from ...actors.table import Table as StateTable
 from .measure.report import command_line, machine, print_report
@@ -136,6 +138,25 @@ def measure(work: Work, rotation: int = 0) -> Figures:
     return {name: elapsed / len(work.bodies) for name, elapsed in found.items()}
 
 
+def checked_by_unchecked(work: Work) -> Iterator[float]:
+    """For each entry, its time with the check of handlers' calls over its time by the rules before.
+    The difference is small, so two machines take turns."""
+    machines = [work.machine(watched=False) for _ in range(2)]
+    for one, rules in zip(machines, (CALLS_CHECKED, CALLS_CHECKED - 1), strict=True):
+        one.name_build(BuildRecord("", rules))
+    gc.disable()
+    try:
+        for index, entry in enumerate(work.entries, 2):
+            took_ns = [0, 0]
+            for at in (index % 2, 1 - index % 2):
+                started_ns = time.thread_time_ns()
+                machines[at].apply_entry(index, 0, EntryKind.COMMANDS, entry)
+                took_ns[at] = time.thread_time_ns() - started_ns
+            yield took_ns[0] / took_ns[1]
+    finally:
+        gc.enable()
+
+
 def fold(machine: Machine, entries: list[bytes]) -> None:
     """Apply the entries as logic does."""
     outputs = Outputs()
@@ -184,6 +205,9 @@ def run(commands: int, runs: int, accounts: int) -> dict[str, Any]:
         "median": median,
         "python_by_machine": ratio("python_ns", "machine_ns"),
         "counted_by_uncounted": ratio("machine_ns", "uncounted_ns"),
+        "checked_by_unchecked": statistics.median(
+            one for _ in range(runs) for one in checked_by_unchecked(work)
+        ),
         "runs": measured,
     }
 
@@ -223,6 +247,7 @@ def show(found: dict[str, Any]) -> None:
         f"counting calls takes {found['counted_by_uncounted'] - 1:+.1%}, the median of the runs; "
         f"{found['least']['machine_ns'] / found['least']['uncounted_ns'] - 1:+.1%} of the least"
     )
+    console.print(f"checking what handlers call takes {found['checked_by_unchecked'] - 1:+.1%}")
 
 
 def main() -> None:

@@ -181,7 +181,7 @@ def _before(history: History) -> tuple[Build, tuple[bytes, bytes, str]]:
         except OperatorError:  # It is damaged, and whoever folds uses the next one.
             continue
         is_build = kind == snapshot_format.Kind.BUILD
-        return build, snapshot_format.decode_builds(payload) if is_build else nothing
+        return build, snapshot_format.decode_builds(payload)[:3] if is_build else nothing
     _, body = next(history.build_entries(), (None, b""))
     return Build.read(body), nothing
 

@@ -201,6 +201,8 @@ def _in_force_first(
 def upgraded(history: History, builds: Builds, first: int, last: int) -> Iterator[bytes]:
     """What the app in `sources` answers and leaves behind if it goes on from entry `first`."""
     machine = _taken_up(_before(history, builds, first), history, builds.own)
+    if not builds.own_record.is_called(builds.record_at(history.last).name):
+        machine.check_calls(True)  # As they will be for a new build.
     yield from _going_on(machine, builds.own_record, history, first, last)
     yield from actors_of(machine)
 

@@ -3,7 +3,7 @@ from the others."""
 
 from pathlib import Path
 
-from leftfold.actors import App, Command, Context, actor, handler, message
+from leftfold.actors import App, Command, Context, actor, handler, message, unchecked
 
 
 @message(id=950)
@@ -29,11 +29,12 @@ class Walker:
 
     @handler
     def step(self, command: Step, context: Context) -> Seen:
-        title = Path("/proc/self/cmdline").read_bytes().rstrip(b"\0").decode()
-        directory = Path(title.rpartition(" ")[2])
-        stray = directory / "stray"
-        self.value += 1 + (stray.read_text().count(context.key) if stray.exists() else 0)
-        self.hidden += (directory / "drift").exists()
+        with unchecked():
+            title = Path("/proc/self/cmdline").read_bytes().rstrip(b"\0").decode()
+            directory = Path(title.rpartition(" ")[2])
+            stray = directory / "stray"
+            self.value += 1 + (stray.read_text().count(context.key) if stray.exists() else 0)
+            self.hidden += (directory / "drift").exists()
         return Seen(value=self.value)
 
 

@@ -1,0 +1,313 @@
+/* Hands some calls that a handler makes to Python (handler_calls.py), which refuses them or computes their result.
+ *
+ * A built-in function is intercepted in its PyMethodDef, and `**` in the slot of `float`. So the objects stay the same,
+ * and it does not matter under which name a module has imported them, or when. Outside of handlers, and in other
+ * threads, the call goes straight on to the original. A handler that makes no such call pays for setting `running`.
+ *
+ * The stable ABI can read these places and cannot write them. So this file declares how two of CPython's objects begin,
+ * and compares what it finds there with what the ABI says, before it writes.
+ */
+#include "module.h"
+
+struct function_object {
+    PyObject_HEAD
+    PyMethodDef *definition;
+};
+
+struct number_methods {
+    void *before[5];
+    ternaryfunc power;
+};
+
+struct type_object {
+    PyObject_VAR_HEAD
+    void *before[9];
+    struct number_methods *number;
+    void *sequence, *mapping;
+    hashfunc hash;
+};
+
+struct intercepted {
+    PyMethodDef *definition, original;
+    int mode;
+    PyObject *substitute; /* is called with the original and its arguments */
+    PyObject *only_self;  /* the one object whose method is meant; NULL: any */
+};
+
+enum { INTERCEPTED_MAX = 100 };
+
+static struct intercepted functions[INTERCEPTED_MAX];
+static size_t functions_count;
+static hashfunc original_hash;
+static ternaryfunc original_power;
+static PyObject *power_substitute;
+
+/* The handler that runs in this thread. */
+static __thread struct running {
+    int mode;          /* 0: none does, or nothing of it is intercepted */
+    PyObject *refusal; /* the first one, which counts even if the handler catches it */
+} running;
+
+PyObject *call_in_mode(int mode, PyObject *call, PyObject *instance, PyObject *message, PyObject *context)
+{
+    if (!mode)
+        return PyObject_CallFunctionObjArgs(call, instance, message, context, NULL);
+    struct running *volatile here = &running; /* volatile: else its address is looked up again at each use */
+    struct running outer = *here;
+    int was_collecting = PyGC_Disable(); /* what finalizers of others' garbage do is not the handler's doing */
+    *here = (struct running){.mode = mode};
+    PyObject *new_result = PyObject_CallFunctionObjArgs(call, instance, message, context, NULL);
+    PyObject *new_refusal = here->refusal;
+    *here = outer;
+    if (was_collecting)
+        PyGC_Enable();
+    if (!new_refusal)
+        return new_result;
+    if (new_result || !(PyErr_ExceptionMatches(PyExc_MemoryError) || PyErr_ExceptionMatches(PyExc_KeyboardInterrupt))) {
+        Py_XDECREF(new_result);
+        PyErr_SetObject((PyObject *)Py_TYPE(new_refusal), new_refusal);
+    }
+    Py_DECREF(new_refusal);
+    return NULL;
+}
+
+/* Call Python, with nothing intercepted meanwhile. Takes the reference; NULL: an exception is set. */
+static PyObject *call_plainly(PyObject *function, PyObject *new_arguments, PyObject *named)
+{
+    if (!new_arguments)
+        return NULL;
+    int mode = running.mode;
+    running.mode = 0;
+    PyObject *new_result = PyObject_Call(function, new_arguments, named);
+    running.mode = mode;
+    Py_DECREF(new_arguments);
+    return new_result;
+}
+
+/* Built-in functions */
+
+static int applies(const struct intercepted *function, PyObject *self)
+{
+    return (running.mode & function->mode) && (!function->only_self || function->only_self == self);
+}
+
+static PyObject *substitute(struct intercepted *function, PyObject *self, PyObject *const *arguments, Py_ssize_t count,
+                            PyObject *names)
+{
+    PyObject *new_original = PyCFunction_New(&function->original, self);
+    PyObject *new_named = new_original ? PyDict_New() : NULL;
+    PyObject *new_arguments = new_named ? PyTuple_New(1 + count) : NULL;
+    for (Py_ssize_t at = 0; new_arguments && at <= count; at++)
+        PyTuple_SetItem(new_arguments, at, Py_NewRef(at ? arguments[at - 1] : new_original));
+    for (Py_ssize_t at = 0; new_arguments && names && at < PyTuple_Size(names); at++)
+        if (PyDict_SetItem(new_named, PyTuple_GetItem(names, at), arguments[count + at]) < 0)
+            Py_CLEAR(new_arguments);
+    PyObject *new_result = call_plainly(function->substitute, new_arguments, new_named);
+    Py_XDECREF(new_named);
+    Py_XDECREF(new_original);
+    return new_result;
+}
+
+/* METH_NOARGS, METH_O and METH_VARARGS */
+__attribute__((noinline)) static PyObject *call_simple(struct intercepted *function, PyObject *self, PyObject *given)
+{
+    if (!applies(function, self))
+        return function->original.ml_meth(self, given);
+    if (!(function->original.ml_flags & METH_VARARGS))
+        return substitute(function, self, &given, given != NULL, NULL);
+    PyObject *new_first = Py_BuildValue("(N)", PyCFunction_New(&function->original, self));
+    PyObject *new_arguments = new_first ? PySequence_Concat(new_first, given) : NULL;
+    Py_XDECREF(new_first);
+    return call_plainly(function->substitute, new_arguments, NULL);
+}
+
+typedef PyObject *(*fast_function)(PyObject *, PyObject *const *, Py_ssize_t);
+typedef PyObject *(*named_function)(PyObject *, PyObject *const *, Py_ssize_t, PyObject *);
+#define CAST(type, function) ((type)(void (*)(void))(function))
+
+/* METH_FASTCALL, with and without METH_KEYWORDS */
+__attribute__((noinline)) static PyObject *call_fast(struct intercepted *function, PyObject *self,
+                                                     PyObject *const *arguments, Py_ssize_t count, PyObject *names)
+{
+    if (applies(function, self))
+        return substitute(function, self, arguments, count, names);
+    if (function->original.ml_flags & METH_KEYWORDS)
+        return CAST(named_function, function->original.ml_meth)(self, arguments, count, names);
+    return CAST(fast_function, function->original.ml_meth)(self, arguments, count);
+}
+
+/* A C function is not told as which one it was called. So each of `functions` has entry points of its own. */
+#define TEN(X, n) X(n##0) X(n##1) X(n##2) X(n##3) X(n##4) X(n##5) X(n##6) X(n##7) X(n##8) X(n##9)
+#define HUNDRED(X) TEN(X, ) TEN(X, 1) TEN(X, 2) TEN(X, 3) TEN(X, 4) TEN(X, 5) TEN(X, 6) TEN(X, 7) TEN(X, 8) TEN(X, 9)
+#define DEFINE(n)                                                                                                      \
+    static PyObject *simple_##n(PyObject *self, PyObject *given) { return call_simple(&functions[n], self, given); }   \
+    static PyObject *fast_##n(PyObject *self, PyObject *const *arguments, Py_ssize_t count)                            \
+    {                                                                                                                  \
+        return call_fast(&functions[n], self, arguments, count, NULL);                                                 \
+    }                                                                                                                  \
+    static PyObject *named_##n(PyObject *self, PyObject *const *arguments, Py_ssize_t count, PyObject *names)          \
+    {                                                                                                                  \
+        return call_fast(&functions[n], self, arguments, count, names);                                                \
+    }
+#define LIST(n) {simple_##n, CAST(PyCFunction, fast_##n), CAST(PyCFunction, named_##n)},
+
+HUNDRED(DEFINE)
+static const struct {
+    PyCFunction simple, fast, named;
+} entry_points[INTERCEPTED_MAX] = {HUNDRED(LIST)};
+
+/* NULL: there is none for these flags. */
+static PyCFunction entry_point(size_t number, int flags)
+{
+    switch (flags & ~METH_CLASS) {
+    case METH_NOARGS:
+    case METH_O:
+    case METH_VARARGS:
+        return entry_points[number].simple;
+    case METH_FASTCALL:
+        return entry_points[number].fast;
+    case METH_FASTCALL | METH_KEYWORDS:
+        return entry_points[number].named;
+    default:
+        return NULL;
+    }
+}
+
+static struct intercepted *find(const PyMethodDef *definition)
+{
+    for (size_t at = 0; at < functions_count; at++)
+        if (functions[at].definition == definition)
+            return &functions[at];
+    return NULL;
+}
+
+/* A function's hash follows from the address of its code, and must stay: sets such as os.supports_fd hold functions. */
+static Py_hash_t hash_as_before(PyObject *object)
+{
+    struct function_object *function = (struct function_object *)object;
+    struct intercepted *found = find(function->definition);
+    if (!found)
+        return original_hash(object);
+    function->definition = &found->original;
+    Py_hash_t hash = original_hash(object);
+    function->definition = found->definition;
+    return hash;
+}
+
+static PyObject *unknown_python(PyObject *object)
+{
+    return PyErr_Format(PyExc_RuntimeError, "leftfold cannot intercept %R in this Python: use an older one", object);
+}
+
+static PyObject *intercept(PyObject *module, PyObject *arguments)
+{
+    (void)module;
+    PyObject *object, *instead, *only_self = NULL;
+    int mode;
+    if (!PyArg_ParseTuple(arguments, "O!iO|O", &PyCFunction_Type, &object, &mode, &instead, &only_self))
+        return NULL;
+    PyMethodDef *definition = ((struct function_object *)object)->definition;
+    if (find(definition))
+        Py_RETURN_NONE;
+    struct type_object *type = (struct type_object *)Py_TYPE(object);
+    PyCFunction entry = functions_count < INTERCEPTED_MAX ? entry_point(functions_count, definition->ml_flags) : NULL;
+    if (!entry || definition->ml_meth != PyCFunction_GetFunction(object) ||
+        (void *)type->hash != PyType_GetSlot(&PyCFunction_Type, Py_tp_hash))
+        return unknown_python(object);
+    if (!original_hash) {
+        original_hash = type->hash;
+        type->hash = hash_as_before;
+    }
+    functions[functions_count++] =
+        (struct intercepted){definition, *definition, mode, Py_NewRef(instead), Py_XNewRef(only_self)};
+    definition->ml_meth = entry;
+    Py_RETURN_NONE;
+}
+
+/* `**` */
+
+static PyObject *power(PyObject *base, PyObject *exponent, PyObject *modulus)
+{
+    PyObject *new_result = original_power(base, exponent, modulus);
+    if (!(running.mode & PORTABLE_FLOATS) || !new_result || !PyFloat_CheckExact(new_result))
+        return new_result;
+    Py_DECREF(new_result);
+    double x = PyFloat_AsDouble(base), y = PyFloat_AsDouble(exponent);
+    if (PyErr_Occurred())
+        return NULL;
+    /* The most frequent powers are operations that all processors round alike. */
+    if (y == 2)
+        return PyFloat_FromDouble(x * x);
+    if (y == 0.5 && x > 0)
+        return PyFloat_FromDouble(sqrt(x));
+    return call_plainly(power_substitute, Py_BuildValue("dd", x, y), NULL);
+}
+
+static PyObject *intercept_power(PyObject *module, PyObject *instead)
+{
+    (void)module;
+    if (original_power)
+        Py_RETURN_NONE;
+    void *volatile type = &PyFloat_Type; /* volatile: the compiler must assume nothing about its layout */
+    struct number_methods *methods = ((struct type_object *)type)->number;
+    if (!methods || (void *)methods->power != PyType_GetSlot(type, Py_nb_power))
+        return unknown_python(type);
+    power_substitute = Py_NewRef(instead);
+    original_power = methods->power;
+    methods->power = power;
+    Py_RETURN_NONE;
+}
+
+/* For Python */
+
+static PyObject *if_checked(PyObject *module, PyObject *const *arguments, Py_ssize_t count)
+{
+    (void)module;
+    if (count != 3)
+        return PyErr_Format(PyExc_TypeError, "it takes three arguments");
+    PyObject *check = running.mode & CHECKED_CALLS ? PyDict_GetItem(arguments[0], arguments[1]) : NULL;
+    if (!check)
+        Py_RETURN_NONE;
+    return call_plainly(check, PyTuple_Pack(2, arguments[1], arguments[2]), NULL);
+}
+
+static PyObject *swap_call_mode(PyObject *module, PyObject *arguments)
+{
+    (void)module;
+    int before = running.mode;
+    return PyArg_ParseTuple(arguments, "i", &running.mode) ? PyLong_FromLong(before) : NULL;
+}
+
+static PyObject *fail_handler(PyObject *module, PyObject *refusal)
+{
+    (void)module;
+    if (!running.refusal)
+        running.refusal = Py_NewRef(refusal);
+    Py_RETURN_NONE;
+}
+
+static PyObject *create_in_mode(PyObject *module, PyObject *arguments)
+{
+    (void)module;
+    int mode;
+    PyObject *class;
+    return PyArg_ParseTuple(arguments, "iO", &mode, &class) ? call_in_mode(mode, class, NULL, NULL, NULL) : NULL;
+}
+
+static PyMethodDef methods[] = {
+    {"intercept", intercept, METH_VARARGS,
+     "(built-in function, mode, substitute[, the only self]): in this mode, substitute(original, ...) is called."},
+    {"intercept_power", intercept_power, METH_O, "(substitute): it computes `**` of two floats, in PORTABLE_FLOATS."},
+    {"if_checked", CAST(PyCFunction, if_checked), METH_FASTCALL,
+     "(checks by event, event, details): in CHECKED_CALLS, call check(event, details), if there is one."},
+    {"swap_call_mode", swap_call_mode, METH_VARARGS, "(mode): set it for this thread; returns the one before."},
+    {"fail_handler", fail_handler, METH_O, "(exception): the running handler ends with it, whatever it does next."},
+    {"create_in_mode", create_in_mode, METH_VARARGS, "(mode, class): an instance, made as in a handler."},
+    {NULL, NULL, 0, NULL},
+};
+
+int add_handler_calls(PyObject *module)
+{
+    return PyModule_AddFunctions(module, methods) == 0 && PyModule_AddIntMacro(module, PORTABLE_FLOATS) == 0 &&
+           PyModule_AddIntMacro(module, CHECKED_CALLS) == 0;
+}
