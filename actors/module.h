@@ -21,6 +21,18 @@ struct sessions_object {
     int64_t timeout_ns;
 };
 
+/* The handler that runs in a thread. */
+struct running_handler {
+    int mode;          /* 0: none does, or nothing of it is intercepted */
+    PyObject *refusal; /* the first one, which counts even if the handler catches it */
+};
+
+/* A thread between begin_handlers and end_handlers. */
+struct handler_thread {
+    struct running_handler *running; /* NULL: there is none */
+    int was_collecting;
+};
+
 struct handler_times {
     PyObject_HEAD
     Py_buffer words;
@@ -28,6 +40,7 @@ struct handler_times {
     uint32_t until;  /* calls until one is timed again */
     uint32_t chance;
     int mode;        /* in which handlers are called: see call_in_mode */
+    struct handler_thread thread; /* while the commands of an entry run */
 };
 
 struct retained_events {
@@ -72,6 +85,20 @@ enum { PORTABLE_FLOATS = 1, CHECKED_CALLS = 2 };
 /* Call with the arguments up to the first NULL; a new reference, or NULL with what it raised or was refused. */
 PyObject *call_in_mode(int mode, PyObject *call, PyObject *instance, PyObject *message, PyObject *context);
 int add_handler_calls(PyObject *module);
+/* The parts of call_in_mode, for many calls in a row. No garbage is collected from begin to end. */
+struct handler_thread begin_handlers(void);
+void end_handlers(struct handler_thread *thread);
+PyObject *end_refused(PyObject *new_result);
+
+static inline PyObject *call_in_thread(struct running_handler *running, int mode, PyObject *call, PyObject *instance,
+                                       PyObject *message, PyObject *context)
+{
+    int outer = running->mode;
+    running->mode = mode;
+    PyObject *new_result = PyObject_CallFunctionObjArgs(call, instance, message, context, NULL);
+    running->mode = outer;
+    return running->refusal ? end_refused(new_result) : new_result;
+}
 
 /* handler_times.c */
 

@@ -112,8 +112,11 @@ static PyObject *loop_apply(PyObject *object, PyObject *arguments)
         PyErr_SetString(PyExc_TypeError, "skips is a set or None");
     } else {
         struct execution execution = {.index = index, .time_ns = time_ns, .clock_ns = clock_ns};
+        struct handler_thread *thread = &((struct handler_times *)self->handlers)->thread;
         self->running = 1;
+        *thread = begin_handlers();
         done = apply_slots(self, &execution, body.buf, (size_t)body.len, skips);
+        end_handlers(thread);
         self->sessions->table.current = NULL;
         self->running = 0;
     }

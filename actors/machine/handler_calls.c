@@ -42,27 +42,33 @@ static hashfunc original_hash;
 static ternaryfunc original_power;
 static PyObject *power_substitute;
 
-/* The handler that runs in this thread. */
-static __thread struct running {
-    int mode;          /* 0: none does, or nothing of it is intercepted */
-    PyObject *refusal; /* the first one, which counts even if the handler catches it */
-} running;
+static __thread struct running_handler running;
+
+struct handler_thread begin_handlers(void)
+{
+    /* What finalizers of others' garbage do is not a handler's doing. */
+    return (struct handler_thread){.running = &running, .was_collecting = PyGC_Disable()};
+}
+
+void end_handlers(struct handler_thread *thread)
+{
+    thread->running = NULL;
+    if (thread->was_collecting)
+        PyGC_Enable();
+}
 
 PyObject *call_in_mode(int mode, PyObject *call, PyObject *instance, PyObject *message, PyObject *context)
 {
-    if (!mode)
-        return PyObject_CallFunctionObjArgs(call, instance, message, context, NULL);
-    struct running *volatile here = &running; /* volatile: else its address is looked up again at each use */
-    struct running outer = *here;
-    int was_collecting = PyGC_Disable(); /* what finalizers of others' garbage do is not the handler's doing */
-    *here = (struct running){.mode = mode};
-    PyObject *new_result = PyObject_CallFunctionObjArgs(call, instance, message, context, NULL);
-    PyObject *new_refusal = here->refusal;
-    *here = outer;
-    if (was_collecting)
-        PyGC_Enable();
-    if (!new_refusal)
-        return new_result;
+    struct handler_thread thread = begin_handlers();
+    PyObject *new_result = call_in_thread(thread.running, mode, call, instance, message, context);
+    end_handlers(&thread);
+    return new_result;
+}
+
+PyObject *end_refused(PyObject *new_result)
+{
+    PyObject *new_refusal = running.refusal;
+    running.refusal = NULL;
     if (new_result || !(PyErr_ExceptionMatches(PyExc_MemoryError) || PyErr_ExceptionMatches(PyExc_KeyboardInterrupt))) {
         Py_XDECREF(new_result);
         PyErr_SetObject((PyObject *)Py_TYPE(new_refusal), new_refusal);

@@ -35,19 +35,29 @@ static uint32_t distance(struct handler_times *self)
     return 1 + self->chance % DISTANCES;
 }
 
+static inline PyObject *call_untimed(struct handler_times *self, PyObject *call, PyObject *instance, PyObject *message,
+                                     PyObject *context)
+{
+    if (!self->mode)
+        return PyObject_CallFunctionObjArgs(call, instance, message, context, NULL);
+    if (self->thread.running)
+        return call_in_thread(self->thread.running, self->mode, call, instance, message, context);
+    return call_in_mode(self->mode, call, instance, message, context);
+}
+
 PyObject *call_handler(struct handler_times *self, size_t row, PyObject *call, PyObject *instance, PyObject *message,
                        PyObject *context)
 {
     if (!self->rows)
-        return call_in_mode(self->mode, call, instance, message, context);
+        return call_untimed(self, call, instance, message, context);
     uint64_t *words = (uint64_t *)self->words.buf + row * ROW_WORDS;
     add(&words[CALLS], 1);
     if (words[CALLS] > FIRST_TIMED && --self->until)
-        return call_in_mode(self->mode, call, instance, message, context);
+        return call_untimed(self, call, instance, message, context);
     self->until = distance(self);
     uint64_t untimed = words[CALLS] - words[TIMED];
     int64_t began_ns = now_ns();
-    PyObject *new_result = call_in_mode(self->mode, call, instance, message, context);
+    PyObject *new_result = call_untimed(self, call, instance, message, context);
     add(&words[TIMED_NS], (uint64_t)(now_ns() - began_ns) * untimed);
     add(&words[TIMED], untimed);
     return new_result;
