@@ -5,6 +5,7 @@ strings.py numbers.py bits.py hashes.py keys.py scans.py   the commands
 transactions.py  WATCH                                  scripts.py, lua.py   EVAL
 replies.py       Redis's replies as bytes               long_replies.py  replies of any size
 glob.py          the patterns of KEYS and SCAN          execution.py     what a command may need
+dumps.py         DUMP and RESTORE                       diagnostics.py   MEMORY and DEBUG
 
 One `Cache` actor holds 16 databases. What a client sends together becomes one command of the log,
 `Execute`, with several Redis commands; its reply is all their replies, as bytes. If all of them
@@ -151,6 +152,7 @@ class Cache:
     # When the timer is due, and its id. 0: there is none.
     timer_ms: int = 0
     timer: int = 0
+    # The next collection comes after this time, which is usually that of the last one.
     collected_ms: int = 0
     others: OtherDatabases = Factory(OtherDatabases)
     # The greatest number of a database that was used.
@@ -200,7 +202,9 @@ class Cache:
     @query
     def read(self, query: Read, context: Context) -> Replies:
         """Do commands that only read."""
-        time_ns = max(query.time_ns, context.time_ns)
+        time_ns = query.time_ns
+        if time_ns < context.time_ns:  # noqa: PLR1730 - max() would add a tenth to each GET
+            time_ns = context.time_ns
         return self.run(query.commands, time_ns, context, query.database, reads=True)
 
     @query
@@ -277,6 +281,13 @@ class Cache:
     def databases(self) -> list[Keyspace]:
         """All that were used."""
         return [self.database(number) for number in range(self.highest + 1)]
+
+    def collect_after(self, time_ms: int, context: Context | None) -> None:
+        """Free no expired keys up to this time."""
+        self.collected_ms = time_ms
+        if self.timer_ms and context is not None:
+            context.cancel_timer(self.timer)
+            self.timer_ms = 0
 
     def set_timer(self, context: Context) -> None:
         """Set the one timer to the time at which the next key expires."""

@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 from attrs import frozen
 
-from . import bits, hashes, keys, numbers, scans, scripts, strings, transactions
+from . import bits, diagnostics, dumps, hashes, keys, numbers, scans, scripts, strings, transactions
 from . import execution as databases
 from . import replies as resp
 from .execution import Execution
@@ -105,6 +105,10 @@ COMMANDS: dict[bytes, Entry] = {
     b"TOUCH": Entry(keys.exists, -2, True),
     b"TYPE": Entry(keys.type_, 2, True),
     b"OBJECT": Entry(keys.object_, -2, True),
+    b"DUMP": Entry(dumps.dump, 2, True),
+    b"RESTORE": Entry(dumps.restore, -4),
+    b"MEMORY": Entry(diagnostics.memory, -2, True),
+    b"DEBUG": Entry(None, -2, wide=diagnostics.debug),
     b"RENAME": Entry(keys.rename, 3),
     b"RENAMENX": Entry(keys.rename, 3),
     b"COPY": Entry(None, -3, wide=databases.copy),

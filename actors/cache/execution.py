@@ -50,7 +50,9 @@ class Execution:
             return resp.NOT_INTEGER
         if not -1 << 31 <= number < 1 << 31:
             return resp.FAR_INDEX
-        return self.cache.database(number) if 0 <= number < DATABASES else resp.BAD_INDEX
+        if not 0 <= number < DATABASES:
+            return resp.BAD_INDEX
+        return self.cache.database(number, reads=self.reads)
 
 
 def select(execution: Execution, arguments: list[bytes]) -> bytes:

@@ -8,11 +8,12 @@ The first part is in the command's own answer, so it is made at once, on all rep
 behind it are made when they are fetched; between two of them others are served.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from itertools import chain
 
 from attrs import define, field
 
-from .replies import LongReply, Reply
+from .replies import ITEM_BYTES, LongReply, Reply
 
 PART_BYTES = 48 << 10
 """The size of a part."""
@@ -22,6 +23,32 @@ KEPT_MS = 60_000
 """A rest that nobody has fetched from for so long is dropped."""
 QUERIES = 1 << 62
 """The number of the first query's rest; those of commands are below."""
+STEP_BYTES = 64 << 10
+"""After work on so many bytes others go first. It is more than an answer holds."""
+
+
+def in_steps(texts: Iterable[bytes]) -> Iterator[list[bytes]]:
+    """These texts, as many at a time as make one step of work."""
+    some: list[bytes] = []
+    size = 0
+    for text in texts:
+        some.append(text)
+        size += ITEM_BYTES + len(text)
+        if size >= STEP_BYTES:
+            yield some
+            some, size = [], 0
+    if some:
+        yield some
+
+
+def slow_reply(parts: Iterator[bytes], items: int) -> Reply:
+    """The reply that `parts` makes of so many items. What follows its first pause is made later."""
+    made: list[bytes] = []
+    for part in parts:
+        made.append(part)
+        if not part:
+            return LongReply(chain(made, parts), STEP_BYTES + items * ITEM_BYTES)
+    return b"".join(made)
 
 
 @define(eq=False)

@@ -13,9 +13,7 @@ SCRIPTS_MAX = 1_000
 REPLY_ITEMS_MAX = 100_000
 NO_SCRIPT = resp.error(b"NOSCRIPT No matching script. Please use EVAL.", b"")
 NOT_ALLOWED = resp.error(b"This Redis command is not allowed from script")
-REFUSED = frozenset(
-    (b"EVAL", b"EVALSHA", b"EVAL_RO", b"EVALSHA_RO", b"SCRIPT", b"WATCH", b"UNWATCH", b"EXEC")
-)
+REFUSED = frozenset(b"EVAL EVALSHA EVAL_RO EVALSHA_RO SCRIPT WATCH UNWATCH EXEC DEBUG".split())
 
 READ_ONLY = resp.error(b"Write commands are not allowed from read-only scripts.")
 

@@ -45,7 +45,7 @@ SHIPPED = {
         ("ledger", 1),
         ("tickets", 1),
         ("exchange", 1),
-        ("cache", 2),
+        ("cache", 3),
         ("webhook", 1),
     )
 }

@@ -3,6 +3,7 @@ only ours must hold."""
 
 import random
 import time
+import timeit
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, cast
@@ -46,9 +47,9 @@ key = st.sampled_from(KEYS)
 value = st.sampled_from(VALUES)
 option = st.sampled_from(OPTIONS)
 UNSTEADY = set(
-    b"SCAN HSCAN KEYS RANDOMKEY HRANDFIELD PTTL EXPIREAT PEXPIREAT TIME OBJECT EVAL EVALSHA EVAL_RO EVALSHA_RO SCRIPT WATCH UNWATCH INCRBYFLOAT HINCRBYFLOAT".split()
+    b"SCAN HSCAN KEYS RANDOMKEY HRANDFIELD PTTL EXPIREAT PEXPIREAT TIME OBJECT EVAL EVALSHA EVAL_RO EVALSHA_RO SCRIPT WATCH UNWATCH INCRBYFLOAT HINCRBYFLOAT DUMP MEMORY DEBUG".split()
 )
-"""Their answers depend on chance, time or the order of keys, they round, or the gateway changes the words."""
+"""Their answers depend on chance, time, the order of keys or how they are kept, they round, or the gateway changes the words."""
 NAMES = [
     *sorted(set(cache.COMMANDS) - UNSTEADY),
     b"NOSUCH",
@@ -335,3 +336,21 @@ def test_the_state_survives_a_snapshot_and_a_replay_is_the_same() -> None:
     store = again.instance(cache.Cache, 0)
     words = [[b"GET", b"s"], [b"GET", b"i"], [b"HGETALL", b"h"], [b"PTTL", b"s"]]
     assert run(store, words, folded.machine.state.time_ns // 1_000_000, reads=True).resp == before
+
+
+def test_a_step_of_a_scan_costs_the_same_among_many_keys() -> None:
+    def step_s(keys: int) -> float:
+        store = Cache()
+        store.keyspace.values = {b"%d" % number: 1 for number in range(keys)}
+        steps = timeit.repeat(
+            lambda: run(store, [[b"SCAN", b"0"]], reads=True), number=1, repeat=200
+        )
+        return min(steps)
+
+    assert step_s(200_000) < 5 * step_s(100)
+
+
+def test_a_query_that_selects_a_database_leaves_the_state_as_it_is() -> None:
+    store = Cache()
+
+    assert ours(store, [[b"SELECT", b"9"]], reads=True) == [resp.OK] and store.highest == 0

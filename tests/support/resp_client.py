@@ -98,7 +98,7 @@ class RespClient:
         return data
 
 
-def started_redis(directory: Path) -> Iterator[int]:
+def started_redis(directory: Path, *options: str) -> Iterator[int]:
     """Start a real Redis server; yields its port, and ends the server with the iterator."""
     server = shutil.which("redis-server")
     if server is None:
@@ -106,7 +106,18 @@ def started_redis(directory: Path) -> Iterator[int]:
     for _ in range(20):
         [port] = free_ports("127.0.0.1", 1)
         process = subprocess.Popen(
-            [server, "--port", str(port), "--bind", "127.0.0.1", "--save", "", "--dir", directory],
+            [
+                server,
+                "--port",
+                str(port),
+                "--bind",
+                "127.0.0.1",
+                "--save",
+                "",
+                "--dir",
+                directory,
+                *options,
+            ],
             stdout=subprocess.DEVNULL,
         )
         if _answers(process, port):

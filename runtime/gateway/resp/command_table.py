@@ -51,10 +51,15 @@ BUILTINS = (
     ("RESET", 1, False),
     ("ROLE", 1, False),
     ("SENTINEL", -2, False),
+    ("SAVE", 1, False),
+    ("BGSAVE", -1, False),
+    ("SHUTDOWN", -1, False),
 )
 """In the order of `enum resp_builtin` in resp_connection.h."""
 
 TRANSACTION = ("MULTI", "EXEC", "DISCARD")
+REPLACEABLE = frozenset(("SAVE", "BGSAVE", "SHUTDOWN", "DUMP", "RESTORE", "MEMORY", "DEBUG"))
+"""An app's own command of such a name takes the place of Redis's."""
 
 FOREIGN = {
     "lists": "BLMOVE BLMPOP BLPOP BRPOP BRPOPLPUSH LINDEX LINSERT LLEN LMOVE LMPOP LPOP LPOS LPUSH LPUSHX "
@@ -99,7 +104,7 @@ class CommandTable:
             )
         known = {name for name, _, _ in BUILTINS} | {name.decode() for name in cache.COMMANDS}
         for command in app.resp_commands.values():
-            if command.name in known:
+            if command.name in known - REPLACEABLE:
                 raise OperatorError(
                     f"{command.name} is a command of Redis: call yours {app.name.upper()}.{command.name}."
                 )
@@ -123,17 +128,22 @@ class CommandTable:
         lib.resp_set_peer(gateway, number, serves.encode(), resp.encode())
 
     def _rows(self) -> Iterator[dict[str, Any]]:
+        own = {command.name for command in self.commands}
         for number, (name, arity, queueable) in enumerate(BUILTINS, 1):
-            if self.cache or name not in TRANSACTION:
+            if name not in own and (self.cache or name not in TRANSACTION):
                 yield _row(name, arity, kind=lib.RESP_BUILTIN, builtin=number, queueable=queueable)
         if self.cache:
             for written, entry in cache.COMMANDS.items():
                 name = written.decode()
-                if name not in ("PING", "ECHO", "SELECT"):
+                if name not in ("PING", "ECHO", "SELECT", *own):
                     yield _row(
-                        name, entry.arity, kind=lib.RESP_CACHE, reads=entry.reads, queueable=True
+                        name,
+                        entry.arity,
+                        kind=lib.RESP_CACHE,
+                        reads=entry.reads,
+                        scans=name in ("SCAN", "HSCAN"),
+                        queueable=True,
                     )
-            own = {command.name for command in self.commands}
             for kind, names in FOREIGN.items():
                 fields = [{"name": kind.encode()}]
                 for name in set(names.split()) - own:

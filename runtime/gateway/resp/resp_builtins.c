@@ -3,6 +3,8 @@
 #include "resp_clients.h"
 #include "connections.h"
 #include <ctype.h>
+#include <fnmatch.h>
+#include <strings.h>
 
 int word_is(const struct resp_word *word, const char *text)
 {
@@ -155,7 +157,8 @@ static void command(const struct resp_client *client, const struct resp_request 
 }
 
 /* The parameters that clients and tools ask for. Those that can be set say how Redis keeps small
- * values, which nobody notices here, so they stay as they are. */
+ * values, which nobody notices here, so they stay as they are. The others accept the value that
+ * they have. */
 static const struct { const char *name, *value; int settable; } PARAMETERS[] = {
     {"SAVE", "", 0},
     {"APPENDONLY", "yes", 0},
@@ -165,6 +168,7 @@ static const struct { const char *name, *value; int settable; } PARAMETERS[] = {
     {"MAXMEMORY-POLICY", "noeviction", 0},
     {"TIMEOUT", "0", 0},
     {"NOTIFY-KEYSPACE-EVENTS", "", 0},
+    {"SANITIZE-DUMP-PAYLOAD", "yes", 0},
     {"HASH-MAX-LISTPACK-ENTRIES", "512", 1},
     {"HASH-MAX-LISTPACK-VALUE", "64", 1},
     {"HASH-MAX-ZIPLIST-ENTRIES", "512", 1},
@@ -172,14 +176,33 @@ static const struct { const char *name, *value; int settable; } PARAMETERS[] = {
 };
 enum { PARAMETERS_COUNT = sizeof PARAMETERS / sizeof *PARAMETERS };
 
+static int accepts(uint32_t parameter, const struct resp_word *value)
+{
+    const char *present = PARAMETERS[parameter].value;
+    return PARAMETERS[parameter].settable ||
+           (value->length == strlen(present) &&
+            strncasecmp((const char *)value->at, present, value->length) == 0);
+}
+
+/* Whether a pattern, in any case, matches this name in upper case. */
+static int matches(const struct resp_word *pattern, const char *name)
+{
+    char upper[RESP_NAME_MAX] = {0};
+    if (pattern->length >= sizeof upper)
+        return 0;
+    for (uint32_t i = 0; i < pattern->length; i++)
+        upper[i] = (char)toupper(pattern->at[i]);
+    return fnmatch(upper, name, 0) == 0;
+}
+
 static void set_parameters(const struct resp_request *request, struct text *answer)
 {
     const struct resp_word *words = request->words;
     for (uint32_t at = 2; at < request->count; at += 2) {
         int settable = 0;
-        for (uint32_t known = 0; known < PARAMETERS_COUNT; known++)
-            settable |= PARAMETERS[known].settable && word_is(&words[at], PARAMETERS[known].name);
-        if (settable && at + 1 < request->count)
+        for (uint32_t known = 0; known < PARAMETERS_COUNT && at + 1 < request->count; known++)
+            settable |= word_is(&words[at], PARAMETERS[known].name) && accepts(known, &words[at + 1]);
+        if (settable)
             continue;
         text_print(answer, "-ERR CONFIG SET failed: '");
         text_quote(answer, words[at].at, words[at].length, 64, 0);
@@ -203,8 +226,7 @@ static void config(const struct resp_client *client, const struct resp_request *
     }
     for (uint32_t known = 0; known < PARAMETERS_COUNT; known++) {
         for (uint32_t at = 2; at < request->count; at++) {
-            if (!word_is(&request->words[at], PARAMETERS[known].name) &&
-                !word_is(&request->words[at], "*"))
+            if (!matches(&request->words[at], PARAMETERS[known].name))
                 continue;
             found[count++] = known;
             break;
@@ -244,6 +266,16 @@ void resp_answer_builtin(struct gateway *gateway, struct resp_client *client, ui
     case BUILTIN_CONFIG: config(client, request, answer); break;
     case BUILTIN_RESET: reset(gateway, client, answer); break;
     case BUILTIN_AUTH: authenticate(gateway, client, request, answer); break;
+    case BUILTIN_SAVE: /* Replies are in order, and each write is on disk before its own. */
+        text_print(answer, "+OK\r\n");
+        break;
+    case BUILTIN_BGSAVE:
+        text_print(answer, "-ERR there is no RDB file: every write is on disk before its reply, and "
+                           "`leftfold backup` makes a copy\r\n");
+        break;
+    case BUILTIN_SHUTDOWN:
+        text_print(answer, "-ERR a client cannot stop a replica: send SIGTERM to `leftfold run`\r\n");
+        break;
     case BUILTIN_QUIT:
         client->close_after_reply = 1;
         text_print(answer, "+OK\r\n");

@@ -51,7 +51,8 @@ enum resp_value {
 enum resp_builtin {
     BUILTIN_PING = 1, BUILTIN_ECHO, BUILTIN_SELECT, BUILTIN_HELLO, BUILTIN_CLIENT, BUILTIN_COMMAND,
     BUILTIN_CONFIG, BUILTIN_INFO, BUILTIN_AUTH, BUILTIN_QUIT, BUILTIN_MULTI, BUILTIN_EXEC,
-    BUILTIN_DISCARD, BUILTIN_RESET, BUILTIN_ROLE, BUILTIN_SENTINEL
+    BUILTIN_DISCARD, BUILTIN_RESET, BUILTIN_ROLE, BUILTIN_SENTINEL, BUILTIN_SAVE, BUILTIN_BGSAVE,
+    BUILTIN_SHUTDOWN
 };
 
 struct resp_field { uint32_t name_bytes, value; uint8_t name[64]; };
@@ -64,6 +65,7 @@ struct resp_command {
     uint32_t words_max;  /* 0: no limit */
     uint32_t kind;
     uint32_t reads;
+    uint32_t scans;      /* takes one step in a query, but all of them in a command of the log */
     uint32_t queueable;  /* allowed between MULTI and EXEC */
     uint32_t builtin;    /* an enum resp_builtin, if `kind` is RESP_BUILTIN */
     uint32_t message_id, version;

@@ -257,11 +257,14 @@ static enum taken add_cache(struct gateway *gateway, struct resp_client *client,
         text_print(next_reply(client), "+OK\r\n");
         return TAKEN;
     }
+    if (command->scans && turn->cache && turn->cache->type == WIRE_COMMAND)
+        return NEXT_TURN;
     enum taken taken = cache_part(gateway, client, turn, packed_bound(request) + EXEC_BYTES,
                                   (int)command->reads, &part);
     if (taken != TAKEN)
         return taken;
     part->count++;
+    turn->queries |= (int)command->scans; /* No write may join it. */
     if (!watches && !ends) {
         pack_command(&part->payload, command, request);
         return TAKEN;

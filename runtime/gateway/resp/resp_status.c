@@ -68,7 +68,7 @@ void resp_write_address(const struct connection *connection, int own, char *to)
 struct status {
     int leads;
     char host[RESP_ADDRESS_MAX];  /* the leader's; empty: there is none that is known */
-    const char *port;
+    char port[8];
     uint32_t others;              /* replicas that this one is linked to */
 };
 
@@ -76,7 +76,7 @@ static struct status status_of(const struct connection *connection, int leads,
                                const uint8_t *leader, uint32_t leader_bytes)
 {
     const struct resp_client *client = connection->client;
-    struct status status = {.leads = leads, .port = ""};
+    struct status status = {.leads = leads};
     if (leads) {
         resp_write_address(connection, 1, status.host);
     } else if (leader_bytes) {
@@ -86,7 +86,7 @@ static struct status status_of(const struct connection *connection, int leads,
     char *colon = strrchr(status.host, ':');
     if (colon) {
         *colon = 0;
-        status.port = colon + 1;
+        snprintf(status.port, sizeof status.port, "%.7s", colon + 1);
     }
     for (uint32_t at = 0; at < RESP_PEERS_MAX; at++)
         status.others += *client->server->peers[at].serves != 0;

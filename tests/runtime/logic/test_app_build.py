@@ -117,7 +117,7 @@ SHIPPED_CODE = {
     "ledger": "7ebc67f4579cd0bd",
     "tickets": "8945ee1aadf621d1",
     "exchange": "2f94dd0f00530350",
-    "cache": "166a7dcc82c8a00c",
+    "cache": "4d856b396f07cfc1",
 }
 
 

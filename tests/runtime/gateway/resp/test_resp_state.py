@@ -1,9 +1,17 @@
 """What a connection keeps between its commands: its database, its watch, its transaction."""
 
+import time
+
+import pytest
+from replica import wait_until
 from resp_client import encoded
 from socketless_resp import SocketlessRespClients
 
+from leftfold.actors import App
+from leftfold.actors.cache import Cache
 from leftfold.actors.cache import app as cache
+from leftfold.actors.ledger import Deposit, Ledger
+from leftfold.runtime.gateway.resp.command_table import REPLACEABLE
 
 CLOSED = 3
 
@@ -154,3 +162,66 @@ def test_addresses_with_a_user_and_a_password_work_as_with_redis() -> None:
     assert clients.ask(one, said("AUTH default any", "AUTH other secret", "AUTH default secret")) == [
         wrong, wrong, b"+OK\r\n",
     ]  # fmt: skip
+
+
+@pytest.mark.parametrize(("fill", "scan"), [("MSET", "SCAN 0"), ("HSET h", "HSCAN h 0")])
+def test_a_scan_takes_one_step_between_the_writes_of_a_pipeline(fill: str, scan: str) -> None:
+    clients = SocketlessRespClients(cache)
+    pairs = " ".join(f"k{number} v" for number in range(100))
+    replies = clients.ask(clients.connect(), said(f"{fill} {pairs}", scan, "FLUSHALL", scan))
+
+    assert [reply.count(b"\nk") for reply in replies] == [0, 10, 0, 0]
+
+
+def test_save_is_answered_after_the_writes_before_it() -> None:
+    clients = SocketlessRespClients(cache)
+    one = clients.connect()
+    clients.send(one, said("INCR n", "SAVE"))
+
+    assert clients.take(one) == b""
+    assert clients.settle(one) == [b":1\r\n", b"+OK\r\n"]
+    assert clients.ask(one, said("MULTI", "SAVE", "EXEC"))[-1].startswith(b"-EXECABORT")
+
+
+def test_what_would_have_no_effect_is_refused() -> None:
+    clients = SocketlessRespClients(cache)
+    one = clients.connect()
+    for line in (
+        "BGSAVE", "SHUTDOWN", "DEBUG RELOAD", "MEMORY PURGE", "CONFIG SET appendonly no",
+        "CONFIG SET appendonly yes maxmemory 1", "CONFIG SET appendonly yes save",
+    ):  # fmt: skip
+        assert clients.ask(one, said(line))[0].startswith(b"-ERR"), line
+    assert clients.ask(one, said("CONFIG SET appendonly YES maxmemory 0", "CONFIG GET append*")) == [
+        b"+OK\r\n", encoded(b"appendonly", b"yes", b"appendfsync", b"always"),
+    ]  # fmt: skip
+
+
+@pytest.mark.parametrize("name", sorted(REPLACEABLE))
+def test_an_app_may_take_some_names_of_redis_for_itself(name: str) -> None:
+    clients = SocketlessRespClients(App(actors=[Cache, Ledger], resp={name: Deposit}))
+
+    assert b":5\r\n" in clients.ask(clients.connect(), said(f"{name} bank ann 5"))[0]
+
+
+def test_no_word_of_a_client_adds_a_line_to_a_reply() -> None:
+    clients = SocketlessRespClients(cache)
+    one = clients.connect()
+    for line in (
+        "#", "NOSUCH #", "HELLO 2 #", "CLIENT #", "CLIENT SETNAME #", "CLIENT SETINFO # #",
+        "CLIENT KILL TYPE #", "CLIENT LIST TYPE #", "CONFIG #", "CONFIG SET # #", "COMMAND #",
+        "SENTINEL #", "EXPIRE k 1 #", "OBJECT #", "SCRIPT #", "MEMORY #", "DEBUG #",
+        "EVAL return{err=ARGV[1]} 0 #", "EVAL return{ok=ARGV[1]} 0 #", "EVAL error(ARGV[1]) 0 #",
+    ):  # fmt: skip
+        words = [word.replace(b"#", b"x\r\n+OK") for word in line.encode().split()]
+        assert len(clients.ask(one, encoded(*words))) == 1, line
+
+
+def test_a_key_expires_for_readers_while_the_log_stands_still() -> None:
+    """As it does on a low disk, where no timer fires."""
+    clients = SocketlessRespClients(cache)
+    one = clients.connect()
+    deadline_ms = time.time_ns() // 1_000_000 + 50
+    clients.ask(one, said(f"SET k v PXAT {deadline_ms}"))
+
+    wait_until(lambda: clients.ask(one, said("GET k")) == [b"$-1\r\n"], "the key has expired")
+    assert clients.ask(one, said("TTL k", "KEYS *")) == [b":-2\r\n", b"*0\r\n"]

@@ -1,0 +1,185 @@
+"""Keys move between a real Redis and the cache, both ways, and both have the same digests of them.
+MEMORY and DEBUG do what they say."""
+
+import random
+import tracemalloc
+from collections.abc import Iterator
+
+import pytest
+from resp_client import RespClient, started_redis
+
+from leftfold.actors.cache import Cache, Execute, More, app, dumps
+from leftfold.actors.cache import replies as resp
+from leftfold.actors.cache.diagnostics import HOLD_MS
+from leftfold.actors.testing import Folded
+
+NUMBERS = [b"%d" % n for bits in range(65) for n in (2**bits - 1, -(2**bits))]
+SIZES = (0, 63, 64, 125, 126, 4095, 4096, 16_377, 16_378, 16_379, 16_384, 70_000)
+TEXTS = [random.Random(size).randbytes(size) for size in SIZES]
+COMPRESSIBLE = [b"x" * 5000, b"abc" * 99, b" ".join(NUMBERS * 3)]
+VALUES = NUMBERS + TEXTS + COMPRESSIBLE
+
+
+@pytest.fixture(scope="module")
+def redis(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RespClient]:
+    """A client of a real Redis."""
+    for port in started_redis(tmp_path_factory.mktemp("redis"), "--enable-debug-command", "local"):
+        with RespClient(port) as client:
+            yield client
+
+
+def ask(folded: Folded, *words: bytes) -> bytes:
+    """The whole reply to one command."""
+    replies = folded.ask(0, Execute([[*words]]))
+    found = replies.resp
+    while replies.rest:
+        replies = folded.ask(0, More(replies.rest))
+        found += replies.resp
+    return found
+
+
+def content(bulk: bytes) -> bytes:
+    """The bytes of a reply that is a string."""
+    return bulk.partition(b"\r\n")[2][:-2]
+
+
+def sealed(body: bytes) -> bytes:
+    """A dump with a right checksum."""
+    body += b"\x09\0"
+    return body + dumps.checksum(body).to_bytes(8, "little")
+
+
+def move_both_ways(redis: RespClient, folded: Folded) -> None:
+    """Bring Redis's key `k` here and back, and compare it at each place."""
+    digests = (b"DEBUG", b"DIGEST-VALUE", b"k", b"none")
+    before = redis.ask(*digests)
+    theirs = content(redis.ask(b"DUMP", b"k"))
+    assert ask(folded, b"RESTORE", b"k", b"0", theirs, b"REPLACE") == resp.OK
+    assert ask(folded, *digests) == before
+    ours = content(ask(folded, b"DUMP", b"k"))
+    assert redis.ask(b"RESTORE", b"k", b"0", ours, b"REPLACE") == resp.OK
+    assert redis.ask(*digests) == before
+
+
+def test_strings_move_between_redis_and_the_cache(redis: RespClient) -> None:
+    folded = Folded(app)
+    for value in VALUES:
+        redis.ask(b"SET", b"k", value)
+        move_both_ways(redis, folded)
+        assert content(ask(folded, b"GET", b"k")) == value
+
+
+@pytest.mark.parametrize(("limit", "form"), [(b"1000000", b"listpack"), (b"0", b"hashtable")])
+def test_hashes_move_between_redis_and_the_cache(
+    redis: RespClient, limit: bytes, form: bytes
+) -> None:
+    redis.ask(b"CONFIG", b"SET", b"hash-max-listpack-value", limit)
+    redis.ask(b"DEL", b"k")
+    for number, value in enumerate(VALUES):
+        redis.ask(b"HSET", b"k", b"f%d" % number, value)
+    assert content(redis.ask(b"OBJECT", b"ENCODING", b"k")) == form
+    move_both_ways(redis, Folded(app))
+
+
+def ziplist() -> bytes:
+    """A small hash as Redis 6 dumps it, without version and checksum."""
+    items = [b"\x01a", b"\xf1", b"\xfd", b"\xfe\x80", b"\x41\x2c" + b"x" * 300, b"\xc0ab"]
+    items += [b"\xf0ab\xff", b"\xd0abcd", b"\xe0abcdefgh", b"\0"]
+    body = last = b""
+    for item in items:
+        size = len(last)
+        last = (bytes([size]) if size < 254 else b"\xfe" + size.to_bytes(4, "little")) + item
+        body += last
+    size = len(body) + 11
+    head = size.to_bytes(4, "little") + (size - 1 - len(last)).to_bytes(4, "little") + b"\x0a\0"
+    return b"\x0d" + (1 << 14 | size).to_bytes(2) + head + body + b"\xff"
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        b"0", b"0 replace", b"900000 REPLACE", b"1 REPLACE ABSTTL", b"8000000000000 ABSTTL REPLACE",
+        b"-1 REPLACE", b"x REPLACE", b"0 REPLACE FREQ 5", b"0 FREQ 256", b"0 FREQ", b"0 FREQ x",
+        b"0 REPLACE IDLETIME 5", b"0 IDLETIME -1", b"0 IDLETIME 1 FREQ 1", b"0 OTHER 1",
+    ],
+)  # fmt: skip
+def test_restore_takes_its_options_as_redis_does(redis: RespClient, options: bytes) -> None:
+    folded = Folded(app)
+    folded.advance(seconds=1)
+    ttl, *others = options.split()
+    for words in (
+        (b"SET", b"k", b"v", b"EX", b"1000"),
+        (b"RESTORE", b"k", ttl, sealed(ziplist()), *others),
+        (b"DEBUG", b"DIGEST-VALUE", b"k"),
+    ):
+        assert ask(folded, *words) == redis.ask(*words)
+
+
+def test_a_damaged_dump_is_refused_and_changes_nothing(redis: RespClient) -> None:
+    redis.ask(b"CONFIG", b"SET", b"hash-max-listpack-value", b"64")
+    redis.ask(b"HSET", b"small", b"ab" * 30, *NUMBERS[:21])
+    chance, store = random.Random(1), Cache()
+
+    def restored(dumped: bytes) -> bytes:
+        store.keyspace.put(b"k", b"v")
+        reply = store.run([[b"RESTORE", b"k", b"0", dumped, b"REPLACE"]], 0).resp
+        assert reply == resp.OK or store.keyspace.values == {b"k": b"v"}
+        return reply
+
+    for body in (ziplist(), content(redis.ask(b"DUMP", b"small"))[:-10], b"\4\1\1f\1v"):
+        assert restored(b"\0" + sealed(body)[1:]) == dumps.BAD_CHECKSUM
+        for at in range(len(body)):
+            assert restored(sealed(body[:at])) == dumps.BAD_FORMAT
+            restored(sealed(body[:at] + chance.randbytes(1) + body[at + 1 :]))
+    assert restored(sealed(b"\4\0")) == restored(sealed(b"\4\2\1f\0\1f\0")) == dumps.BAD_FORMAT
+    assert restored(sealed(b"\2\1\1a")) == dumps.OTHER_TYPE
+    for size in (2 << 20, 17 << 20):
+        redis.ask(b"SETRANGE", b"long", b"%d" % size, b"x")
+        assert restored(content(redis.ask(b"DUMP", b"long"))) == resp.TOO_LONG
+
+
+@pytest.mark.parametrize("words", [[b"DUMP", b"h"], [b"DEBUG", b"DIGEST-VALUE", b"h"]])
+def test_others_may_change_a_large_hash_while_it_is_gone_through(words: list[bytes]) -> None:
+    folded = Folded(app)
+    ask(folded, b"HSET", b"h", *(b"%d" % number for number in range(6000)))
+    undisturbed = ask(folded, *words)
+    replies = folded.ask(0, Execute([words]))
+    found = replies.resp
+    assert replies.rest and ask(folded, b"HDEL", b"h", b"5998") == resp.ONE
+    while replies.rest:
+        replies = folded.ask(0, More(replies.rest))
+        found += replies.resp
+    assert found == undisturbed
+
+
+@pytest.mark.parametrize(
+    "line", [b"SET k# value#", b"SET k# value# EX 99", b"HSET k# field value#", b"HSET h f# value#"]
+)
+def test_memory_usage_is_near_what_python_takes(line: bytes) -> None:
+    store = Cache()
+    tracemalloc.start()
+    try:
+        for number in range(1000, 3000):
+            store.run([line.replace(b"#", b"%d" % number).split()], 0)
+        taken = tracemalloc.get_traced_memory()[0]
+    finally:
+        tracemalloc.stop()
+    replies = [store.run([[b"MEMORY", b"USAGE", key]], 0).resp for key in store.keyspace.values]
+
+    assert sum(int(reply[1:]) for reply in replies) == pytest.approx(taken, rel=0.35)
+    assert store.run([[b"MEMORY", b"USAGE", b"none", b"SAMPLES", b"0"]], 0).resp == resp.NIL
+
+
+@pytest.mark.parametrize("is_forgotten", [False, True])
+def test_the_freeing_of_expired_keys_can_pause(is_forgotten: bool) -> None:
+    folded = Folded(app)
+    ask(folded, b"SET", b"k", b"v", b"PX", b"100")
+    assert ask(folded, b"DEBUG", b"SET-ACTIVE-EXPIRE", b"0") == resp.OK
+    folded.advance(seconds=1)
+    assert ask(folded, b"GET", b"k") == ask(folded, b"DUMP", b"k") == resp.NIL
+    assert folded.actor(Cache, 0).keyspace.values
+    if not is_forgotten:
+        ask(folded, b"DEBUG", b"SET-ACTIVE-EXPIRE", b"1")
+    folded.advance(seconds=HOLD_MS / 1000 if is_forgotten else 1)
+    assert not folded.actor(Cache, 0).keyspace.values
+    folded.check_replay()
