@@ -24,7 +24,9 @@ UNIX_DAY = date(1970, 1, 1).toordinal()
 DecimalSign = Literal[".", ","]
 DateOrder = Literal["day first", "month first"]
 
-TIME_UNITS_NS = {"ns": 1, "us": 1_000, "ms": 1_000_000, "s": SECOND_NS}
+TIME_UNITS_NS = {"ns": 1, "us": 1_000, "ms": 1_000_000, "s": SECOND_NS, "excel": DAY_NS}
+EXCEL_1970 = 25_569
+"""The number that spreadsheets have for the first day of 1970."""
 PRICE_UNITS = {"e4": 1, "cents": 100, "usd": 10_000, "eur": 10_000, "gbp": 10_000, "chf": 10_000}
 """In 1/10,000 of the currency."""
 
@@ -178,6 +180,10 @@ def time_ns(
     cleaned = clean(text)
     if NUMBER.fullmatch(cleaned):
         value = number(cleaned, sign)
+        if unit == DAY_NS:
+            # Below 1 it has no date. Digits beyond milliseconds come from the spreadsheet's rounding.
+            since_ms = (value if value < 1 else value - EXCEL_1970) * (DAY_NS // 1_000_000)
+            return whole(since_ms.to_integral_value() * 1_000_000, text, 0)
         return whole(value * (unit or _unit_by_size(value, text, column)), text, 0)
     day, _, clock = with_numbers(cleaned).replace("T", " ").partition(" ")
     if ":" in day:
@@ -196,11 +202,11 @@ def time_ns(
 def _unit_by_size(value: Decimal, text: str, column: str) -> int:
     for unit in TIME_UNITS_NS.values():
         # From 2001 to 2128.
-        if 10**18 <= value * unit < 5 * 10**18:
+        if unit != DAY_NS and 10**18 <= value * unit < 5 * 10**18:
             return unit
     raise CellError(
         f"{shown(text)} does not tell its unit: name the column {column}_s, {column}_ms, "
-        f"{column}_us or {column}_ns"
+        f"{column}_us or {column}_ns; or {column}_excel for the days of a spreadsheet"
     )
 
 

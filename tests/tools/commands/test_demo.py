@@ -12,6 +12,7 @@ from replica import DEADLINE_S, leavings, wait_until
 
 from leftfold.shm import Counters
 from leftfold.tools.cli import call
+from leftfold.tools.commands import demo as command
 from leftfold.tools.orders.order_flow import generate, write_csv
 from leftfold.tools.orders.send_orders import SendResult
 from leftfold.tools.replicas.status_file import is_leftfold
@@ -70,6 +71,17 @@ def test_orders_come_from_a_csv_file_and_the_data_can_be_kept(tmp_path: Path) ->
     assert "400 orders" in shown
     limits = sum(action.action == "add" for action in generate(3, 400))
     assert len(logged.stdout.splitlines()) == limits
+
+
+def test_a_file_is_not_cut_at_the_number_of_generated_orders(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    path = tmp_path / "EXPORT.CSV"
+    path.write_text("".join(write_csv(generate(3, 30))))
+    monkeypatch.setattr(command, "GENERATED_ORDERS", 10)
+    monkeypatch.setattr(command, "demo_cluster", lambda flow, directory: len(list(flow)))
+
+    assert command.demo(file=path) == 30
 
 
 def test_ctrl_c_ends_the_demo_and_its_replica(tmp_path: Path) -> None:

@@ -67,6 +67,7 @@ def aligned(text: str, separator: str) -> str:
         pytest.param(SAVED.replace("AAPL", '="AAPL"').encode(), id="text marked for Excel"),
         pytest.param(SAVED.replace("add", "ADD").replace("buy", "Buy").encode(), id="capitals"),
         pytest.param(SAVED.replace("AAPL", "\uff21APL", 1).encode(), id="full-width letters"),
+        pytest.param(SAVED.replace("AAPL", "AAPL ", 1).encode(), id="a space behind one symbol"),
         pytest.param(SAVED.replace("AAPL", "AAPL\u00a0", 1).encode(), id="no-break space"),
         pytest.param(SAVED.replace(HEADER, HEADER.upper()).encode(), id="names in capitals"),
         pytest.param(
@@ -163,6 +164,19 @@ def test_exports_of_other_programs(lines: list[str], time_ns: dict[str, int]) ->
         assert list(parse_csv([header, row.format(text)])) == [
             Action(expected, "AAPL", 7, "add", "buy", 11_503_300, 1200)
         ], text
+
+
+@pytest.mark.parametrize(
+    ("days", "time"),
+    [("45365.3958333333", "2024-03-14 09:30:00"), ("0.3958347569", "09:30:00.123")],
+)
+def test_the_days_of_a_spreadsheet_are_read_once_the_column_says_so(days: str, time: str) -> None:
+    def read(name: str, cell: str) -> list[Action]:
+        return list(parse_csv([HEADER.replace("time_ns", name), f"{cell},X,1,add,buy,1.50,1"]))
+
+    with pytest.raises(FlowError, match="time_excel"):
+        read("time", days)
+    assert read("time_excel", days) == read("time", time)
 
 
 def test_a_new_order_can_be_one_that_trades_at_any_price() -> None:
