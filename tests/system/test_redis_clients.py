@@ -16,6 +16,7 @@ from typing import Any
 
 import pytest
 import redis
+from cluster import cluster
 from replica import RunningReplica, wait_until
 from resp_client import RespClient, encoded
 
@@ -237,3 +238,38 @@ def test_a_resp_port_for_an_app_without_resp_commands_is_refused(tmp_path: Path)
 def test_an_invalid_resp_port_is_refused() -> None:
     with pytest.raises(OperatorError, match="out of range"):
         ReplicaConfig(directory=Path(), app="a:b", resp_port=70_000)
+
+
+def test_a_client_that_has_closed_its_side_is_answered(served: RunningReplica) -> None:
+    with RespClient(resp_port(served)) as client:
+        client.send(b"SET a 5\r\nGET a\r\n")
+        client.socket.shutdown(socket.SHUT_WR)
+
+        assert client.rest() == b"+OK\r\n$1\r\n5\r\n"
+
+
+def test_a_time_to_live_falls_while_nobody_writes(client: Any) -> None:
+    client.set("k", "v", ex=1000)
+    first = client.pttl("k")
+
+    wait_until(lambda: 0 < client.pttl("k") < first - 20, "the time to live falls")
+
+
+def test_followers_name_the_leaders_port_for_clients_of_redis(tmp_path: Path) -> None:
+    with cluster(tmp_path, "leftfold.actors.cache:app", resp_port=0) as members:
+
+        def all_name_the_leader() -> bool:
+            leader = resp_port(members.replicas[members.leader()])
+            expected = {
+                b"INFO replication": b"role:slave\r\nmaster_host:127.0.0.1\r\nmaster_port:%d\r\n",
+                b"SET k v": b"127.0.0.1:%d",
+                b"SENTINEL get-master-addr-by-name mymaster": b"\r\n%d\r\n",
+            }
+            for port in set(map(resp_port, members.replicas.values())) - {leader}:
+                with RespClient(port) as client:
+                    for line, text in expected.items():
+                        if text % leader not in client.ask(*line.split()):
+                            return False
+            return True
+
+        wait_until(all_name_the_leader, "both followers name the leader")

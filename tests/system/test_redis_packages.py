@@ -28,6 +28,22 @@ def port(tmp_path_factory: pytest.TempPathFactory) -> Generator[int]:
         yield running.wait_for("ready")["resp_port"]
 
 
+@pytest.fixture(autouse=True)
+def connections_are_closed(monkeypatch: pytest.MonkeyPatch) -> Generator[None]:
+    """The packages keep pools of their own, and leave their sockets to the garbage collector."""
+    opened: list[redis.Connection] = []
+    create = redis.Connection.__init__
+
+    def noting(connection: redis.Connection, *given: Any, **named: Any) -> None:
+        create(connection, *given, **named)
+        opened.append(connection)
+
+    monkeypatch.setattr(redis.Connection, "__init__", noting)
+    yield
+    for connection in opened:
+        connection.disconnect()
+
+
 @contextmanager
 def django_cache(location: str, **options: Any) -> Generator[Any]:
     """Django's cache with django-redis, as its settings have it."""
@@ -197,6 +213,13 @@ def test_nothing_is_lost_while_leaders_are_killed(tmp_path: Path) -> None:
         def hit() -> None:
             assert limiter.hit(item, "user")
 
+        pages: list[str] = []
+
+        def keep_a_page() -> None:
+            name = f"page:{len(pages)}"
+            cache.set(name, name * 100, timeout=None)
+            pages.append(name)
+
         django = {
             "CLIENT_CLASS": "django_redis.client.SentinelClient",
             "CONNECTION_FACTORY": "django_redis.pool.SentinelConnectionFactory",
@@ -206,12 +229,13 @@ def test_nothing_is_lost_while_leaders_are_killed(tmp_path: Path) -> None:
         with django_cache(f"redis://{MASTER}/5", **django) as cache:
             cache.set("hits", 0, timeout=None)
             steps = (add_under_lock, add_in_a_pipeline, hit, lambda: cache.incr("hits"))
-            work = [Counted(step) for step in steps]
+            work = [Counted(step) for step in (*steps, keep_a_page)]
             try:
                 kill_leaders(members, work, options)
             finally:
                 for one in work:
                     one.finish()
+            assert cache.get_many(pages) == {name: name * 100 for name in pages}
             window = limiter.get_window_stats(item, "user")
             found = [
                 int(client.get("locked")),
@@ -220,6 +244,6 @@ def test_nothing_is_lost_while_leaders_are_killed(tmp_path: Path) -> None:
                 cache.get("hits"),
             ]
         assert client.get("one") == client.get("two")
-        for one, total in zip(work, found, strict=True):
+        for one, total in zip(work[:-1], found, strict=True):
             assert one.done <= total <= one.done + one.unknown
         client.close()
