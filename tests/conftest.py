@@ -1,6 +1,7 @@
 """Rules for all tests: no module is imported twice, and on CI only the tests named here may
 skip."""
 
+import gc
 import os
 import signal
 import sys
@@ -9,6 +10,8 @@ from decimal import localcontext
 
 import pytest
 from hypothesis import HealthCheck, settings
+
+from leftfold.runtime.start_time import shorten_start
 
 MAY_SKIP_ON_CI = {
     "test_no_answered_command_is_lost_by_a_power_cut": "needs loop devices and the right to mount",
@@ -53,12 +56,18 @@ other package, since .ci/run installs them, and no test data."""
 def pytest_configure() -> None:
     """Let no property test fail because the machine is slow. A shell makes background jobs ignore
     Ctrl-C: restore the default, since the processes that tests start inherit it."""
+    shorten_start()
     settings.register_profile(
         "patient", deadline=None, suppress_health_check=[HealthCheck.too_slow]
     )
     settings.load_profile("patient")
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
+
+
+def pytest_collection_finish() -> None:
+    """The tests and their modules stay until the end: no garbage collection needs to visit them."""
+    gc.freeze()
 
 
 @pytest.fixture(autouse=True)

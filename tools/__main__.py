@@ -5,20 +5,15 @@ the interpreter shuts down, would be shown as a traceback. What a command does a
 runs is up to the command.
 """
 
-import gc
 import os
 import signal
 import sys
 
-COLLECT_OBJECTS = 50_000
-"""So many new objects bring about a garbage collection. With Python's 700, collections take a fifth
-of the time of the imports, and find nothing."""
 EXIT_INTERRUPTED = 130
 
 
 def main() -> None:
     """Run the command line and exit with its code."""
-    gc.set_threshold(COLLECT_OBJECTS)
     # A shell starts a background job with Ctrl-C ignored: then it stays ignored.
     handled = signal.getsignal(signal.SIGINT) is signal.default_int_handler
     if handled:
@@ -28,6 +23,9 @@ def main() -> None:
         from .terminal.streams import prepare_streams
 
         prepare_streams()
+        from ..runtime.start_time import shorten_start
+
+        shorten_start()
         from . import cli
 
         if handled:

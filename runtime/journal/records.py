@@ -149,6 +149,7 @@ def encode_record_header(
     return bytes(ffi.buffer(header))
 
 
+_ZEROS = bytes(64 * 1024)
 RECORD_MAGIC = encode_record_header(0, 0, [], 0, 0, 0, 0)[:8]
 
 
@@ -283,10 +284,12 @@ def records_behind(content: memoryview, seed: int, offset: int) -> Iterator[Reco
 
 def _later_record(content: memoryview, seed: int, offset: int) -> int | None:
     """Return the offset of a valid record header after `offset`, or None."""
-    rest = bytes(content[offset:])
-    at = rest.find(RECORD_MAGIC, 8)
-    while at >= 0:
-        if at % 8 == 0 and decode_record_header(rest, at, seed, offset + at) is not None:
-            return offset + at
-        at = rest.find(RECORD_MAGIC, at + 1)
+    # Usually only zeros follow. To compare them is quicker than to search them.
+    for start in range(offset + 8, len(content), len(_ZEROS)):
+        piece = bytes(content[start : start + len(_ZEROS)])
+        at = -1 if piece == _ZEROS else piece.find(RECORD_MAGIC)
+        while at >= 0:
+            if at % 8 == 0 and decode_record_header(content, start + at, seed, start + at):
+                return start + at
+            at = piece.find(RECORD_MAGIC, at + 1)
     return None

@@ -23,7 +23,6 @@ import warnings
 from collections.abc import Iterator
 from contextlib import suppress
 from hashlib import blake2b
-from importlib.metadata import PackageNotFoundError, version
 from itertools import groupby
 from operator import itemgetter
 from pathlib import Path
@@ -96,6 +95,8 @@ def _number(shipped: str) -> str:
     library = LIBRARIES.get(shipped)
     release = ""
     if library is not None:
+        from importlib.metadata import PackageNotFoundError, version  # It is slow to import.
+
         with suppress(PackageNotFoundError):
             release = f" {library} {version(library)}"
     return f"{shipped} {SHIPPED[shipped]}{release}"

@@ -182,14 +182,14 @@ def _run_gateway(context: ProcessContext) -> int:
 def _resp(context: ProcessContext) -> "tuple[socket.socket, CommandTable] | None":
     """Return the listener for clients that use Redis's protocol (RESP) and the commands that they
     may send, or None if there is no port for them."""
+    if context.resp_port is None:
+        return None
     from ..gateway.listeners import listen
     from ..gateway.resp.command_table import CommandTable
     from ..gateway.tls import require_security
     from ..logic.load_app import load_app
 
     config = context.config
-    if context.resp_port is None:
-        return None
     # This port has no TLS.
     require_security([config.resp_host], None, insecure=config.insecure)
     app = load_app(config.app, Path(config.app_directory), config.app_settings)

@@ -14,6 +14,8 @@ import time
 import traceback
 from typing import Any, NoReturn
 
+from ..start_time import cache_methods
+
 MODULES = (
     "supervisor.child_main",
     *("gateway.process", "gateway.listeners", "gateway.peers.links"),
@@ -28,6 +30,7 @@ MODULES = (
 def fork_all() -> None:
     """Import what the processes need, fork them, and print their process ids (forked_process.py)."""
     gc.disable()
+    cache_methods()
     from .forked_process import VARIABLE
 
     processes: dict[str, dict[str, Any]] = json.loads(os.environ.pop(VARIABLE))

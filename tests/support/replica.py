@@ -18,14 +18,18 @@ from typing import Any
 
 from paths import APPS
 
-from leftfold.runtime.replica.config import ReplicaConfig
+from leftfold.runtime.replica.config import MIB, ReplicaConfig, TransportLimits
 from leftfold.runtime.replica.topology import PROCESSES, segment_prefix
 from leftfold.shm import Counters
 
 DEADLINE_S = 60.0
+LIMITS = TransportLimits(segment_bytes=16 * MIB)
+"""Short segments, since each new replica fills two of them with zeros."""
 
 RUNNER = """
 import json, sys
+from leftfold.runtime.start_time import shorten_start
+shorten_start()
 from leftfold.runtime.replica.config import ReplicaConfig
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.supervisor.supervisor import Supervisor
@@ -66,7 +70,7 @@ class RunningReplica:
     @staticmethod
     def configured(directory: Path, app: str, **config: Any) -> ReplicaConfig:
         """The configuration of a replica in a test; every field may be overridden."""
-        defaults = {"app_directory": str(APPS), "port": 0}
+        defaults = {"app_directory": str(APPS), "port": 0, "limits": LIMITS}
         return ReplicaConfig(directory=directory, app=app, **(defaults | config))
 
     def status(self) -> dict[str, Any]:

@@ -42,14 +42,14 @@ def _end(data: bytes, at: int) -> int | None:
     if kind == b"$" and int(number) >= 0:
         end += int(number) + 2
         return end if end <= len(data) else None
-    if kind == b"*":
-        for _ in range(int(number)):
+    if kind in b"*%":  # Maps and `_` are of RESP3, which HELLO 3 chooses.
+        for _ in range(int(number) * (2 if kind == b"%" else 1)):
             found = _end(data, end)
             if found is None:
                 return None
             end = found
         return end
-    assert kind in b"+-:$", data[at : at + 40]
+    assert kind in b"+-:$_", data[at : at + 40]
     return end
 
 

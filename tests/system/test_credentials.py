@@ -210,7 +210,7 @@ def test_operators_can_inspect_and_extend_a_cluster_with_tls_and_a_token(
         files = authority.issue("replica-4", "127.0.0.5")
         given = [f"--{name.replace('_', '-')}={value}" for name, value in options(files).items()]
         where = ["--dir", str(tmp_path / "4"), "--peer-address", f"127.0.0.5:{peer}", "--port=0"]
-        command = [sys.executable, "-P", "-m", "leftfold.tools.cli", "join", f"{host}:{port}"]
+        command = [sys.executable, "-P", "-m", "leftfold.tools", "join", f"{host}:{port}"]
         joining = subprocess.Popen(
             [*command, *where, *given, "--token", TOKEN, "--json"],
             stdout=subprocess.PIPE,
@@ -243,7 +243,7 @@ def test_operators_can_inspect_and_extend_a_cluster_with_tls_and_a_token(
 def test_a_replica_on_a_public_address_does_not_start_without_certificates(
     tmp_path: Path, flags: list[str]
 ) -> None:
-    command = [sys.executable, "-m", "leftfold.tools.cli", "run", "leftfold.actors.ledger:app"]
+    command = [sys.executable, "-m", "leftfold.tools", "run", "leftfold.actors.ledger:app"]
     found = subprocess.run(
         [*command, "--dir", str(tmp_path / "r"), "--port", "0", *flags],
         capture_output=True,

@@ -14,11 +14,10 @@ import json as json_module
 import sys
 import time
 from pathlib import Path
-from typing import Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any
 
 from attrs import define, field, frozen
 from cyclopts import Parameter
-from rich.progress import BarColumn, Progress, TaskID, TextColumn
 
 from ...runtime.errors import OperatorError
 from ...runtime.logic.load_app import settings_of
@@ -38,10 +37,14 @@ from ..replicas.replica_tokens import read_tokens
 from ..replicas.run_settings import misspelt_variables
 from ..replicas.status_file import DEFAULT_DIRECTORY
 from ..terminal.background_output import BackgroundOutput
-from ..terminal.console import PlainConsole
 from ..terminal.log_lines import ERROR, INFO, NOTICE, WARNING, LogLines, time_text
 from ..terminal.option_ranges import DAY_S, Pid, Port, ReplicaId, Seconds, between
 from .run_membership import found_cluster, is_member, join_cluster, parse_members
+
+if TYPE_CHECKING:
+    from rich.progress import Progress, TaskID
+
+    from ..terminal.console import PlainConsole
 
 EXIT_OPERATOR = 1
 PLAIN_PROGRESS_S = 1.0
@@ -344,18 +347,27 @@ PROGRESS = {
 }
 
 
+def _terminal() -> "PlainConsole | None":
+    """A console if stderr is a terminal. A service starts sooner without importing rich."""
+    if not sys.stderr.isatty():
+        return None
+    from ..terminal.console import PlainConsole
+
+    return PlainConsole(stderr=True, soft_wrap=True)
+
+
 @define
 class Display:
     """Shows the events of a replica to a person."""
 
     directory: Path
-    errors: PlainConsole = field(factory=lambda: PlainConsole(stderr=True, soft_wrap=True))
+    errors: "PlainConsole | None" = field(factory=_terminal)
     lines: LogLines = field(factory=lambda: LogLines.to(sys.stderr))
     stdout: LogLines = field(factory=lambda: LogLines.to(sys.stdout))
     at_s: float = field(default=0.0, init=False)
     """The time of the event that is shown."""
-    progress: Progress | None = field(default=None, init=False)
-    task: TaskID | None = field(default=None, init=False)
+    progress: "Progress | None" = field(default=None, init=False)
+    task: "TaskID | None" = field(default=None, init=False)
     shown: str = field(default="", init=False)
     """What the progress bar shows the progress of."""
     recovery_began_s: float | None = field(default=None, init=False)
@@ -423,7 +435,7 @@ class Display:
             self.progress = None
 
     def _say(self, sentence: str, level: int = INFO) -> None:
-        if not self.errors.is_terminal:
+        if self.errors is None or not self.errors.is_terminal:
             self.lines.write(sentence, level, self.at_s)
             return
         for line in self.lines.stamped(sentence, level, self.at_s):
@@ -483,12 +495,14 @@ class Display:
             self.recovery_began_s = now_s
         done, of, rate = facts[kind.done], facts.get(kind.of, 0), facts.get("rate", 0.0)
         left_s = facts.get("left_s")
-        if not self.errors.is_terminal:
+        if self.errors is None or not self.errors.is_terminal:
             if self.shown != event or now_s - self.last_plain_s >= PLAIN_PROGRESS_S:
                 self.last_plain_s, self.shown = now_s, event
                 self._say(kind.sentence(done, of, rate, left_s))
             return
         if self.progress is None or self.shown != event:
+            from rich.progress import BarColumn, Progress, TextColumn
+
             self.end_progress()
             self.shown = event
             self.progress = Progress(

@@ -9,11 +9,12 @@ import contextlib
 import sys
 import time
 from collections.abc import Callable, Generator
+from typing import TYPE_CHECKING
 
 from attrs import define, field
-from rich.progress import BarColumn, Progress, TextColumn, TimeRemainingColumn
 
-from .console import PlainConsole
+if TYPE_CHECKING:
+    from rich.progress import Progress
 
 QUIET_S = 1.0
 PLAIN_EVERY_S = 5.0
@@ -42,7 +43,7 @@ class ProgressBar:
     unit: str
     began_s: float = field(factory=lambda: time.monotonic(), init=False)
     next_s: float = field(init=False)
-    bar: Progress | None = field(default=None, init=False)
+    bar: "Progress | None" = field(default=None, init=False)
 
     def __attrs_post_init__(self) -> None:
         plain = not sys.stderr.isatty()
@@ -62,6 +63,10 @@ class ProgressBar:
             self.next_s = now_s + PLAIN_EVERY_S
             return
         if self.bar is None:
+            from rich.progress import BarColumn, Progress, TextColumn, TimeRemainingColumn
+
+            from .console import PlainConsole
+
             columns = (
                 *(TextColumn(self.what), BarColumn(), TextColumn("{task.fields[said]}")),
                 TimeRemainingColumn(compact=True),

@@ -327,7 +327,7 @@ def test_a_directory_that_holds_something_is_not_touched(
 
 def leftfold(*arguments: object, **options: Any) -> "subprocess.CompletedProcess[bytes]":
     return subprocess.run(
-        [sys.executable, "-m", "leftfold.tools.cli", *map(str, arguments)],
+        [sys.executable, "-m", "leftfold.tools", *map(str, arguments)],
         capture_output="stdout" not in options,
         timeout=60,
         check=False,

@@ -41,7 +41,7 @@ def traced(arguments: list[str], log: Path, *injections: str) -> int:
     strace = shutil.which("strace")
     if strace is None:
         pytest.skip("this test needs strace")
-    run = [sys.executable, "-P", "-B", "-m", "leftfold.tools.cli", *arguments]
+    run = [sys.executable, "-P", "-B", "-m", "leftfold.tools", *arguments]
     found = ["-e", f"trace={','.join(CALLS)}", *injections, "-f", "-o", str(log)]
     ended = subprocess.run([strace, *found, *run], capture_output=True, timeout=120, check=False)
     if b"strace: " in ended.stderr and b"Operation not permitted" in ended.stderr:

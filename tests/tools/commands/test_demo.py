@@ -21,7 +21,7 @@ from leftfold.tools.replicas.status_file import is_leftfold
 def demo(temporary: Path, *arguments: str) -> subprocess.Popen[str]:
     temporary.mkdir(exist_ok=True)
     return subprocess.Popen(
-        [sys.executable, "-P", "-m", "leftfold.tools.cli", "demo", "--replicas", "1", *arguments],
+        [sys.executable, "-P", "-m", "leftfold.tools", "demo", "--replicas", "1", *arguments],
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
         text=True,
@@ -58,7 +58,7 @@ def test_orders_come_from_a_csv_file_and_the_data_can_be_kept(tmp_path: Path) ->
     shown, errors = process.communicate(timeout=2 * DEADLINE_S)
     logged = subprocess.run(
         [
-            *(sys.executable, "-m", "leftfold.tools.cli"),
+            *(sys.executable, "-m", "leftfold.tools"),
             *("log", str(kept / "exchange"), "--type", "Limit"),
         ],
         capture_output=True,
@@ -158,7 +158,7 @@ def test_of_three_replicas_the_leader_is_killed_and_nothing_is_lost_or_doubled(
     temporary = tmp_path / "t"
     temporary.mkdir()
     ended = subprocess.run(
-        [sys.executable, "-P", "-m", "leftfold.tools.cli", "demo", "--orders", "4000"],
+        [sys.executable, "-P", "-m", "leftfold.tools", "demo", "--orders", "4000"],
         capture_output=True,
         text=True,
         env={**os.environ, "TMPDIR": str(temporary)},

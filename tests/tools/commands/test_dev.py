@@ -53,7 +53,7 @@ class Dev:
         with self.output.open("wb") as output:
             self.process = subprocess.Popen(
                 [
-                    *(sys.executable, "-P", "-m", "leftfold.tools.cli", "dev", "bank:app"),
+                    *(sys.executable, "-P", "-m", "leftfold.tools", "dev", "bank:app"),
                     *("--port", "0"),
                 ],
                 cwd=root,

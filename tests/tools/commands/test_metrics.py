@@ -25,7 +25,7 @@ Samples = dict[tuple[str, tuple[tuple[str, str], ...]], float]
 def endpoint(directory: Path) -> Generator[str]:
     """Serve the metrics of a directory; the address. It ends with code 0 at SIGTERM."""
     serving = subprocess.Popen(
-        [sys.executable, "-m", "leftfold.tools.cli", "metrics", str(directory), "--port", "0"],
+        [sys.executable, "-m", "leftfold.tools", "metrics", str(directory), "--port", "0"],
         stdout=subprocess.PIPE,
         text=True,
     )

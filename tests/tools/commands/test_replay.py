@@ -37,7 +37,7 @@ def directory(tmp_path: Path) -> Iterator[Path]:
 
 def replay(directory: Path, *arguments: str, typed: str = "") -> subprocess.CompletedProcess[str]:
     return subprocess.run(
-        [sys.executable, "-m", "leftfold.tools.cli", "replay", str(directory), *arguments],
+        [sys.executable, "-m", "leftfold.tools", "replay", str(directory), *arguments],
         input=typed,
         capture_output=True,
         text=True,
@@ -127,7 +127,7 @@ def test_the_debugger_talks_on_a_terminal(directory: Path) -> None:
     primary, secondary = pty.openpty()
     process = subprocess.Popen(
         [
-            *(sys.executable, "-m", "leftfold.tools.cli", "replay", str(directory)),
+            *(sys.executable, "-m", "leftfold.tools", "replay", str(directory)),
             *("--to", "3.1", "--pdb"),
         ],
         stdin=secondary,

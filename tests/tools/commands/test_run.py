@@ -36,7 +36,7 @@ class Run:
         with self.out.open("wb") as out, self.err.open("wb") as err:
             self.process = subprocess.Popen(
                 [
-                    *(sys.executable, "-P", "-m", "leftfold.tools.cli", "run", app),
+                    *(sys.executable, "-P", "-m", "leftfold.tools", "run", app),
                     *("--dir", str(directory), "--port", "0", *arguments),
                 ],
                 stdout=out,
@@ -395,7 +395,7 @@ def test_watching_goes_on_until_ctrl_c(directory: Path) -> None:
     running.wait_for("Ready on")
     watching = subprocess.Popen(
         [
-            *(sys.executable, "-P", "-m", "leftfold.tools.cli", "status", str(directory)),
+            *(sys.executable, "-P", "-m", "leftfold.tools", "status", str(directory)),
             *("--watch", "--json"),
         ],
         stdout=subprocess.PIPE,

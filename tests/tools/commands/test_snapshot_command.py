@@ -21,7 +21,7 @@ from leftfold.tools.terminal import progress_bar as progress
 
 def snapshot(*arguments: object) -> "subprocess.CompletedProcess[str]":
     return subprocess.run(
-        [sys.executable, "-m", "leftfold.tools.cli", "snapshot", *map(str, arguments)],
+        [sys.executable, "-m", "leftfold.tools", "snapshot", *map(str, arguments)],
         capture_output=True,
         text=True,
         timeout=60,

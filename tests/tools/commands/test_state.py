@@ -59,7 +59,7 @@ keyed = App(actors=[Numbered, Raw])
 
 def state(*arguments: object, cwd: Path | None = None) -> "subprocess.CompletedProcess[str]":
     return subprocess.run(
-        [sys.executable, "-m", "leftfold.tools.cli", "state", *map(str, arguments)],
+        [sys.executable, "-m", "leftfold.tools", "state", *map(str, arguments)],
         capture_output=True,
         text=True,
         timeout=60,

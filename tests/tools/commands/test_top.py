@@ -76,7 +76,7 @@ class Terminal:
         self.master, slave = pty.openpty()
         fcntl.ioctl(slave, termios.TIOCSWINSZ, struct.pack("HHHH", ROWS, COLUMNS, 0, 0))
         self.process = subprocess.Popen(
-            [sys.executable, "-m", "leftfold.tools.cli", *arguments],
+            [sys.executable, "-m", "leftfold.tools", *arguments],
             stdin=slave,
             stdout=slave,
             stderr=slave,

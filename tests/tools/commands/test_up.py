@@ -47,7 +47,7 @@ class Up:
         self.buffer = b""
         self.process = subprocess.Popen(
             [
-                *(sys.executable, "-P", "-m", "leftfold.tools.cli", "up"),
+                *(sys.executable, "-P", "-m", "leftfold.tools", "up"),
                 *(app, "--dir", str(directory), "--port", "0"),
                 *("--json", "--restart-s", "0.2", "--raft-trace"),
             ],
@@ -109,7 +109,7 @@ def newest_term(state: dict[str, Any]) -> int:
 def leftfold(*arguments: str) -> str:
     """One command; what it printed."""
     ended = subprocess.run(
-        [sys.executable, "-P", "-m", "leftfold.tools.cli", *arguments],
+        [sys.executable, "-P", "-m", "leftfold.tools", *arguments],
         capture_output=True,
         text=True,
         timeout=2 * DEADLINE_S,
@@ -277,7 +277,7 @@ def test_a_replica_joins_a_running_cluster_with_one_command(
         def join(*options: str) -> subprocess.Popen[str]:
             return subprocess.Popen(
                 [
-                    *(sys.executable, "-P", "-m", "leftfold.tools.cli", "join", f"{host}:{port}"),
+                    *(sys.executable, "-P", "-m", "leftfold.tools", "join", f"{host}:{port}"),
                     *("--dir", str(place.directory), "--peer-address", place.peer_address),
                     *("--port", "0", f"--end-with={os.getpid()}", *options),
                 ],
@@ -334,7 +334,7 @@ def test_a_learner_is_added_catches_up_is_promoted_and_votes(tmp_path: Path) -> 
         host, port = layout.addresses[0]
         joining = subprocess.Popen(
             [
-                *(sys.executable, "-P", "-m", "leftfold.tools.cli", "join", f"{host}:{port}"),
+                *(sys.executable, "-P", "-m", "leftfold.tools", "join", f"{host}:{port}"),
                 *("--dir", str(place.directory), "--peer-address", place.peer_address),
                 *("--port", "0", f"--end-with={os.getpid()}", "--learner"),
             ]

@@ -10,7 +10,7 @@ import redis
 
 def test_replicas_of_a_local_cluster_serve_redis_clients(tmp_path: Path) -> None:
     command = [
-        *(sys.executable, "-P", "-m", "leftfold.tools.cli", "up", "leftfold.actors.cache:app"),
+        *(sys.executable, "-P", "-m", "leftfold.tools", "up", "leftfold.actors.cache:app"),
         *("--dir", str(tmp_path / "cluster"), "--replicas", "1", "--port", "0", "--resp", "0"),
         "--json",
     ]

@@ -21,7 +21,7 @@ from leftfold.tools.commands.upgrade import next_step
 
 def upgrade(cwd: Path, *arguments: object, code: int = 0) -> "subprocess.CompletedProcess[str]":
     ended = subprocess.run(
-        [sys.executable, "-B", "-m", "leftfold.tools.cli", "upgrade", *map(str, arguments)],
+        [sys.executable, "-B", "-m", "leftfold.tools", "upgrade", *map(str, arguments)],
         cwd=cwd,
         capture_output=True,
         text=True,
@@ -163,7 +163,7 @@ def test_a_replica_says_what_is_in_force_and_an_operator_goes_back_and_forth(
         assert back["build"] == first
         assert "`leftfold upgrade --now` puts it in force" in back["next"]
         assert sold(running.port) == 40
-        status = [sys.executable, "-m", "leftfold.tools.cli", "status", str(directory)]
+        status = [sys.executable, "-m", "leftfold.tools", "status", str(directory)]
         said = subprocess.run(status, capture_output=True, text=True, check=True).stdout
         assert f"build {first} of the app is in force; this replica offers build {second}" in said
         assert facts("--now")["build"] == second

@@ -36,7 +36,7 @@ class Shop:
         """Run a command in one of the directories; LOG stands for the log's."""
         given = [str(self.log.directory if one == LOG else one) for one in arguments]
         ended = subprocess.run(
-            [sys.executable, "-B", "-m", "leftfold.tools.cli", *given],
+            [sys.executable, "-B", "-m", "leftfold.tools", *given],
             cwd=self.places[place],
             input=typed,
             capture_output=True,

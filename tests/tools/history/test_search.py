@@ -134,7 +134,7 @@ def test_an_expression_that_fails_everywhere_is_told_apart_from_one_that_never_h
 
 def replay(directory: Path, *arguments: str, typed: str = "") -> subprocess.CompletedProcess[str]:
     return subprocess.run(
-        [sys.executable, "-m", "leftfold.tools.cli", "replay", str(directory), *arguments],
+        [sys.executable, "-m", "leftfold.tools", "replay", str(directory), *arguments],
         input=typed,
         capture_output=True,
         text=True,

@@ -31,7 +31,7 @@ def log(tmp_path: Path) -> Iterator[WrittenLog]:
 
 def replay(log: WrittenLog, *arguments: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
-        [sys.executable, "-m", "leftfold.tools.cli", "replay", str(log.directory), *arguments],
+        [sys.executable, "-m", "leftfold.tools", "replay", str(log.directory), *arguments],
         capture_output=True,
         text=True,
         timeout=60,

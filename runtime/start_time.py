@@ -1,0 +1,66 @@
+"""Shortens the start and the exit of leftfold's own programs. Applications' programs are left alone.
+
+Most of a start is imports, and two things slow these down without need:
+
+- With Python's threshold of 700 objects, garbage collections take a fifth of the time, and find
+  nothing. At the exit they visit every class and function once more.
+- attrs compiles the methods of each class anew in each process, which takes a quarter of the time.
+  So the code is kept in `__pycache__`, as Python keeps that of modules: found by a hash of its source,
+  and not written where that is forbidden. attrs has no hook for this. If it should stop calling
+  `compile` in `attr._make`, a start is slower, and nothing else changes.
+"""
+
+import atexit
+import gc
+import marshal
+import os
+import sys
+from contextlib import suppress
+from importlib import import_module
+from importlib.util import cache_from_source, source_hash
+from types import CodeType
+from typing import Any, cast
+
+COLLECT_OBJECTS = 50_000
+"""So many new objects bring about a garbage collection."""
+CACHE = os.path.dirname(cache_from_source(__file__))
+PACKAGES = (" leftfold.", " cyclopts.")
+"""Whose methods are kept. Their number is limited, unlike that of applications' classes."""
+
+
+def shorten_start() -> None:
+    """To be called before the program's imports."""
+    gc.set_threshold(COLLECT_OBJECTS)
+    atexit.register(gc.freeze)
+    cache_methods()
+
+
+def cache_methods() -> None:
+    """Let attrs take compiled methods from the cache."""
+    with suppress(ImportError):
+        vars(import_module("attr._make"))["compile"] = compile_once
+
+
+def compile_once(source: str, filename: str, mode: str, *flags: Any, **options: Any) -> CodeType:
+    """As `compile`. attrs puts the class's module and name into `filename`."""
+    if flags or options or not any(package in filename for package in PACKAGES):
+        return cast(CodeType, compile(source, filename, mode, *flags, **options))
+    if "def __hash__" in source:
+        # attrs writes the hash of this text into the method, and that differs with the hash seed.
+        text = filename.replace(" methods ", " hash ", 1)
+        if f" {hash(text)}," not in source:
+            return compile(source, filename, mode)
+        source = source.replace(f" {hash(text)},", f" hash({text!r}),")
+    # The hash differs between versions of Python whose bytecode differs.
+    name = source_hash(f"{filename} {mode} {sys.flags.optimize} {source}".encode()).hex()
+    path = f"{CACHE}/{name}.methods"
+    with suppress(OSError), open(path, "rb", buffering=0) as file:
+        checksum, kept = file.read(8), file.readall()
+        if checksum == source_hash(kept):  # Not so after a power cut, or while another one writes.
+            return marshal.loads(kept)
+    code = compile(source, filename, mode)
+    if not sys.dont_write_bytecode:
+        with suppress(OSError), open(path, "wb") as file:
+            kept = marshal.dumps(code)
+            file.write(source_hash(kept) + kept)
+    return code

@@ -1,0 +1,65 @@
+"""The cache of attrs' methods saves compilations, and never changes what a method does."""
+
+import os
+import subprocess
+import sys
+
+import pytest
+
+from leftfold.runtime import start_time
+
+OURS = "<attrs generated methods leftfold.Example>"
+COUNT = """
+import sys
+from leftfold.runtime import start_time
+start_time.CACHE, sys.dont_write_bytecode = sys.argv[1], False
+if sys.argv[1]:
+    start_time.shorten_start()
+files = []
+sys.addaudithook(lambda event, given: event == "compile" and files.append(str(given[1])))
+from leftfold.runtime.replica.clock import WallTime
+print(WallTime(1, 2), hash(WallTime(1, 2)), sum("WallTime" in file for file in files) > 0)
+"""
+
+
+@pytest.fixture
+def cache(tmp_path, monkeypatch):
+    monkeypatch.setattr(start_time, "CACHE", str(tmp_path))
+    monkeypatch.setattr(sys, "dont_write_bytecode", False)
+    return tmp_path
+
+
+def value_of(source, filename=OURS):
+    return eval(start_time.compile_once(source, filename, "eval"))
+
+
+def test_a_second_start_compiles_no_methods_whatever_its_hash_seed(tmp_path):
+    def start(cache, seed):
+        environment = os.environ | {"PYTHONHASHSEED": seed}
+        command = [sys.executable, "-P", "-c", COUNT, cache]
+        return subprocess.check_output(command, env=environment, text=True)
+
+    assert start(tmp_path, "1").endswith(" True\n")
+    files = set(tmp_path.iterdir())
+    assert start(tmp_path, "2") == start("", "2").replace(" True\n", " False\n")
+    assert set(tmp_path.iterdir()) == files
+
+
+def test_a_changed_class_and_a_damaged_file_are_compiled_again(cache):
+    assert value_of("'old'") == "old"
+    (file,) = cache.iterdir()
+    whole = file.read_bytes()
+    for damaged in (b"", whole[:-3], bytes(len(whole)), whole.replace(b"old", b"odd")):
+        file.write_bytes(damaged)
+        assert value_of("'old'") == "old"
+    assert value_of("'new'") == "new"
+
+
+def test_nothing_is_written_for_an_application_or_where_it_cannot_be(cache, monkeypatch):
+    assert value_of("1", "<attrs generated methods bank.Account>") == 1
+    with monkeypatch.context() as patch:
+        patch.setattr(sys, "dont_write_bytecode", True)
+        assert value_of("2") == 2
+    monkeypatch.setattr(start_time, "CACHE", str(cache / "missing"))
+    assert value_of("3") == 3
+    assert not list(cache.iterdir())
