@@ -16,5 +16,5 @@ protocol/    the bytes that they send each other, and that clients send
 
 Begin with the `process.py` of a folder. The processes import nothing of each other: they know each
 other by the slots in their rings. errors.py holds the errors for operators; start_time.py makes
-imports quicker; blocking_client.py and failures.py pass on names of client/.
+imports quicker; blocking_client.py and failures.py pass on names of client/, and clock.py of replica/.
 """

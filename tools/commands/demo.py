@@ -106,12 +106,7 @@ def demo(
             temporary_directory("leftfold-demo") if keep is None else _kept(keep) as directory,
         ):
             return demo_web(directory, host, port)
-    if file is None:
-        flow = generated_orders(seed, orders or GENERATED_ORDERS)
-    else:
-        flow = orders_of_file(file, orders)
-        if not flow:
-            raise OperatorError(f"There are no orders in {file}: choose another file.")
+    flow = _actions(file, orders, seed)
     with (
         sigterm_as_interrupt(),
         temporary_directory("leftfold-demo") if keep is None else _kept(keep) as directory,
@@ -124,6 +119,16 @@ def demo(
         finally:
             if hasattr(child, "process"):
                 child.kill()
+
+
+def _actions(file: Path | None, orders: int | None, seed: int) -> OrderSource:
+    """The orders to send: those of the file, or generated ones."""
+    if file is None:
+        return generated_orders(seed, orders or GENERATED_ORDERS)
+    flow = orders_of_file(file, orders)
+    if not flow:
+        raise OperatorError(f"There are no orders in {file}: choose another file.")
+    return flow
 
 
 def _kept(keep: Path) -> contextlib.AbstractContextManager[Path]:
