@@ -114,6 +114,11 @@ class Segment:
             raise LayoutMismatch(f"shared memory {name} was laid out by another build of leftfold")
         raise LayoutMismatch(f"{name} is of generation {found[3]}, not {generation}")
 
+    @property
+    def is_memory_file(self) -> bool:
+        """Whether create_unnamed() found no room in /dev/shm, and took other memory."""
+        return os.readlink(f"/proc/self/fd/{self.descriptor}").startswith("/memfd:")
+
     def close(self) -> None:
         """Unmap the memory. Close its ring ends and doorbells first, or this raises BufferError."""
         self.memory.release()

@@ -16,7 +16,7 @@ from attrs import define, field, frozen
 
 from ... import shm
 from ...shm import Consumer, Doorbell, Producer, Segment, Waiter
-from .config import ReplicaConfig
+from .config import MIB, ReplicaConfig
 from .topology import GATEWAY, PROCESSES, RINGS, rings_of, segment_name, segment_prefix
 
 BELLS = "bells"
@@ -55,6 +55,17 @@ class SharedMemory:
             memory.close()
             raise
         return memory
+
+    def shortage(self) -> str:
+        """A sentence for the operator if /dev/shm has no room for all rings; else empty."""
+        segments = self.segments.values()
+        missing = sum(one.size for one in segments if one.is_memory_file)
+        if not missing:
+            return ""
+        return (
+            f"/dev/shm has no room for {missing / MIB:.1f} of the rings' {sum(one.size for one in segments) / MIB:.1f} MiB, "
+            "which take other memory. That is as fast; if other programs need /dev/shm, enlarge it (Docker: --shm-size)."
+        )
 
     def descriptors(self, process: str) -> dict[str, int]:
         """The descriptors that a process needs, by the names of the segments."""

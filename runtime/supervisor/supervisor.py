@@ -237,6 +237,8 @@ class Supervisor:
         self.observer("starting", {"generation": self.generation})
         self.running_command.clear()
         self.memory = SharedMemory.create(self.config, self.generation)
+        if shortage := self.memory.shortage():
+            self.observer("notice", {"sentence": shortage})
         self.progress_rate = ProgressRate()
         logic, journal = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         with logic, journal:
