@@ -8,14 +8,16 @@ there are, so each start says it again. `replica.json` holds the last report.
 
 from collections.abc import Callable, Iterator
 from itertools import islice
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from attrs import define, field
 
 from ...actors.failure import Code
-from ...actors.machine.machine import Machine
 from ...actors.plain_text import one_line
 from ...shm import Counter, monotonic_ns
+
+if TYPE_CHECKING:
+    from ...actors.machine.machine import Machine
 
 NAMED_MAX = 8
 TELL_NS = 1_000_000_000
@@ -31,7 +33,7 @@ class QuarantineReports:
     told: int = field(default=0, init=False)
     next_ns: int = field(default=0, init=False)
 
-    def look(self, machine: Machine) -> None:
+    def look(self, machine: "Machine") -> None:
         """Report the actors that were quarantined since the last report."""
         quarantined = machine.state.quarantined
         count = len(quarantined)

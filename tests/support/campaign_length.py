@@ -5,6 +5,8 @@
 
 import os
 
+import pytest
+
 SHORT = os.environ.get("LEFTFOLD_CAMPAIGN") == "short"
 SHORT_SHARE = 0.1
 
@@ -12,3 +14,8 @@ SHORT_SHARE = 0.1
 def rounds(whole: int) -> int:
     """The number of random cases to try, given the number that a full campaign tries."""
     return max(1, round(whole * SHORT_SHARE)) if SHORT else whole
+
+
+def sizes(few: int, whole: int) -> list:
+    """Parameters for a test of random cases: few in the suite, and all in a full campaign."""
+    return [few] if SHORT else [few, pytest.param(whole, marks=pytest.mark.campaign)]

@@ -1,5 +1,6 @@
 """Writes a replica's directory for a test: identity and journal, as the processes write them."""
 
+import os
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Self
@@ -9,12 +10,13 @@ from attrs import define, field
 from leftfold.actors import App, ledger
 from leftfold.actors.message import message_version
 from leftfold.actors.slot_layout import COMMAND, SKIP_BODY, EntryKind, SlotType, padded
+from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.journal.journal import Journal
 from leftfold.runtime.journal.snapshot_store import snapshot_name
 from leftfold.runtime.protocol import slots
 from leftfold.runtime.protocol.snapshot_file import CONTENT_BYTES_MAX, Encoder, SnapshotHeader
-from leftfold.runtime.replica.identity import Identity, open_identity
-from leftfold.tools.history.fold import fold
+from leftfold.runtime.replica.identity import Identity, load_identity, open_identity
+from leftfold.tools.history.fold import environment_of, fold
 from leftfold.tools.history.log_reader import open_history
 
 SESSION = bytes(range(16))
@@ -118,3 +120,11 @@ def written_deposits(directory: Path) -> WrittenLog:
     while log.journal.log_index.last < LAST:
         log.commands(*(log.command("main", ledger.Deposit(name, 1)) for name in ("alice", "bob")))
     return log
+
+
+def environment_for(directory: object) -> dict[str, str]:
+    """The environment in which a command that folds this directory need not start a second time."""
+    try:
+        return environment_of(load_identity(Path(str(directory))))
+    except OperatorError:
+        return dict(os.environ)

@@ -23,6 +23,7 @@ from ...runtime.protocol.slots import slots_of
 from .builds import builds_of
 from .fold import apply, begin, entries_between, environment_of
 from .log_reader import open_history
+from .worker import command_for
 
 
 @frozen(kw_only=True)
@@ -39,7 +40,7 @@ class LogDigest:
 def digest_log(directory: Path, index: int | None = None) -> LogDigest:
     """Fold the log of a directory, up to an index or to its end, in a process of its own."""
     identity = open_history(directory).identity
-    arguments = [sys.executable, "-P", "-m", "leftfold.tools.history.digest_worker", str(directory)]
+    arguments = [*command_for("digest_worker"), str(directory)]
     ended = subprocess.run(
         [*arguments, *([] if index is None else [str(index)])],
         env=environment_of(identity),

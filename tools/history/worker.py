@@ -12,6 +12,18 @@ from pathlib import Path
 from ...runtime.replica.identity import Identity
 from .fold import environment_of
 
+PROGRAM = """
+from leftfold.runtime.start_time import shorten_start
+shorten_start()
+from leftfold.tools.history.{} import main
+raise SystemExit(main())
+"""
+
+
+def command_for(module: str) -> list[str]:
+    """The command that runs `main` of one of the modules beside this one."""
+    return [sys.executable, "-P", "-c", PROGRAM.format(module)]
+
 
 def start(
     module: str, identity: Identity, sources: Path, errors: int, *arguments: str
@@ -21,7 +33,7 @@ def start(
     `errors` is a file descriptor, or subprocess.PIPE.
     """
     return subprocess.Popen(
-        [sys.executable, "-P", "-m", f"leftfold.tools.history.{module}", *arguments],
+        [*command_for(module), *arguments],
         env=environment_of(identity) | {"PYTHONDONTWRITEBYTECODE": "1"},
         cwd=sources,
         stdin=subprocess.DEVNULL,

@@ -74,7 +74,8 @@ def run_tests(module: Path, *arguments: str) -> subprocess.CompletedProcess[str]
         "LD_PRELOAD": preload,
         "PYTHONMALLOC": "malloc",
         # The interpreter itself leaves memory to the end of the process.
-        "ASAN_OPTIONS": "detect_leaks=0:allocator_may_return_null=1",
+        # To note a stack for each of Python's allocations would take much of the time.
+        "ASAN_OPTIONS": "detect_leaks=0:allocator_may_return_null=1:malloc_context_size=0",
         "UBSAN_OPTIONS": "print_stacktrace=1",
     }
     program = module.parent / "run.py"

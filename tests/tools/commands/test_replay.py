@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from written_log import WrittenLog
+from written_log import WrittenLog, environment_for
 
 from leftfold.actors.ledger import Deposit, PayIn, Transfer, Withdraw, app
 from leftfold.tools.history.fold import fold
@@ -38,12 +38,29 @@ def directory(tmp_path: Path) -> Iterator[Path]:
 def replay(directory: Path, *arguments: str, typed: str = "") -> subprocess.CompletedProcess[str]:
     return subprocess.run(
         [sys.executable, "-m", "leftfold.tools", "replay", str(directory), *arguments],
+        env=environment_for(directory),
         input=typed,
         capture_output=True,
         text=True,
         timeout=60,
         check=False,
     )
+
+
+def test_the_command_starts_again_with_the_hash_seed_of_the_replica(directory: Path) -> None:
+    command = [
+        sys.executable,
+        "-m",
+        "leftfold.tools",
+        "replay",
+        str(directory),
+        "--to",
+        "3.0",
+        "--pdb",
+    ]
+    typed = "p 'seed', __import__('os').environ['PYTHONHASHSEED']\nq\n"
+    said = subprocess.check_output(command, input=typed, text=True, timeout=60)
+    assert f"('seed', '{environment_for(directory)['PYTHONHASHSEED']}')" in said
 
 
 def accounts(directory: Path, *arguments: str) -> dict[str, int]:

@@ -1,7 +1,6 @@
 """`leftfold state`: one actor as JSON, of a running replica and of a directory at any place."""
 
 import json
-import os
 import socket
 import subprocess
 import sys
@@ -14,7 +13,7 @@ import pytest
 from paths import SUPPORT
 from replica import APPS, RunningReplica, leavings, replica
 from wire_clients import ADD, FAIL, connected
-from written_log import WrittenLog
+from written_log import WrittenLog, environment_for
 
 from leftfold.actors import App, Command, Context, actor, handler, message
 from leftfold.actors.ledger import Deposit, app
@@ -58,6 +57,7 @@ keyed = App(actors=[Numbered, Raw])
 
 
 def state(*arguments: object, cwd: Path | None = None) -> "subprocess.CompletedProcess[str]":
+    directory = next((one for one in arguments if isinstance(one, Path)), "")
     return subprocess.run(
         [sys.executable, "-m", "leftfold.tools", "state", *map(str, arguments)],
         capture_output=True,
@@ -65,7 +65,7 @@ def state(*arguments: object, cwd: Path | None = None) -> "subprocess.CompletedP
         timeout=60,
         check=False,
         cwd=cwd or Path(__file__).parent,
-        env={**os.environ, "PYTHONPATH": str(SUPPORT)},
+        env=environment_for(directory) | {"PYTHONPATH": str(SUPPORT)},
     )
 
 

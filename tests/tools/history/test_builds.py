@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from attrs import define
 from upgraded_shop import FIRST, NAME, SECOND, write_log, write_sources
-from written_log import SESSION, WrittenLog
+from written_log import SESSION, WrittenLog, environment_for
 
 from leftfold.actors.rules import NEWEST
 from leftfold.tools.history.builds import builds_of
@@ -38,6 +38,7 @@ class Shop:
         ended = subprocess.run(
             [sys.executable, "-B", "-m", "leftfold.tools", *given],
             cwd=self.places[place],
+            env=environment_for(self.log.directory),
             input=typed,
             capture_output=True,
             text=True,

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from paths import SUPPORT
 from sample_bank import Account, Deposit, Hold, Transfer, app
-from written_log import WrittenLog
+from written_log import WrittenLog, environment_for
 
 from leftfold.actors.machine.machine import Machine
 from leftfold.actors.slot_layout import EntryKind
@@ -135,6 +135,7 @@ def test_an_expression_that_fails_everywhere_is_told_apart_from_one_that_never_h
 def replay(directory: Path, *arguments: str, typed: str = "") -> subprocess.CompletedProcess[str]:
     return subprocess.run(
         [sys.executable, "-m", "leftfold.tools", "replay", str(directory), *arguments],
+        env=environment_for(directory),
         input=typed,
         capture_output=True,
         text=True,

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from written_log import LAST, LEDGER, WrittenLog, written_deposits
+from written_log import LAST, LEDGER, WrittenLog, environment_for, written_deposits
 
 from leftfold.actors.ledger import Deposit, Ledger, app
 from leftfold.actors.slot_layout import EntryKind
@@ -32,6 +32,7 @@ def log(tmp_path: Path) -> Iterator[WrittenLog]:
 def replay(log: WrittenLog, *arguments: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
         [sys.executable, "-m", "leftfold.tools", "replay", str(log.directory), *arguments],
+        env=environment_for(log.directory),
         capture_output=True,
         text=True,
         timeout=60,
