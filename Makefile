@@ -19,7 +19,7 @@ $(VENV)/.built: pyproject.toml shm/build_extensions.py $(shell find shm runtime 
 	@echo "Building in $(VENV), which takes a minute or so."
 	@test -x $(BIN)/python || $(PYTHON) -m venv $(VENV)
 	@PYTHONWARNINGS=ignore flock $(VENV)/.lock $(BIN)/pip install --quiet --disable-pip-version-check 'pip>=25.1'
-	@PYTHONWARNINGS=ignore flock $(VENV)/.lock $(BIN)/pip install --quiet --disable-pip-version-check --editable . --group dev
+	@PYTHONWARNINGS=ignore flock $(VENV)/.lock $(BIN)/pip install --quiet --disable-pip-version-check --no-compile --editable . --group dev
 	@touch $@
 
 .PHONY: wheel
@@ -49,7 +49,7 @@ demo: build
 
 .PHONY: campaign
 campaign: build
-	$(BIN)/pytest -m "campaign and not long" -n 2 --dist worksteal -q
+	$(BIN)/pytest -m "campaign and not long" -n $(WORKERS) --dist worksteal -q
 
 .PHONY: long
 long: build

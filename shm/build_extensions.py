@@ -58,6 +58,7 @@ class build_ext(setuptools_build_ext.build_ext):
         """Refuse other systems when pip asks for metadata, before it compiles any dependency."""
         if reason := unsupported():
             refuse(reason)
+        self.parallel = True
         super().finalize_options()
 
     def build_extensions(self) -> None:
