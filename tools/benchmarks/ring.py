@@ -45,11 +45,12 @@ from ...shm import (
 )
 from ..terminal.console import stdout_console
 from ..terminal.progress_bar import Advance
-from .rivals import ring_native
+from .rivals import iceoryx, ring_native
 
 MESSAGE = struct.Struct("<IHHQ16x")
 FIELD = struct.Struct("<8xQ16x")
 BATCH = 256
+RUN_BYTES = BATCH * MESSAGE.size
 MESSAGES = 2_000_000
 NATIVE_MESSAGES = 100_000_000
 CAPACITY = 1 << 20
@@ -57,6 +58,7 @@ RING_OFFSET = 4096
 SPIN_NS = 20_000
 TIMEOUT_NS = 50_000_000
 RING = "ring"
+ICEORYX = "iceoryx2"
 JOINED = "faster-fifo, joined"
 MANY = "faster-fifo put_many/get_many"
 ONE = "faster-fifo put/get"
@@ -64,6 +66,7 @@ STANDARD_JOINED = "multiprocessing.Queue, joined"
 STANDARD = "multiprocessing.Queue"
 SENT_AS = {
     RING: f"{BATCH} messages joined",
+    ICEORYX: f"{BATCH} messages joined",
     JOINED: f"{BATCH} messages joined",
     STANDARD_JOINED: f"{BATCH} messages joined",
     MANY: f"{BATCH} objects at a time",
@@ -148,7 +151,7 @@ def measure_ring(count: int) -> float:
         place.remove()
 
 
-def send_joined(queue: Any, count: int, ready: Event, go: Event) -> None:
+def send_in_batches(queue: Any, count: int, ready: Event, go: Event) -> None:
     """Run the sender's process of a queue that is given what the ring is given."""
     messages = messages_of(count)
     ready.set()
@@ -157,7 +160,7 @@ def send_joined(queue: Any, count: int, ready: Event, go: Event) -> None:
         queue.put(b"".join(messages[first : first + BATCH]))
 
 
-def measure_joined(queue: Any, count: int) -> float:
+def measure_in_batches(queue: Any, count: int) -> float:
     """Return messages per second through a queue that carries joined messages."""
 
     def receive() -> None:
@@ -169,7 +172,37 @@ def measure_joined(queue: Any, count: int) -> float:
             received += len(run) // MESSAGE.size
         check(total, count)
 
-    return measure(receive, count, send_joined, queue)
+    return measure(receive, count, send_in_batches, queue)
+
+
+def send_through_iceoryx(place: tuple[str, Event], count: int, ready: Event, go: Event) -> None:
+    """Run the publisher's process, which owns the samples until they are received."""
+    name, received = place
+    service = iceoryx.open_service(name, CAPACITY // RUN_BYTES)
+    publisher = iceoryx.publisher_of(service, RUN_BYTES)
+    messages = messages_of(count)
+    ready.set()
+    go.wait()
+    for first in range(0, count, BATCH):
+        iceoryx.publish(publisher, b"".join(messages[first : first + BATCH]))
+    received.wait()
+
+
+def measure_iceoryx(count: int) -> float:
+    """Return messages per second through iceoryx2, which is given what the ring is given."""
+    name, done = f"leftfold-bench-{os.getpid()}", SPAWN.Event()
+    service = iceoryx.open_service(name, CAPACITY // RUN_BYTES)
+    runs = iceoryx.payloads(service.subscriber_builder().create())
+
+    def receive() -> None:
+        total = 0
+        for _ in range(0, count, BATCH):
+            for (number,) in FIELD.iter_unpack(next(runs)):
+                total += number
+        check(total, count)
+        done.set()
+
+    return measure(receive, count, send_through_iceoryx, (name, done))
 
 
 def send_one_by_one(queue: Any, count: int, ready: Event, go: Event) -> None:
@@ -193,7 +226,7 @@ def measure_one_by_one(queue: Any, count: int) -> float:
     return measure(receive, count, send_one_by_one, queue)
 
 
-def send_in_batches(queue: Any, count: int, ready: Event, go: Event) -> None:
+def send_many(queue: Any, count: int, ready: Event, go: Event) -> None:
     """Run the sender's process of a faster-fifo with put_many()."""
     messages = messages_of(count)
     ready.set()
@@ -202,7 +235,7 @@ def send_in_batches(queue: Any, count: int, ready: Event, go: Event) -> None:
         queue.put_many(messages[first : first + BATCH])
 
 
-def measure_in_batches(queue: Any, count: int) -> float:
+def measure_many(queue: Any, count: int) -> float:
     """Return messages per second through a faster-fifo with put_many() and get_many()."""
 
     def receive() -> None:
@@ -214,7 +247,7 @@ def measure_in_batches(queue: Any, count: int) -> float:
             received += len(messages)
         check(total, count)
 
-    return measure(receive, count, send_in_batches, queue)
+    return measure(receive, count, send_many, queue)
 
 
 def measure(
@@ -243,11 +276,13 @@ def faster_fifo() -> Any:
 def systems() -> dict[str, tuple[Callable[[int], float], int]]:
     """Return how to measure each system, and which part of the messages it is given."""
     found: dict[str, tuple[Callable[[int], float], int]] = {RING: (measure_ring, 1)}
+    if find_spec(ICEORYX):
+        found[ICEORYX] = (measure_iceoryx, 1)
     if find_spec("faster_fifo"):
-        found[JOINED] = (lambda count: measure_joined(faster_fifo(), count), 1)
-    found[STANDARD_JOINED] = (lambda count: measure_joined(SPAWN.Queue(), count), 1)
+        found[JOINED] = (lambda count: measure_in_batches(faster_fifo(), count), 1)
+    found[STANDARD_JOINED] = (lambda count: measure_in_batches(SPAWN.Queue(), count), 1)
     if find_spec("faster_fifo"):
-        found[MANY] = (lambda count: measure_in_batches(faster_fifo(), count), 5)
+        found[MANY] = (lambda count: measure_many(faster_fifo(), count), 5)
         found[ONE] = (lambda count: measure_one_by_one(faster_fifo(), count), 20)
     found[STANDARD] = (lambda count: measure_one_by_one(SPAWN.Queue(), count), 20)
     return found
@@ -284,7 +319,9 @@ def run(
         "ring_is_faster_by": {
             name: medians[RING] / rate for name, rate in medians.items() if name != RING
         },
-        "absent": [] if find_spec("faster_fifo") else ["faster-fifo"],
+        "absent": [
+            name for name in ("faster-fifo", ICEORYX) if not find_spec(name.replace("-", "_"))
+        ],
         "native": {
             "message_bytes": 8,
             "batch": ring_native.BATCH,
@@ -302,7 +339,10 @@ def show(found: dict[str, Any]) -> None:
     for name, rate in found["messages_per_s"].items():
         ratio = found["ring_is_faster_by"].get(name)
         faster = "" if ratio is None else f"{ratio:.1f} times"
-        table.add_row(name, SENT_AS[name], f"{rate:,.0f}", faster)
+        is_same_work = SENT_AS[name] == SENT_AS[RING]
+        table.add_row(
+            name, SENT_AS[name], f"{rate:,.0f}", faster if is_same_work else "(other work)"
+        )
     console = stdout_console()
     console.print(table)
     for name in found["absent"]:

@@ -22,10 +22,10 @@ def test_every_system_that_is_present_is_measured(
 
     others = {bench_ring.STANDARD, bench_ring.STANDARD_JOINED}
     if present:
-        others |= {bench_ring.JOINED, bench_ring.MANY, bench_ring.ONE}
+        others |= {bench_ring.JOINED, bench_ring.MANY, bench_ring.ONE, bench_ring.ICEORYX}
     assert set(found["ring_is_faster_by"]) == others
     assert all(rate > 0 for rate in found["messages_per_s"].values())
-    assert found["absent"] == ([] if present else ["faster-fifo"])
+    assert found["absent"] == ([] if present else ["faster-fifo", "iceoryx2"])
     native = found["native"]
     assert set(native["messages_per_s"]) | set(native["absent"]) == {
         ring_native.RING,
