@@ -22,6 +22,7 @@ MIB = 1024 * KIB
 NS_PER_MS = 1_000_000
 NS_PER_S = 1_000_000_000
 TOKENS_MAX = 8
+ELECTION_MS = 240
 
 SNAPSHOT_LOG_BYTES = 256 * MIB
 """The replica takes a snapshot when the log after the last one has this size
@@ -199,7 +200,7 @@ class ReplicaConfig:
     """Where the operator expects other members, by id. The list of members is in the log; this one
     helps to find them if they have other addresses by now."""
     heartbeat_ms: int = 30
-    election_ms: int = 240
+    election_ms: int = ELECTION_MS
     """Raft's election time-out: a follower that hears from no leader starts an election after a
     random time between this and twice this."""
     any_build: bool = False

@@ -1,6 +1,7 @@
 """The supervisor starts the four processes of a replica, watches them, and restarts them.
 
 supervisor.py     the supervisor itself, which `leftfold run` starts; begin here
+forked_process.py starts the template, and makes its forks children of the supervisor
 template.py       imports what the four processes need, and forks them
 child_main.py     the main function of each of the four processes
 crash_counter.py  counts how often one command has crashed logic, and parks the replica

@@ -21,7 +21,7 @@ from cyclopts import Parameter
 
 from ...runtime.errors import OperatorError
 from ...runtime.logic.load_app import settings_of
-from ...runtime.replica.config import MIB, SNAPSHOT_LOG_BYTES, ReplicaConfig
+from ...runtime.replica.config import ELECTION_MS, MIB, SNAPSHOT_LOG_BYTES, ReplicaConfig
 from ...runtime.replica.host_address import address_text
 from ...runtime.replica.identity import (
     IDENTITY_NAME,
@@ -264,7 +264,7 @@ def run(
         peer_address=options.peer_address or "",
         members=members,
         any_build=any_build,
-        election_ms=options.election_ms or 240,
+        election_ms=options.election_ms or ELECTION_MS,
         raft_trace=raft_trace,
         fast_path=fast_path,
         tls_certificate=options.tls_certificate or "",
