@@ -115,7 +115,7 @@ class Sources:
                 'directory of its own, or give it a build, App(build="...").'
             )
         self.found[name] = path
-        if root is not None:
+        if root is not None and not _own(name):
             for imported in imports(name, path.read_bytes()):
                 self._look_for(root, imported)
 
