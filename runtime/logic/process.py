@@ -63,6 +63,10 @@ from .replay_digests import ReplayDigests
 from .snapshot_child import EXIT_NOT_ENCODABLE, SnapshotChild
 
 APPLY_RUN_BYTES = 512 * 1024
+ANSWERS_BYTES = 2048
+ANSWERS_NS = 1_000_000
+"""Answers to queries that came together leave together, up to this size and time, so that the gateway
+is woken once for many."""
 COLLECT_EVERY_BYTES = 1024 * 1024
 """The collector looks at each new object once, sooner or later. Often, it pauses logic for at most
 a millisecond per 10,000 new objects."""
@@ -98,6 +102,7 @@ class Logic:
     has_peers: bool = True
     """Whether there may be other replicas, which compare digests."""
     outputs: Outputs = field(factory=Outputs, init=False)
+    answers: bytearray = field(factory=bytearray, init=False)
     digests: "array[int]" = field(factory=lambda: array("I"), init=False)
     digests_first: int = field(default=0, init=False)
     recent: RecentOutputs = field(factory=RecentOutputs, init=False)
@@ -146,10 +151,13 @@ class Logic:
         started_ns = monotonic_ns()
         last_index = 0
         for kind, tag, slot in slots.slots_of(run):
+            if kind == slots.QUERY:
+                self._answer(slot, started_ns + ANSWERS_NS)
+                continue
+            if self.answers:
+                self._send_answers()
             if kind == slots.ENTRY:
                 last_index = self._apply_entry(slot, tag)
-            elif kind == slots.QUERY:
-                self._answer(slot)
             elif kind == slots.SUBSCRIBE:
                 self._write(self.egress, self.machine.subscribe(slot))
             elif kind == slots.SKIP:
@@ -168,6 +176,8 @@ class Logic:
                 self._name_culprit(unpack_ask_culprit(slot))
             else:
                 raise AssertionError(f"apply carried a slot of type {kind}")
+        if self.answers:
+            self._send_answers()
         done = len(run)
         self.apply.release(done)
         if self.digests:
@@ -359,12 +369,17 @@ class Logic:
             for record in self.machine.unsettled:
                 self._want(EntryKind.QUARANTINE, record.encode())
 
-    def _answer(self, slot: memoryview) -> None:
+    def _answer(self, slot: memoryview, due_ns: int) -> None:
         words = self.running_command.words
         words[RUNNING] = QUERYING
-        answer = self.machine.query(slot, self.machine.state.index)
+        self.answers += self.machine.query(slot, self.machine.state.index)
         words[RUNNING] = IDLE
-        self._write(self.egress, answer)
+        if len(self.answers) >= ANSWERS_BYTES or monotonic_ns() >= due_ns:
+            self._send_answers()
+
+    def _send_answers(self) -> None:
+        answers, self.answers = self.answers, bytearray()
+        self._write(self.egress, answers)
 
     # Snapshots
 
