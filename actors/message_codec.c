@@ -125,17 +125,55 @@ static PyObject *read_value(struct reader *reader, unsigned int holds)
     return found;
 }
 
+/* A value within so many lists. */
+static PyObject *read_nested(struct reader *reader, unsigned int holds, unsigned int lists)
+{
+    if (!lists)
+        return read_value(reader, holds);
+    const uint8_t *head = next(reader, 1);
+    if (!head)
+        return NULL;
+    uint64_t count = *head & 0x0f;
+    if (*head >> 4 != 9 && ((*head != 0xdc && *head != 0xdd) || !next_number(reader, *head == 0xdc ? 2 : 4, &count)))
+        return NULL;
+    PyObject *list = count <= (uint64_t)(reader->end - reader->at) ? PyList_New((Py_ssize_t)count) : NULL;
+    for (uint64_t at = 0; list && at < count; at++) {
+        PyObject *item = read_nested(reader, holds, lists - 1);
+        if (!item || PyList_SetItem(list, (Py_ssize_t)at, item) < 0)
+            Py_CLEAR(list);
+    }
+    return list;
+}
+
+/* Read the name of a field; NULL: the class has none of that name. Usually it is the expected one. */
+static const struct codec_field *read_name(const struct message_codec *codec, struct reader *reader, size_t expected)
+{
+    for (size_t at = expected; at < expected + codec->count; at++) {
+        const struct codec_field *field = &codec->fields[at < codec->count ? at : at - codec->count];
+        if ((size_t)(reader->end - reader->at) >= field->name_bytes &&
+            memcmp(reader->at, field->name, field->name_bytes) == 0) {
+            reader->at += field->name_bytes;
+            return field;
+        }
+    }
+    return NULL;
+}
+
 static int read_fields(const struct message_codec *codec, struct reader *reader, PyObject *message)
 {
     const uint8_t *head = next(reader, 1);
-    if (!head || *head != (0x80 | codec->count))
+    if (!head || *head < 0x80 || *head > (0x80 | codec->count))
         return 0;
-    for (size_t at = 0; at < codec->count; at++) {
-        const struct codec_field *field = &codec->fields[at];
-        const uint8_t *name = next(reader, field->name_bytes);
-        if (!name || memcmp(name, field->name, field->name_bytes) != 0)
+    size_t given = *head & 0x0f;
+    for (size_t at = 0; at < given; at++) {
+        const struct codec_field *field = read_name(codec, reader, at);
+        if (!field || *place_of(message, field) ||
+            !(*place_of(message, field) = read_nested(reader, field->holds, field->lists)))
             return 0;
-        if (!(*place_of(message, field) = read_value(reader, field->holds)))
+    }
+    for (size_t at = 0; given < codec->count && at < codec->count; at++) {
+        PyObject **place = place_of(message, &codec->fields[at]);
+        if (!*place && !(*place = Py_XNewRef(codec->fields[at].default_value)))
             return 0;
     }
     return reader->at == reader->end;
@@ -371,7 +409,7 @@ static int add_field(struct message_codec *codec, PyObject *pair)
 {
     const char *name;
     struct codec_field *field = &codec->fields[codec->count];
-    if (!PyArg_ParseTuple(pair, "sI", &name, &field->holds))
+    if (!PyArg_ParseTuple(pair, "sI|IO", &name, &field->holds, &field->lists, &field->default_value))
         return 0;
     size_t length = strlen(name);
     if (length > 31) {
@@ -382,6 +420,7 @@ static int add_field(struct message_codec *codec, PyObject *pair)
     memcpy(field->name + 1, name, length);
     field->name_bytes = 1 + length;
     field->offset = slot_offset(codec->type, name);
+    Py_XINCREF(field->default_value);
     codec->count++;
     return field->offset != 0;
 }
@@ -459,7 +498,10 @@ static int clear(PyObject *self)
 static void end(PyObject *self)
 {
     PyObject_GC_UnTrack(self);
-    Py_XDECREF((PyObject *)((struct message_codec *)self)->type);
+    struct message_codec *codec = (struct message_codec *)self;
+    for (size_t at = 0; at < codec->count; at++)
+        Py_XDECREF(codec->fields[at].default_value);
+    Py_XDECREF((PyObject *)codec->type);
     end_instance(self);
 }
 
@@ -471,7 +513,7 @@ static PyMethodDef methods[] = {
 };
 
 static PyType_Slot parts[] = {
-    {Py_tp_doc, "(class, ((field, what it holds), ...) in the order of the map): reads and writes its messages."},
+    {Py_tp_doc, "(class, ((field, what it holds[, lists[, default]]), ...) in the map's order): reads and writes its messages."},
     {Py_tp_new, plain_new},
     {Py_tp_dealloc, end},
     {Py_tp_traverse, traverse},

@@ -1,7 +1,7 @@
 /* Reads and writes messages whose fields are numbers, texts, bytes or None, without msgspec; see message_codec.py.
  *
- * The bytes and the values are the same as msgspec's. Whatever is unusual is left to msgspec: another order of fields,
- * a missing one, a value of another type, text that is not UTF-8, a large message. So this code never has to say what
+ * The bytes and the values are the same as msgspec's. Whatever is unusual is left to msgspec: an unknown field,
+ * a repeated one, a value of another type, text that is not UTF-8, a large message. So this code never has to say what
  * is wrong with a message; it only reports that it did not read or write it.
  */
 #pragma once
@@ -17,6 +17,8 @@ struct codec_field {
     size_t name_bytes;
     size_t offset; /* of the value in the object */
     unsigned int holds;
+    unsigned int lists;      /* how many lists are around the values; msgspec writes those */
+    PyObject *default_value; /* a plain value, or NULL */
 };
 
 struct message_codec {

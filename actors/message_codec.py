@@ -1,9 +1,9 @@
 """Finds the messages that C can read and write itself (message_codec.h), which is faster than
 msgspec.
 
-Their fields hold int, bool, float, str, bytes or None, and no code of the class runs when a message
-is decoded. msgspec still defines the bytes: the order of the fields is taken from what it writes,
-and it gets every message that is unusual in any way.
+Their fields hold int, bool, float, str, bytes or None, or lists of these, and no code of the class
+runs when a message is decoded. msgspec still defines the bytes: the order of the fields is taken from
+what it writes, and it gets every message that is unusual in any way.
 """
 
 from types import NoneType, UnionType
@@ -27,10 +27,10 @@ def codec_for(cls: type) -> _native.MessageCodec | None:
     if cls is NoneType or not is_bare(cls):
         return None
     hints = get_type_hints(cls, include_extras=True)
-    holds = {field.name: kinds_of(hints[field.name]) for field in attrs.fields(cls)}
+    holds = {field.name: _described(field, hints[field.name]) for field in attrs.fields(cls)}
     if not 0 < len(holds) <= FIELDS_MAX or not all(holds.values()):
         return None
-    if any(len(name.encode()) > NAME_BYTES_MAX for name in holds):
+    if any(len(name.encode()) > NAME_BYTES_MAX or name not in vars(cls) for name in holds):
         return None
     empty = cast(Any, object).__new__(cls)
     for name in holds:
@@ -38,7 +38,18 @@ def codec_for(cls: type) -> _native.MessageCodec | None:
     order = cast(dict[str, Any], msgspec.msgpack.decode(msgspec.msgpack.encode(empty)))
     if set(order) != set(holds):
         return None
-    return _native.MessageCodec(cls, tuple((name, holds[name]) for name in order))
+    return _native.MessageCodec(cls, tuple((name, *holds[name]) for name in order))
+
+
+def _described(field: "attrs.Attribute[Any]", hint: Any) -> tuple[Any, ...]:
+    """What a field holds, within how many lists, and its default if that is a plain value. Empty:
+    C cannot read it."""
+    lists = 0
+    while get_origin(hint) is list and len(get_args(hint)) == 1:
+        hint, lists = get_args(hint)[0], lists + 1
+    kinds = kinds_of(hint)
+    default = [field.default] if type(field.default) in KINDS else []
+    return (kinds, lists, *default) if kinds else ()
 
 
 def state_codec(cls: type) -> _native.MessageCodec | None:

@@ -12,6 +12,7 @@
  *   Message         message_base.c                    the base of all message classes: makes them cheaply
  *   convert_instances  machine/build_change.c         actors for another build of the application
  *   keys_before     cache/dict_keys.c                 the keys of a dict from any place on
+ *   plain_sets      cache/plain_sets.c                the cache's SETs without options
  *
  * Python (machine/execution.py) has the rare cases: an actor that is created, an error, a send, a timer, an older
  * version. So each rule has one place. Python can also run every command, and a test compares both paths over random
@@ -34,6 +35,8 @@ static PyMethodDef functions[] = {
     {"convert_instances", convert_instances, METH_VARARGS,
      "(instances by key, their class, new class, ((field, whether the old class has it, else its value), ...)): the "
      "instances of the new class, by key."},
+    {"plain_sets", (PyCFunction)(void (*)(void))plain_sets, METH_FASTCALL,
+     "(commands, values, deadlines, commands_max, keys_max, value_bytes_max): how many it has carried out."},
     {"keys_before", keys_before, METH_VARARGS,
      "(dict, end, count): the keys at the places before `end`, and the place where they begin."},
     {NULL, NULL, 0, NULL},

@@ -6,6 +6,7 @@ transactions.py  WATCH                                  scripts.py, lua.py   EVA
 replies.py       Redis's replies as bytes               long_replies.py  replies of any size
 glob.py          the patterns of KEYS and SCAN          execution.py     what a command may need
 dumps.py         DUMP and RESTORE                       diagnostics.py   MEMORY and DEBUG
+plain_sets.c     SET without options                    dict_keys.c      the steps of SCAN
 
 One `Cache` actor holds 16 databases. What a client sends together becomes one command of the log,
 `Execute`, with several Redis commands; its reply is all their replies, as bytes. If all of them
@@ -26,6 +27,7 @@ expired is gone for every command; a timer frees its memory.
 import msgspec
 from attrs import Factory
 
+from .._native import plain_sets
 from ..actor import actor, handler, on_timer, query, state
 from ..app import App
 from ..context import Context
@@ -35,13 +37,14 @@ from .commands import COMMANDS as COMMANDS
 from .commands import EXACT, EXACT_READS, carry_out
 from .commands import Entry as Entry
 from .execution import DATABASES, Execution
-from .keyspace import Keyspace, parse_integer
+from .keyspace import KEYS_MAX, VALUE_BYTES_MAX, Keyspace, parse_integer
 from .long_replies import QUERIES, RESTS
 from .transactions import Watch, end_watch
 
 MS_NS = 1_000_000
 ENOUGH_BYTES = 8 << 10
 """Once there are so many bytes of replies, no further command is begun."""
+SETS_MAX = ENOUGH_BYTES // len(resp.OK)
 ANSWER_BYTES_MAX = 56 << 10
 """More does not go into one answer."""
 COLLECT_MAX = 1_000
@@ -236,10 +239,19 @@ class Cache:
         if not 0 <= database < DATABASES:
             return Replies(len(commands), resp.BAD_INDEX * len(commands))
         space = self.database(database, reads=reads) if database else self.keyspace
+        done = 0
+        if not reads and not space.watched:
+            done = plain_sets(
+                commands, space.values, space.deadlines, SETS_MAX, KEYS_MAX, VALUE_BYTES_MAX
+            )
+            if done == len(commands):
+                return Replies(done, resp.OK * done, 0)
         exact = EXACT_READS if reads else EXACT
         execution: Execution | None = None
         replies: list[resp.Reply] = []
-        size = done = within = 0
+        size = within = 0
+        if done:
+            replies, size, commands = [resp.OK] * done, len(resp.OK) * done, commands[done:]
         is_dropped = False
         for arguments in commands:
             if size > ENOUGH_BYTES and not within:
@@ -265,7 +277,7 @@ class Cache:
             replies.append(reply)
             size += len(reply)
         if size <= ANSWER_BYTES_MAX:
-            return Replies(done, b"".join(replies))  # type: ignore[arg-type]
+            return Replies(done, b"".join(replies), 0)  # type: ignore[arg-type]
         index, ordinal = context.position if context else (0, 0)
         number = 0 if reads else (index << 20 | ordinal) % QUERIES
         return Replies(done, *RESTS.begin(replies, size, now_ms, number))

@@ -147,6 +147,10 @@ class Executor:
             known_fields=rules >= UNKNOWN_FIELDS_REFUSED,
         )
         self._queries = self._targets(app.queries)
+        self._query_codecs = {
+            (id, target.route.versions.current): codec_for(target.route.message)
+            for id, target in self._queries.items()
+        }
         self._timers = self._targets(app.timers)
         imports = {id: route for id, route in app.commands.items() if route.message in app.imports}
         self._imports = self.commands | self._targets(imports, known_fields=True)
@@ -323,7 +327,9 @@ class Executor:
         if refusal is not None:
             return self._text(Status.BAD_REQUEST, refusal)
         try:
-            message = target.route.decoder(version)(body)
+            codec = self._query_codecs.get((id, version))
+            if codec is None or (message := codec.decode(body)) is None:
+                message = target.route.decoder(version)(body)
         except MemoryError:
             raise
         except Exception as error:  # noqa: BLE001 (a validator may raise anything)

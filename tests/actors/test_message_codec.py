@@ -52,7 +52,7 @@ class Chosen:
 
 @message(id=6)
 class Listed:
-    a: list[int]
+    a: list[int] | None
 
 
 @message(id=7)
@@ -76,6 +76,23 @@ class Hooked:
 @message(id=10)
 class LongNamed:
     a_name_that_is_longer_than_thirty_one_bytes: int
+
+
+@message(id=11)
+class Rows:
+    rows: list[list[bytes]]
+    numbers: list[int | None] = attrs.Factory(list)
+    real: float = 0
+
+
+@attrs.define(weakref_slot=False)
+class Base:
+    a: list[int]
+
+
+@message(id=12)
+class Inheriting(Base):
+    b: int
 
 
 def reader(cls: type) -> _native.MessageCodec:
@@ -183,7 +200,30 @@ def test_bodies_that_may_not_fit_are_read_as_by_msgspec_or_left_to_it(
     assert found is None or (expected is not None and same(found, expected))
 
 
-@pytest.mark.parametrize("cls", [Everything, Short])
+@pytest.mark.parametrize("count", [0, 15, 16, 70_000])
+def test_lists_any_order_and_missing_defaults_are_read_as_by_msgspec(count: int) -> None:
+    body = msgspec.msgpack.encode({"numbers": [7] * count, "rows": [[b"a"] * count, []]})
+    assert same(reader(Rows).decode(body), by_msgspec(Rows, body))
+
+
+@pytest.mark.parametrize(
+    "body",
+    [
+        pytest.param(b"\x81\xa4rows\x90", id="a default from a factory"),
+        pytest.param(b"\x83\xa4rows\x90\xa7numbers\x90\xa4rows\x90", id="repeated"),
+        pytest.param(b"\x83\xa4rows\x90\xa7numbers\x90\xa1x\x90", id="unknown"),
+        pytest.param(b"\x81\xa4rows\xdd\xff\xff\xff\xff", id="longer than the body"),
+    ],
+)
+def test_unusual_fields_are_left_to_msgspec(body: bytes) -> None:
+    assert reader(Rows).decode(body) is None
+
+
+def test_inherited_fields_are_left_to_msgspec() -> None:
+    assert codec_for(Inheriting) is None
+
+
+@pytest.mark.parametrize("cls", [Everything, Short, Rows])
 def test_damaged_bodies_are_read_as_by_msgspec_or_left_to_it(cls: type) -> None:
     seed = random.randrange(1 << 32)
     print(f"seed {seed}")
@@ -191,6 +231,7 @@ def test_damaged_bodies_are_read_as_by_msgspec_or_left_to_it(cls: type) -> None:
     values: dict[type, list[Any]] = {
         Everything: [-5, "text", True, 0.5, b"data", 70_000, b"some"],
         Short: ["é" * 20, 1 << 40],
+        Rows: [[[b"SET", b"k", b""], []], [None, *range(20)], 0.5],
     }
     whole = encode_64_bits(cls(*values[cls]))
     read = 0
@@ -222,10 +263,8 @@ def test_numbers_and_lengths_may_be_written_longer_than_they_need(body: bytes) -
     assert found is not None and same(found, by_msgspec(Short, body))
 
 
-@pytest.mark.parametrize(
-    "body", [b"\x82\xa1b\x05\xa1a\xa1x", b"\x81\xa1a\xa1x", b"\x82\xa1a\xa1\xff\xa1b\x05"]
-)
-def test_other_orders_missing_fields_and_bad_text_are_left_to_msgspec(body: bytes) -> None:
+@pytest.mark.parametrize("body", [b"\x81\xa1a\xa1x", b"\x82\xa1a\xa1\xff\xa1b\x05"])
+def test_missing_fields_and_bad_text_are_left_to_msgspec(body: bytes) -> None:
     assert reader(Short).decode(body) is None
 
 

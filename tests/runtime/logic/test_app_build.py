@@ -117,7 +117,7 @@ SHIPPED_CODE = {
     "ledger": "7ebc67f4579cd0bd",
     "tickets": "8945ee1aadf621d1",
     "exchange": "2f94dd0f00530350",
-    "cache": "4d856b396f07cfc1",
+    "cache": "b753e7dc0cfccf99",
 }
 
 

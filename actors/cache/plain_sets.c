@@ -1,0 +1,36 @@
+/* Carries out `SET key value`, the command that caches get most, as strings.py does.
+ *
+ * It stops before the first command that needs more than an assignment: another one, one with options, a value that is
+ * too long, a key that has a deadline. Python goes on from there.
+ */
+#include "../module.h"
+
+static int is_plain_set(PyObject *words, Py_ssize_t value_bytes_max)
+{
+    if (!PyList_CheckExact(words) || PyList_Size(words) != 3)
+        return 0;
+    PyObject *name = PyList_GetItem(words, 0), *key = PyList_GetItem(words, 1), *value = PyList_GetItem(words, 2);
+    return PyBytes_CheckExact(name) && PyBytes_Size(name) == 3 && memcmp(PyBytes_AsString(name), "SET", 3) == 0 &&
+           PyBytes_CheckExact(key) && PyBytes_CheckExact(value) && PyBytes_Size(value) <= value_bytes_max;
+}
+
+PyObject *plain_sets(PyObject *module, PyObject *const *arguments, Py_ssize_t count)
+{
+    (void)module;
+    if (count != 6 || !PyList_Check(arguments[0]) || !PyDict_Check(arguments[1]) || !PyDict_Check(arguments[2]))
+        return PyErr_Format(PyExc_TypeError, "plain_sets takes a list, two dicts and three limits");
+    PyObject *commands = arguments[0], *values = arguments[1], *deadlines = arguments[2];
+    Py_ssize_t done = 0, done_max = PyLong_AsSsize_t(arguments[3]), keys_max = PyLong_AsSsize_t(arguments[4]),
+               value_bytes_max = PyLong_AsSsize_t(arguments[5]);
+    if (PyErr_Occurred())
+        return NULL;
+    for (; done < done_max && done < PyList_Size(commands) && PyDict_Size(values) < keys_max; done++) {
+        PyObject *words = PyList_GetItem(commands, done);
+        if (!is_plain_set(words, value_bytes_max))
+            break;
+        PyObject *key = PyList_GetItem(words, 1);
+        if (PyDict_Contains(deadlines, key) || PyDict_SetItem(values, key, PyList_GetItem(words, 2)) < 0)
+            break;
+    }
+    return PyErr_Occurred() ? NULL : PyLong_FromSsize_t(done);
+}
