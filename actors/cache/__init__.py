@@ -251,7 +251,8 @@ class Cache:
         replies: list[resp.Reply] = []
         size = within = 0
         if done:
-            replies, size, commands = [resp.OK] * done, len(resp.OK) * done, commands[done:]
+            replies += [resp.OK] * done
+            size, commands = len(resp.OK) * done, commands[done:]
         is_dropped = False
         for arguments in commands:
             if size > ENOUGH_BYTES and not within:

@@ -82,7 +82,7 @@ class LongNamed:
 class Rows:
     rows: list[list[bytes]]
     numbers: list[int | None] = attrs.Factory(list)
-    real: float = 0
+    real: float = 0.5
 
 
 @attrs.define(weakref_slot=False)
