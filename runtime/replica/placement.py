@@ -15,6 +15,11 @@ and to wake a sleeping core takes longer than to process the command (docs/bench
 load the processes work in parallel and need the cores. `Placement` reads the metrics of the
 replica, and tells the two cases apart by the size of the batches.
 
+A replica that listens on loopback alone has its clients on the same cores, and a command costs its
+client as much as the gateway. So with `shared` its gateway joins the other three, and leaves the rest
+to the clients. Otherwise gateway and clients would take turns on one core while the other one idles:
+50 clients get 1.4 to 1.6 times as many answers this way. Only the gateway spins then.
+
 With `shared`, no process spins if the other replicas run on the same machine: there twelve
 processes keep two cores awake, and spinning would take time from the others. Without it a single
 command takes 0.84 times as long, and its p99 is half.
@@ -37,13 +42,13 @@ from attrs import define, field
 
 from ...shm import Counters, request_slice
 from ..errors import OperatorError
+from .config import ReplicaConfig
 from .host_address import is_loopback
 from .topology import CONSENSUS, GATEWAY, JOURNAL, LOGIC, PROCESSES
 
 SHARED, SPREAD, DEDICATED = PROFILES = ("shared", "spread", "dedicated")
 SPIN_NS = {SHARED: 500_000, SPREAD: 20_000, DEDICATED: 1_000_000}
-"""The longest time to spin. That of `shared` is longer than most disks need for a sync; with half
-of it, 50 clients wait 1.3 times as long."""
+"""The longest time to spin. That of `shared` is longer than most disks need for a sync."""
 LITTLE_BYTES = 16 * 1024
 """A process does not spin after a batch that was larger than this, since the other processes then
 need the core."""
@@ -88,12 +93,17 @@ def quota_cores(cgroups: Path) -> int:
     return sys.maxsize
 
 
-def spin_ns(profile: str, process: str, peer_address: str = "") -> int:
+def is_local(config: ReplicaConfig) -> bool:
+    """Return whether the replica is alone, and only clients on this machine can reach it."""
+    return not config.peer_address and is_loopback(config.host)
+
+
+def spin_ns(profile: str, process: str, peer_address: str = "", *, local: bool = False) -> int:
     """Return how long a process spins before it sleeps, by the rules at the head of this file."""
     if profile == SHARED:
         if peer_address and is_loopback(peer_address):
             return 0
-        return SPIN_NS[SHARED] if process in (GATEWAY, CONSENSUS) else 0
+        return SPIN_NS[SHARED] if process == GATEWAY or (process == CONSENSUS and not local) else 0
     return 0 if process == GATEWAY and profile != DEDICATED else SPIN_NS[profile]
 
 
@@ -105,6 +115,8 @@ class Placement:
     cores: tuple[int, ...]
     """The cores that the replica may use."""
     replica_id: int
+    local: bool = False
+    """See `is_local`."""
     pids: dict[str, int] = field(factory=dict[str, int], init=False)
     figures: dict[str, Counters] = field(factory=dict[str, Counters], init=False)
     together: bool = field(default=False, init=False)
@@ -112,11 +124,11 @@ class Placement:
     _quiet: int = field(default=0, init=False)
 
     @classmethod
-    def of(cls, name: str, replica_id: int) -> "Placement":
+    def of(cls, name: str, replica_id: int, *, local: bool = False) -> "Placement":
         """Create the placement for a profile; see `profile_for`. Raises OperatorError."""
         cores = tuple(sorted(os.sched_getaffinity(0)))
         usable = min(len(cores), quota_cores(CGROUPS))
-        return cls(profile_for(name, usable), cores, replica_id)
+        return cls(profile_for(name, usable), cores, replica_id, local)
 
     def begin(self, pids: Mapping[str, int], figures: Path) -> None:
         """Place the processes, once the replica is ready."""
@@ -181,7 +193,7 @@ class Placement:
         core = self.cores[self.replica_id % len(self.cores)]
         for process in (CONSENSUS, JOURNAL, LOGIC):
             self._move(process, {core})
-        self._move(GATEWAY, set(self.cores) - {core})
+        self._move(GATEWAY, {core} if self.local else set(self.cores) - {core})
 
     def _set_free(self) -> None:
         for process in PROCESSES:

@@ -30,7 +30,7 @@ from ..replica import duty_cycle, shared_memory
 from ..replica.clock import Clock
 from ..replica.config import NS_PER_S, GatewayLimits, ReplicaConfig
 from ..replica.identity import Identity, load_identity, mark_begun, refuse_lost_journal
-from ..replica.placement import spin_ns
+from ..replica.placement import is_local, spin_ns
 from ..replica.topology import CONSENSUS, GATEWAY, JOURNAL, LOGIC
 
 if TYPE_CHECKING:
@@ -266,7 +266,8 @@ def _run_consensus(context: ProcessContext) -> int:
         counters,
         context.report,
     )
-    spin = spin_ns(context.config.placement, CONSENSUS, context.config.peer_address)
+    config = context.config
+    spin = spin_ns(config.placement, CONSENSUS, config.peer_address, local=is_local(config))
     duty_cycle.run(startup, attachment.bell, spin, startup.is_done)
     consensus = startup.consensus
     assert consensus is not None

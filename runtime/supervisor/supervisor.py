@@ -42,7 +42,7 @@ from ..metrics import recording
 from ..replica import start_options
 from ..replica.config import ReplicaConfig
 from ..replica.identity import IDENTITY_NAME, Identity, lock_directory, new_identity, open_identity
-from ..replica.placement import Placement
+from ..replica.placement import Placement, is_local
 from ..replica.running_command import RunningCommand
 from ..replica.shared_memory import SharedMemory, remove_leftovers
 from ..replica.topology import GATEWAY, JOURNAL, LOGIC, PROCESSES
@@ -167,7 +167,9 @@ class Supervisor:
                 f"{directory} holds a replica of {identity.app}, not of {self.config.app}: "
                 "name its own app, or another directory with --dir."
             )
-        self.placement = Placement.of(self.config.placement, identity.replica_id)
+        self.placement = Placement.of(
+            self.config.placement, identity.replica_id, local=is_local(self.config)
+        )
         self.config = attrs.evolve(self.config, placement=self.placement.profile)
         self.lock = lock_directory(directory)
         try:

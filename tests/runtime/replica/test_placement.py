@@ -14,12 +14,14 @@ from leftfold.actors.ledger import Deposit
 from leftfold.runtime.client.blocking_client import BlockingClient
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.metrics import definitions as metrics
+from leftfold.runtime.replica.config import ReplicaConfig
 from leftfold.runtime.replica.placement import (
     DEDICATED,
     SHARED,
     SLICE_NS,
     SPREAD,
     Placement,
+    is_local,
     profile_for,
     quota_cores,
     spin_ns,
@@ -50,6 +52,14 @@ def test_where_cores_are_shared_one_on_each_side_spins() -> None:
     assert [*PROCESSES] == [one for one in PROCESSES if not spin_ns(SHARED, one, "127.0.0.2:7001")]
     assert spin_ns(SHARED, GATEWAY, "10.0.0.1:7001") == spin_ns(SHARED, GATEWAY)
     assert all(spin_ns(DEDICATED, process) > spin_ns(SPREAD, process) for process in PROCESSES)
+
+
+@pytest.mark.parametrize("host", ["127.0.0.1", "::1", "localhost", "0.0.0.0", "", "bank-1"])
+def test_beside_clients_on_its_own_machine_only_the_gateway_spins(host: str) -> None:
+    local = is_local(ReplicaConfig(directory=".", app="bank:app", host=host))
+    assert local == (host in ("127.0.0.1", "::1", "localhost"))
+    assert spin_ns(SHARED, GATEWAY, local=local)
+    assert bool(spin_ns(SHARED, CONSENSUS, local=local)) != local
 
 
 @pytest.fixture
@@ -146,11 +156,11 @@ def test_a_replica_with_one_client_runs_together(tmp_path: Path) -> None:
 
             def asked_and_together() -> bool:
                 client.ask("a", Deposit("b", 1))
-                return len(os.sched_getaffinity(pids[LOGIC])) == 1
+                return all(len(os.sched_getaffinity(pids[name])) == 1 for name in PROCESSES)
 
             wait_until(asked_and_together, "the processes share a core")
         places = {name: os.sched_getaffinity(pids[name]) for name in PROCESSES}
-        assert places[CONSENSUS] == places[JOURNAL] == places[LOGIC]
+        assert places[CONSENSUS] == places[JOURNAL] == places[LOGIC] == places[GATEWAY]
         assert len(os.sched_getaffinity(pids["supervisor"])) == len(CORES)
 
 
