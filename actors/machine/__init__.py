@@ -3,6 +3,7 @@
 machine.py        `Machine`: applies entries, answers queries, takes and restores snapshots
 execution.py      one command, timer or query, in every case       execution.c     the ordinary command
 command_loop.c    the commands of an entry, one after the other    outputs.c       what an entry puts out
+targets.py        for each message: its decoder, its method and its checks
 quarantines.py    quarantines for different results, and when quarantines end
 system.py         requests for the machine itself; effects.py and imports.py carry out theirs
 build_change.py   gives the state to another build of the App

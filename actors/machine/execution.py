@@ -23,10 +23,9 @@ from collections import deque
 from collections.abc import Callable, Container
 from contextlib import suppress
 from types import FunctionType
-from typing import Any, NamedTuple
+from typing import Any
 
 import attrs
-import msgspec
 
 from .. import _native
 from ..actor import declaration
@@ -41,22 +40,21 @@ from ..machine_state.state import Quarantine, State
 from ..machine_state.streams import Hold
 from ..machine_state.timers import Timer
 from ..message import message_id
-from ..message_codec import codec_for, state_codec, table_fields
+from ..message_codec import codec_for
 from ..post import POST, EncodedCommand, Post, hold_name
-from ..routes import ActorType, Route, decode_key, encode_body, known_fields_only
+from ..routes import ActorType, Route, decode_key, encode_body
 from ..rules import (
     ANY_INTEGER,
     DIFFERENCES_SETTLED,
-    FIELDS_CHECKED,
     FIRST,
     FLOATS_PORTABLE,
     TIMERS_REFUSED,
     UNKNOWN_FIELDS_REFUSED,
 )
-from ..slot_layout import HANDLER_WORDS, Status
+from ..slot_layout import Status
 from ..system_requests import SYSTEM
-from ..table import Table
 from . import handler_calls, quarantines, strict_mode
+from .targets import Target, Targets
 
 OK = int(Status.OK)
 INDIRECT_MAX = 50_000
@@ -67,21 +65,6 @@ SKIPPED_TEXT = b"an operator had this command skipped"
 Answer = tuple[int, int, bytes]
 Watch = Callable[[int], None]
 AnswerSystem = Callable[[App, State, "Executor", int, bytes], Answer]
-
-
-class Target(NamedTuple):
-    """Where a message goes: its route, and the instances of the actor type."""
-
-    decode: Callable[[bytes], Any]
-    instances: Table[bytes, Any]
-    call: Callable[[Any, Any, Any], Any]
-    replies: dict[type, int]
-    actor: ActorType
-    route: Route
-    row: int
-    """The handler's row of metrics."""
-    state: _native.MessageCodec | None
-    """Checks the actor after its handler; None: nothing is checked."""
 
 
 class Executor:
@@ -120,8 +103,7 @@ class Executor:
         self.context = Context(app, state, limits, seed, position)
         self.outputs: list[Output] = self.context._outputs
         self.quarantined = state.quarantined
-        self._any_integer = rules >= ANY_INTEGER
-        self.encode = encode_body if self._any_integer else encode_64_bits
+        self.encode = encode_body if rules >= ANY_INTEGER else encode_64_bits
         self.context._encode_body = self.encode
         # The actors to which the running command has sent, and the method that runs, for a failure.
         self._touched: list[tuple[ActorType, bytes]] = []
@@ -134,28 +116,23 @@ class Executor:
         self._query_handlers = _native.HandlerTimes(figures, floats)
         self.refused_lines = deque[tuple[tuple[int, int], str]](maxlen=REFUSED_LINES_MAX)
         """Position and line of the last refused calls."""
-        self._rows = _rows(app, figures)
-        is_checked = rules >= FIELDS_CHECKED
-        self._states = {
-            id: state_codec(actor.cls) if is_checked else None
-            for id, actor in app.actor_types.items()
-        }
-        self._sends = self._targets(app.commands)
+        targets = Targets(app, state, rules, figures)
+        self._sends = targets.of(app.commands)
         # What clients may send.
-        self.commands = self._targets(
+        self.commands = targets.of(
             {id: route for id, route in app.commands.items() if not route.method.internal},
             known_fields=rules >= UNKNOWN_FIELDS_REFUSED,
         )
-        self._queries = self._targets(app.queries)
+        self._queries = targets.of(app.queries)
         self._query_codecs = {
             (id, target.route.versions.current): codec_for(target.route.message)
             for id, target in self._queries.items()
         }
-        self._timers = self._targets(app.timers)
+        self._timers = targets.of(app.timers)
         imports = {id: route for id, route in app.commands.items() if route.message in app.imports}
-        self._imports = self.commands | self._targets(imports, known_fields=True)
+        self._imports = self.commands | targets.of(imports, known_fields=True)
         self._results = {
-            (actor_type, id): self._targets({id: route})[id]
+            (actor_type, id): targets.of({id: route})[id]
             for (actor_type, id), route in app.results.items()
         }
         self._rules = rules
@@ -377,42 +354,7 @@ class Executor:
 
     def targets(self) -> dict[int, tuple[Any, ...]]:
         """What command_loop.c needs of `commands`."""
-        return {
-            id: (
-                *target[:5],
-                target.actor.id,
-                target.route.versions.current,
-                target.row,
-                codec_for(target.route.message),
-                target.state,
-                {reply: codec_for(reply) for reply in target.replies},
-                target.actor.cls,
-                table_fields(target.actor.cls),
-            )
-            for id, target in self.commands.items()
-        }
-
-    def _targets(
-        self, routes: dict[int, Route], *, known_fields: bool = False
-    ) -> dict[int, Target]:
-        """`known_fields`: refuse messages with fields that their class lacks."""
-        targets: dict[int, Target] = {}
-        for id, route in routes.items():
-            instances = self._state.actors.setdefault(route.actor.id, Table())
-            decode = route.decode
-            if not self._any_integer:
-                decode = msgspec.msgpack.Decoder(route.message).decode
-            targets[id] = Target(
-                known_fields_only(route.message, decode) if known_fields else decode,
-                instances,
-                route.call,
-                route.replies,
-                route.actor,
-                route,
-                self._rows[id],
-                self._states[route.actor.id],
-            )
-        return targets
+        return {id: target.for_command_loop() for id, target in self.commands.items()}
 
     def _refusal(self, actor: ActorType, key: bytes) -> Answer | None:
         """Why a command may not reach this actor: it is quarantined, or cannot be created."""
@@ -629,22 +571,3 @@ def sets_timers(cls: type) -> bool:
     return any(
         "set_timer" in one.__code__.co_names for one in functions if isinstance(one, FunctionType)
     )
-
-
-def _rows(app: App, figures: memoryview | None) -> dict[int, int]:
-    """The row of metrics of each message. If there are too few, the others share the last one."""
-    ids = sorted({*app.commands, *app.queries, *app.timers, *(id for _, id in app.results)})
-    if figures is None:
-        return dict.fromkeys(ids, 0)
-    rows = len(figures) // HANDLER_WORDS
-    # Another build has its rows behind those of the build before it, whose counts stay.
-    found = {figures[row * HANDLER_WORDS]: row for row in range(rows)}
-    free = (row for row in range(rows) if not any(figures[row * HANDLER_WORDS :][:2]))
-    taken: dict[int, int] = {}
-    for id in ids:
-        row = found.get(id)
-        taken[id] = next(free, rows - 1) if row is None else row
-        figures[taken[id] * HANDLER_WORDS] = id
-    if len({*taken.values()}) < len(ids):
-        figures[(rows - 1) * HANDLER_WORDS] = 0
-    return taken

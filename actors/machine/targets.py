@@ -1,0 +1,98 @@
+"""Targets: all that it takes to run a message, found once for a state and the rules in force.
+
+execution.py and execution.c run them.
+"""
+
+from collections.abc import Callable
+from typing import Any, NamedTuple
+
+import msgspec
+
+from .. import _native
+from ..app import App
+from ..machine_state.state import State
+from ..message_codec import codec_for, state_codec, table_fields
+from ..routes import ActorType, Route, known_fields_only
+from ..rules import ANY_INTEGER, FIELDS_CHECKED
+from ..slot_layout import HANDLER_WORDS
+from ..table import Table
+
+
+class Target(NamedTuple):
+    """Where a message goes: its route, and the instances of the actor type."""
+
+    decode: Callable[[bytes], Any]
+    instances: Table[bytes, Any]
+    call: Callable[[Any, Any, Any], Any]
+    replies: dict[type, int]
+    actor: ActorType
+    route: Route
+    row: int
+    """The handler's row of metrics."""
+    state: _native.MessageCodec | None
+    """Checks the actor after its handler; None: nothing is checked."""
+
+    def for_command_loop(self) -> tuple[Any, ...]:
+        """What command_loop.c needs of it."""
+        return (
+            *self[:5],
+            self.actor.id,
+            self.route.versions.current,
+            self.row,
+            codec_for(self.route.message),
+            self.state,
+            {reply: codec_for(reply) for reply in self.replies},
+            self.actor.cls,
+            table_fields(self.actor.cls),
+        )
+
+
+class Targets:
+    """Makes the targets of an App's routes."""
+
+    def __init__(self, app: App, state: State, rules: int, figures: memoryview | None) -> None:
+        self._actors = state.actors
+        self._rules = rules
+        self._rows = _rows(app, figures)
+        self._states = {
+            id: state_codec(actor.cls) if rules >= FIELDS_CHECKED else None
+            for id, actor in app.actor_types.items()
+        }
+
+    def of(self, routes: dict[int, Route], *, known_fields: bool = False) -> dict[int, Target]:
+        """`known_fields`: refuse messages with fields that their class lacks."""
+        targets: dict[int, Target] = {}
+        for id, route in routes.items():
+            decode = route.decode
+            if self._rules < ANY_INTEGER:
+                decode = msgspec.msgpack.Decoder(route.message).decode
+            targets[id] = Target(
+                known_fields_only(route.message, decode) if known_fields else decode,
+                self._actors.setdefault(route.actor.id, Table()),
+                route.call,
+                route.replies,
+                route.actor,
+                route,
+                self._rows[id],
+                self._states[route.actor.id],
+            )
+        return targets
+
+
+def _rows(app: App, figures: memoryview | None) -> dict[int, int]:
+    """The row of metrics of each message. If there are too few, the others share the last one."""
+    ids = sorted({*app.commands, *app.queries, *app.timers, *(id for _, id in app.results)})
+    if figures is None:
+        return dict.fromkeys(ids, 0)
+    rows = len(figures) // HANDLER_WORDS
+    # Another build has its rows behind those of the build before it, whose counts stay.
+    found = {figures[row * HANDLER_WORDS]: row for row in range(rows)}
+    free = (row for row in range(rows) if not any(figures[row * HANDLER_WORDS :][:2]))
+    taken: dict[int, int] = {}
+    for id in ids:
+        row = found.get(id)
+        taken[id] = next(free, rows - 1) if row is None else row
+        figures[taken[id] * HANDLER_WORDS] = id
+    if len({*taken.values()}) < len(ids):
+        figures[(rows - 1) * HANDLER_WORDS] = 0
+    return taken
