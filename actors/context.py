@@ -95,6 +95,9 @@ class Context:
     _rng_position: tuple[int, int] = (-1, -1)
     # Its name is in the answers, so older rules have another one.
     _no_timers_left: type[LimitExceeded] = attrs.field(default=LimitExceeded, repr=False)
+    _no_holds_left: type[LimitExceeded] = attrs.field(default=LimitExceeded, repr=False)
+    # Whether what runs may go beyond these two limits (machine/shared_limits.py).
+    _has_reserve: bool = attrs.field(default=False, repr=False)
     _encode_body: Callable[[object], bytes] = attrs.field(default=encode_64_bits, repr=False)
     # Whether the ids of timers depend on the command alone.
     _own_timer_ids: bool = attrs.field(default=False, repr=False)
@@ -237,8 +240,8 @@ class Context:
             raise ContextMisuse(f"post to {cluster!r}: {CLUSTER_NAME_RULE}")
         if type(key) not in KEY_TYPES.values():
             raise ContextMisuse(f"a key is str, int or bytes, not {type(key).__name__}")
-        if not self._state.streams.has_room_for(hold_name(cluster)):
-            raise LimitExceeded(f"at most {HOLDS_MAX} exporters and other clusters")
+        if not self._state.streams.has_room_for(hold_name(cluster), with_reserve=self._has_reserve):
+            raise self._no_holds_left(f"at most {HOLDS_MAX} exporters and other clusters")
         encoded = EncodedCommand(
             cast(Any, type(key).__name__),
             self._check_key(encode_key(type(key), key)),
@@ -266,7 +269,7 @@ class Context:
 
     def _put_timer(self, deadline_ns: int, route: Route, message_id: int, message: object) -> int:
         timers = self._state.timers
-        if len(timers.by_id) >= self._limits.timers_max:
+        if len(timers.by_id) >= self._limits.timers_max * (2 if self._has_reserve else 1):
             raise self._no_timers_left(f"more than {self._limits.timers_max} timers")
         body = self._encode(message)
         id = timers.reserve(self.position if self._own_timer_ids else None)

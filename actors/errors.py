@@ -43,6 +43,10 @@ class NoTimersLeft(LimitExceeded):
     """Other actors have set as many timers as there may be."""
 
 
+class NoHoldsLeft(LimitExceeded):
+    """Exporters and posts to other clusters have as many holds as there may be."""
+
+
 class StrictViolation(ActorsError, AssertionError):
     """Strict mode, for tests, found state that would not survive a snapshot, or a mutation."""
 

@@ -4,6 +4,7 @@ machine.py        `Machine`: applies entries, answers queries, takes and restore
 execution.py      one command, timer or query, in every case       execution.c     the ordinary command
 command_loop.c    the commands of an entry, one after the other    outputs.c       what an entry puts out
 targets.py        for each message: its decoder, its method and its checks
+shared_limits.py  undoes a command that finds no room for a timer or a hold
 quarantines.py    quarantines for different results, and when quarantines end
 system.py         requests for the machine itself; effects.py and imports.py carry out theirs
 build_change.py   gives the state to another build of the App

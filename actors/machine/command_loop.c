@@ -240,6 +240,14 @@ static int add_position(struct command_loop *self, PyObject *position)
     return 1;
 }
 
+static int read_size(PyObject *owner, const char *name, Py_ssize_t *size)
+{
+    PyObject *new_size = PyObject_GetAttrString(owner, name);
+    *size = new_size ? PyLong_AsSsize_t(new_size) : -1;
+    Py_XDECREF(new_size);
+    return !PyErr_Occurred();
+}
+
 static int add_executor(struct command_loop *self, PyObject *executor)
 {
     const struct {
@@ -249,21 +257,18 @@ static int add_executor(struct command_loop *self, PyObject *executor)
         {"context", &self->context},         {"outputs", &self->outputs},         {"quarantined", &self->quarantined},
         {"encode", &self->encode},           {"run_command", &self->run_command}, {"refuse_body", &self->refuse_body},
         {"end_command", &self->end_command}, {"wrong_reply", &self->wrong_reply}, {"commit", &self->commit},
-        {"handlers", &self->handlers},       {"timers", &self->timers},
+        {"handlers", &self->handlers},       {"timers", &self->timers},           {"holds", &self->holds},
     };
     for (size_t at = 0; at < sizeof attributes / sizeof *attributes; at++)
         if (!(*attributes[at].place = PyObject_GetAttrString(executor, attributes[at].name)))
             return 0;
     if (!PyList_Check(self->outputs) || !PyDict_Check(self->quarantined) || !PyDict_Check(self->timers) ||
-        Py_TYPE(self->handlers) != handler_times_type) {
+        (self->holds != Py_None && !PyDict_Check(self->holds)) || Py_TYPE(self->handlers) != handler_times_type) {
         PyErr_SetString(PyExc_TypeError,
-                        "outputs is a list, quarantined and timers are dicts, and handlers a HandlerTimes");
+                        "outputs is a list, quarantined, timers and holds are dicts, and handlers a HandlerTimes");
         return 0;
     }
-    PyObject *new_max = PyObject_GetAttrString(executor, "timers_max");
-    self->timers_max = new_max ? PyLong_AsSsize_t(new_max) : -1;
-    Py_XDECREF(new_max);
-    if (PyErr_Occurred())
+    if (!read_size(executor, "timers_max", &self->timers_max) || !read_size(executor, "holds_max", &self->holds_max))
         return 0;
     Py_INCREF(executor);
     self->executor = executor;
@@ -326,6 +331,7 @@ static int loop_traverse(PyObject *object, visitproc visit, void *arg)
     Py_VISIT(self->commit);
     Py_VISIT(self->control);
     Py_VISIT(self->timers);
+    Py_VISIT(self->holds);
     for (size_t at = 0; at < self->targets_count; at++) {
         Py_VISIT(self->targets[at].decode);
         Py_VISIT(self->targets[at].instances);
@@ -354,6 +360,7 @@ static int loop_clear(PyObject *object)
     Py_CLEAR(self->commit);
     Py_CLEAR(self->control);
     Py_CLEAR(self->timers);
+    Py_CLEAR(self->holds);
     while (self->targets_count) {
         struct target target = self->targets[--self->targets_count];
         Py_DECREF(target.decode);

@@ -28,6 +28,7 @@ struct command_loop {
     PyObject *run_command, *refuse_body, *end_command, *wrong_reply, *commit;
     PyObject *handlers; /* a struct handler_times */
     PyObject *timers;   /* by id; with timers_max of them, Python runs every command */
+    PyObject *holds;    /* by name, or None; the same with holds_max */
     PyObject *control; /* takes what is not a command */
     PyObject *refusals[STATUSES];
     PyObject *name_actor, *name_key;
@@ -40,7 +41,7 @@ struct command_loop {
     uint8_t *versions;            /* by message id; NULL: every message is of version 0 */
     Py_buffer position;           /* index, ordinal, message id: three words, which others look at */
     uint64_t window, replies_bytes_max, reply_bytes_max;
-    Py_ssize_t timers_max;
+    Py_ssize_t timers_max, holds_max;
     int slow;                    /* every command in Python, for strict mode and for whoever watches */
     int running;                 /* an entry is being applied */
     const struct target *context_target; /* whose actor and ... */

@@ -2,7 +2,7 @@
  *
  * It does the same as Executor.run_command in execution.py, byte for byte, and a test runs both. Python is called for
  * the rare cases, so that each rule has one place: an actor that is created, a quarantined one, a message of another
- * version, no room for timers, strict mode, and anything that raises.
+ * version, no room for timers or holds, strict mode, and anything that raises.
  *
  * A handler may change any object that it can reach. So this file holds a reference to whatever it uses afterwards.
  */
@@ -328,11 +328,17 @@ static int run_handler(struct command_loop *self, const struct execution *execut
     return done;
 }
 
+static int is_at_shared_limit(const struct command_loop *self)
+{
+    return PyDict_Size(self->timers) >= self->timers_max ||
+           (self->holds != Py_None && PyDict_Size(self->holds) >= self->holds_max);
+}
+
 int run(struct command_loop *self, const struct execution *execution)
 {
     const struct command *command = execution->command;
     struct target *target = target_of(self, command->tag);
-    if (!target || target->version != command->version || self->slow || PyDict_Size(self->timers) >= self->timers_max)
+    if (!target || target->version != command->version || self->slow || is_at_shared_limit(self))
         return run_slowly(self, execution);
     uint64_t *position = self->position.buf;
     position[1] = execution->ordinal;

@@ -5,8 +5,8 @@ How an execution ends:
   the reply. A reply that cannot be encoded counts as an exception; one that is too large does not.
 - It raises `Rejected` before any output. That is a normal answer. An actor that was created for
   this command is removed.
-- It finds that there are as many timers as there may be. That is an answer too, and the actor is
-  as it was before.
+- It finds that there are as many timers or holds as there may be. That is an answer too, and the
+  actors are as they were before (shared_limits.py).
 - It raises anything else, or `Rejected` after an output or in a handler that was sent a message.
   All outputs are dropped, and every actor that the command touched is quarantined.
 - A query raises. That is only its answer, because a query runs on one replica.
@@ -21,21 +21,18 @@ compares the two. The machine decides on order, sessions and digests.
 import sys
 from collections import deque
 from collections.abc import Callable, Container
-from contextlib import suppress
-from types import FunctionType
 from typing import Any
 
 import attrs
 
 from .. import _native
-from ..actor import declaration
 from ..app import App
 from ..context import CancelTimer, Context, Output, Send, SetTimer
 from ..default_values import DefaultValue
-from ..errors import NoTimersLeft, Rejected, StrictViolation
+from ..errors import NoHoldsLeft, NoTimersLeft, Rejected, StrictViolation
 from ..failure import Code, RefusedCall, Undecodable, WrongReply, describe_error, encoded_text
 from ..integers import encode_64_bits
-from ..limits import Limits
+from ..limits import HOLDS_MAX, Limits
 from ..machine_state.state import Quarantine, State
 from ..machine_state.streams import Hold
 from ..machine_state.timers import Timer
@@ -48,12 +45,14 @@ from ..rules import (
     DIFFERENCES_SETTLED,
     FIRST,
     FLOATS_PORTABLE,
+    SHARED_LIMITS_REFUSED,
     TIMERS_REFUSED,
     UNKNOWN_FIELDS_REFUSED,
 )
 from ..slot_layout import Status
 from ..system_requests import SYSTEM
 from . import handler_calls, quarantines, strict_mode
+from .shared_limits import SavedActors, sets_timers
 from .targets import Target, Targets
 
 OK = int(Status.OK)
@@ -141,6 +140,14 @@ class Executor:
         if rules >= TIMERS_REFUSED:
             self.timers_max = limits.timers_max
             self.context._no_timers_left = NoTimersLeft
+        self._saved: SavedActors | None = None
+        self._has_reserve = self.context._has_reserve = rules >= SHARED_LIMITS_REFUSED
+        posts = any(route.method.kind == "on_returned" for route in app.results.values())
+        self.holds = state.streams.holds if posts and self._has_reserve else None
+        """None: no command is refused for want of a hold."""
+        self.holds_max = HOLDS_MAX
+        if self._has_reserve:
+            self.context._no_holds_left = NoHoldsLeft
         self.context._own_timer_ids = rules >= DIFFERENCES_SETTLED
 
     def begin_entry(self, index: int, time_ns: int) -> None:
@@ -214,10 +221,9 @@ class Executor:
         context._key = key
         before = strict_mode.encoded(actor, key, instance) if self._strict else b""
         created = instance is None
-        saved = b""
-        if len(self.timers) >= self.timers_max and not created and sets_timers(actor.cls):
-            with suppress(TypeError, ValueError, OverflowError, RecursionError, AttributeError):
-                saved = encode_body(instance)
+        if len(self.timers) >= self.timers_max or len(self.holds or ()) >= self.holds_max:
+            self._saved = SavedActors(self._state, self.timers_max)
+            self._save(actor, key, created)
         try:
             if created:
                 instance = self._create(actor, key)
@@ -234,10 +240,11 @@ class Executor:
         except (MemoryError, KeyboardInterrupt, StrictViolation):
             raise
         except BaseException as error:  # noqa: BLE001 (the handler's, whatever it is)
-            is_refused = isinstance(error, NoTimersLeft) and not self._method
-            if is_refused and self._undo(target, key, created, saved):
+            if isinstance(error, NoTimersLeft | NoHoldsLeft) and self._undo():
                 return self._text(Status.REJECTED, f"{error}: try again later")
             return self._end(error, target, key, created, before)
+        finally:
+            self._saved, context._has_reserve = None, self._has_reserve
         if self._strict:
             strict_mode.check_command(self._app, self._state, (actor, key), self._touched, result)
             self._touched.clear()
@@ -425,7 +432,8 @@ class Executor:
     def emit_post(self, post: Post, number: int) -> None:
         """Put out a post. The first one to a cluster makes a hold, since its exporter may come late."""
         state, name = self._state, hold_name(post.to)
-        if name not in state.streams.holds and state.streams.has_room_for(name):
+        has_room = state.streams.has_room_for(name, with_reserve=self._has_reserve)
+        if name not in state.streams.holds and has_room:
             before = (*self.context.position, number - 1)
             state.streams.holds[name] = Hold(before, before, renewed_ns=state.clock_ns)
             state.streams.protect(state.events)
@@ -438,6 +446,8 @@ class Executor:
         self._method = target.route.method.name
         self._touched.append((actor, send.key))
         instance = target.instances.get(send.key)
+        if self._saved is not None:
+            self._save(actor, send.key, instance is None)
         if instance is None:
             instance = self._create(actor, send.key)
         context = self.context
@@ -512,21 +522,30 @@ class Executor:
             self._state.actors_count -= 1
         return self._text(Status.REJECTED, error.reason)
 
-    def _undo(self, target: Target, key: bytes, created: bool, saved: bytes) -> bool:
-        """Remove an actor that was created, or give it its `saved` state back; whether that could be
-        done."""
-        if created:
-            del target.instances[key]
-            self._state.actors_count -= 1
+    def _save(self, actor: ActorType, key: bytes, is_new: bool) -> None:
+        """A shared limit is reached: see to it that the command can be undone, or has the reserve."""
+        assert self._saved is not None
+        if self._has_reserve:
+            is_saved = self._saved.add(actor, key)
+            self.context._has_reserve = not is_saved
         else:
-            try:
-                target.instances[key] = target.actor.decode(saved)
-            except MemoryError:
-                raise
-            except Exception:  # noqa: BLE001 (it held something that no snapshot can hold)
-                return False
-        self.outputs.clear()
+            is_wanted = not self._method and (is_new or sets_timers(actor.cls))
+            is_saved = is_wanted and self._saved.add(actor, key, of_any_size=True)
+        if not is_saved:
+            self._saved = None
+
+    def _undo(self) -> bool:
+        """Leave nothing of the running command; whether that could be done."""
+        if self._saved is None or not self._saved.restore():
+            return False
+        self._drop_outputs()
         return True
+
+    def _drop_outputs(self) -> None:
+        self.outputs.clear()
+        self._touched.clear()
+        self._method = ""
+        self.context._depth = 0
 
     def _fail(self, error: BaseException, target: Target, key: bytes, code: Code | None) -> Answer:
         """Drop the outputs, and quarantine every actor that the command touched."""
@@ -545,10 +564,7 @@ class Executor:
                 instance = self._state.actors[actor.id].get(touched)
                 why = quarantines.marked(quarantine, actor, instance)
             self._state.quarantined.setdefault((actor.id, touched), why)
-        self.outputs.clear()
-        self._touched.clear()
-        self._method = ""
-        context._depth = 0
+        self._drop_outputs()
         return self._text(Status.FAILED, self._state.quarantined[target.actor.id, key])
 
     def _text(self, status: Status, text: object) -> Answer:
@@ -560,14 +576,3 @@ CODES: dict[type[BaseException], Code] = {
     WrongReply: Code.WRONG_REPLY,
     Undecodable: Code.UNDECODABLE,
 }
-
-
-def sets_timers(cls: type) -> bool:
-    """Whether a method of this class names `set_timer`, or takes the result of an effect. All
-    others need not be saved."""
-    if any(method.kind == "on_result" for method in declaration(cls).methods):
-        return True
-    functions = (value for base in cls.__mro__ for value in vars(base).values())
-    return any(
-        "set_timer" in one.__code__.co_names for one in functions if isinstance(one, FunctionType)
-    )

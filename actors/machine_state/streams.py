@@ -10,7 +10,7 @@ A source's position changes in the same step as the command that its message bec
 
 from attrs import Factory, define, evolve, frozen
 
-from ..limits import HOLD_AGE_NS, HOLD_BYTES, HOLDS_MAX, SECOND_NS
+from ..limits import HOLD_AGE_NS, HOLD_BYTES, HOLDS_MAX, HOLDS_RESERVE, SECOND_NS
 from ..post import Stamp
 from ..slot_layout import EVENT
 from .retained_events import Position, RetainedEvents
@@ -81,9 +81,10 @@ class Streams:
     forgotten: int = 0
     """How many sources were forgotten. What is imported again then starts effects with new keys."""
 
-    def has_room_for(self, hold: str) -> bool:
+    def has_room_for(self, hold: str, *, with_reserve: bool = False) -> bool:
         """Whether there is a hold of this name, or may be one."""
-        return hold in self.holds or len(self.holds) < HOLDS_MAX
+        reserve = HOLDS_RESERVE if with_reserve else 0
+        return hold in self.holds or len(self.holds) < HOLDS_MAX + reserve
 
     def protect(self, events: RetainedEvents) -> None:
         """Have the events kept that a hold needs. Call it after each change of the holds."""
