@@ -240,3 +240,14 @@ class Overview:
 @system_message(14)
 class ReadOverview(Command[Overview]):
     """A query: all holds and sources, and the number of effects."""
+
+
+# Clients
+
+
+@system_message(16)
+class CheckKey(Command[Done]):
+    """A query: it is rejected if the actor that takes this message has keys of another type."""
+
+    message_id: int
+    key_type: str

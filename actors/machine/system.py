@@ -1,7 +1,7 @@
 """Answers the requests that are for the machine itself (system_requests.py).
 
 Whatever bytes a client sends, the answer is a reply: a request that does not decode is refused, and
-changes nothing. Holds are here; effects.py and imports.py have the rest.
+changes nothing. Holds and keys are here; effects.py and imports.py have the rest.
 """
 
 from collections.abc import Callable
@@ -105,7 +105,25 @@ def _overview(state: State, _: requests.ReadOverview) -> requests.Overview:
     )
 
 
-Methods = dict[type, tuple[type[Effects | Imports] | None, Callable[[Any, Any], object]]]
+class Keys:
+    """Tells clients that lack an actor's class whether their keys fit."""
+
+    def __init__(self, app: App, _state: State, _executor: Executor) -> None:
+        self._app = app
+
+    def check(self, request: requests.CheckKey) -> Done:
+        """Whether an actor takes the message."""
+        id = request.message_id
+        route = self._app.commands.get(id) or self._app.queries.get(id)
+        if route is not None and route.actor.key.__name__ != request.key_type:
+            raise Rejected(
+                f"{route.message.__qualname__} goes to {route.actor.name}, whose keys are "
+                f"{route.actor.key.__name__}, not {request.key_type}"
+            )
+        return Done(route is not None)
+
+
+Methods = dict[type, tuple[type[Effects | Imports | Keys] | None, Callable[[Any, Any], object]]]
 """By request: the class and the method that answer it, or None and a function of the state. The
 instance lives for one request: a lasting one and the executor would refer to each other, and a
 machine that is replaced has to be freed without a garbage collection."""
@@ -128,4 +146,5 @@ QUERIES: Methods = {
     requests.ReadEvents: (None, _read_events),
     requests.ReadSource: (Imports, Imports.read),
     requests.ReadOverview: (None, _overview),
+    requests.CheckKey: (Keys, Keys.check),
 }

@@ -8,6 +8,8 @@ asyncio_connection.py   one connection of `Client`
 cluster_client.py       what both clients have in common
 service_client.py       the client of workers, exporters and importers
 session.py              requests, their answers, and what to send again; no I/O
+request.py              one of these requests
+key_checks.py           asks the replica whether a key has the right type
 session_resume.py       how a process goes on with the session of an earlier one
 subscriptions.py        the events of a session's subscriptions
 codec.py                messages to requests, replies to messages

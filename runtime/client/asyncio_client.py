@@ -199,7 +199,12 @@ class Client(ClusterClient):
             try:
                 self._begin_step()
                 waiting.number = number_it(
-                    encoded.message_id, encoded.key, encoded.body, waiting, encoded.version
+                    encoded.message_id,
+                    encoded.key,
+                    encoded.body,
+                    waiting,
+                    encoded.version,
+                    encoded.key_type,
                 )
                 self._in_step = False
             except Exception as error:

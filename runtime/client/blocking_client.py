@@ -414,7 +414,12 @@ class BlockingClient(ClusterClient):
         self._begin_step()
         try:
             asked.number = number_it(
-                encoded.message_id, encoded.key, encoded.body, asked, encoded.version
+                encoded.message_id,
+                encoded.key,
+                encoded.body,
+                asked,
+                encoded.version,
+                encoded.key_type,
             )
         except ClientError as error:  # Any other is a signal handler's: _begin_step repairs that.
             asked(None, error)

@@ -17,6 +17,7 @@ from ...actors.integers import decoder
 from ...actors.message import Command, keys_of, message_id, message_version, message_versions
 from ...actors.post import POST
 from ...actors.routes import Key, encode_body, encode_key, reply_types
+from ...actors.system_requests import SYSTEM
 from ..protocol import client_frames as frames
 from ..protocol.client_frames import Position
 from .errors import Unreadable, failure
@@ -68,6 +69,8 @@ class Call:
     body: bytes
     message: type
     version: int = 0
+    key_type: str = ""
+    """Of the key, if only the replica can say whether that is right (key_checks.py)."""
 
     def result(self, reply: "frames.Reply | frames.Answer") -> Any:
         """The reply object, or what the reply says went wrong, raised."""
@@ -105,9 +108,12 @@ def call(key: Key, message: Command[Any]) -> Call:
     kind = type(key)
     if isinstance(key, int) and not -(1 << 63) <= key < 1 << 63:
         raise OverflowError(f"the key {key} does not fit into 64 bits")
+    key_type = ""
     if kind not in keys_of(cls):
         _check_key(cls, key)
-    return Call(id, encode_key(kind, key), encode_body(message), cls, version)
+        if id != SYSTEM and not keys_of(cls):
+            key_type = "str" if isinstance(key, str) else "int" if isinstance(key, int) else "bytes"
+    return Call(id, encode_key(kind, key), encode_body(message), cls, version, key_type)
 
 
 @lru_cache(maxsize=4096)

@@ -27,7 +27,7 @@ events. The clients have the sockets, the time, the pauses and the choice of a r
 import secrets
 from collections import deque
 from collections.abc import Callable
-from typing import Any, Protocol
+from typing import Any
 
 from attrs import define, field
 
@@ -35,6 +35,8 @@ from ...actors.slot_layout import COMMAND, SlotType, Status
 from ..protocol import client_frames as frames
 from ..protocol.client_frames import END_OF_INDEX, KEY_BYTES_MAX, Position
 from .errors import BadRequest, DiskFull, OutOfOrder, SessionExpired, WrongCluster, failure
+from .key_checks import KeyChecks
+from .request import Request, Settle
 from .session_resume import PROBE, Resumption
 from .subscriptions import Subscription, Subscriptions
 
@@ -51,37 +53,6 @@ WHY = {
 
 NO_MESSAGE = 0
 """No message has this id, so no actor takes such a command. It only uses up its number."""
-
-
-class Settle(Protocol):
-    """Is called with the outcome of a request: (reply, None) or (None, error)."""
-
-    def __call__(
-        self, reply: frames.Reply | frames.Answer | None, error: Exception | None, /
-    ) -> Any: ...
-
-
-@define(eq=False)
-class Request:
-    """One command or query that waits for its answer."""
-
-    number: int
-    message_id: int
-    key: bytes
-    body: bytes
-    settle: Settle
-    version: int = 0
-    """Of the message in the body."""
-    in_flight: bool = False
-    why: str = ""
-    raw: bool = False
-    """The session's own request: `settle` gets the reply itself, whatever its status."""
-    filler: bool = False
-    """It only uses up a number, so that there is no gap."""
-    exposed: bool = False
-    """Its number must stay its own: it may be in a log, or the caller knows the number."""
-    full: str = ""
-    """Why it was refused last, if a disk was full."""
 
 
 @define(eq=False)
@@ -126,6 +97,7 @@ class Session:
     _queries: dict[int, Request] = field(factory=dict[int, Request], init=False)
     _unsent_queries: deque[int] = field(factory=deque[int], init=False)
     _last_query: int = field(default=0, init=False)
+    _keys: KeyChecks = field(factory=KeyChecks, init=False)
     _out: list[bytes] = field(factory=list[bytes], init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -166,27 +138,39 @@ class Session:
         return self.refusal is not None
 
     def command(
-        self, message_id: int, key: bytes, body: bytes, settle: Settle, version: int = 0
+        self,
+        message_id: int,
+        key: bytes,
+        body: bytes,
+        settle: Settle,
+        version: int = 0,
+        key_type: str = "",
     ) -> int:
         """Number a command and queue it. Only with `room`."""
         self._check_alive()
         self._check_size(key, body)
         assert self.room > 0, "more in flight than the cluster keeps replies for"
         number = self.last_request + 1
-        self._commands[number] = Request(number, message_id, key, body, settle, version)
+        self._commands[number] = Request(number, message_id, key, body, settle, version, key_type)
         self.last_request = number
         self._unsent.append(number)
         return number
 
     def query(
-        self, message_id: int, key: bytes, body: bytes, settle: Settle, version: int = 0
+        self,
+        message_id: int,
+        key: bytes,
+        body: bytes,
+        settle: Settle,
+        version: int = 0,
+        key_type: str = "",
     ) -> int:
         """Queue a query."""
         self._check_alive()
         self._check_size(key, body)
         self._last_query += 1
         number = self._last_query
-        self._queries[number] = Request(number, message_id, key, body, settle, version)
+        self._queries[number] = Request(number, message_id, key, body, settle, version, key_type)
         self._unsent_queries.append(number)
         return number
 
@@ -256,6 +240,7 @@ class Session:
         self.last_request = max(self.last_request, *self._commands, 0)
         self.refusal = None
         self._out.clear()
+        self._keys = KeyChecks()
         self._returned.clear()
         self._in_flight = 0
         for waiting in (self._commands, self._queries):
@@ -273,10 +258,13 @@ class Session:
         out = self._out
         if self._entered and not (self.opened and self.subscriptions.starting):
             # While refused requests wait to be sent again, a new one would only be out of order.
-            while self._unsent and not self._returned:
+            while self._unsent and not self._returned and not self._keys.waiting:
                 request = self._commands.get(self._unsent.popleft())
                 if request is None:
                     continue  # it was answered on an earlier connection after all
+                if request.key_type and not self._keys.accepts(request):
+                    self._check_key(request, self._unsent)
+                    break
                 request.in_flight = True
                 request.full = ""
                 self._in_flight += 1
@@ -291,9 +279,11 @@ class Session:
                         request.version,
                     )
                 )
-            while self._unsent_queries:
+            while self._unsent_queries and not self._keys.waiting:
                 request = self._queries.get(self._unsent_queries.popleft())
-                if request is not None:
+                if request is not None and request.key_type and not self._keys.accepts(request):
+                    self._check_key(request, self._unsent_queries)
+                elif request is not None:
                     out.append(
                         frames.query(
                             request.message_id,
@@ -308,6 +298,11 @@ class Session:
         data = b"".join(out)
         out.clear()
         return data
+
+    def _check_key(self, request: Request, unsent: deque[int]) -> None:
+        unsent.appendleft(request.number)
+        self._last_query += 1
+        self._out.append(self._keys.ask(request, self.id, self._last_query))
 
     def retry(self) -> None:
         """The back-off is over: send what the cluster had refused."""
@@ -330,6 +325,8 @@ class Session:
                 request = self._queries.pop(frame.request, None)
                 if request is not None:
                     _settle(request, frame)
+                elif request := self._keys.waiting.pop(frame.request, None):
+                    self._take_key_check(request, frame)
             case frames.Subscribed():
                 self.replies += 1
                 self.subscriptions.take_subscribed(frame)
@@ -339,6 +336,15 @@ class Session:
                 self.subscriptions.take_lost(frame)
             case _:
                 pass
+
+    def _take_key_check(self, request: Request, answer: frames.Answer) -> None:
+        error, number = self._keys.take(request, answer), request.number
+        if error is not None and self._queries.get(number) is request:
+            request.settle(None, error)
+            self._queries.pop(number, None)
+        elif error is not None and self._commands.get(number) is request:
+            request.settle(None, error)
+            self._commands[number] = _filler(number, exposed=request.exposed)
 
     def _take_reply(self, reply: frames.Reply) -> None:
         if reply.request == 0:
@@ -497,9 +503,7 @@ class Session:
         for number in sorted(self._returned):
             request = self._commands[number]
             if request.full and not (request.exposed or request.raw):
-                self._commands[number] = Request(
-                    number, NO_MESSAGE, b"", b"", _ignore, raw=True, filler=True
-                )
+                self._commands[number] = _filler(number)
                 request.settle(None, DiskFull(request.full))
         while (last := self._commands.get(self.last_request)) is not None:
             if not last.filler or last.exposed or last.in_flight:
@@ -521,6 +525,11 @@ class Session:
             if frame.reason == DISK_FULL:
                 request.full = frame.hint or WHY[DISK_FULL]
             self._come_back(request, why(frame))
+        elif kind == SlotType.QUERY and (request := self._keys.waiting.pop(frame.request, None)):
+            request.why = why(frame)
+            if frame.reason == DISK_FULL:  # The request is to be refused itself.
+                request.key_type = ""
+                return
         elif kind == SlotType.QUERY:
             query = self._queries.get(frame.request)
             if query is None:
@@ -545,6 +554,10 @@ def why(refusal: frames.Refused) -> str:
     """A refusal as a sentence; the hint of one that is not the leader is an address."""
     sentence = WHY.get(refusal.reason, f"the replica refused (reason {refusal.reason})")
     return refusal.hint if refusal.hint and refusal.reason != NOT_LEADER else sentence
+
+
+def _filler(number: int, *, exposed: bool = False) -> Request:
+    return Request(number, NO_MESSAGE, b"", b"", _ignore, raw=True, filler=True, exposed=exposed)
 
 
 def _ignore(reply: frames.Reply | frames.Answer | None, error: Exception | None) -> None:

@@ -1,0 +1,44 @@
+"""Asks the replica whether a key has the right type, for a client that lacks the actor's class.
+
+A command holds only the bytes of its key, and those of 5 are a text too. So before the first request
+with a message and a type of key, a query asks about the two, and this request and all later ones
+wait. A replica that does not know the query gets the request unchecked. No I/O.
+"""
+
+from attrs import define, field
+
+from ...actors.message import message_version
+from ...actors.routes import encode_body
+from ...actors.slot_layout import Status
+from ...actors.system_requests import NO_KEY, SYSTEM, CheckKey
+from ..protocol import client_frames as frames
+from .errors import BadRequest
+from .request import Request
+
+
+@define(eq=False)
+class KeyChecks:
+    """Those of one connection: the next one may lead to another build."""
+
+    waiting: dict[int, Request] = field(factory=dict[int, Request])
+    """The request that waits, if one does, by the number of the query."""
+    _accepted: set[tuple[int, str]] = field(factory=set[tuple[int, str]])
+
+    def accepts(self, request: Request) -> bool:
+        """Whether it may be sent. If so, that is final, since it may be in a log from then on."""
+        if (request.message_id, request.key_type) in self._accepted:
+            request.key_type = ""
+        return not request.key_type
+
+    def ask(self, request: Request, session: bytes, number: int) -> bytes:
+        """The query about this request."""
+        self.waiting[number] = request
+        body = encode_body(CheckKey(request.message_id, request.key_type))
+        return frames.query(SYSTEM, session, number, NO_KEY, body, message_version(CheckKey))
+
+    def take(self, request: Request, answer: frames.Answer) -> BadRequest | None:
+        """What is wrong with the request, by this answer."""
+        if answer.status == Status.REJECTED:
+            return BadRequest(frames.failure_text(answer.body))
+        self._accepted.add((request.message_id, request.key_type))
+        return None
