@@ -56,15 +56,21 @@ def state_codec(cls: type) -> _native.MessageCodec | None:
     """What checks an actor's plain fields after each handler; None if it has none.
 
     It does not look into lists, dicts and parts, nor at fields of other types, inherited ones, and
-    those behind the fifteenth: that would cost more than the handler.
+    those behind the fifteenth: machine/nested_values.py does.
     """
+    fields = state_fields(cls)
+    return _native.MessageCodec(cls, fields) if fields else None
+
+
+def state_fields(cls: type) -> tuple[tuple[str, int], ...]:
+    """These fields, each with the kinds of values that it may hold."""
     hints = get_type_hints(cls, include_extras=True)
     names = [field.name for field in attrs.fields(cls) if field.name in vars(cls)]
     holds = [(name, _set_of_kinds(hints[name])) for name in names]
     found = [
         (name, kinds) for name, kinds in holds if kinds and len(name.encode()) <= NAME_BYTES_MAX
     ]
-    return _native.MessageCodec(cls, tuple(found[:FIELDS_MAX])) if found else None
+    return tuple(found[:FIELDS_MAX])
 
 
 def table_fields(cls: type) -> tuple[str, ...]:

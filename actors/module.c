@@ -5,6 +5,7 @@
  *                   machine/execution.c               how one of them runs
  *   HandlerTimes    machine/handler_times.c           how often each handler was called, and how long it took
  *   intercept       machine/handler_calls.c           the clock, files and `**`, when a handler reaches them
+ *   call_and_check  machine/nested_values.c           wrong values inside of an actor
  *   Sessions        machine_state/session_table.c     the session table; its rules are in machine_state/sessions.c
  *   RetainedEvents  machine_state/retained_events.c   the last events
  *   Table           table/table.c                     a dict for large state; machine/prefetch.c fetches from it ahead
@@ -68,7 +69,7 @@ PyMODINIT_FUNC PyInit__native(void)
         add_type(module, &command_loop_spec, &command_loop_type) &&
         add_type(module, &message_codec_spec, &message_codec_type) &&
         add_type(module, &handler_times_spec, &handler_times_type) && add_type(module, &message_spec, &message_type) &&
-        add_handler_calls(module))
+        add_handler_calls(module) && add_nested_values(module))
         return module;
     Py_XDECREF(module);
     return NULL;

@@ -100,6 +100,10 @@ static inline PyObject *call_in_thread(struct running_handler *running, int mode
     return running->refusal ? end_refused(new_result) : new_result;
 }
 
+/* nested_values.c */
+
+int add_nested_values(PyObject *module);
+
 /* handler_times.c */
 
 /* Call a handler, and count it in this row; a new reference, or NULL with what it raised. */

@@ -11,6 +11,7 @@ build_change.py   gives the state to another build of the App
 session_slots.py  opens and closes sessions
 prefetch.c        fetches what the next commands will read
 handler_calls.py  refuses the clock, randomness and I/O when a handler reaches them; with handler_calls.c
+nested_values.py  finds wrong values inside of lists, dicts and parts; with nested_values.c
 handler_times.c   how often each handler ran, and how long
 inspection.py     one actor as plain values, for people
 strict_mode.py    for tests: finds state that no snapshot would keep

@@ -115,7 +115,8 @@ class Executor:
         self._query_handlers = _native.HandlerTimes(figures, floats)
         self.refused_lines = deque[tuple[tuple[int, int], str]](maxlen=REFUSED_LINES_MAX)
         """Position and line of the last refused calls."""
-        targets = Targets(app, state, rules, figures)
+        # Strict mode looks at all of an actor, and says more.
+        targets = Targets(app, state, rules, figures, checks_nested=checks_calls and not strict)
         self._sends = targets.of(app.commands)
         # What clients may send.
         self.commands = targets.of(

@@ -16,6 +16,7 @@ from ..routes import ActorType, Route, known_fields_only
 from ..rules import ANY_INTEGER, FIELDS_CHECKED
 from ..slot_layout import HANDLER_WORDS
 from ..table import Table
+from . import nested_values
 
 
 class Target(NamedTuple):
@@ -50,7 +51,14 @@ class Target(NamedTuple):
 class Targets:
     """Makes the targets of an App's routes."""
 
-    def __init__(self, app: App, state: State, rules: int, figures: memoryview | None) -> None:
+    def __init__(
+        self, app: App, state: State, rules: int, figures: memoryview | None, checks_nested: bool
+    ) -> None:
+        self._shapes = {
+            id: nested_values.shapes_of(actor.cls)
+            for id, actor in app.actor_types.items()
+            if checks_nested
+        }
         self._actors = state.actors
         self._rules = rules
         self._rows = _rows(app, figures)
@@ -63,13 +71,14 @@ class Targets:
         """`known_fields`: refuse messages with fields that their class lacks."""
         targets: dict[int, Target] = {}
         for id, route in routes.items():
+            shapes = None if route.method.kind == "query" else self._shapes.get(route.actor.id)
             decode = route.decode
             if self._rules < ANY_INTEGER:
                 decode = msgspec.msgpack.Decoder(route.message).decode
             targets[id] = Target(
                 known_fields_only(route.message, decode) if known_fields else decode,
                 self._actors.setdefault(route.actor.id, Table()),
-                route.call,
+                nested_values.checked(route.call, shapes),
                 route.replies,
                 route.actor,
                 route,

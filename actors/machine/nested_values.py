@@ -1,0 +1,87 @@
+"""Fails a method that leaves a value of a wrong type inside a list, a dict or a part of its actor.
+
+This file describes the declared types, and nested_values.c looks at a bounded number of values after
+each method. What that misses, the next snapshot finds (snapshot/round_trip.py). The actors that come
+with leftfold are left to their tests, which look at all values.
+"""
+
+from collections.abc import Callable
+from datetime import date, timedelta
+from decimal import Decimal
+from functools import partial
+from sys import intern
+from types import NoneType
+from typing import Any, get_args
+from uuid import UUID
+
+from msgspec import inspect
+
+from .. import _native
+from ..message_codec import state_fields
+from ..table import Table, table_hint
+
+Method = Callable[[Any, Any, Any], Any]
+Shape = dict[type, Any] | None
+"""The classes that a value may have, each with what is inside; None: any. Inside of a scalar is None,
+of a sequence `(item,)`, of a mapping `(key, value)`, of a tuple of fixed length a list of shapes, and
+of a part the shapes of its fields by name."""
+
+OWN_ACTORS = __name__.removesuffix("machine.nested_values")
+SCALARS: dict[type, tuple[type, ...]] = {
+    inspect.NoneType: (NoneType,),
+    inspect.BoolType: (bool,),
+    inspect.IntType: (int,),
+    inspect.FloatType: (float, int),
+    inspect.StrType: (str,),
+    inspect.BytesType: (bytes,),
+    inspect.DateType: (date,),
+    inspect.TimeDeltaType: (timedelta,),
+    inspect.UUIDType: (UUID,),
+    inspect.DecimalType: (Decimal,),
+}
+
+
+def shapes_of(cls: type) -> dict[str, Shape]:
+    """The fields of an actor class that are checked here: those that its MessageCodec leaves out."""
+    if cls.__module__.startswith(OWN_ACTORS):
+        return {}
+    parts: dict[type, dict[str, Shape]] = {}
+    _shape(inspect.type_info(cls), parts)
+    plain = dict(state_fields(cls))
+    return {name: shape for name, shape in parts[cls].items() if name not in plain}
+
+
+def checked(method: Method, shapes: dict[str, Shape] | None) -> Method:
+    """The method, followed by the check of these fields."""
+    return partial(_native.call_and_check, shapes, method) if shapes else method
+
+
+def _shape(info: inspect.Type, parts: dict[type, dict[str, Shape]]) -> Shape:
+    """`parts`: the classes so far, which may hold themselves."""
+    if hint := table_hint(info):
+        return {Table: tuple(_shape(inspect.type_info(one), parts) for one in get_args(hint))}
+    match info:
+        case inspect.UnionType():
+            shapes = [_shape(one, parts) for one in info.types]
+            merged = {cls: inside for one in shapes if one for cls, inside in one.items()}
+            return merged if all(shapes) else None
+        case inspect.ListType():
+            return {list: (_shape(info.item_type, parts),)}
+        case inspect.VarTupleType():
+            return {tuple: (_shape(info.item_type, parts),)}
+        case inspect.TupleType():
+            return {tuple: [_shape(one, parts) for one in info.item_types]}
+        case inspect.DictType():
+            return {dict: (_shape(info.key_type, parts), _shape(info.value_type, parts))}
+        case inspect.DataclassType() if not get_args(info.cls):
+            if info.cls not in parts:
+                fields = parts[info.cls] = {}
+                for field in info.fields:
+                    fields[intern(field.name)] = _shape(field.type, parts)
+            return {info.cls: parts[info.cls]}
+        case inspect.EnumType():
+            return {info.cls: None}
+        case inspect.LiteralType():
+            return dict.fromkeys(map(type, info.values))
+        case _:
+            return dict.fromkeys(SCALARS.get(type(info), ())) or None
