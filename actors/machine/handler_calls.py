@@ -26,7 +26,7 @@ import uuid
 from collections.abc import Callable, Iterator
 from datetime import date, datetime
 from functools import cache, partial, wraps
-from types import BuiltinFunctionType, FrameType
+from types import BuiltinFunctionType, CodeType, FrameType
 from typing import Any, NamedTuple
 
 from .. import _native
@@ -89,11 +89,15 @@ EXEMPT = frozenset({
     "logging", "warnings", "_py_warnings", "traceback", "linecache", "structlog", "loguru", "rich",
     "sentry_sdk", "opentelemetry", "prometheus_client",
     # They load tables at their first use.
-    "zoneinfo", "encodings", "_strptime", "gettext", "mimetypes", "sysconfig",
+    "zoneinfo", "encodings", "_strptime", "gettext", "mimetypes", "sysconfig", "platform",
     # Debuggers, and finalizers.
     "bdb", "pdb", "pydevd", "_pydevd_bundle", "_pydevd_sys_monitoring", "coverage", "weakref",
 })  # fmt: skip
 """The packages that may do anything within a handler."""
+ASKED_ONCE = frozenset({("tempfile", "_gettempdir"), ("uuid", "getnode")})
+"""Functions that may do anything too: the process keeps their first result."""
+DOING_IO = frozenset({"tempfile", "subprocess", "urllib"})
+"""What these packages call first differs between their first use and later ones: all counts as I/O."""
 MACHINE = f"{__package__}."
 
 _application_packages: set[str] = set()
@@ -104,19 +108,34 @@ def install(app: App) -> None:
     """Get ready for this App's handlers. Outside of handlers all calls do what they did."""
     modules = (actor.cls.__module__ for actor in app.actor_types.values())
     _application_packages.update(module.partition(".")[0] for module in modules)
-    _intercept_all()
+    _intercept_functions()
+    _add_hooks()
+
+
+def _intercept_functions() -> None:
+    """Those that a test has replaced at present are left for the next machine."""
+    # time-machine writes to the same places, and puts back what it found there when it ends.
+    travel = getattr(sys.modules.get("time_machine"), "escape_hatch", None)
+    is_travelling = travel is not None and travel.is_travelling()
+    for owner, names, source in FUNCTIONS:
+        for name in () if is_travelling and source is CLOCK else names.split():
+            _intercept(owner, name, CHECKED_CALLS, partial(_checked, source))
+    for name in ("random", "getrandbits"):  # All of the module's functions use these.
+        _intercept(random, name, CHECKED_CALLS, partial(_checked, CHANCE), vars(random)["_inst"])
+    for name in FLOAT_FUNCTIONS.split():
+        _intercept(math, name, PORTABLE_FLOATS, _portable)
+
+
+def _intercept(
+    owner: object, name: str, mode: int, substitute: Callable[..., Any], *only: object
+) -> None:
+    function = getattr(owner, name, None)
+    if isinstance(function, BuiltinFunctionType) and function.__name__ == name:
+        _native.intercept(function, mode, substitute, *only)
 
 
 @cache
-def _intercept_all() -> None:
-    for owner, names, source in FUNCTIONS:
-        for name in names.split():
-            _intercept(getattr(owner, name, None), CHECKED_CALLS, partial(_checked, source))
-    for method in (random.random, random.getrandbits):  # All of the module's functions use these.
-        shared = getattr(method, "__self__", None)
-        _intercept(method, CHECKED_CALLS, partial(_checked, CHANCE), shared)
-    for name in FLOAT_FUNCTIONS.split():
-        _intercept(getattr(math, name), PORTABLE_FLOATS, _portable)
+def _add_hooks() -> None:
     _native.intercept_power(partial(_portable, math.pow))
     checks = {name: partial(_audited, source) for names, source in EVENTS for name in names.split()}
     hook = partial(_native.if_checked, checks)
@@ -125,11 +144,6 @@ def _intercept_all() -> None:
     for name in ("__getitem__", "__iter__"):
         setattr(environment, name, _with_event(getattr(environment, name), hook, "os.environ"))
     threading.Thread.start = _with_event(threading.Thread.start, hook, "Thread.start")
-
-
-def _intercept(function: object, mode: int, substitute: Callable[..., Any], *only: object) -> None:
-    if isinstance(function, BuiltinFunctionType):  # A test may have put a mock in its place.
-        _native.intercept(function, mode, substitute, *only)
 
 
 def _with_event(
@@ -179,6 +193,10 @@ def _check(source: Source, call: str) -> None:
     for frame in _frames():
         if _package(frame) in EXEMPT or _is_import(frame) or frame.f_code.co_name == "__del__":
             return
+        if (_package(frame), frame.f_code.co_name) in ASKED_ONCE:
+            return
+        if _package(frame) in DOING_IO:
+            source = OUTSIDE
         frames.append(frame)
     if call == "seed()" and any(_package(frame) == "copy" for frame in frames):
         return  # The copy of a generator gets its state next.
@@ -236,9 +254,17 @@ def _may_keep(frame: FrameType) -> bool:
     return (
         hasattr(names.get(code.co_qualname), "cache_info")
         or STORE_GLOBAL in code.co_code[::2]
-        or any(isinstance(names.get(name), dict | list | set) for name in code.co_names)
+        or any(isinstance(names.get(name), dict | list | set) for name in _names(code))
         or (first in ("self", "cls") and not hasattr(frame.f_locals.get(first), "__attrs_attrs__"))
     )
+
+
+def _names(code: CodeType) -> Iterator[str]:
+    """Also those of its comprehensions, which have code of their own before Python 3.12."""
+    yield from code.co_names
+    for constant in code.co_consts:
+        if isinstance(constant, CodeType):
+            yield from _names(constant)
 
 
 def _is_bystander(frame: FrameType) -> bool:

@@ -6,6 +6,7 @@ import io
 import math
 import os
 import signal
+import subprocess
 import sys
 import threading
 import time
@@ -186,6 +187,8 @@ def test_the_state_depends_on_no_name_of_a_file_and_no_comment() -> None:
 
 READ = "Path('rates').read_text()"
 ACCEPTED = [
+    (f"[R for _ in 'a'], {READ}", "R = {}"),
+    ("platform.system()", "import platform\nplatform._uname_cache = None"),
     ("print('hello')", ""),
     ("logging.getLogger('app').error('hello', stack_info=True)", ""),
     ("log.error('hello'), to.close()", "log = logging.Logger('')\nlog.addHandler(to := logging.FileHandler('log', delay=True))"),
@@ -209,6 +212,29 @@ def test_reports_and_first_uses_are_accepted(body: str, more: str) -> None:
     fold = folded(body, more)
     assert fold.ask("a", Work()) == fold.ask("a", Work())
     fold.check_replay()
+
+
+def test_a_first_use_has_the_verdict_of_later_ones(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("tempfile.tempdir", None)
+    monkeypatch.setattr("tempfile._name_sequence", None)
+    for _ in range(2):
+        folded("tempfile.gettempdir()").ask("a", Work())
+        with pytest.raises(CommandFailed, match="uses I/O"):
+            folded("tempfile.mkdtemp(dir='.')").ask("a", Work())
+        Other.work()
+
+
+def test_a_clock_that_the_first_test_had_replaced_is_checked_in_the_next() -> None:
+    program = f"""
+import runpy, time
+globals().update(runpy.run_path({__file__!r}))
+real, time.time = time.time, [1.0].pop
+folded("[0].pop()").ask("a", Work())
+time.time = real
+with pytest.raises(CommandFailed, match="uses the clock"):
+    folded("now()").ask("a", Work())
+"""
+    subprocess.run([sys.executable, "-c", program], check=True)
 
 
 def test_a_module_may_do_anything_while_it_is_imported(monkeypatch: pytest.MonkeyPatch) -> None:
