@@ -413,14 +413,8 @@ class BlockingClient(ClusterClient):
         number_it: Callable[..., int] = session.query if asked.is_query else session.command
         self._begin_step()
         try:
-            asked.number = number_it(
-                encoded.message_id,
-                encoded.key,
-                encoded.body,
-                asked,
-                encoded.version,
-                encoded.key_type,
-            )
+            id, key, body = encoded.message_id, encoded.key, encoded.body
+            asked.number = number_it(id, key, body, asked, encoded.version, encoded.key_type)
         except ClientError as error:  # Any other is a signal handler's: _begin_step repairs that.
             asked(None, error)
         self._in_step = False

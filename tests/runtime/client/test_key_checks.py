@@ -1,0 +1,85 @@
+"""A client that has only the classes of the messages learns from the replica that a key is wrong."""
+
+import asyncio
+from collections.abc import Iterator
+
+import pytest
+from gateway_thread import Fold, RunningGateway
+
+from leftfold import BlockingClient, Client, Command, message
+from leftfold.actors import ledger
+from leftfold.actors.limits import Limits
+from leftfold.actors.machine import system
+from leftfold.actors.message import message_id
+from leftfold.actors.slot_layout import SlotType, Status
+from leftfold.actors.system_requests import CheckKey
+from leftfold.runtime.client.errors import BadRequest
+from leftfold.runtime.client.session import NOT_READY, Session
+from leftfold.runtime.protocol import client_frames as frames
+
+
+@message(id=message_id(ledger.Deposit) or 0)
+class Deposit(Command[ledger.Balance]):
+    account: str
+    cents: int
+
+
+@message(id=message_id(ledger.BalanceOf) or 0)
+class BalanceOf(Command[ledger.Balance]):
+    account: str
+
+
+@pytest.fixture
+def served() -> Iterator[RunningGateway]:
+    with RunningGateway(
+        Fold(ledger.app, Limits(session_window=4)), window=4, linger_ns=10**8
+    ) as served:
+        yield served
+
+
+def test_a_wrong_key_is_refused_and_the_client_goes_on(served: RunningGateway) -> None:
+    with BlockingClient(served.host, served.port) as client:
+        for cents in range(1, 7):
+            with pytest.raises(BadRequest, match="Ledger, whose keys are str, not int"):
+                client.ask(5, Deposit("ann", 1))
+            client.ask("bank", Deposit("ann", 1))
+            with pytest.raises(BadRequest, match="not bytes"):
+                client.query(b"bank", BalanceOf("ann"))
+            assert client.query("bank", BalanceOf("ann")).cents == cents
+
+
+def test_commands_keep_their_order(served: RunningGateway) -> None:
+    async def run() -> None:
+        async with Client(served.host, served.port) as client:
+            asked = [client.ask(key, Deposit("ann", 1)) for key in ("bank", 5) * 9]
+            found = await asyncio.gather(*asked, return_exceptions=True)
+        assert [getattr(one, "cents", 0) for one in found[::2]] == list(range(1, 10))
+        assert all(isinstance(one, BadRequest) for one in found[1::2])
+
+    asyncio.run(run())
+
+
+def test_an_older_replica_gets_the_command(
+    served: RunningGateway, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.delitem(system.QUERIES, CheckKey)
+    with BlockingClient(served.host, served.port) as client:
+        assert client.ask("bank", Deposit("ann", 1)).cents == 1
+
+
+def test_the_question_is_repeated_until_the_command_was_sent() -> None:
+    session, welcome = Session(), frames.Welcome(1, b"c" * 16, 4096, 4, 1)
+    session.connected(welcome)
+    session.outgoing()
+    session.receive(frames.Reply(0, session.id, 0, 1, 0, Status.OK, b""))
+    session.command(1, b"a", b"", lambda *_: None, 0, "str")
+    assert session.outgoing()[4] == SlotType.QUERY and not session.outgoing()
+    session.receive(frames.Refused(NOT_READY, SlotType.QUERY, session.id, 1, ""))
+    session.retry()
+    assert session.outgoing()[4] == SlotType.QUERY
+    for first in (SlotType.QUERY, SlotType.COMMAND):
+        session.disconnected()
+        session.connected(welcome)
+        assert session.outgoing()[4] == first
+        session.receive(frames.Answer(0, session.id, 3, 1, 0, Status.OK, b""))
+        session.outgoing()
