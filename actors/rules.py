@@ -45,6 +45,9 @@ looks. A build that was in force before this rule goes on without it."""
 SHARED_LIMITS_REFUSED = 5
 """A command that finds no room for a timer or a hold is refused wherever it does, and there is a
 reserve (machine/shared_limits.py); before, only for a timer that its own actor's class names."""
+FAILED_STATE_KEPT = 5
+"""An actor that fails with a value such as a tuple for a list keeps what comes back from its bytes;
+before, its state was lost."""
 NEWEST = CALLS_CHECKED
 """The rules that this release knows are FIRST to NEWEST."""
 

@@ -43,6 +43,7 @@ from ..routes import ActorType, Route, decode_key, encode_body
 from ..rules import (
     ANY_INTEGER,
     DIFFERENCES_SETTLED,
+    FAILED_STATE_KEPT,
     FIRST,
     FLOATS_PORTABLE,
     SHARED_LIMITS_REFUSED,
@@ -562,8 +563,11 @@ class Executor:
         for actor, touched in [(target.actor, key), *self._touched]:
             why = quarantine
             if self._rules >= DIFFERENCES_SETTLED:
-                instance = self._state.actors[actor.id].get(touched)
-                why = quarantines.marked(quarantine, actor, instance)
+                instances = self._state.actors[actor.id]
+                why = quarantines.marked(quarantine, actor, instances.get(touched))
+                may_mend = why.code == Code.LOST_STATE and self._rules >= FAILED_STATE_KEPT
+                if may_mend and quarantines.read_back(actor, instances, touched):
+                    why = quarantines.marked(quarantine, actor, instances[touched])
             self._state.quarantined.setdefault((actor.id, touched), why)
         self._drop_outputs()
         return self._text(Status.FAILED, self._state.quarantined[target.actor.id, key])

@@ -306,7 +306,8 @@ class Machine:
         return next((f"; {line}" for at, line in recent if at == (index, ordinal)), "")
 
     def check_calls(self, checks: bool) -> None:
-        """Check the calls of handlers or not, whatever the log says: for tools that try other code."""
+        """Check handlers' calls and nested values or not, whatever the log says: for tools that try
+        other code."""
         self._checks_calls = checks
         self._prepare()
 

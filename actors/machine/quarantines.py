@@ -9,7 +9,7 @@ difference (runtime/consensus/divergence/) and puts QUARANTINE entries into the 
    puts that of its own machine into the log, and all replicas take it over.
 
 A handler may also leave a value that no snapshot can hold, such as a tuple in a list, where the checks
-after each command do not look (actors/message_codec.py). Then no snapshot could be taken any more. So
+after each command do not look (nested_values.py). Then no snapshot could be taken any more. So
 a record of this kind has each replica read the actor back from its own bytes, which gives it what a
 snapshot would have given. Only if that is impossible, the actor is quarantined, and its state is lost
 with the next snapshot.
@@ -118,13 +118,20 @@ def _write_anew(actor: ActorType, state: State, key: bytes, why: Quarantine) -> 
     instances = state.actors[actor.id]
     if key not in instances or (actor.id, key) in state.quarantined:
         return
+    if not read_back(actor, instances, key):
+        state.quarantined[actor.id, key] = why
+
+
+def read_back(actor: ActorType, instances: Table[bytes, Any], key: bytes) -> bool:
+    """Replace an actor by what comes back from its bytes; whether anything does."""
     try:
         with more_depth():
             [instances[key]] = actor.decode_states(actor.version, encode_body([instances[key]]))
     except MemoryError:
         raise
     except Exception:  # noqa: BLE001 (whatever the handler left behind)
-        state.quarantined[actor.id, key] = why
+        return False
+    return True
 
 
 def with_state(actor: ActorType, state: State, key: bytes) -> QuarantineRecord | None:

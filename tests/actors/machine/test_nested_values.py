@@ -65,6 +65,16 @@ def test_the_command_fails(code: str, right: str, wrong: str) -> None:
     fold.check_replay()
 
 
+def test_the_next_build_gets_the_actor_back_with_its_state() -> None:
+    fold = folded()
+    with pytest.raises(CommandFailed, match="A101"):
+        fold.ask("a", Run("rows += [[1], (2,)]"))
+    fold.apply(EntryKind.UPGRADE, BuildRecord("new", CALLS_CHECKED).encode())
+    fold.ask("a", Run("rows.append([3])"))
+    assert fold.actor(Store, "a").rows == [[1], [2], [3]]
+    fold.check_replay()
+
+
 def test_the_check_is_bounded() -> None:
     fold = folded()
     fold.ask("a", Run("link.next = self.link"))

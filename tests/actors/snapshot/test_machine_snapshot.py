@@ -151,6 +151,7 @@ def test_a_field_added_later_takes_its_default() -> None:
 @pytest.mark.parametrize("how", ["big state", "true state", "shared"])
 def test_state_that_cannot_be_carried_is_refused_by_name_and_stays_usable(how: str) -> None:
     bank = Folded(app, strict=False)
+    bank.machine.check_calls(False)  # So that the wrong value gets in.
     bank.ask("ok", Deposit(5))
     bank.ask("bad", Misbehave(how))
     with pytest.raises(StateNotEncodable, match="Account 'bad'"):
@@ -161,6 +162,7 @@ def test_state_that_cannot_be_carried_is_refused_by_name_and_stays_usable(how: s
 
 def test_a_command_that_replaces_what_no_snapshot_holds_is_the_way_out() -> None:
     bank = Folded(app, strict=False)
+    bank.machine.check_calls(False)  # So that the wrong value gets in.
     bank.ask("bad", Misbehave("true state"))
     with pytest.raises(
         StateNotEncodable, match=r"held\[0\] is True.*replace the value by a command"
@@ -173,6 +175,7 @@ def test_a_command_that_replaces_what_no_snapshot_holds_is_the_way_out() -> None
 
 def test_the_state_of_a_quarantined_actor_cannot_hinder_a_snapshot() -> None:
     bank = Folded(app, strict=False)
+    bank.machine.check_calls(False)  # So that the wrong value gets in.
     bank.ask("bad", Misbehave("big state"))
     with pytest.raises(CommandFailed):
         bank.ask("bad", Misbehave("raise"))
@@ -186,6 +189,7 @@ def test_the_state_of_a_quarantined_actor_cannot_hinder_a_snapshot() -> None:
 def test_the_bytes_are_the_same_with_and_without_verifying(how: str) -> None:
     """A quarantined actor that would not come back is written as a fresh one in both."""
     bank = Folded(app, strict=False)
+    bank.machine.check_calls(False)  # So that the wrong value gets in.
     bank.ask("ok", Deposit(5))
     bank.ask("bad", Misbehave(how))
     with pytest.raises(CommandFailed):
