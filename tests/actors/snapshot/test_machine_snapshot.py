@@ -197,7 +197,8 @@ def test_the_bytes_are_the_same_with_and_without_verifying(how: str) -> None:
     written = list(bank.machine.snapshot(verify=False))
 
     assert written == list(bank.machine.snapshot()) == list(restored(bank.machine).snapshot())
-    assert restored(bank.machine).instance(Account, "bad") == Account()
+    kept = bank.actor(Account, "bad") if how == "shared" else Account()
+    assert restored(bank.machine).instance(Account, "bad") == kept
 
 
 def test_the_order_of_dicts_in_the_state_is_kept() -> None:
