@@ -171,7 +171,7 @@ def _named(
         operation = step.opname
         # Python 3.13 has operations for two variables at once.
         both = cast(tuple[str, ...], step.argval if type(step.argval) is tuple else (step.argval,))
-        name = both[-1]
+        name = both[-1] if both else ""  # The constant () is a tuple too.
         if operation in ("LOAD_ATTR", "LOAD_METHOD", "IMPORT_FROM"):
             if found is cls:
                 found = vars(cls).get(name, UNKNOWN)

@@ -7,6 +7,7 @@ from types import ModuleType
 import pytest
 
 from leftfold.actors import DefinitionError
+from leftfold.actors.handler_code import check_method
 from leftfold.actors.rules import code_of_a_log
 
 MODULE = """
@@ -169,3 +170,12 @@ def test_code_of_a_log_is_accepted() -> None:
         make("self.n = random.randrange(6)")
     with pytest.raises(DefinitionError):
         make("self.n = random.randrange(6)")
+
+
+def test_a_method_may_hold_an_empty_tuple() -> None:
+    def helper(items: tuple[int, ...]) -> None: ...
+
+    def method() -> None:
+        helper(())
+
+    check_method(object, method, "method")
