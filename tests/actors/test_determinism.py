@@ -22,6 +22,7 @@ ALLOWED = {  # Random is seeded from the position.
     ("actors/context.py", "random"),
     ("cache/execution.py", "random"),
     ("game/__init__.py", "random"),
+    ("machine/nested_values.py", "datetime"),  # Only the classes of fields.
     # It refuses their functions to handlers.
     *(
         ("machine/handler_calls.py", name)
