@@ -8,7 +8,6 @@ exception, while in a mapping it would send SIGBUS.
 
 import os
 import struct
-import zlib
 from collections.abc import Callable
 from pathlib import Path
 
@@ -17,7 +16,7 @@ from attrs import define, field, frozen
 from ..errors import OTHER_FAILURE, CorruptJournal, JournalFailed
 from ..protocol import slots
 from .log_index import LogIndex
-from .records import RECORD_HEADER_BYTES, decode_record_header
+from .records import RECORD_HEADER_BYTES, crc_of, decode_record_header
 
 WINDOW_BYTES = 256 * 1024
 _INDEX = struct.Struct("<Q")
@@ -107,7 +106,7 @@ class Reader:
             raise self._damaged(offset, "there is no valid record header any more")
         start = offset + RECORD_HEADER_BYTES
         body = self._view(segment, start, header.body_bytes)
-        if zlib.crc32(body) != header.body_crc:
+        if crc_of(body) != header.body_crc:
             raise self._damaged(offset, "the checksum of the record does not match any more")
         return body, start + header.body_bytes
 

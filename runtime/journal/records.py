@@ -258,6 +258,12 @@ class Scan:
         self.verdict, self.bad_offset, self.why = CORRUPT, offset, why
 
 
+def crc_of(body: memoryview) -> int:
+    """As `zlib.crc32`, in a fraction of its time (crc32.h). A start checks the whole log."""
+    with ffi.from_buffer("uint8_t[]", body) as start:
+        return lib.crc32_of(0, start, len(body))
+
+
 def _record_at(content: memoryview, seed: int, offset: int) -> Record | str:
     """Return the record at `offset`, or the reason why it is invalid."""
     header = decode_record_header(content, offset, seed, offset)
@@ -265,7 +271,7 @@ def _record_at(content: memoryview, seed: int, offset: int) -> Record | str:
         return "there is no valid record header"
     start = offset + RECORD_HEADER_BYTES
     body = content[start : start + header.body_bytes]
-    if len(body) != header.body_bytes or zlib.crc32(body) != header.body_crc:
+    if len(body) != header.body_bytes or crc_of(body) != header.body_crc:
         return "the checksum of the record does not match"
     return Record(offset, body, header.first, header.last, header.last_term, header.synced)
 
