@@ -5,7 +5,7 @@
  *
  * Each check returns 0 with an exception.
  */
-#include "table/table.h"
+#include "message_codec.h"
 
 #include <structmember.h>
 
@@ -15,12 +15,40 @@ enum {
     SPARSE_MIN = 256, /* the places of a short dict that is made anew */
 };
 
+/* One dict, list or tuple of a description, in a form that is read without calls of Python. NULL stands for None. */
+struct shape {
+    PyTypeObject *container; /* which of the three it was */
+    PyObject *owner;         /* the class of the values that it is inside of */
+    Py_ssize_t count;
+    struct item {
+        PyObject *key; /* of a dict: a class, or the name of a field */
+        size_t offset; /* of that field in the owner; 0: it is no slot of that very class */
+        const struct shape *shape;
+    } items[];
+};
+
 struct walk {
     PyObject *field, *message;
     int left;
 };
 
-static int check_inside(struct walk *walk, PyObject *inside, PyObject *value);
+static int check_inside(struct walk *walk, const struct shape *inside, PyObject *value);
+
+static const struct item *item_for(const struct shape *shape, PyTypeObject *class)
+{
+    for (Py_ssize_t at = 0; at < shape->count; at++)
+        if (shape->items[at].key == (PyObject *)class)
+            return &shape->items[at];
+    return NULL;
+}
+
+/* A new reference; NULL: an exception is set. */
+static PyObject *field_of(PyObject *part, const struct shape *fields, Py_ssize_t at)
+{
+    size_t offset = (PyObject *)Py_TYPE(part) == fields->owner ? fields->items[at].offset : 0;
+    PyObject *value = offset ? *(PyObject **)((char *)part + offset) : NULL;
+    return value ? Py_NewRef(value) : PyObject_GetAttr(part, fields->items[at].key);
+}
 
 static int refuse_value(const struct walk *walk, PyObject *value, const char *why)
 {
@@ -32,36 +60,36 @@ static int refuse_value(const struct walk *walk, PyObject *value, const char *wh
 }
 
 /* Takes the reference; NULL: an exception is set. */
-static int check(struct walk *walk, PyObject *shape, PyObject *new_value)
+static int check(struct walk *walk, const struct shape *shape, PyObject *new_value)
 {
     int done = new_value != NULL;
-    if (done && walk->left-- > 0 && shape != Py_None) {
-        PyObject *inside = PyDict_GetItemWithError(shape, (PyObject *)Py_TYPE(new_value));
-        if (!inside)
-            done = !PyErr_Occurred() && refuse_value(walk, new_value, "where another type is declared: convert it");
-        else if (inside != Py_None)
-            done = check_inside(walk, inside, new_value);
+    if (done && walk->left-- > 0 && shape) {
+        const struct item *item = item_for(shape, Py_TYPE(new_value));
+        if (!item)
+            done = refuse_value(walk, new_value, "where another type is declared: convert it");
+        else if (item->shape)
+            done = check_inside(walk, item->shape, new_value);
     }
     Py_XDECREF(new_value);
     return done;
 }
 
 /* From the end, where the newest item is. */
-static int check_sequence(struct walk *walk, PyObject *inside, PyObject *items)
+static int check_sequence(struct walk *walk, const struct shape *inside, PyObject *items)
 {
     Py_ssize_t count = Py_SIZE(items), first = count > SHORT_MAX ? count - 1 : 0;
-    int is_fixed = PyList_CheckExact(inside);
-    if (is_fixed && count != Py_SIZE(inside))
+    int is_fixed = inside->container == &PyList_Type;
+    if (is_fixed && count != inside->count)
         return refuse_value(walk, items, "of another length than declared");
     for (Py_ssize_t at = count - 1; at >= first && walk->left > 0; at--) {
-        PyObject *shape = is_fixed ? PyList_GetItem(inside, at) : PyTuple_GetItem(inside, 0);
+        const struct shape *shape = inside->items[is_fixed ? at : 0].shape;
         if (!check(walk, shape, PySequence_GetItem(items, at)))
             return 0;
     }
     return 1;
 }
 
-static int check_short_dict(struct walk *walk, PyObject *keys, PyObject *values, PyObject *dict)
+static int check_short_dict(struct walk *walk, const struct shape *keys, const struct shape *values, PyObject *dict)
 {
     PyObject *key, *value;
     Py_ssize_t at = 0;
@@ -85,41 +113,38 @@ static int check_short_dict(struct walk *walk, PyObject *keys, PyObject *values,
 }
 
 /* The values whose keys are fields of the message. */
-static int check_named(struct walk *walk, PyObject *keys, PyObject *values, PyObject *mapping)
+static int check_named(struct walk *walk, const struct shape *keys, const struct shape *values, PyObject *mapping)
 {
-    const PyMemberDef *member = keys == Py_None ? NULL : PyType_GetSlot(Py_TYPE(walk->message), Py_tp_members);
+    const PyMemberDef *member = keys ? PyType_GetSlot(Py_TYPE(walk->message), Py_tp_members) : NULL;
     for (; member && member->name && walk->left > 0; member++) {
         PyObject *key = member->type == T_OBJECT_EX ? *(PyObject **)((char *)walk->message + member->offset) : NULL;
-        if (!key || PyDict_GetItem(keys, (PyObject *)Py_TYPE(key)) != Py_None)
+        const struct item *item = key ? item_for(keys, Py_TYPE(key)) : NULL;
+        if (!item || item->shape)
             continue;
-        int found = PySequence_Contains(mapping, key);
-        if (found < 0 && PyErr_ExceptionMatches(PyExc_MemoryError))
+        PyObject *new_value =
+            PyDict_CheckExact(mapping) ? Py_XNewRef(PyDict_GetItemWithError(mapping, key)) : table_value(mapping, key);
+        if (new_value ? !check(walk, values, new_value) : PyErr_ExceptionMatches(PyExc_MemoryError))
             return 0;
-        if (found < 0)
-            PyErr_Clear(); /* it can be no key */
-        else if (found && !check(walk, values, PyObject_GetItem(mapping, key)))
-            return 0;
+        if (!new_value)
+            PyErr_Clear(); /* it is no key, or can be none */
     }
     return 1;
 }
 
-static int check_inside(struct walk *walk, PyObject *inside, PyObject *value)
+static int check_inside(struct walk *walk, const struct shape *inside, PyObject *value)
 {
-    if (PyDict_CheckExact(inside)) {
-        PyObject *name, *shape;
-        for (Py_ssize_t at = 0; walk->left > 0 && PyDict_Next(inside, &at, &name, &shape);)
-            if (!check(walk, shape, PyObject_GetAttr(value, name)))
+    if (inside->container == &PyDict_Type) {
+        for (Py_ssize_t at = 0; walk->left > 0 && at < inside->count; at++)
+            if (!check(walk, inside->items[at].shape, field_of(value, inside, at)))
                 return 0;
         return 1;
     }
     if (PyList_CheckExact(value) || PyTuple_CheckExact(value))
         return check_sequence(walk, inside, value);
-    PyObject *keys = PyTuple_GetItem(inside, 0), *values = PyTuple_GetItem(inside, 1);
-    if (!keys || !values)
-        return 0;
+    const struct shape *keys = inside->items[0].shape, *values = inside->items[1].shape;
     if (!PyDict_CheckExact(value)) {
         int has_only_integers = !((struct table *)value)->objects;
-        if (values == Py_None || (has_only_integers && PyDict_GetItem(values, (PyObject *)&PyLong_Type)))
+        if (!values || (has_only_integers && item_for(values, &PyLong_Type)))
             return 1;
     } else if (PyDict_Size(value) <= SHORT_MAX) {
         return check_short_dict(walk, keys, values, value);
@@ -127,25 +152,82 @@ static int check_inside(struct walk *walk, PyObject *inside, PyObject *value)
     return check_named(walk, keys, values, value);
 }
 
-static PyObject *call_and_check(PyObject *module, PyObject *const *arguments, Py_ssize_t count)
+/* A method with its check */
+
+struct checked {
+    PyObject *method;
+    const struct shape *fields;
+};
+
+/* `self` is a tuple: a struct checked as bytes, and then all that this points to. */
+static PyObject *call_and_check(PyObject *self, PyObject *const *arguments, Py_ssize_t count)
 {
-    (void)module;
-    if (count != 5)
-        return PyErr_Format(PyExc_TypeError, "it takes five arguments");
-    PyObject *actor = arguments[2], *shape;
-    struct walk walk = {.message = arguments[3]};
-    PyObject *new_result = PyObject_CallFunctionObjArgs(arguments[1], actor, walk.message, arguments[4], NULL);
-    for (Py_ssize_t at = 0; new_result && PyDict_Next(arguments[0], &at, &walk.field, &shape);) {
-        walk.left = VALUES_MAX;
-        if (!check(&walk, shape, PyObject_GetAttr(actor, walk.field)))
+    if (count != 3)
+        return PyErr_Format(PyExc_TypeError, "it takes an actor, a message and a context");
+    struct checked checked;
+    memcpy(&checked, PyBytes_AsString(PyTuple_GetItem(self, 0)), sizeof checked);
+    PyObject *actor = arguments[0], *message = arguments[1];
+    PyObject *new_result = PyObject_CallFunctionObjArgs(checked.method, actor, message, arguments[2], NULL);
+    for (Py_ssize_t at = 0; new_result && at < checked.fields->count; at++) {
+        struct walk walk = {checked.fields->items[at].key, message, VALUES_MAX};
+        if (!check(&walk, checked.fields->items[at].shape, field_of(actor, checked.fields, at)))
             Py_CLEAR(new_result);
     }
     return new_result;
 }
 
+/* `made` owns the shapes, as bytearrays by the address of their description, so a class may hold itself. Afterwards an
+ * exception may be set. */
+static const struct shape *shape_of(PyObject *description, PyObject *owner, PyObject *made)
+{
+    Py_ssize_t count = description == Py_None ? -1 : PyObject_Size(description);
+    PyObject *new_address = count < 0 ? NULL : PyLong_FromVoidPtr(description);
+    if (!new_address)
+        return NULL;
+    PyObject *known = PyDict_GetItem(made, new_address);
+    size_t bytes = sizeof(struct shape) + (size_t)count * sizeof(struct item);
+    PyObject *new_memory = known ? Py_NewRef(known) : PyByteArray_FromStringAndSize(NULL, (Py_ssize_t)bytes);
+    int is_kept = new_memory && PyDict_SetItem(made, new_address, new_memory) == 0;
+    struct shape *shape = is_kept ? (struct shape *)PyByteArray_AsString(new_memory) : NULL;
+    Py_XDECREF(new_memory);
+    Py_DECREF(new_address);
+    if (known || !shape)
+        return shape;
+    *shape = (struct shape){.container = Py_TYPE(description), .owner = owner, .count = count};
+    for (Py_ssize_t at = 0, place = 0; at < count && !PyErr_Occurred(); at++) {
+        PyObject *key = NULL, *inner;
+        if (!PyDict_Next(description, &place, &key, &inner))
+            inner = PyList_Check(description) ? PyList_GetItem(description, at) : PyTuple_GetItem(description, at);
+        const char *name = key && PyUnicode_Check(key) ? PyUnicode_AsUTF8AndSize(key, NULL) : NULL;
+        size_t offset = name ? slot_offset((PyTypeObject *)owner, name) : 0;
+        if (name && !offset)
+            PyErr_Clear();
+        shape->items[at] = (struct item){key, offset, inner ? shape_of(inner, key, made) : NULL};
+    }
+    return shape;
+}
+
+static PyObject *with_check(PyObject *module, PyObject *arguments)
+{
+    (void)module;
+    static PyMethodDef definition = {"checked", (PyCFunction)(void (*)(void))call_and_check, METH_FASTCALL, NULL};
+    struct checked checked;
+    PyObject *class, *fields, *new_made;
+    if (!PyArg_ParseTuple(arguments, "OO!O!", &checked.method, &PyType_Type, &class, &PyDict_Type, &fields) ||
+        !(new_made = PyDict_New()))
+        return NULL;
+    checked.fields = shape_of(fields, class, new_made);
+    PyObject *new_self =
+        PyErr_Occurred() ? NULL : Py_BuildValue("y#OO", &checked, (Py_ssize_t)sizeof checked, arguments, new_made);
+    PyObject *new_function = new_self ? PyCFunction_New(&definition, new_self) : NULL;
+    Py_XDECREF(new_self);
+    Py_DECREF(new_made);
+    return new_function;
+}
+
 static PyMethodDef methods[] = {
-    {"call_and_check", (PyCFunction)(void (*)(void))call_and_check, METH_FASTCALL,
-     "(shapes by field, method, actor, message, context): the method's result, unless it left a wrong value."},
+    {"with_check", with_check, METH_VARARGS,
+     "(method, actor's class, shapes by field, which must not change): the method, failing if it leaves a wrong value."},
     {NULL, NULL, 0, NULL},
 };
 

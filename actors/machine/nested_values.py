@@ -8,7 +8,6 @@ with leftfold are left to their tests, which look at all values.
 from collections.abc import Callable
 from datetime import date, timedelta
 from decimal import Decimal
-from functools import partial
 from sys import intern
 from types import NoneType
 from typing import Any, get_args
@@ -51,9 +50,9 @@ def shapes_of(cls: type) -> dict[str, Shape]:
     return {name: shape for name, shape in parts[cls].items() if name not in plain}
 
 
-def checked(method: Method, shapes: dict[str, Shape] | None) -> Method:
+def checked(method: Method, cls: type, shapes: dict[str, Shape] | None) -> Method:
     """The method, followed by the check of these fields."""
-    return partial(_native.call_and_check, shapes, method) if shapes else method
+    return _native.with_check(method, cls, shapes) if shapes else method
 
 
 def _shape(info: inspect.Type, parts: dict[type, dict[str, Shape]]) -> Shape:

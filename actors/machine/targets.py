@@ -78,7 +78,7 @@ class Targets:
             targets[id] = Target(
                 known_fields_only(route.message, decode) if known_fields else decode,
                 self._actors.setdefault(route.actor.id, Table()),
-                nested_values.checked(route.call, shapes),
+                nested_values.checked(route.call, route.actor.cls, shapes),
                 route.replies,
                 route.actor,
                 route,

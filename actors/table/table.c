@@ -114,6 +114,12 @@ static PyObject *table_subscript(PyObject *self, PyObject *key)
     return record ? value_object(record->value) : raise_missing(key);
 }
 
+PyObject *table_value(PyObject *table, PyObject *key)
+{
+    const struct record *record = find(table, key);
+    return record ? value_object(record->value) : NULL;
+}
+
 static int table_contains(PyObject *self, PyObject *key) { return find(self, key) ? 1 : PyErr_Occurred() ? -1 : 0; }
 
 static PyObject *table_get(PyObject *self, PyObject *const *arguments, Py_ssize_t count)

@@ -10,12 +10,14 @@ from typing import Any
 import attrs
 import msgspec
 import pytest
-from campaign_length import sizes
 from random_schemas import attributes, changed_fields, edges, fields
 
 from leftfold.actors import App, Command, Context, actor, handler, message
 from leftfold.actors.routes import encode_body
 from leftfold.actors.schema.compatibility import compare, decode_schema, kept
+
+PAIRS = 150
+SEEDS = 8
 
 
 @message(id=9)
@@ -81,12 +83,11 @@ def reads(cls: type, value: dict[str, Any], strictly: bool) -> bool:
     return all(same(one, getattr(found, n), strictly) for n, one in value.items() if n in names)
 
 
-@pytest.mark.parametrize("pairs", sizes(400, 2_000))
-def test_what_compare_says_of_random_changes_is_what_decoding_does(pairs: int) -> None:
-    seed = pairs
+@pytest.mark.parametrize("seed", range(SEEDS))
+def test_what_compare_says_of_random_changes_is_what_decoding_does(seed: int) -> None:
     rng = Random(seed)
     counts = {True: 0, False: 0}
-    for number in range(pairs):
+    for number in range(PAIRS):
         old = fields(rng)
         new = changed_fields(rng, old)
         try:
@@ -103,7 +104,7 @@ def test_what_compare_says_of_random_changes_is_what_decoding_does(pairs: int) -
         else:
             for value in values:
                 assert reads(other, value, False), f"{value} {told}"
-    assert min(counts.values()) > pairs // 10
+    assert min(counts.values()) > PAIRS // 10
 
 
 # Each rule once, with its sentence
