@@ -18,6 +18,7 @@ import sys
 from contextlib import suppress
 from importlib import import_module
 from importlib.util import cache_from_source, source_hash
+from io import FileIO
 from types import CodeType
 from typing import Any, cast
 
@@ -54,7 +55,8 @@ def compile_once(source: str, filename: str, mode: str, *flags: Any, **options: 
     # The hash differs between versions of Python whose bytecode differs.
     name = source_hash(f"{filename} {mode} {sys.flags.optimize} {source}".encode()).hex()
     path = f"{CACHE}/{name}.methods"
-    with suppress(OSError), open(path, "rb", buffering=0) as file:
+    # Not by `open`, which logic watches for the files that an app reads (logic/build_loader.py).
+    with suppress(OSError), FileIO(path) as file:
         checksum, kept = file.read(8), file.readall()
         if checksum == source_hash(kept):  # Not so after a power cut, or while another one writes.
             return marshal.loads(kept)
