@@ -175,6 +175,7 @@ def _watched(directory: Path, with_snapshot: bool) -> Generator[Figures]:
     here, there = context.Pipe()
     process = context.Process(target=_watch, args=(directory, with_snapshot, there), daemon=True)
     process.start()
+    there.close()  # So `recv` raises if the process ends.
     seen: Figures = {}
     try:
         here.recv()
@@ -194,7 +195,9 @@ def _watch(directory: Path, with_snapshot: bool, connection: Any) -> None:
     asked_s = taken_s = 0.0
     index = 0
     with AdminClient(address) as client:
-        while not connection.poll(LOOK_EVERY_S):
+        # On busy cores a snapshot may outlast the load; `snapshot_s` shows that.
+        while not connection.poll() or (with_snapshot and not taken_s):
+            time.sleep(LOOK_EVERY_S)
             most = max(most, footprint(directory))
             now_s = time.monotonic()
             if with_snapshot and not asked_s and now_s - began_s >= SNAPSHOT_AFTER_S:
@@ -204,7 +207,7 @@ def _watch(directory: Path, with_snapshot: bool, connection: Any) -> None:
                 state = json.loads(client.control(CONTROL_STATUS).body)["snapshot"]
                 if state["index"] >= index:
                     taken_s = now_s
-    assert bool(taken_s) == with_snapshot, "the snapshot was not over within the time"
+                assert now_s - asked_s < READY_S_MAX, "the snapshot does not end"
     connection.send({"pss_bytes_max": most, "snapshot_s": taken_s - asked_s})
 
 

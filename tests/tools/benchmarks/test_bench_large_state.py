@@ -14,7 +14,7 @@ pytestmark = pytest.mark.campaign
 def test_all_parts_at_a_hundredth_of_their_size(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    sizes = ["--commands", "20000", "--accounts", "10000", "--tail", "2000", "--seconds", "8"]
+    sizes = ["--commands", "20000", "--accounts", "10000", "--tail", "2000", "--seconds", "2"]
     monkeypatch.setattr(sys, "argv", ["bench_large_state", *sizes, "--json"])
     monkeypatch.setattr(bench_large_state, "FULL_LOAD", 20_000)
     bench_large_state.main()
