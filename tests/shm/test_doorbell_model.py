@@ -57,6 +57,7 @@ def test_no_order_of_steps_loses_a_wake_up(model: str, tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("model", "mutant"), [(model, mutant) for model in MUTANTS for mutant in MUTANTS[model]]
 )
+@pytest.mark.campaign
 def test_a_step_that_is_taken_away_loses_a_wake_up(model: str, mutant: str, tmp_path: Path) -> None:
     comment, _, steps = (MODELS / f"{model}.pml").read_text().partition("*/")
     assert mutant in comment

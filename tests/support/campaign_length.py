@@ -16,6 +16,7 @@ def rounds(whole: int) -> int:
     return max(1, round(whole * SHORT_SHARE)) if SHORT else whole
 
 
-def sizes(few: int, whole: int) -> list:
-    """Parameters for a test of random cases: few in the suite, and all in a full campaign."""
-    return [few] if SHORT else [few, pytest.param(whole, marks=pytest.mark.campaign)]
+def seeds(few: int, whole: int) -> list:
+    """Parameters for a test of random cases: a few in the suite, the others in a full campaign."""
+    others = () if SHORT else range(few, whole)
+    return [*range(few), *(pytest.param(one, marks=pytest.mark.campaign) for one in others)]

@@ -316,6 +316,7 @@ def blocked_child(running: RunningReplica) -> int:
 
 
 @pytest.mark.parametrize("doomed", ["child", "logic", "journal", "supervisor"])
+@pytest.mark.campaign
 def test_kill_9_during_a_snapshot_loses_only_that_snapshot(directory: Path, doomed: str) -> None:
     with replica(directory, "hoarding:app") as running, connected(running) as client:
         for request in range(1, 41):

@@ -13,6 +13,7 @@ import tomllib
 from pathlib import Path
 
 import pytest
+from campaign_length import SHORT
 from paths import INCLUDE_FLAGS, ROOT, TESTS, c_sources
 
 pytestmark = pytest.mark.campaign
@@ -91,7 +92,7 @@ def run_tests(module: Path, *arguments: str) -> subprocess.CompletedProcess[str]
     )
 
 
-@pytest.mark.campaign
+@pytest.mark.timeout(1200)  # A minute of processor time, beside tests that keep all cores busy.
 def test_the_sanitizers_report_nothing(tmp_path: Path) -> None:
     module = compile_extension(tmp_path, sources())
     driving = (
@@ -101,8 +102,12 @@ def test_the_sanitizers_report_nothing(tmp_path: Path) -> None:
         "test_message_codec.py",
         "test_table.py",
         "machine/test_imports.py",
+        "machine/test_nested_values.py",
+        "test_cache_plain_sets.py",
     )
-    found = run_tests(module, *(str(ACTORS_TESTS / name) for name in driving))
+    # The longest cases, which the suite runs without the sanitizers.
+    fewer = ("-k", "not 20000-1000000000 and not (damaged_bodies and not Rows)") if SHORT else ()
+    found = run_tests(module, *fewer, *(str(ACTORS_TESTS / name) for name in driving))
 
     assert found.returncode == 0, found.stdout[-3_000:] + found.stderr[-6_000:]
     assert " passed" in found.stdout

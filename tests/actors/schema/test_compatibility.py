@@ -10,6 +10,7 @@ from typing import Any
 import attrs
 import msgspec
 import pytest
+from campaign_length import seeds
 from random_schemas import attributes, changed_fields, edges, fields
 
 from leftfold.actors import App, Command, Context, actor, handler, message
@@ -83,7 +84,7 @@ def reads(cls: type, value: dict[str, Any], strictly: bool) -> bool:
     return all(same(one, getattr(found, n), strictly) for n, one in value.items() if n in names)
 
 
-@pytest.mark.parametrize("seed", range(SEEDS))
+@pytest.mark.parametrize("seed", seeds(3, SEEDS))
 def test_what_compare_says_of_random_changes_is_what_decoding_does(seed: int) -> None:
     rng = Random(seed)
     counts = {True: 0, False: 0}

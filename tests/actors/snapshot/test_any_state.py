@@ -8,6 +8,7 @@ from uuid import UUID
 
 import attrs
 import pytest
+from campaign_length import seeds
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -119,9 +120,12 @@ VALUES = st.builds(
 )
 
 
-@settings(max_examples=150, deadline=None)
+@pytest.mark.parametrize("run", seeds(1, 5))
+@settings(max_examples=50, deadline=None)
 @given(values=st.lists(st.tuples(st.integers(-3, 3), VALUES), max_size=4))
-def test_random_values_of_every_type_come_back(values: list[tuple[int, Everything]]) -> None:
+def test_random_values_of_every_type_come_back(
+    run: int, values: list[tuple[int, Everything]]
+) -> None:
     fold = Folded(app)
     for key, value in values:
         fold.ask(key, value)

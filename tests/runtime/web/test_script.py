@@ -8,9 +8,8 @@ from paths import ROOT
 
 from leftfold.actors import slot_layout
 from leftfold.runtime.client.errors import FAILURES
-from leftfold.runtime.protocol.client_frames import CALLER_BYTES_MAX
+from leftfold.runtime.protocol.client_frames import CALLER_BYTES_MAX, KEY_BYTES_MAX
 from leftfold.runtime.web import browser_protocol
-from leftfold.runtime.web.browser_connection import KEY_BYTES_MAX
 
 SCRIPT = (ROOT / "runtime/web/leftfold.js").read_text()
 HEAD = ("length", "type", "tag")

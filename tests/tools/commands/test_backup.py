@@ -572,6 +572,7 @@ def digest_of(directory: Path, index: int) -> str:
     return found
 
 
+@pytest.mark.campaign
 def test_a_replica_is_backed_up_while_it_works_and_serves_again_from_the_backup(
     directory: Path, tmp_path: Path
 ) -> None:

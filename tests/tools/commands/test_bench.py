@@ -32,6 +32,7 @@ def curves_in(svg: Path) -> int:
     return len(ElementTree.parse(svg).findall("{http://www.w3.org/2000/svg}polyline"))
 
 
+@pytest.mark.campaign
 def test_a_ring_is_measured_beside_the_other_queues(
     capsys: pytest.CaptureFixture[str], tmp_path: Path
 ) -> None:

@@ -151,6 +151,7 @@ def test_percentiles_are_those_of_the_sorted_latencies() -> None:
     assert sent.percentile_ns(99.9) == 1_000_000
 
 
+@pytest.mark.campaign
 def test_of_three_replicas_the_leader_is_killed_and_nothing_is_lost_or_doubled(
     tmp_path: Path,
 ) -> None:

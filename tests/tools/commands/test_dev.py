@@ -93,6 +93,7 @@ def root(tmp_path: Path) -> Iterator[Path]:
     assert leavings(directory / "leftfold-data") == []
 
 
+@pytest.mark.campaign
 def test_a_save_shows_what_changes_and_the_new_code_goes_on_with_the_state(
     root: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -85,6 +85,7 @@ def content_of(page: Path) -> dict[str, Any]:
     return content
 
 
+@pytest.mark.campaign
 def test_the_page_of_a_replica_under_load_draws_everything_in_a_browser(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

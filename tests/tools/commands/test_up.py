@@ -11,7 +11,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Generator
-from contextlib import contextmanager
+from contextlib import contextmanager, redirect_stdout
 from pathlib import Path
 from typing import Any
 
@@ -108,15 +108,9 @@ def newest_term(state: dict[str, Any]) -> int:
 
 def leftfold(*arguments: str) -> str:
     """One command; what it printed."""
-    ended = subprocess.run(
-        [sys.executable, "-P", "-m", "leftfold.tools", *arguments],
-        capture_output=True,
-        text=True,
-        timeout=2 * DEADLINE_S,
-        check=False,
-    )
-    assert ended.returncode == 0, ended.stdout + ended.stderr
-    return ended.stdout
+    with redirect_stdout(io.StringIO()) as printed:
+        assert call(arguments) == 0, printed.getvalue()
+    return printed.getvalue()
 
 
 def test_a_cluster_in_one_command_and_everything_one_can_do_to_it(
@@ -256,6 +250,7 @@ def test_a_new_cluster_on_a_port_in_use_is_a_sentence_and_nothing_is_made(
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.campaign
 def test_a_replica_joins_a_running_cluster_with_one_command(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -310,6 +305,7 @@ def test_a_replica_joins_a_running_cluster_with_one_command(
         assert "Replica 5 " in errors and "remove its directory" in errors
 
 
+@pytest.mark.campaign
 def test_a_learner_is_added_catches_up_is_promoted_and_votes(tmp_path: Path) -> None:
     """Three of four voters must agree: so while the leader is stopped, the new member's vote is
     needed."""

@@ -148,7 +148,8 @@ def test_a_peer_that_does_not_read_gets_the_queued_messages_in_order() -> None:
         assert one.peers.forwarding is not None
         term = 0
         while not one.peers.counts()["peer_dropped_out"]:
-            term += one.send.write(large(term + 1))
+            term += 1
+            until(lambda term=term: one.send.write(large(term)), "send has room")
         until(lambda: not one.send.used(), "all was taken from send")
         came: list[int] = []
         while len(came) < one.peers.counts()["peer_messages_out"]:
