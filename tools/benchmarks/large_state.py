@@ -154,7 +154,7 @@ def in_service(place: Path, shape: load.Shape, accounts: int, seconds: int) -> F
                 "127.0.0.1", child.port, shape, accounts, full["per_second"] / 2, seconds
             )
             try:
-                with _watched(directory, with_snapshot) as seen:
+                with _watched(directory, with_snapshot, min(SNAPSHOT_AFTER_S, seconds / 4)) as seen:
                     latencies = paced.run()
             finally:
                 paced.close()
@@ -167,13 +167,15 @@ def in_service(place: Path, shape: load.Shape, accounts: int, seconds: int) -> F
 
 
 @contextmanager
-def _watched(directory: Path, with_snapshot: bool) -> Generator[Figures]:
+def _watched(directory: Path, with_snapshot: bool, after_s: float) -> Generator[Figures]:
     """Observe the replica from a process of its own; the result is filled in at the end of the
     block.
     """
     context = multiprocessing.get_context("spawn")
     here, there = context.Pipe()
-    process = context.Process(target=_watch, args=(directory, with_snapshot, there), daemon=True)
+    process = context.Process(
+        target=_watch, args=(directory, with_snapshot, after_s, there), daemon=True
+    )
     process.start()
     there.close()  # So `recv` raises if the process ends.
     seen: Figures = {}
@@ -186,7 +188,7 @@ def _watched(directory: Path, with_snapshot: bool) -> Generator[Figures]:
         process.join(READY_S_MAX)
 
 
-def _watch(directory: Path, with_snapshot: bool, connection: Any) -> None:
+def _watch(directory: Path, with_snapshot: bool, after_s: float, connection: Any) -> None:
     address = address_of(directory)
     assert address is not None
     most = footprint(directory)
@@ -200,7 +202,7 @@ def _watch(directory: Path, with_snapshot: bool, connection: Any) -> None:
             time.sleep(LOOK_EVERY_S)
             most = max(most, footprint(directory))
             now_s = time.monotonic()
-            if with_snapshot and not asked_s and now_s - began_s >= SNAPSHOT_AFTER_S:
+            if with_snapshot and not asked_s and now_s - began_s >= after_s:
                 index = json.loads(client.control(CONTROL_SNAPSHOT).body)["index"]
                 asked_s = now_s
             elif asked_s and not taken_s:
