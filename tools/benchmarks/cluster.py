@@ -9,6 +9,7 @@ latency      one client with one command in flight, at the leader; beside it etc
 throughput   pipelined transfers; etcd with as many clients and with many more, PySyncObj batched
              and with its journal
 kills        kill -9 of the leader's processes under load: the longest time without an answer
+restart      kill -9 of all three: the time from their start to the answer to a command
 calm         full load, and nothing fails: the terms before and after
 away         a follower that missed commands comes back while clients send half of the highest
              load: the rate that they keep
@@ -35,8 +36,9 @@ from attrs import define, field, frozen
 from rich.console import Console
 from rich.table import Table
 
-from ...actors.ledger import Transfer
+from ...actors.ledger import Deposit, Transfer
 from ...runtime.client.asyncio_client import Client
+from ...runtime.client.blocking_client import BlockingClient
 from ...runtime.errors import OperatorError
 from ...runtime.replica.shared_memory import remove_leftovers
 from ..replicas.local_cluster import Layout, Members, figures, leader_of
@@ -48,7 +50,7 @@ from .rivals import etcd
 from .rivals import pysyncobj as syncobj
 
 APP = "leftfold.actors.ledger:app"
-PARTS = ("latency", "throughput", "kills", "calm", "away")
+PARTS = ("latency", "throughput", "kills", "restart", "calm", "away")
 SESSIONS = 8
 MANY_CLIENTS = 64
 SYNCOBJ_WINDOW = SESSIONS * load.WINDOW
@@ -178,6 +180,21 @@ def latency(directory: Path, sizes: Sizes) -> dict[str, Any]:
         )
         found["pysyncobj"] = _percentiles(took_ns[WARM_UP:])
     return found
+
+
+def restart(directory: Path, sizes: Sizes) -> dict[str, Any]:
+    """How long a client waits when all three start at once, with its pauses between attempts."""
+    with running(directory) as cluster:
+        load.prepare(*cluster.address())
+        for id in cluster.layout.places:
+            cluster.kill(id)
+        began_s = time.monotonic()
+        for id in cluster.layout.places:
+            cluster.members.start(id)
+        with BlockingClient.connect(cluster.layout.addresses, connect_s=LEADER_S) as client:
+            balance = client.ask(load.LEDGER, Deposit(load.account(0), 1))
+            assert balance.cents == load.opening_cents(0) + 1
+            return {"answered_after_ms": (time.monotonic() - began_s) * 1e3}
 
 
 def throughput(directory: Path, sizes: Sizes) -> dict[str, Any]:
@@ -435,13 +452,14 @@ MEASURE: dict[str, Callable[[Path, Sizes], dict[str, Any]]] = {
     "latency": latency,
     "throughput": throughput,
     "kills": kills,
+    "restart": restart,
     "calm": calm,
     "away": away,
 }
 
 
 def run(parts: Sequence[str], runs: int, sizes: Sizes, place: Path | None = None) -> dict[str, Any]:
-    """Measure the parts: latency and throughput several times, the others once."""
+    """Measure the parts: latency, throughput and restart several times, the others once."""
     absent = [
         name
         for name, present in (("etcd", etcd.program()), ("pysyncobj", syncobj.is_installed()))
@@ -458,7 +476,7 @@ def run(parts: Sequence[str], runs: int, sizes: Sizes, place: Path | None = None
     }
     for part in parts:
         measured: list[dict[str, Any]] = []
-        for _ in range(runs if part in ("latency", "throughput") else 1):
+        for _ in range(runs if part in ("latency", "throughput", "restart") else 1):
             with tempfile.TemporaryDirectory(dir=place, prefix="leftfold-bench-") as directory:
                 measured.append(MEASURE[part](Path(directory), sizes))
         found[part] = measured

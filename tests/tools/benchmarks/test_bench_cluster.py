@@ -85,3 +85,8 @@ def test_the_gap_is_the_longest_time_between_two_answers_that_ends_after_the_kil
     clients.answers_ns += [0, 9_000_000, 10_000_000, 13_000_000, 13_500_000]
     assert clients.gap_ms(10_500_000) == 3.0
     assert clients.gap_ms(1) == 9.0
+
+
+def test_a_restart_of_all_three_is_timed(tmp_path: Path) -> None:
+    (found,) = bench_cluster.run(["restart"], 1, SIZES, tmp_path)["restart"]
+    assert found["answered_after_ms"] > 0
