@@ -8,13 +8,14 @@ listpack. It checks every length, and changes nothing if the dump is not whole.
 
 from collections.abc import Iterable, Iterator
 from functools import cache
-from itertools import chain
+from itertools import chain, islice
 
 from attrs import define
 
 from . import replies as resp
 from .keyspace import INT64_MAX, VALUE_BYTES_MAX, Keyspace, Value, parse_integer, text_of
 from .long_replies import STEP_BYTES, in_steps, slow_reply
+from .scripts import REPLY_ITEMS_MAX
 
 STRING, HASH, ZIPLIST_HASH, LISTPACK_HASH = 0, 4, 13, 16
 VERSION = 6
@@ -22,6 +23,8 @@ VERSION_MAX = 12
 POLYNOMIAL = 0x95AC9329AC4BC9B5
 """Of the checksum, CRC-64/Jones, with its lowest bit first."""
 UNPACKED_BYTES_MAX = 16 << 20
+LIST_ITEMS_MAX = 1 << 16
+"""Of a ziplist or a listpack: a few compressed bytes could hold millions, and stop all others."""
 END = 0xFF
 ZIPLIST_INTEGER_BYTES = {0xFE: 1, 0xC0: 2, 0xF0: 3, 0xD0: 4, 0xE0: 8}
 LISTPACK_INTEGER_BYTES = {0xF1: 2, 0xF2: 3, 0xF3: 4, 0xF4: 8}
@@ -29,6 +32,7 @@ LISTPACK_INTEGER_BYTES = {0xF1: 2, 0xF2: 3, 0xF3: 4, 0xF4: 8}
 BAD_CHECKSUM = resp.error(b"DUMP payload version or checksum are wrong")
 BAD_FORMAT = resp.error(b"Bad data format")
 OTHER_TYPE = resp.error(b"only strings, and hashes whose fields do not expire, can be restored")
+TOO_MANY_ITEMS = resp.error(b"a compact hash may have 32768 fields: copy this one with HSET")
 EXISTS = resp.error(b"Target key name already exists.", b"BUSYKEY ")
 
 
@@ -58,10 +62,14 @@ def dump(space: Keyspace, arguments: list[bytes], now_ms: int) -> resp.Reply:
     if value is None:
         return resp.NIL
     if not isinstance(value, dict):
-        return slow_reply(_dumped(bytes([STRING]), [text_of(value)]), 1)
+        return slow_reply(_dumped(bytes([STRING]), [text_of(value)]), 1, len(text_of(value)))
     # A copy, since others may change the hash before the client has all of it.
     texts = chain.from_iterable(value.copy().items())
-    return slow_reply(_dumped(bytes([HASH]) + _length(len(value)), texts), len(value))
+    # A hash with more fields is too long for a script anyway, and to count would hold others up.
+    size = sum(
+        map(len, chain(islice(value, REPLY_ITEMS_MAX), islice(value.values(), REPLY_ITEMS_MAX)))
+    )
+    return slow_reply(_dumped(bytes([HASH]) + _length(len(value)), texts), len(value), size)
 
 
 def _length(length: int) -> bytes:
@@ -150,10 +158,11 @@ def _value_of(dumped: bytes) -> Value:
         texts = [reader.string()]
     elif kind == HASH:
         texts = [reader.string() for _ in range(2 * reader.length(reader.byte()))]
-    elif kind == ZIPLIST_HASH:
-        texts = [*_ziplist(_Reader(reader.string()))]
-    elif kind == LISTPACK_HASH:
-        texts = [*_listpack(_Reader(reader.string()))]
+    elif kind in (ZIPLIST_HASH, LISTPACK_HASH):
+        items = (_ziplist if kind == ZIPLIST_HASH else _listpack)(_Reader(reader.string()))
+        texts = [*islice(items, LIST_ITEMS_MAX + 1)]
+        if len(texts) > LIST_ITEMS_MAX:
+            raise _Unreadable(TOO_MANY_ITEMS)
     else:
         raise _Unreadable(OTHER_TYPE)
     _require(reader.has_ended)

@@ -41,13 +41,13 @@ def in_steps(texts: Iterable[bytes]) -> Iterator[list[bytes]]:
         yield some
 
 
-def slow_reply(parts: Iterator[bytes], items: int) -> Reply:
+def slow_reply(parts: Iterator[bytes], items: int, text_bytes: int = 0) -> Reply:
     """The reply that `parts` makes of so many items. What follows its first pause is made later."""
     made: list[bytes] = []
     for part in parts:
         made.append(part)
         if not part:
-            return LongReply(chain(made, parts), STEP_BYTES + items * ITEM_BYTES)
+            return LongReply(chain(made, parts), STEP_BYTES + items * ITEM_BYTES + text_bytes)
     return b"".join(made)
 
 

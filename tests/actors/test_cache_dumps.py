@@ -183,3 +183,16 @@ def test_the_freeing_of_expired_keys_can_pause(is_forgotten: bool) -> None:
     folded.advance(seconds=HOLD_MS / 1000 if is_forgotten else 1)
     assert not folded.actor(Cache, 0).keyspace.values
     folded.check_replay()
+
+
+def test_a_short_dump_that_unpacks_to_very_many_items_is_refused() -> None:
+    packed = b"\7" + b"\1" * 8 + b"\xe0\xff\0" * 2000 + b"\0\xff"
+    body = b"\x10\xc3" + dumps._length(len(packed)) + dumps._length(9 + 264 * 2000) + packed
+    assert ask(Folded(app), b"RESTORE", b"k", b"0", sealed(body)) == dumps.TOO_MANY_ITEMS
+
+
+@pytest.mark.parametrize("is_hash", [False, True])
+def test_a_long_dump_counts_with_its_bytes_against_the_limits(is_hash: bool) -> None:
+    space, text = Cache().keyspace, bytes(500_000)
+    space.put(b"k", {b"field": text} if is_hash else text)
+    assert dumps.dump(space, [b"DUMP", b"k"], 0).size > len(text)

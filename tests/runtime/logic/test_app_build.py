@@ -117,7 +117,7 @@ SHIPPED_CODE = {
     "ledger": "7ebc67f4579cd0bd",
     "tickets": "8945ee1aadf621d1",
     "exchange": "2f94dd0f00530350",
-    "cache": "57e49d2f0f11c8c9",
+    "cache": "174d15369b594ad2",
 }
 
 
