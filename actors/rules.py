@@ -41,7 +41,7 @@ FLOATS_PORTABLE = 5
 CALLS_CHECKED = 5
 """A handler that reaches the clock, randomness, threads, I/O or the environment has failed
 (machine/handler_calls.py), and so has one that leaves a wrong value where machine/nested_values.py
-looks. A build that was in force before this rule goes on without it."""
+looks. The build with which a cluster comes to this rule goes on without it."""
 SHARED_LIMITS_REFUSED = 5
 """A command that finds no room for a timer or a hold is refused wherever it does, and there is a
 reserve (machine/shared_limits.py); before, only for a timer that its own actor's class names."""

@@ -233,8 +233,9 @@ class Machine:
             state.previous_build = b"" if withdrawn else former.build
             state.withdrawn_build = withdrawn
         state.build = body
-        # The oldest logs name no build, and their application comes with the first that is named.
-        has_run = is_same or (before is None and state.actors_count > 0)
+        # A new release alone may change the name: of an app that includes the cache, or in a log
+        # that has named no build so far.
+        has_run = is_same or state.actors_count > 0
         if has_run and self.rules < CALLS_CHECKED <= found.rules:
             state.unchecked_build = found.name
         if found.rules >= DIFFERENCES_SETTLED:

@@ -84,8 +84,9 @@ def test_the_check_is_bounded() -> None:
     assert list(cents) == ["998", "999"] and cents.__sizeof__() < 1000
 
 
-def test_a_build_from_before_the_rule_goes_on() -> None:
+@pytest.mark.parametrize("later", ["old", "renamed by the new release"])
+def test_a_build_from_before_the_rule_goes_on(later: str) -> None:
     fold = folded()
-    for rules in (CALLS_CHECKED - 1, CALLS_CHECKED):
-        fold.apply(EntryKind.UPGRADE, BuildRecord("old", rules).encode())
+    for name, rules in (("old", CALLS_CHECKED - 1), (later, CALLS_CHECKED)):
+        fold.apply(EntryKind.UPGRADE, BuildRecord(name, rules).encode())
         fold.ask("a", Run("rows.append((1,))"))
