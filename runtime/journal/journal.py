@@ -63,6 +63,8 @@ from .records import (
 from .salvage import NOTE_NAME, NOTHING_KNOWN, Note, salvage
 from .segments import (
     SEGMENT_BYTES,
+    SHORT_LOG_BYTES,
+    SHORT_LOG_FILLED_BYTES,
     SPARE_NAME,
     Disk,
     Segment,
@@ -248,14 +250,24 @@ class Journal:
 
     def prepare(self) -> bool:
         """Do one piece of the work that makes later writes fast. False if there is none left."""
+        if self._has_hardly_begun:
+            return self.mark() or (self.spare.file < 0 and self.spare.fill())
         return self.mark() or self.current.fill() or self.spare.fill()
+
+    @property
+    def _has_hardly_begun(self) -> bool:
+        """Whether the log is so short that enough of its first segment is filled."""
+        current = self.current
+        is_short = current.header.segment_id == 1 and current.offset < SHORT_LOG_BYTES
+        return is_short and SHORT_LOG_FILLED_BYTES <= current.filled < current.size
 
     @property
     def is_prepared(self) -> bool:
         """Whether `prepare` has nothing left to do."""
         current, spare = self.current, self.spare
         filled = current.filled >= current.size and (spare.refused or spare.filled >= spare.size)
-        return filled and self._is_marked
+        is_enough = self._has_hardly_begun and (spare.refused or spare.file >= 0)
+        return (filled or is_enough) and self._is_marked
 
     @property
     def ahead_at(self) -> int:

@@ -39,6 +39,10 @@ from .records import BLOCK_BYTES, BadHeader, Buffer, LaterVersion, SegmentHeader
 
 SEGMENT_BYTES = 64 * 1024 * 1024
 FILL_BYTES = 128 * 1024
+SHORT_LOG_BYTES = 64 * 1024
+SHORT_LOG_FILLED_BYTES = 4 * 1024 * 1024
+"""Until the log has the first size, only the second is filled: most replicas that are started for a
+test or a try never need two segments of zeros."""
 SPARE_NAME = "spare.tmp"
 _ZEROS = bytes(FILL_BYTES)
 _FULL = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)

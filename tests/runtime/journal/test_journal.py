@@ -34,6 +34,7 @@ from leftfold.runtime.errors import (
 )
 from leftfold.runtime.journal.journal import Journal
 from leftfold.runtime.journal.records import BLOCK_BYTES, RECORD_HEADER_BYTES
+from leftfold.runtime.journal.segments import SHORT_LOG_FILLED_BYTES
 from leftfold.runtime.protocol import slots
 
 
@@ -90,6 +91,19 @@ def test_after_a_clean_stop_the_log_continues_in_its_segment_after_a_kill_in_a_n
 
     assert (after_close, after_kill, journal.segments) == (1, 2, 2)
     assert heads(everything(journal)) == [(index, 1) for index in range(1, 7)]
+    journal.close()
+
+
+def test_the_files_are_filled_whole_only_once_the_log_has_grown(tmp_path):
+    size = 2 * SHORT_LOG_FILLED_BYTES
+    journal = Journal.open(tmp_path / "journal", OWNER, segment_bytes=size)
+    for first, last, filled in ((1, 3, (size // 2, 0)), (4, 2_000, (size, size))):
+        write(journal, entries(first, last))
+        assert not journal.is_prepared
+        while journal.prepare():
+            pass
+        assert journal.is_prepared and (journal.current.filled, journal.spare.filled) == filled
+        assert journal.spare.path.stat().st_size == size
     journal.close()
 
 
