@@ -20,12 +20,14 @@ credentials.py          the certificate authority and the token
 history.py              a record of all calls, for checkers of consistency
 """
 
+from importlib import import_module
+from typing import TYPE_CHECKING
+
 from ...actors.message import Command
 from ..protocol.client_frames import BEFORE_ALL, Position
-from .asyncio_client import Client, Reply
 from .blocking_client import BlockingClient
 from .cluster_client import ClusterClient, reason_of
-from .codec import Call, Event, EventFilter, call
+from .codec import Call, Event, EventFilter, Reply, call
 from .errors import (
     ActorFailed,
     AnswerForgotten,
@@ -57,11 +59,22 @@ from .errors import (
 from .history import Recording
 from .session import why
 from .subscriptions import Subscription
-from .window_queue import WindowQueue
 
-# Earlier names of these two classes, which programs may import.
+if TYPE_CHECKING:
+    from .asyncio_client import Client
+    from .window_queue import WindowQueue
+
+    Turns = WindowQueue
+
+# This and `Turns` are earlier names, which programs may import.
 Correspondent = ClusterClient
-Turns = WindowQueue
+
+_WITH_ASYNCIO = {
+    "Client": ("asyncio_client", "Client"),
+    "WindowQueue": ("window_queue", "WindowQueue"),
+    "Turns": ("window_queue", "WindowQueue"),
+}
+"""These are imported at their first use: asyncio is slow to import, and most commands need none."""
 
 __all__ = [
     "BEFORE_ALL",
@@ -109,3 +122,14 @@ __all__ = [
     "reason_of",
     "why",
 ]
+
+if not TYPE_CHECKING:
+
+    def __getattr__(name: str) -> object:
+        if name not in _WITH_ASYNCIO:
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}", name=name)
+        module, attribute = _WITH_ASYNCIO[name]
+        return getattr(import_module(f"{__name__}.{module}"), attribute)
+
+    def __dir__() -> list[str]:
+        return sorted({*globals(), *_WITH_ASYNCIO})
