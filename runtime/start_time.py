@@ -1,16 +1,15 @@
-"""Shortens the start and the exit of leftfold's own programs. Applications' programs are left alone.
+"""Shortens the start of leftfold's own programs. Applications' programs are left alone.
 
 Most of a start is imports, and two things slow these down without need:
 
 - With Python's threshold of 700 objects, garbage collections take a fifth of the time, and find
-  nothing. At the exit they visit every class and function once more.
+  nothing.
 - attrs compiles the methods of each class anew in each process, which takes a quarter of the time.
   So the code is kept in `__pycache__`, as Python keeps that of modules: found by a hash of its source,
   and not written where that is forbidden. attrs has no hook for this. If it should stop calling
   `compile` in `attr._make`, a start is slower, and nothing else changes.
 """
 
-import atexit
 import gc
 import marshal
 import os
@@ -32,7 +31,6 @@ PACKAGES = (" leftfold.", " cyclopts.")
 def shorten_start() -> None:
     """To be called before the program's imports."""
     gc.set_threshold(COLLECT_OBJECTS)
-    atexit.register(gc.freeze)
     cache_methods()
 
 

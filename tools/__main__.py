@@ -5,6 +5,7 @@ the interpreter shuts down, would be shown as a traceback. What a command does a
 runs is up to the command.
 """
 
+import gc
 import os
 import signal
 import sys
@@ -27,6 +28,11 @@ def main() -> None:
 
         shorten_start()
         from . import cli
+
+        cli.import_command(sys.argv[1:])
+        # The collections at the exit then leave out leftfold's modules. An application's, which come
+        # later, must be collected: that closes their files.
+        gc.freeze()
 
         if handled:
             signal.signal(signal.SIGINT, signal.default_int_handler)

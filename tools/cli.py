@@ -10,6 +10,7 @@ import contextlib
 import os
 import sys
 from collections.abc import Sequence
+from importlib import import_module
 from keyword import iskeyword
 
 from cyclopts import (
@@ -78,6 +79,10 @@ def _worth_showing(default: object) -> str | None:
     return str(default) if default else None
 
 
+def _file_of(command: str) -> str:
+    return f"{command}_" if iskeyword(command) else command
+
+
 def _version() -> str:
     from importlib.metadata import version
 
@@ -113,7 +118,7 @@ GROUPS = {"bench": "benches", "log": "logs", "schema": "schemas"}
 """Commands that have subcommands: the name of the group in the command's file."""
 
 for _name, _help in COMMANDS:
-    _file = f"{_name}_" if iskeyword(_name) else _name
+    _file = _file_of(_name)
     cli.command(
         f"leftfold.tools.commands.{_file}:{GROUPS.get(_name, _file)}",
         name=_name,
@@ -122,6 +127,12 @@ for _name, _help in COMMANDS:
         **({"help_epilogue": EXIT_CODES[_name]} if _name in EXIT_CODES else {}),
     )
 cli.register_install_completion_command()  # pyright: ignore[reportUnknownMemberType]
+
+
+def import_command(arguments: Sequence[str]) -> None:
+    """Import the file of the command that these arguments name, if they name one."""
+    if arguments and arguments[0] in dict(COMMANDS):
+        import_module(f"leftfold.tools.commands.{_file_of(arguments[0])}")
 
 
 def call(arguments: Sequence[str]) -> int:

@@ -63,3 +63,11 @@ def test_nothing_is_written_for_an_application_or_where_it_cannot_be(cache, monk
     monkeypatch.setattr(start_time, "CACHE", str(cache / "missing"))
     assert value_of("3") == 3
     assert not list(cache.iterdir())
+
+
+def test_a_file_that_the_application_leaves_open_is_written_at_the_exit(tmp_path):
+    source = "out = open('out.txt', 'w')\ndef put(): out.write('hello')\nput()\n"
+    (tmp_path / "sink.py").write_text(f"{source}from leftfold.actors.ledger import app\n")
+    command = [sys.executable, "-P", "-m", "leftfold.tools", "schema", "check", "sink:app"]
+    subprocess.run(command, cwd=tmp_path, capture_output=True, check=False)
+    assert (tmp_path / "out.txt").read_text() == "hello"

@@ -27,12 +27,13 @@ LIMITS = TransportLimits(segment_bytes=16 * MIB)
 """Short segments, since each new replica fills two of them with zeros."""
 
 RUNNER = """
-import json, sys
+import gc, json, sys
 from leftfold.runtime.start_time import shorten_start
 shorten_start()
 from leftfold.runtime.replica.config import ReplicaConfig
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.supervisor.supervisor import Supervisor
+gc.freeze()
 config = ReplicaConfig.from_json(sys.argv[1])
 def observe(event, facts):
     print(json.dumps([event, facts], default=str), flush=True)

@@ -16,6 +16,8 @@ PROGRAM = """
 from leftfold.runtime.start_time import shorten_start
 shorten_start()
 from leftfold.tools.history.{} import main
+import gc
+gc.freeze()
 raise SystemExit(main())
 """
 
