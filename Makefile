@@ -26,8 +26,14 @@ $(VENV)/.built: pyproject.toml shm/build_extensions.py $(shell find shm runtime 
 wheel:
 	$(PYTHON) tools/deployment/wheels.py $(DIST)
 
+# Without bytecode, all workers would compile the same tests and libraries at the same time.
+$(VENV)/.compiled: $(VENV)/.built
+	@$(BIN)/pytest --collect-only -qq tests/actors tests/raft tests/runtime >/dev/null & \
+		$(BIN)/pytest --collect-only -qq tests/system tests/tools tests/shm >/dev/null; wait
+	@touch $@
+
 .PHONY: test
-test: build
+test: $(VENV)/.compiled
 	$(BIN)/pytest -n $(WORKERS) --dist worksteal -q
 
 .PHONY: check

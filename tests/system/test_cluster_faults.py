@@ -20,6 +20,7 @@ from pathlib import Path
 import attrs
 import pytest
 from apps.counting import Add, Read, Total
+from campaign_length import SHORT
 from cluster import Cluster, cluster
 from cluster_load import loaded, progress
 from network import host_of, network
@@ -213,7 +214,9 @@ def test_a_network_with_long_and_varying_delays(tmp_path: Path) -> None:
 # Stopped processes
 
 
-@pytest.mark.parametrize("who", ["leader", "first follower", "second follower"])
+@pytest.mark.parametrize(
+    "who", ["leader", "first follower", *(() if SHORT else ["second follower"])]
+)
 def test_each_process_of_each_replica_may_be_paused(tmp_path: Path, who: str) -> None:
     """Clients are served meanwhile, unless the leader's logic is paused: then they wait that long.
     If the leader's journal is paused, the leader transfers its leadership."""
