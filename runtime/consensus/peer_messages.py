@@ -75,6 +75,7 @@ class PeerMessages:
     """The PEERS slot, while it waits for room in `send`."""
     offers: dict[int, BuildOffer] = field(factory=dict[int, BuildOffer], init=False)
     """What the linked replicas offer (upgrades.py)."""
+    _had_link: bool = field(default=False, init=False)
     offer: BuildOffer = field(factory=BuildOffer, init=False)
     """What this replica offers."""
     _fetches: dict[int, Fetch] = field(factory=dict[int, Fetch], init=False)
@@ -230,6 +231,7 @@ class PeerMessages:
                     self.listens[replica] = address
                     self.offers[replica] = BuildOffer.read(offers)
                     self.clocks.ask(replica)
+                    self._gain_link()
                 else:
                     self.serves.pop(replica, None)
                     self.listens.pop(replica, None)
@@ -271,8 +273,17 @@ class PeerMessages:
         A leader whose connection broke has most likely failed. If it still runs, this costs
         nothing: the others still receive its messages, and refuse to vote.
         """
-        if replica != self.raft.leader_id:
-            return
+        if replica == self.raft.leader_id:
+            self._shorten_timeout()
+
+    def _gain_link(self) -> None:
+        """At the first link after a restart, shorten the time-out as well: all replicas may have
+        been restarted, and then there is no leader to wait for."""
+        if not self._had_link and self.raft.log.last and not self.raft.leader_id:
+            self._shorten_timeout()
+        self._had_link = True
+
+    def _shorten_timeout(self) -> None:
         for _ in range(self.raft.config.election_ticks):
             if self.raft.role is Role.FOLLOWER:
                 self.raft.tick()
