@@ -35,6 +35,7 @@ def checker(request: pytest.FixtureRequest, tmp_path: Path) -> list[str]:
     return [binary, "--project", str(path)]
 
 
+@pytest.mark.campaign
 def test_the_sample_application_has_exactly_the_type_errors_it_announces(
     checker: list[str],
 ) -> None:

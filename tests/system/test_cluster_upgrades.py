@@ -79,6 +79,7 @@ def upgrade(running: Cluster, working: Load, sources: Path, rng: random.Random) 
     return working.report.wait_s
 
 
+@pytest.mark.campaign
 def test_new_code_is_in_force_once_the_last_replica_has_it(tmp_path: Path) -> None:
     with loaded(tmp_path) as (running, working):
         before = {build_of(running, id)["build"] for id in running.replicas}

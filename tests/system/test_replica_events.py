@@ -4,6 +4,7 @@ changes to another replica."""
 import asyncio
 from pathlib import Path
 
+import pytest
 from cluster import Cluster, cluster
 from cluster_load import cells
 from replica import DEADLINE_S, figure, replica, wait_until
@@ -43,6 +44,7 @@ def test_a_late_subscriber_gets_every_retained_event_in_order_and_then_live_ones
     assert isinstance(live, LevelChanged) and live.price == ORDERS + 1
 
 
+@pytest.mark.campaign
 def test_a_subscriber_gets_each_event_once_while_its_replicas_are_killed(
     tmp_path: Path,
 ) -> None:

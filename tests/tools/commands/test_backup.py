@@ -386,6 +386,7 @@ def refused(source: Path, target: Path, capsys: pytest.CaptureFixture[str]) -> s
     return said
 
 
+@pytest.mark.campaign
 def test_every_flipped_bit_is_named_by_file_and_offset(
     copy: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -63,6 +63,7 @@ def test_a_person_sees_tables_and_a_plot(
 
 
 @pytest.mark.parametrize("present", [True, False])
+@pytest.mark.campaign
 def test_a_replica_is_measured_beside_redis(
     capsys: pytest.CaptureFixture[str],
     monkeypatch: pytest.MonkeyPatch,

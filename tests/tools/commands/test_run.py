@@ -276,6 +276,7 @@ def test_members_without_a_cluster_are_not_passed_over(
     assert not (tmp_path / "data").exists()
 
 
+@pytest.mark.campaign
 def test_a_cluster_on_several_machines_is_started_one_replica_at_each(tmp_path: Path) -> None:
     """By one command there, which names all of them; here each machine is an address. Where one is
     forgotten, no cluster begins before the list is right. Later starts need the directory alone."""

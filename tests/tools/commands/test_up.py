@@ -216,6 +216,7 @@ def test_the_live_view_has_a_line_for_each_replica_the_dead_one_too(
     assert said == "replica 3  was ended by signal 9"
 
 
+@pytest.mark.campaign
 def test_a_replica_whose_directory_is_gone_is_not_started_as_another_one(tmp_path: Path) -> None:
     layout = Layout.found(tmp_path / "cluster", LEDGER, 3, 0)
     with up(layout.directory) as running:
