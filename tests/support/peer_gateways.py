@@ -10,6 +10,7 @@ import socket
 import threading
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
+from functools import partial
 from typing import Any
 
 from gateway_thread import slots_of, until
@@ -17,6 +18,7 @@ from peer_nodes import hello, ring
 from socketless_connections import CLUSTER
 
 from leftfold.runtime.gateway.listeners import listen
+from leftfold.runtime.gateway.peers.handshake import BULK_LINK
 from leftfold.runtime.gateway.peers.links import Peers
 from leftfold.runtime.gateway.process import Gateway, Identity
 from leftfold.runtime.gateway.python_sockets import PythonSockets
@@ -134,4 +136,7 @@ def replicas(*ids: int) -> Iterator[list[Replica]]:
                 "consensus is told of every link",
             )
             assert {replica for replica, *_ in told} == {*ids} - {one.replica}
+            # Consensus is not told of bulk links, and what is sent before they are open is dropped.
+            for other, *_ in told:
+                until(partial(one.peers.is_linked, other, BULK_LINK), "the bulk link is open")
         yield started
