@@ -2,7 +2,7 @@
 
 It is the one exception to I2. It uses no ring, opens no file, and closes all descriptors except
 the standard ones and those that it is given. It dies with logic. Its own death costs nothing but
-its work, and logic never waits for it. What the forks do is in snapshot_child.py and
+its work, and logic never waits for that work. What the forks do is in snapshot_child.py and
 digest_child.py.
 
 The child leaves the cores to the processes that serve clients: it works for a millisecond, then
@@ -60,6 +60,12 @@ class ForkedChild:
         if not pid:
             self._run_child(work, kept, os.getppid())
         self.pid = pid
+
+    def kill(self) -> None:
+        """End the child, and wait until `ended` has its status."""
+        assert self.pid
+        os.kill(self.pid, signal.SIGKILL)
+        os.waitid(os.P_PID, self.pid, os.WEXITED | os.WNOWAIT)
 
     def ended(self) -> int | None:
         """Return the child's exit status, or minus the signal that ended it. None while it works,

@@ -385,6 +385,11 @@ class Logic:
 
     def _take_snapshot(self, asked: slots.TakeSnapshot) -> None:
         """Fork the child, or report at once why there will be no snapshot."""
+        if self.child.pid:
+            # Consensus asks only when it is done with the last snapshot. On busy cores that one's
+            # child, which has a low priority, may not have come to its exit yet.
+            self.child.process.kill()
+            self._collect_children()
         gc.freeze()  # Otherwise our next garbage collection would write to, and so copy, the memory shared with the child.
         began_ns = monotonic_ns()
         why = self.child.begin(self.machine, asked, self._write_to_journal)

@@ -2,6 +2,7 @@
 Python."""
 
 import random
+from threading import Event
 
 import pytest
 from logic_rings import LogicRings
@@ -123,3 +124,21 @@ def test_whatever_comes_the_outputs_and_the_state_are_those_of_the_long_way(
     assert short[1] == long[1]
     assert len(short[2]) > 100
     assert long[2] == []
+
+
+@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
+def test_a_child_that_is_slow_to_exit_does_not_cost_the_next_snapshot(tmp_path, monkeypatch):
+    monkeypatch.setattr("leftfold.runtime.logic.snapshot_child._write", lambda *_: Event().wait())
+    rings, script = LogicRings(tmp_path / "logic"), Script(1)
+    try:
+        for index in (1, 2):
+            asked = slots.pack_take_snapshot(slots.TakeSnapshot(index, 1, slots.BY_SCHEDULE, b""))
+            assert rings.apply.write(script.entry(b"") + asked)
+            rings.logic.work()
+            assert rings.logic.child.index == index
+        told = [kind for kind, _, _ in slots.slots_of(memoryview(rings.snapshot.peek_bytes()))]
+        assert told == [slots.SNAPSHOT_BEGUN, slots.SNAPSHOT_ENDED, slots.SNAPSHOT_BEGUN]
+    finally:
+        rings.logic.child.process.kill()
+        rings.logic.child.ended()
+        rings.end()
