@@ -346,7 +346,9 @@ def test_what_cannot_be_kept_is_said_at_the_start_and_the_app_runs(
     assert deposit(loader.app) == 0
 
 
-def test_sources_that_are_too_large_for_an_entry_are_not_offered(tmp_path) -> None:
+def test_sources_that_are_too_large_for_an_entry_are_not_offered(tmp_path, monkeypatch) -> None:
+    # Other tests have imported leftfold's own apps, whose sources would be kept too.
+    monkeypatch.setattr("leftfold.runtime.logic.source_archive.SHIPPED", {})
     write(tmp_path, {"bank.py": bank("pass")})
     app = load_app("bank:app", tmp_path)
     small = BuildLoader.of(app, "bank:app", tmp_path, 2_048)
