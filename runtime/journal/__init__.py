@@ -5,6 +5,7 @@ journal.py            the log as a directory of segment files, and its recovery 
 batch_writer.[ch], .py  writes and syncs ordinary batches in C
 records.[ch], .py     the format on disk: segment headers, records, and the check of their checksums
 segments.py           the segment files, which are allocated and filled before they are needed
+direct_io.py          writes whole blocks with O_DIRECT
 log_index.py          the positions of the entries on disk, and term, vote and commit
 reader.py             reads entries from disk
 salvage.py            recovers term, vote and the intact part of a damaged log

@@ -12,6 +12,8 @@
 #include <sys/uio.h>
 #include <unistd.h>
 
+enum { BLOCK_BYTES = 4096 }; /* as in records.py */
+
 static void put_u64(uint8_t *at, uint64_t value) { memcpy(at, &value, sizeof value); }
 
 /* Write all parts, usually by one system call, as Python does. Returns 0 or an errno. */
@@ -36,6 +38,23 @@ static int write_whole(int file, struct iovec *parts, int count, uint64_t offset
         }
     }
     return 0;
+}
+
+static int write_record(struct batch *b, struct record_header *header, const uint8_t *run)
+{
+    if (!b->blocks) {
+        struct iovec parts[] = {{header, sizeof *header}, {(void *)run, header->body_bytes}};
+        return write_whole(b->file, parts, 2, b->offset);
+    }
+    size_t before = b->offset % BLOCK_BYTES, used = before + sizeof *header + header->body_bytes;
+    struct iovec blocks = {b->blocks, used + -used % BLOCK_BYTES};
+    memcpy(b->blocks + before, header, sizeof *header);
+    memcpy(b->blocks + before + sizeof *header, run, header->body_bytes);
+    memset(b->blocks + used, 0, blocks.iov_len - used);
+    int error = write_whole(b->file, &blocks, 1, b->offset - before);
+    if (!error && used > BLOCK_BYTES)
+        memcpy(b->blocks, b->blocks + used - used % BLOCK_BYTES, used % BLOCK_BYTES);
+    return error;
 }
 
 static int sync_file(int file)
@@ -89,9 +108,8 @@ int64_t batch_take(struct batch *b)
         .synced = b->offset, /* each batch is synced before the next */
     };
     record_seal(&header, b->seed, b->offset);
-    struct iovec parts[] = {{&header, sizeof header}, {(void *)run, bytes}};
     b->failed_sync = 0;
-    int error = write_whole(b->file, parts, 2, b->offset);
+    int error = write_record(b, &header, run);
     if (error)
         return -error;
     int64_t written_ns = b->calls->monotonic_ns();

@@ -32,6 +32,7 @@ struct batch {
     int file;
     uint32_t seed;
     uint64_t offset, end;
+    uint8_t *blocks; /* the buffer of direct_io.py, with room for two blocks more than `bytes_max`; NULL: no O_DIRECT */
     /* New places for log_index.py: the first record at or after `place_at` gets one, and then one
      * record in every `place_every` bytes. */
     uint64_t place_at, place_every;

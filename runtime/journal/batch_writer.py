@@ -15,6 +15,7 @@ from .._native import ffi, lib
 from ..errors import FSYNC_FAILED, OTHER_FAILURE
 from ..replica.duty_cycle import Ends
 from ..replica.shm_functions import SHM_TABLE
+from .direct_io import BUFFER_BYTES
 from .journal import Journal
 from .log_index import PLACE_EVERY_BYTES
 from .segments import failed
@@ -22,7 +23,7 @@ from .segments import failed
 if TYPE_CHECKING:
     from .._native import CData
 
-BYTES_MAX = 1024 * 1024
+BYTES_MAX = BUFFER_BYTES // 2
 """The longest batch that C writes."""
 QUIET_NS = 5_000_000
 """For this long after a batch, the journal does only urgent work on the disk. A client that waits
@@ -112,6 +113,8 @@ class BatchWriter:
         if not place_at or disk.write is not os.pwritev or disk.sync is not os.fdatasync:
             return False
         batch.file, batch.seed = current.file, current.seed
+        blocks = current.buffer
+        batch.blocks = ffi.NULL if blocks is None else ffi.from_buffer("uint8_t[]", blocks.memory)
         batch.offset, batch.end = current.offset, current.size
         batch.place_at, batch.place_count = place_at, 0
         batch.last, batch.last_term = log_index.last, log_index.boundaries[-1][1]

@@ -1,7 +1,7 @@
 """The journal: the log on disk, as a directory of segment files.
 
-Each batch is written by one system call, straight from the ring, and then synced. No entry counts
-as persisted before that sync (I4). process.py has the loop around this.
+Each batch is written by one system call, and then synced. No entry counts as persisted
+before that sync (I4). process.py has the loop around this.
 
 At a start, the end of the log depends on how the last process ended:
 
@@ -46,6 +46,7 @@ from ..errors import CorruptJournal, LostJournal, OperatorError
 from ..protocol import slots
 from ..protocol.snapshot_file import SnapshotHeader
 from ..replica.durable_files import create_directory
+from .direct_io import BlockBuffer, huge_pages
 from .log_index import Inconsistent, LogIndex
 from .reader import Extent, Reader
 from .records import (
@@ -62,6 +63,7 @@ from .records import (
 )
 from .salvage import NOTE_NAME, NOTHING_KNOWN, Note, salvage
 from .segments import (
+    FILL_BYTES,
     SEGMENT_BYTES,
     SHORT_LOG_BYTES,
     SHORT_LOG_FILLED_BYTES,
@@ -107,6 +109,7 @@ class Journal:
     current: Segment = field(init=False)
     spare: Spare = field(init=False)
     reader: Reader = field(init=False)
+    _buffer: BlockBuffer = field(factory=BlockBuffer, init=False)
     _opened: bool = field(default=False, init=False)
     torn: str | None = field(default=None, init=False)
     """A sentence about the torn batch that the start dropped, if there was one."""
@@ -274,17 +277,23 @@ class Journal:
         """The offset in the current segment from which on `keep_ahead` has work."""
         current, spare = self.current, self.spare
         if current.filled < current.size:
-            return current.filled // 2 + 1
+            return max(current.ahead_at, current.filled // 2 + 1)
         if spare.refused or spare.filled >= spare.size:
             return current.size + 1
-        return current.size // 2 + spare.filled // 2 + 1
+        return max(current.ahead_at, current.size // 2 + spare.filled // 2 + 1)
 
     def keep_ahead(self) -> bool:
         """Do one piece of `prepare` under load, if the files would not be ready in time
-        otherwise."""
-        if self.current.offset < self.ahead_at:
+        otherwise.
+
+        Each piece costs a sync. So one follows only after a third of its size was written, and none
+        after a batch so large that the pieces could not keep up anyway.
+        """
+        current, due_at = self.current, self.ahead_at
+        if current.offset < due_at:
             return False
-        return self.current.fill() or self.spare.fill()
+        current.ahead_at = current.offset + FILL_BYTES // 3
+        return current.offset - due_at < FILL_BYTES // 2 and (current.fill() or self.spare.fill())
 
     def close(self) -> None:
         """Sync the last batch, write a mark, sync that, and close the files."""
@@ -407,6 +416,7 @@ class Journal:
         record = self._index(body, header, header.seed, BLOCK_BYTES)
         path = self.directory / segment_name(segment_id)
         self.current = self.spare.take(path, header, [record, *body])
+        self.current.write_directly(self._buffer)
         self._unsynced = self._marked = False
 
     def _settle_time(self) -> None:
@@ -605,6 +615,7 @@ class Journal:
             self.mark()
         else:
             current.sync()
+            current.write_directly(self._buffer)
 
     def _scan(
         self, path: Path, header: SegmentHeader, sealed: int | None
@@ -621,7 +632,9 @@ class Journal:
                 f"segment before it ends with entry {self.log_index.last} "
                 f"of term {self.log_index.last_term}",
             )
-        scan = Scan(memoryview(path.read_bytes()), header.seed, sealed)
+        content = huge_pages(path.stat().st_size)  # Small pages would take as long as the disk.
+        with path.open("rb") as file:
+            scan = Scan(content[: file.readinto(content)], header.seed, sealed)
         waiting: list[Record] = []
         for record in scan:
             while waiting and waiting[0].end <= record.synced:

@@ -10,8 +10,7 @@ extents (medians of 400; 2 cores, ext4 on a virtual disk). While the journal is 
 the current segment and then the spare, in small pieces with a sync each. When a segment is full,
 the spare becomes the next one, even if it is not completely filled.
 
-Writes go through the page cache. With O_DIRECT a synced write of 200 or 3,000 bytes took 0.95 times
-as long, and one of 60,000 bytes 1.09 times (medians of 500, in turns; 2 cores, ext4, Linux 7.3).
+The current segment is written with O_DIRECT where the file system allows it (direct_io.py).
 
 Every system call that changes the disk goes through `Disk`, which turns an error into
 `JournalFailed` with a sentence for the operator. No failed call is repeated (I4).
@@ -35,16 +34,16 @@ from ..errors import (
     JournalFailed,
     NewerFormat,
 )
+from .direct_io import ZEROS, BlockBuffer, whole_blocks
 from .records import BLOCK_BYTES, BadHeader, Buffer, LaterVersion, SegmentHeader
 
 SEGMENT_BYTES = 64 * 1024 * 1024
-FILL_BYTES = 128 * 1024
+FILL_BYTES = len(ZEROS)
 SHORT_LOG_BYTES = 64 * 1024
 SHORT_LOG_FILLED_BYTES = 4 * 1024 * 1024
 """Until the log has the first size, only the second is filled: most replicas that are started for a
 test or a try never need two segments of zeros."""
 SPARE_NAME = "spare.tmp"
-_ZEROS = bytes(FILL_BYTES)
 _FULL = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 _Result = TypeVar("_Result")
 
@@ -69,7 +68,7 @@ class Disk:
         size = sum(map(len, parts))
         if written == size:
             return
-        rest = memoryview(b"".join(parts))
+        rest = memoryview(parts[0] if len(parts) == 1 else b"".join(parts))  # Blocks stay aligned.
         while written < size:  # The kernel wrote only a part: continue after it.
             position = offset + written
             remaining = rest[written:]
@@ -167,7 +166,11 @@ class Segment:
     """The offset of the next record."""
     filled: int = field(default=BLOCK_BYTES)
     """Up to this offset the file is filled with records or zeros."""
+    ahead_at: int = field(default=0, init=False)
+    """Under load, nothing is filled before the records reach this offset."""
     seed: int = field(init=False)
+    buffer: BlockBuffer | None = field(default=None, init=False)
+    """None while it is written through the page cache."""
 
     def __attrs_post_init__(self) -> None:
         self.seed = self.header.seed
@@ -177,14 +180,27 @@ class Segment:
         """The space that is left for records."""
         return self.size - self.offset
 
+    def write_directly(self, buffer: BlockBuffer) -> None:
+        """Write with O_DIRECT from now on, if that can be done. The file must be synced."""
+        if self.size % BLOCK_BYTES == 0 and _guard(
+            self.path, OTHER_FAILURE, "read", lambda: buffer.adopt(self.file, self.offset)
+        ):
+            self.buffer = buffer
+
     def write(self, parts: Sequence[Buffer], size: int) -> None:
         """Append a record of `size` bytes, without a sync."""
         self.write_mark(parts, size)
+        if self.buffer is not None:
+            self.buffer.advance(self.offset, size)
         self.offset += size
 
     def write_mark(self, parts: Sequence[Buffer], size: int) -> None:
         """Write a record that the next one overwrites."""
-        self.disk.write_whole(self.file, self.path, parts, self.offset)
+        if self.buffer is None:
+            self.disk.write_whole(self.file, self.path, parts, self.offset)
+        else:
+            for blocks, offset in self.buffer.blocks(parts, self.offset):
+                self.disk.write_whole(self.file, self.path, [blocks], offset)
         self.filled = max(self.filled, self.offset + size)
 
     def sync(self) -> None:
@@ -193,6 +209,8 @@ class Segment:
 
     def fill(self) -> bool:
         """Fill and sync the next piece with zeros. False if the whole file is filled."""
+        if self.buffer is not None:
+            self.filled = whole_blocks(self.filled)
         if self.filled >= self.size:
             return False
         self.filled = _fill(self.disk, self.file, self.path, self.filled, self.size)
@@ -211,8 +229,9 @@ class Segment:
 
 def _fill(disk: Disk, file: int, path: Path, filled: int, size: int) -> int:
     piece = min(FILL_BYTES - filled % FILL_BYTES, size - filled)
-    disk.write_whole(file, path, [memoryview(_ZEROS)[:piece]], filled)
+    disk.write_whole(file, path, [ZEROS[:piece]], filled)
     disk.sync_file(file, path)
+    os.posix_fadvise(file, filled, piece, os.POSIX_FADV_DONTNEED)  # Nobody reads the zeros.
     return filled + piece
 
 
@@ -270,7 +289,7 @@ class Spare:
         if self.file < 0:
             self._open()
         end = BLOCK_BYTES + sum(len(part) for part in record)
-        size = max(self.size, -(-end // BLOCK_BYTES) * BLOCK_BYTES)
+        size = max(self.size, whole_blocks(end))
         if size > self.size:  # The batch is from an earlier start with larger limits.
             self.disk.allocate_file(self.file, self.path, size)
         file, filled = self.file, max(self.filled, end)

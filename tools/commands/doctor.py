@@ -25,6 +25,7 @@ from rich.markup import escape
 from rich.table import Table
 
 from ...runtime.errors import OperatorError
+from ...runtime.journal.direct_io import BlockBuffer
 from ...runtime.protocol.slots import CONTROL_STATUS
 from ...runtime.replica.config import MIB, TransportLimits
 from ...runtime.replica.topology import RINGS
@@ -118,6 +119,7 @@ def _examine(directory: Path) -> Iterator[Finding]:
     yield _open_files()
     yield _disk_space(directory)
     yield _sync_speed(directory)
+    yield _direct_io(directory)
 
 
 def _python() -> Finding:
@@ -265,6 +267,19 @@ def _sync_speed(directory: Path) -> Finding:
         remedy = "Each batch of commands waits for one sync: use a local SSD."
         return Finding("fsync", False, found, remedy)
     return Finding("fsync", True, found)
+
+
+def _direct_io(directory: Path) -> Finding:
+    """How the journal writes here. Both ways are equally safe."""
+    try:
+        with tempfile.TemporaryFile(dir=directory, buffering=0) as file:
+            file.write(bytes(2 * SYNC_BYTES))
+            if BlockBuffer().adopt(file.fileno(), SYNC_BYTES):
+                return Finding("journal", True, "written with O_DIRECT")
+    except OSError as error:
+        raise OperatorError(f"Cannot try O_DIRECT in {directory}: {error.strerror}.") from None
+    found = f"written through the page cache: {filesystem_of(directory)} refuses O_DIRECT"
+    return Finding("journal", True, found)
 
 
 def measure_syncs_ns(directory: Path) -> list[int]:

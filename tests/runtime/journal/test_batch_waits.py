@@ -161,7 +161,8 @@ def state_of(one):
         if name != "_fold"
     }
     segment = attrs.asdict(
-        journal.current, filter=lambda field, _: field.name not in ("path", "file", "disk")
+        journal.current,
+        filter=lambda field, _: field.name not in ("path", "file", "disk", "buffer", "ahead_at"),
     )
     files = {path.name: path.read_bytes() for path in journal.directory.iterdir()}
     figures = {
@@ -317,6 +318,7 @@ def test_the_wait_ends_after_a_batch_that_reaches_a_limit(begun, limit):
     until_ns = 0 if limit == "time" else monotonic_ns() + FOR_LONG_NS
     if limit == "files":
         begun.journal.current.filled = begun.journal.current.offset
+        begun.journal.current.ahead_at = 0
     begun.rings.persist.write(run)
     assert batches.wait(len(entries(1, 1)), bytes_max, until_ns, 0, FOR_LONG_NS) == len(run)
     assert begun.rings.bell.counts().waits == 1

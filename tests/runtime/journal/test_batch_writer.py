@@ -71,7 +71,7 @@ def test_it_writes_the_record_that_python_writes(rings, journal, monkeypatch):
         taken += len(run)
         persisted = slots.unpack_persisted(memoryview(slot))
         assert (kind, *persisted) == (slots.PERSISTED, 1, index, len(entries(1, 1)) + taken)
-        found = os.pread(journal.current.file, 56 + len(run), at)
+        found = journal.current.path.read_bytes()[at : at + 56 + len(run)]
         header = encode_record_header(journal.current.seed, at, [run], index, index, 1, at)
         assert found == header + run
         at += len(found)

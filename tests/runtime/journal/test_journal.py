@@ -34,7 +34,7 @@ from leftfold.runtime.errors import (
 )
 from leftfold.runtime.journal.journal import Journal
 from leftfold.runtime.journal.records import BLOCK_BYTES, RECORD_HEADER_BYTES
-from leftfold.runtime.journal.segments import SHORT_LOG_FILLED_BYTES
+from leftfold.runtime.journal.segments import SHORT_LOG_FILLED_BYTES, Disk
 from leftfold.runtime.protocol import slots
 
 
@@ -593,3 +593,17 @@ def test_no_reported_entry_is_lost_when_the_kernel_refuses_a_sync(tmp_path):
     assert journal.recovered.last in (last, last + 1)
     assert heads(everything(journal)) == [(at, 1) for at in range(1, journal.recovered.last + 1)]
     journal.close()
+
+
+@pytest.mark.parametrize(("body_bytes", "fills"), [(3_000, range(4, 9)), (200_000, range(1))])
+def test_under_load_few_batches_wait_for_zeros(tmp_path, body_bytes, fills):
+    """Also when the zeros are far behind, as after a burst."""
+    journal = Journal.open(tmp_path, OWNER, disk=Disk(sync=lambda file: None))
+    journal.write(entries(1, 100, body_bytes=50_000))
+    count = 0
+    for index in range(101, 201):
+        journal.sync()
+        count += journal.keep_ahead()
+        journal.write(entries(index, index, body_bytes=body_bytes))
+    journal.close()
+    assert count in fills

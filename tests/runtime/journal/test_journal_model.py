@@ -11,12 +11,14 @@ import os
 import tempfile
 from pathlib import Path
 from random import Random
+from unittest.mock import patch
 
 from attrs import define, field
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from journal_samples import OWNER, entries, heads
 
+from leftfold.runtime.journal.direct_io import BlockBuffer
 from leftfold.runtime.journal.journal import Journal
 from leftfold.runtime.journal.segments import Disk
 from leftfold.runtime.protocol import slots
@@ -56,12 +58,12 @@ class Power:
     def write(self, file, parts, offset):
         self.step()
         content = b"".join(parts)
-        before = os.pread(file, len(content), offset)
         inode = os.fstat(file).st_ino
         if inode not in self.files:
-            self.files[inode] = os.dup(file)
+            self.files[inode] = os.open(f"/proc/self/fd/{file}", os.O_RDWR)  # Without O_DIRECT.
+        before = os.pread(self.files[inode], len(content), offset)
         self.unsynced.append((inode, offset, before.ljust(len(content), b"\0"), content))
-        return os.pwrite(file, content, offset)
+        return os.pwritev(file, parts, offset)
 
     def sync(self, file):
         self.step()
@@ -173,10 +175,20 @@ failures = st.tuples(st.just("failure"), st.integers(0, 12))
 
 
 @settings(max_examples=250, deadline=None)
-@given(st.lists(st.one_of(batches, batches, batches, others, failures), max_size=40), st.integers())
-def test_the_journal_keeps_acknowledged_entries_through_power_failures(steps, seed):
+@given(
+    st.lists(st.one_of(batches, batches, batches, others, failures), max_size=40),
+    st.integers(),
+    st.booleans(),
+)
+def test_the_journal_keeps_acknowledged_entries_through_power_failures(steps, seed, is_direct):
     """All that was acknowledged, and of the batch in flight all or nothing."""
-    with tempfile.TemporaryDirectory(dir=MEMORY if MEMORY.is_dir() else None) as directory:
+    with (
+        tempfile.TemporaryDirectory(dir=MEMORY if MEMORY.is_dir() else None) as directory,
+        # Whole blocks are written, whether or not this file system has the flag.
+        patch("os.O_DIRECT", 0)
+        if is_direct
+        else patch.object(BlockBuffer, "adopt", lambda *_: False),
+    ):
         power = Power(Random(seed), directory=Path(directory, "journal"))
         try:
             run_history(power, steps)

@@ -196,7 +196,8 @@ def test_damage_found_by_a_request_is_reported_too(rings, journal):
     rings.persist.write(entries(1, 3))
     rings.work()
     rings.take(rings.persisted)
-    os.pwrite(journal.current.file, b"\xff", BLOCK_BYTES + 200)
+    with journal.current.path.open("r+b") as file:
+        os.pwrite(file.fileno(), b"\xff", BLOCK_BYTES + 200)
     rings.persist.write(slots.pack_read(1, 3, 1 << 20))
 
     with pytest.raises(CorruptJournal):

@@ -1,0 +1,87 @@
+"""Writes to a segment with O_DIRECT, which spares the kernel a copy and the page cache the whole log.
+
+Such a write begins and ends at a block's boundary, in the file and in memory. So the segment's last,
+partly filled block stays at the beginning of a buffer. A record is copied behind it, and whole blocks
+are written, with zeros at the end. The earlier bytes of the first block are written again unchanged,
+as the page cache would do. batch_writer.c uses the same buffer in the same way.
+
+The flag is set on a file that is synced, and all later writes have it: a write through the page cache
+could bring an outdated block back. Where the file system refuses the flag, none has it.
+"""
+
+import contextlib
+import errno
+import fcntl
+import mmap
+import os
+from collections.abc import Iterator, Sequence
+
+from attrs import define, field
+
+from .._native import ffi
+from .records import BLOCK_BYTES, Buffer
+
+BUFFER_BYTES = 2 * 1024 * 1024
+"""One huge page, if the kernel has one: the disk then gets a batch in one piece of memory."""
+ZEROS = memoryview(mmap.mmap(-1, 128 * 1024, mmap.MAP_PRIVATE, mmap.PROT_READ))
+
+
+def whole_blocks(size: int) -> int:
+    """Round up to a block's boundary."""
+    return size + -size % BLOCK_BYTES
+
+
+def huge_pages(size: int = BUFFER_BYTES) -> memoryview:
+    """Memory that begins at a huge page's boundary, and lies on such pages if the kernel has any."""
+    memory = mmap.mmap(-1, size + BUFFER_BYTES, mmap.MAP_PRIVATE)
+    with contextlib.suppress(OSError):
+        memory.madvise(mmap.MADV_HUGEPAGE)
+    with ffi.from_buffer("uint8_t[]", memory) as start:
+        at = -int(ffi.cast("uintptr_t", start)) % BUFFER_BYTES
+    return memoryview(memory)[at : at + size]
+
+
+@define(eq=False)
+class BlockBuffer:
+    """The memory from which a journal's current segment is written."""
+
+    memory: memoryview = field(factory=huge_pages, repr=False)
+
+    def adopt(self, file: int, offset: int) -> bool:
+        """Set O_DIRECT, and read the block in which the file continues at `offset`.
+
+        False if the file system refuses the flag, or needs larger blocks; the file is as before then.
+        """
+        flags = fcntl.fcntl(file, fcntl.F_GETFL)
+        try:
+            fcntl.fcntl(file, fcntl.F_SETFL, flags | os.O_DIRECT)
+            read = os.preadv(file, [self.memory[:BLOCK_BYTES]], offset - offset % BLOCK_BYTES)
+        except OSError as error:
+            if error.errno != errno.EINVAL:
+                raise
+            read = 0
+        if read != BLOCK_BYTES:
+            fcntl.fcntl(file, fcntl.F_SETFL, flags)
+        return read == BLOCK_BYTES
+
+    def blocks(self, parts: Sequence[Buffer], offset: int) -> Iterator[tuple[memoryview, int]]:
+        """The writes that put these parts at `offset`, each as (blocks, their offset); usually one."""
+        memory, used = self.memory, offset % BLOCK_BYTES
+        offset -= used
+        for part in map(memoryview, parts):
+            while part:
+                if used == len(memory):
+                    yield memory, offset
+                    offset, used = offset + used, 0
+                size = min(len(part), len(memory) - used)
+                memory[used : used + size] = part[:size]
+                part, used = part[size:], used + size
+        end = whole_blocks(used)
+        memory[used:end] = ZEROS[: end - used]
+        yield memory[:end], offset
+
+    def advance(self, offset: int, size: int) -> None:
+        """A record of `size` bytes was written at `offset`: keep the block in which it ends."""
+        used = (offset % BLOCK_BYTES + size) % len(self.memory)
+        rest = used % BLOCK_BYTES
+        self.memory[:rest] = self.memory[used - rest : used]
