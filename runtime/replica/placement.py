@@ -18,7 +18,9 @@ replica, and tells the two cases apart by the size of the batches.
 A replica that listens on loopback alone has its clients on the same cores, and a command costs its
 client as much as the gateway. So with `shared` its gateway joins the other three, and leaves the rest
 to the clients. Otherwise gateway and clients would take turns on one core while the other one idles:
-50 clients get 1.4 to 1.6 times as many answers this way. Only the gateway spins then.
+50 clients get 1.4 to 1.6 times as many answers this way. Only the gateway spins then, and briefly.
+Its processes also stay together with large batches, if most of their time goes to sockets. And while
+its logic keeps a core busy, the other three leave that core, or they would take a tenth of its time.
 
 With `shared`, no process spins if the other replicas run on the same machine: there twelve
 processes keep two cores awake, and spinning would take time from the others. Without it a single
@@ -35,6 +37,7 @@ Placement affects speed only. If the kernel refuses to move a process, it stays 
 import contextlib
 import os
 import sys
+import time
 from collections.abc import Mapping
 from pathlib import Path
 
@@ -49,6 +52,8 @@ from .topology import CONSENSUS, GATEWAY, JOURNAL, LOGIC, PROCESSES
 SHARED, SPREAD, DEDICATED = PROFILES = ("shared", "spread", "dedicated")
 SPIN_NS = {SHARED: 500_000, SPREAD: 20_000, DEDICATED: 1_000_000}
 """The longest time to spin. That of `shared` is longer than most disks need for a sync."""
+LOCAL_SPIN_NS = 50_000
+"""A client on the same machine sends its next command within this time."""
 LITTLE_BYTES = 16 * 1024
 """A process does not spin after a batch that was larger than this, since the other processes then
 need the core."""
@@ -58,6 +63,8 @@ TURN_BYTES_MAX = 4096
 """Batches count as small up to this many bytes from clients in one turn of the gateway's loop."""
 BATCH_BYTES_MAX = 8192
 """Batches count as small up to this many bytes in one write of the journal."""
+BUSY_SHARE = 0.8
+"""A process that runs for this share of the time keeps a core busy."""
 CGROUPS = Path("/sys/fs/cgroup")
 QUIET_LOOKS = 2
 """The three processes share a core after batches were small at this many checks in a row."""
@@ -103,8 +110,17 @@ def spin_ns(profile: str, process: str, peer_address: str = "", *, local: bool =
     if profile == SHARED:
         if peer_address and is_loopback(peer_address):
             return 0
-        return SPIN_NS[SHARED] if process == GATEWAY or (process == CONSENSUS and not local) else 0
+        if local:
+            return LOCAL_SPIN_NS if process == GATEWAY else 0
+        return SPIN_NS[SHARED] if process in (GATEWAY, CONSENSUS) else 0
     return 0 if process == GATEWAY and profile != DEDICATED else SPIN_NS[profile]
+
+
+def processor_ns(pid: int) -> int:
+    """Return for how long a process has run, or 0 if the kernel does not say."""
+    with contextlib.suppress(OSError):
+        return int(Path(f"/proc/{pid}/schedstat").read_bytes().split()[0])
+    return 0
 
 
 @define
@@ -120,6 +136,9 @@ class Placement:
     pids: dict[str, int] = field(factory=dict[str, int], init=False)
     figures: dict[str, Counters] = field(factory=dict[str, Counters], init=False)
     together: bool = field(default=False, init=False)
+    logic_alone: bool = field(default=False, init=False)
+    _times_ns: tuple[int, ...] = field(default=(), init=False)
+    """The clock, and the processor time of gateway and logic, at the last check."""
     _seen: dict[str, int] = field(factory=dict[str, int], init=False)
     _quiet: int = field(default=0, init=False)
 
@@ -133,7 +152,8 @@ class Placement:
     def begin(self, pids: Mapping[str, int], figures: Path) -> None:
         """Place the processes, once the replica is ready."""
         self.pids = dict(pids)
-        self.together = False
+        self.together = self.logic_alone = False
+        self._times_ns = ()
         self._quiet = 0
         self._seen = {}
         for pid in pids.values():
@@ -156,12 +176,15 @@ class Placement:
             self.cores = cores
             self._bring_together() if self.together else self._set_free()
         few = self._few()
+        gateway_share, logic_share = self._shares(measures=self.local and few is not None)
         if few is None:
             return
+        few = few or gateway_share > 2 * logic_share
         self._quiet = self._quiet + 1 if few else 0
         wanted = self._quiet >= QUIET_LOOKS or (few and self.together)
-        if wanted != self.together:
-            self.together = wanted
+        alone = not wanted and logic_share >= BUSY_SHARE
+        if (wanted, alone) != (self.together, self.logic_alone):
+            self.together, self.logic_alone = wanted, alone
             self._bring_together() if wanted else self._set_free()
 
     def end(self) -> None:
@@ -189,6 +212,19 @@ class Placement:
             and since["bytes"] <= BATCH_BYTES_MAX * since["batches"]
         )
 
+    def _shares(self, *, measures: bool) -> tuple[float, float]:
+        """Return the shares of the time since the last check in which gateway and logic ran."""
+        before, self._times_ns = self._times_ns, ()
+        if measures:
+            pids = self.pids[GATEWAY], self.pids[LOGIC]
+            self._times_ns = time.monotonic_ns(), *map(processor_ns, pids)
+        if not measures or not before:
+            return 0, 0
+        passed, gateway, logic = (
+            now - then for now, then in zip(self._times_ns, before, strict=True)
+        )
+        return gateway / passed, logic / passed
+
     def _bring_together(self) -> None:
         core = self.cores[self.replica_id % len(self.cores)]
         for process in (CONSENSUS, JOURNAL, LOGIC):
@@ -196,8 +232,10 @@ class Placement:
         self._move(GATEWAY, {core} if self.local else set(self.cores) - {core})
 
     def _set_free(self) -> None:
+        cores = set(self.cores)
+        own = {self.cores[(self.replica_id + 1) % len(cores)]} if self.logic_alone else set[int]()
         for process in PROCESSES:
-            self._move(process, set(self.cores))
+            self._move(process, (own if process == LOGIC else cores - own) or cores)
 
     def _move(self, process: str, cores: set[int]) -> None:
         with contextlib.suppress(OSError, KeyError):

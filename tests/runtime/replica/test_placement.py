@@ -175,3 +175,26 @@ def test_the_quota_of_a_container_counts_as_cores(tmp_path: Path) -> None:
     for quota, cores in (("50000 100000\n", 1), ("200000 100000\n", 2)):
         (tmp_path / "cpu.max").write_text(quota)
         assert quota_cores(tmp_path) == cores
+
+
+@several_cores
+def test_beside_local_clients_the_processor_times_decide_too(placed, figures, monkeypatch):
+    times_ns = dict.fromkeys(["clock", *placed.pids.values()], 0)
+    monkeypatch.setattr("leftfold.runtime.replica.placement.processor_ns", times_ns.get)
+    monkeypatch.setattr("time.monotonic_ns", lambda: times_ns["clock"])
+    placed.local = True
+
+    def cores_after(gateway_percent, logic_percent):
+        for _ in range(3):
+            times_ns["clock"] += 100
+            times_ns[placed.pids[GATEWAY]] += gateway_percent
+            times_ns[placed.pids[LOGIC]] += logic_percent
+            came(figures, turns=10, turn_bytes=9_000, batches=2, batch_bytes=45_000)
+            placed.look()
+        return [os.sched_getaffinity(placed.pids[name]) for name in PROCESSES]
+
+    *others, logic = cores_after(15, 90)
+    assert len(logic) == 1
+    assert others == [set(CORES) - logic] * 3
+    assert cores_after(15, 50) == [set(CORES)] * 4, "another program takes half of that core"
+    assert cores_after(60, 20) == [{CORES[1]}] * 4
