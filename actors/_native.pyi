@@ -103,6 +103,17 @@ class CommandLoop:
         slow: bool,
         /,
     ) -> None: ...
+    def apply_entries(
+        self,
+        source: int,
+        machine: object,
+        state: object,
+        holds: object,
+        skips: object,
+        kept: list[tuple[int, bytes]] | None,
+        numbers: tuple[int, int, int, int],
+        /,
+    ) -> None: ...
     def apply(
         self,
         body: bytes | memoryview,
@@ -135,10 +146,10 @@ def convert_instances(
     fields: tuple[tuple[str, bool, object], ...],
     /,
 ) -> table.Table[bytes, Any]: ...
-def keys_before(keys: dict[bytes, Any], end: int, count: int, /) -> tuple[list[bytes], int]: ...
+def keys_before(keys: Mapping[bytes, Any], end: int, count: int, /) -> tuple[list[bytes], int]: ...
 def plain_sets(
     commands: list[list[bytes]],
-    values: dict[bytes, Any],
+    values: Mapping[bytes, Any],
     deadlines: dict[bytes, int],
     commands_max: int,
     keys_max: int,
@@ -157,3 +168,5 @@ def put_event(
     body: bytes,
     /,
 ) -> None: ...
+
+table_sets = plain_sets

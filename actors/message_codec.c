@@ -103,7 +103,7 @@ static PyObject *read_bytes(struct reader *reader, uint8_t head)
     return found ? bytes_from(found, (size_t)length) : NULL;
 }
 
-static PyObject *read_value(struct reader *reader, unsigned int holds)
+static inline PyObject *read_value(struct reader *reader, unsigned int holds)
 {
     const uint8_t *head_at = next(reader, 1);
     if (!head_at)
@@ -151,7 +151,7 @@ static const struct codec_field *read_name(const struct message_codec *codec, st
     for (size_t at = expected; at < expected + codec->count; at++) {
         const struct codec_field *field = &codec->fields[at < codec->count ? at : at - codec->count];
         if ((size_t)(reader->end - reader->at) >= field->name_bytes &&
-            memcmp(reader->at, field->name, field->name_bytes) == 0) {
+            are_equal(reader->at, field->name, field->name_bytes)) {
             reader->at += field->name_bytes;
             return field;
         }
@@ -182,7 +182,7 @@ static int read_fields(const struct message_codec *codec, struct reader *reader,
 PyObject *codec_decode(const struct message_codec *codec, const uint8_t *body, size_t length)
 {
     struct reader reader = {body, body + length};
-    PyObject *message = PyType_GenericAlloc(codec->type, 0);
+    PyObject *message = empty_message(codec->type);
     if (message && !read_fields(codec, &reader, message)) {
         Py_CLEAR(message); /* this also releases the fields that were read */
         if (PyErr_Occurred() && !PyErr_ExceptionMatches(PyExc_MemoryError))
@@ -286,6 +286,16 @@ static int write_run(uint8_t **at, const uint8_t *end, const uint8_t *run, size_
     return place != NULL;
 }
 
+/* A copy of fixed length needs no call. */
+static int write_name(uint8_t **at, const uint8_t *end, const struct codec_field *field)
+{
+    if ((size_t)(end - *at) < sizeof field->name)
+        return 0;
+    memcpy(*at, field->name, sizeof field->name - 1);
+    *at += field->name_bytes;
+    return 1;
+}
+
 static int write_str(uint8_t **at, const uint8_t *end, PyObject *value)
 {
     Py_ssize_t length;
@@ -342,7 +352,7 @@ size_t codec_encode(const struct message_codec *codec, PyObject *message, uint8_
     *at++ = (uint8_t)(0x80 | codec->count);
     for (size_t field_at = 0; field_at < codec->count; field_at++) {
         const struct codec_field *field = &codec->fields[field_at];
-        if (!write_run(&at, end, field->name, field->name_bytes) || !write_value(&at, end, *place_of(message, field)))
+        if (!write_name(&at, end, field) || !write_value(&at, end, *place_of(message, field)))
             return 0;
     }
     return (size_t)(at - text);

@@ -6,7 +6,7 @@ runs when a message is decoded. msgspec still defines the bytes: the order of th
 what it writes, and it gets every message that is unusual in any way.
 """
 
-from types import NoneType, UnionType
+from types import MemberDescriptorType, NoneType, UnionType
 from typing import Any, Final, Union, cast, get_args, get_origin, get_type_hints
 
 import attrs
@@ -16,6 +16,7 @@ from . import _native
 from .table import dict_hint
 
 KINDS: Final[dict[type, int]] = {NoneType: 1, bool: 2, int: 4, float: 8, str: 16, bytes: 32}
+TABLE_DEPTH_MAX = 3
 FIELDS_MAX = 15
 NAME_BYTES_MAX = 31
 HOOKS = ("__attrs_pre_init__", "__attrs_post_init__")
@@ -73,10 +74,26 @@ def state_fields(cls: type) -> tuple[tuple[str, int], ...]:
     return tuple(found[:FIELDS_MAX])
 
 
-def table_fields(cls: type) -> tuple[str, ...]:
-    """The fields of an actor class itself that hold a Table."""
+FieldPath = tuple[tuple[type, type, str], ...]
+"""For each field: the class that has it, the one that defines its slot, and its name."""
+
+
+def table_paths(cls: type, before: FieldPath = ()) -> list[FieldPath]:
+    """The fields that lead from an actor class to each Table in it, the shortest ways first."""
+    if len(before) == TABLE_DEPTH_MAX:
+        return []
     hints = get_type_hints(cls)
-    return tuple(name for name in vars(cls)["__slots__"] if dict_hint(hints.get(name)))
+    found: list[FieldPath] = []
+    for field in attrs.fields(cls):
+        slot = getattr(cls, field.name, None)
+        if not isinstance(slot, MemberDescriptorType):
+            continue
+        hint, path = hints.get(field.name), (*before, (cls, slot.__objclass__, slot.__name__))
+        if dict_hint(hint):
+            found.append(path)
+        elif isinstance(hint, type) and attrs.has(hint):
+            found += table_paths(hint, path)
+    return sorted(found, key=len)
 
 
 def is_bare(cls: type) -> bool:

@@ -3,6 +3,7 @@
  *   Slots           machine/outputs.c                 the outputs of an entry, in order
  *   CommandLoop     machine/command_loop.c            the commands of an entry, one after the other
  *                   machine/execution.c               how one of them runs
+ *                   machine/entry_loop.c              one entry after the other
  *   HandlerTimes    machine/handler_times.c           how often each handler was called, and how long it took
  *   intercept       machine/handler_calls.c           the clock, files and `**`, when a handler reaches them
  *   call_and_check  machine/nested_values.c           wrong values inside of an actor
@@ -38,6 +39,8 @@ static PyMethodDef functions[] = {
      "instances of the new class, by key."},
     {"plain_sets", (PyCFunction)(void (*)(void))plain_sets, METH_FASTCALL,
      "(commands, values, deadlines, commands_max, keys_max, value_bytes_max): how many it has carried out."},
+    {"table_sets", (PyCFunction)(void (*)(void))plain_sets, METH_FASTCALL,
+     "The same. Logs keep the cache's sources, and a release whose plain_sets takes no Table must not load these."},
     {"keys_before", keys_before, METH_VARARGS,
      "(dict, end, count): the keys at the places before `end`, and the place where they begin."},
     {NULL, NULL, 0, NULL},

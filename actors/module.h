@@ -9,6 +9,9 @@
 
 #include "sessions.h"
 
+/* Python 3.11 has this function, and 3.12 has taken it into the stable ABI as it was. */
+PyAPI_FUNC(PyObject *) PyObject_Vectorcall(PyObject *, PyObject *const *, size_t, PyObject *);
+
 struct slots {
     PyObject_HEAD
     struct fifo run;
@@ -61,6 +64,17 @@ extern PyTypeObject *slots_type, *sessions_type, *retained_events_type, *command
     *message_type;
 extern PyType_Spec slots_spec, sessions_spec, retained_events_spec, command_loop_spec, handler_times_spec, message_spec;
 
+/* As memcmp, without a call: for names and keys, which are short. */
+static inline int are_equal(const uint8_t *one, const uint8_t *other, size_t length)
+{
+    if (length < 4)
+        return !length || (one[0] == other[0] && one[length / 2] == other[length / 2] && one[length - 1] == other[length - 1]);
+    for (size_t at = 0; at + 4 < length; at += 4)
+        if (memcmp(one + at, other + at, 4) != 0)
+            return 0;
+    return memcmp(one + length - 4, other + length - 4, 4) == 0;
+}
+
 /* conversions.c */
 
 /* The bytes of a `bytes`; NULL with TypeError if it is none. */
@@ -82,7 +96,7 @@ void end_instance(PyObject *self);
 
 /* The bits of a mode: which calls of a handler are intercepted. */
 enum { PORTABLE_FLOATS = 1, CHECKED_CALLS = 2 };
-/* Call with the arguments up to the first NULL; a new reference, or NULL with what it raised or was refused. */
+/* Call with the three arguments, or with none if they are NULL; a new reference, or NULL with what it raised or was refused. */
 PyObject *call_in_mode(int mode, PyObject *call, PyObject *instance, PyObject *message, PyObject *context);
 int add_handler_calls(PyObject *module);
 /* The parts of call_in_mode, for many calls in a row. No garbage is collected from begin to end. */
@@ -95,10 +109,14 @@ static inline PyObject *call_in_thread(struct running_handler *running, int mode
 {
     int outer = running->mode;
     running->mode = mode;
-    PyObject *new_result = PyObject_CallFunctionObjArgs(call, instance, message, context, NULL);
+    PyObject *new_result = PyObject_Vectorcall(call, (PyObject *[]){instance, message, context}, instance ? 3 : 0, NULL);
     running->mode = outer;
     return running->refusal ? end_refused(new_result) : new_result;
 }
+
+/* outputs.c */
+
+void clear_outputs(struct slots *slots);
 
 /* nested_values.c */
 
@@ -114,6 +132,10 @@ int has_handler_row(const struct handler_times *handlers, size_t row);
 
 /* message_base.c */
 
+/* An instance whose fields are not set. */
+PyObject *empty_message(PyTypeObject *type);
+/* As Py_DECREF, for an object that may be a message. */
+void release_message(PyObject *message);
 /* (class, the names of its fields in order): a call of the class with all fields by position sets them in C. */
 PyObject *set_by_position(PyObject *module, PyObject *arguments);
 PyObject *convert_instances(PyObject *module, PyObject *arguments);

@@ -7,6 +7,7 @@ replies.py       Redis's replies as bytes               long_replies.py  replies
 glob.py          the patterns of KEYS and SCAN          execution.py     what a command may need
 dumps.py         DUMP and RESTORE                       diagnostics.py   MEMORY and DEBUG
 plain_sets.c     SET without options                    dict_keys.c      the steps of SCAN
+tables.py        a database with its values in a Table
 
 One `Cache` actor holds 16 databases. What a client sends together becomes one command of the log,
 `Execute`, with several Redis commands; its reply is all their replies, as bytes. If all of them
@@ -24,15 +25,18 @@ Time is the log's, in queries the gateway's, which is later while nothing is wri
 expired is gone for every command; a timer frees its memory.
 """
 
+from typing import cast
+
 import msgspec
 from attrs import Factory
 
-from .._native import plain_sets
+from .._native import table_sets as plain_sets
 from ..actor import actor, handler, on_timer, query, state
 from ..app import App
 from ..context import Context
 from ..message import Command, message
 from . import replies as resp
+from . import tables
 from .commands import COMMANDS as COMMANDS
 from .commands import EXACT, EXACT_READS, carry_out
 from .commands import Entry as Entry
@@ -118,21 +122,21 @@ class Collect:
 class OtherDatabases:
     """Those with the numbers 1 to 15. Each has a field, so that snapshots can divide its keys."""
 
-    database_1: Keyspace = Factory(Keyspace)
-    database_2: Keyspace = Factory(Keyspace)
-    database_3: Keyspace = Factory(Keyspace)
-    database_4: Keyspace = Factory(Keyspace)
-    database_5: Keyspace = Factory(Keyspace)
-    database_6: Keyspace = Factory(Keyspace)
-    database_7: Keyspace = Factory(Keyspace)
-    database_8: Keyspace = Factory(Keyspace)
-    database_9: Keyspace = Factory(Keyspace)
-    database_10: Keyspace = Factory(Keyspace)
-    database_11: Keyspace = Factory(Keyspace)
-    database_12: Keyspace = Factory(Keyspace)
-    database_13: Keyspace = Factory(Keyspace)
-    database_14: Keyspace = Factory(Keyspace)
-    database_15: Keyspace = Factory(Keyspace)
+    database_1: tables.Keyspace = Factory(tables.Keyspace)
+    database_2: tables.Keyspace = Factory(tables.Keyspace)
+    database_3: tables.Keyspace = Factory(tables.Keyspace)
+    database_4: tables.Keyspace = Factory(tables.Keyspace)
+    database_5: tables.Keyspace = Factory(tables.Keyspace)
+    database_6: tables.Keyspace = Factory(tables.Keyspace)
+    database_7: tables.Keyspace = Factory(tables.Keyspace)
+    database_8: tables.Keyspace = Factory(tables.Keyspace)
+    database_9: tables.Keyspace = Factory(tables.Keyspace)
+    database_10: tables.Keyspace = Factory(tables.Keyspace)
+    database_11: tables.Keyspace = Factory(tables.Keyspace)
+    database_12: tables.Keyspace = Factory(tables.Keyspace)
+    database_13: tables.Keyspace = Factory(tables.Keyspace)
+    database_14: tables.Keyspace = Factory(tables.Keyspace)
+    database_15: tables.Keyspace = Factory(tables.Keyspace)
 
 
 @state
@@ -151,7 +155,7 @@ _decode_commands = msgspec.msgpack.Decoder(list[list[bytes]]).decode
 class Cache:
     """The databases."""
 
-    keyspace: Keyspace = Factory(Keyspace)
+    keyspace: tables.Keyspace = Factory(tables.Keyspace)
     # When the timer is due, and its id. 0: there is none.
     timer_ms: int = 0
     timer: int = 0
@@ -321,7 +325,7 @@ class Cache:
 
 def run(space: Keyspace, commands: list[list[bytes]], now_ms: int, *, reads: bool) -> Replies:
     """Do the commands on a database that is no actor's."""
-    return Cache(space).run(commands, now_ms * MS_NS, reads=reads)
+    return Cache(cast(tables.Keyspace, space)).run(commands, now_ms * MS_NS, reads=reads)
 
 
 app = App(actors=[Cache], name="cache")

@@ -1,8 +1,9 @@
-/* dict_keys: the keys of a dict from any place on, without a walk to that place.
+/* dict_keys: the keys of a dict or a Table from any place on, without a walk to that place.
  *
  * A dict keeps its keys in the order of their creation. PyDict_Next, which is part of the stable ABI, begins at any
  * place of that order; a place may be empty, since its key was removed. When the dict packs its keys, they move to
  * earlier places and stay in order. So who goes from the last place to the first misses no key that stays.
+ * The same holds for the records of a Table.
  */
 #include "message_codec.h"
 
@@ -20,6 +21,24 @@ static Py_ssize_t end_of(PyObject *dict)
     return at;
 }
 
+static PyObject *table_keys_before(const struct hash_table *table, Py_ssize_t end, Py_ssize_t count)
+{
+    PyObject *found = PyList_New(0);
+    if (end < 0 || end > table->end)
+        end = table->end;
+    while (found && end > table->first && PyList_Size(found) < count) {
+        if (!table->records[--end].value)
+            continue;
+        PyObject *new_key = key_object(&table->records[end].key);
+        if (!new_key || PyList_Append(found, new_key) < 0)
+            Py_CLEAR(found);
+        Py_XDECREF(new_key);
+    }
+    if (found)
+        PyList_Reverse(found);
+    return found ? Py_BuildValue("Nn", found, end > table->first ? end : 0) : NULL;
+}
+
 /* (dict, end, count): the keys at the places before `end`, about `count` of them, and the place where they begin; -1
  * for `end` means behind the last. */
 PyObject *keys_before(PyObject *module, PyObject *arguments)
@@ -27,12 +46,16 @@ PyObject *keys_before(PyObject *module, PyObject *arguments)
     (void)module;
     PyObject *dict, *key, *value;
     Py_ssize_t end, count;
-    if (!PyArg_ParseTuple(arguments, "O!nn", &PyDict_Type, &dict, &end, &count))
+    if (!PyArg_ParseTuple(arguments, "Onn", &dict, &end, &count))
         return NULL;
     if (count < 1) {
         PyErr_SetString(PyExc_ValueError, "count is at least 1");
         return NULL;
     }
+    if (PyObject_TypeCheck(dict, table_type))
+        return table_keys_before(items_of(dict), end, count);
+    if (!PyDict_Check(dict))
+        return PyErr_Format(PyExc_TypeError, "keys_before takes a dict or a Table");
     if (end < 0)
         end = end_of(dict);
     PyObject *found = PyList_New(0);

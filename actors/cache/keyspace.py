@@ -118,7 +118,7 @@ class Keyspace:
         for key in [key for key in self.watched if key in self.values]:
             self.touch(key)
         # New dicts: a reply that is still being sent may refer to the values.
-        self.values = {}
+        self.values = type(self.values)()
         self.deadlines = {}
         self.queue = []
 

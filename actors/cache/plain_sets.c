@@ -3,7 +3,9 @@
  * It stops before the first command that needs more than an assignment: another one, one with options, a value that is
  * too long, a key that has a deadline. Python goes on from there.
  */
-#include "../module.h"
+#include "../table/table.h"
+
+enum { AHEAD = 16 };
 
 static int is_plain_set(PyObject *words, Py_ssize_t value_bytes_max)
 {
@@ -14,22 +16,46 @@ static int is_plain_set(PyObject *words, Py_ssize_t value_bytes_max)
            PyBytes_CheckExact(key) && PyBytes_CheckExact(value) && PyBytes_Size(value) <= value_bytes_max;
 }
 
+/* As machine/prefetch.c, which cannot find the keys in these messages. */
+static void fetch_keys(const struct hash_table *table, PyObject *commands, Py_ssize_t first)
+{
+    struct key keys[AHEAD];
+    const struct record *records[AHEAD];
+    int count = 0;
+    for (; is_large(table) && count < AHEAD && first + count < PyList_Size(commands); count++) {
+        PyObject *words = PyList_GetItem(commands, first + count);
+        PyObject *key = PyList_CheckExact(words) && PyList_Size(words) > 1 ? PyList_GetItem(words, 1) : NULL;
+        if (!key || !PyBytes_CheckExact(key))
+            break;
+        make_key(&keys[count], KEY_BYTES, PyBytes_AsString(key), (uint32_t)PyBytes_Size(key));
+        __builtin_prefetch(&table->cells[keys[count].hash & table->mask]);
+    }
+    for (int at = 0; at < count; at++)
+        __builtin_prefetch(records[at] = hash_table_guess(table, keys[at].hash));
+    for (int at = 0; at < count; at++)
+        if (records[at])
+            __builtin_prefetch(object_in(records[at]->value));
+}
+
 PyObject *plain_sets(PyObject *module, PyObject *const *arguments, Py_ssize_t count)
 {
     (void)module;
-    if (count != 6 || !PyList_Check(arguments[0]) || !PyDict_Check(arguments[1]) || !PyDict_Check(arguments[2]))
-        return PyErr_Format(PyExc_TypeError, "plain_sets takes a list, two dicts and three limits");
+    if (count != 6 || !PyList_Check(arguments[0]) || !PyDict_Check(arguments[2]))
+        return PyErr_Format(PyExc_TypeError, "plain_sets takes a list, a mapping, a dict and three limits");
     PyObject *commands = arguments[0], *values = arguments[1], *deadlines = arguments[2];
     Py_ssize_t done = 0, done_max = PyLong_AsSsize_t(arguments[3]), keys_max = PyLong_AsSsize_t(arguments[4]),
                value_bytes_max = PyLong_AsSsize_t(arguments[5]);
     if (PyErr_Occurred())
         return NULL;
-    for (; done < done_max && done < PyList_Size(commands) && PyDict_Size(values) < keys_max; done++) {
+    for (; done < done_max && done < PyList_Size(commands) && PyObject_Size(values) < keys_max; done++) {
         PyObject *words = PyList_GetItem(commands, done);
         if (!is_plain_set(words, value_bytes_max))
             break;
+        if (done % AHEAD == 0 && done + 1 < PyList_Size(commands) && PyObject_TypeCheck(values, table_type))
+            fetch_keys(items_of(values), commands, done);
         PyObject *key = PyList_GetItem(words, 1);
-        if (PyDict_Contains(deadlines, key) || PyDict_SetItem(values, key, PyList_GetItem(words, 2)) < 0)
+        if ((PyDict_Size(deadlines) && PyDict_Contains(deadlines, key)) ||
+            PyObject_SetItem(values, key, PyList_GetItem(words, 2)) < 0)
             break;
     }
     return PyErr_Occurred() ? NULL : PyLong_FromSsize_t(done);

@@ -9,7 +9,7 @@ the scan begins anew. A command in the log must be answered alike everywhere, so
 transaction or a script returns all keys at once.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from itertools import islice
 from typing import Any
 
@@ -31,13 +31,13 @@ PLACE_BITS = 38
 MARK_BITS = 24
 
 
-def _mark(table: dict[Any, Any]) -> int:
+def _mark(table: object) -> int:
     """A number by which this process recognizes the dict."""
     return (id(table) >> 4) & ((1 << MARK_BITS) - 1)
 
 
 def _page(
-    execution: Execution, table: dict[bytes, Any], cursor: int, count: int
+    execution: Execution, table: Mapping[bytes, Any], cursor: int, count: int
 ) -> tuple[list[bytes], int]:
     """About `count` keys from the cursor on, and the next cursor."""
     if not execution.reads:

@@ -2,6 +2,7 @@
 leftfold.actors.exchange:app`.
 
 order_book.py   the book itself: price-time priority, without messages and events
+tables.py       the same with Tables, as the actor keeps it
 
 Orders trade by price, then by time of arrival, at the price of the order that was in the book.
 Prices and quantities are integers; clients decide what one unit is worth. A client chooses the id
@@ -21,6 +22,7 @@ from ..app import App
 from ..context import Context
 from ..errors import Rejected
 from ..message import Command, message
+from . import tables
 from .order_book import PRICE_MAX, Book, Fill, Level, Side
 
 QUANTITY_MAX = 10**12
@@ -169,7 +171,7 @@ class LevelChanged:
 class OrderBook:
     """The book of one symbol."""
 
-    book: Book = attrs.field(factory=Book)
+    book: tables.Book = attrs.field(factory=tables.Book)
 
     @handler
     def limit(self, command: Limit, context: Context) -> Placed:

@@ -3,6 +3,7 @@
 machine.py        `Machine`: applies entries, answers queries, takes and restores snapshots
 execution.py      one command, timer or query, in every case       execution.c     the ordinary command
 command_loop.c    the commands of an entry, one after the other    outputs.c       what an entry puts out
+entry_loop.c      one entry of commands after the other, from an entry_source.h
 targets.py        for each message: its decoder, its method and its checks
 shared_limits.py  undoes a command that finds no room for a timer or a hold
 quarantines.py    quarantines for different results, and when quarantines end

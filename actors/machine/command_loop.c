@@ -77,9 +77,11 @@ static int apply_slots(struct command_loop *self, struct execution *execution, c
                        PyObject *skips)
 {
     self->context_target = NULL; /* timers and queries may have changed the context since */
-    for (size_t at = 0, fetched = 0; at < bytes; execution->ordinal++) {
-        if (large_tables && at >= fetched)
-            fetched = prefetch(self, slots, at, bytes);
+    struct prefetch ahead = {0};
+    int fetches = large_tables != 0;
+    for (size_t at = 0; at < bytes; execution->ordinal++) {
+        if (fetches && execution->ordinal % PREFETCH_COMMANDS == 0)
+            prefetch(self, &ahead, slots, bytes);
         struct command command = {0};
         if (bytes - at >= COMMAND_BYTES)
             memcpy(&command, slots + at, sizeof command);
@@ -96,30 +98,37 @@ static int apply_slots(struct command_loop *self, struct execution *execution, c
     return 1;
 }
 
+int apply_commands(struct command_loop *self, struct execution *execution, const uint8_t *slots, size_t bytes,
+                   PyObject *skips)
+{
+    if (!self->executor || self->running) {
+        PyErr_SetString(PyExc_AssertionError, "an entry is applied while another one is, or after the end");
+        return 0;
+    }
+    if (skips != Py_None && !PyAnySet_Check(skips)) {
+        PyErr_SetString(PyExc_TypeError, "skips is a set or None");
+        return 0;
+    }
+    struct handler_thread *thread = &((struct handler_times *)self->handlers)->thread;
+    self->running = 1;
+    *thread = begin_handlers();
+    int done = apply_slots(self, execution, slots, bytes, skips);
+    end_handlers(thread);
+    self->sessions->table.current = NULL;
+    self->running = 0;
+    return done;
+}
+
 static PyObject *loop_apply(PyObject *object, PyObject *arguments)
 {
-    struct command_loop *self = (struct command_loop *)object;
     Py_buffer body;
     PyObject *skips;
     unsigned long long index;
     long long time_ns, clock_ns;
     if (!PyArg_ParseTuple(arguments, "y*KLLO", &body, &index, &time_ns, &clock_ns, &skips))
         return NULL;
-    int done = 0;
-    if (!self->executor || self->running) {
-        PyErr_SetString(PyExc_AssertionError, "an entry is applied while another one is, or after the end");
-    } else if (skips != Py_None && !PyAnySet_Check(skips)) {
-        PyErr_SetString(PyExc_TypeError, "skips is a set or None");
-    } else {
-        struct execution execution = {.index = index, .time_ns = time_ns, .clock_ns = clock_ns};
-        struct handler_thread *thread = &((struct handler_times *)self->handlers)->thread;
-        self->running = 1;
-        *thread = begin_handlers();
-        done = apply_slots(self, &execution, body.buf, (size_t)body.len, skips);
-        end_handlers(thread);
-        self->sessions->table.current = NULL;
-        self->running = 0;
-    }
+    struct execution execution = {.index = index, .time_ns = time_ns, .clock_ns = clock_ns};
+    int done = apply_commands((struct command_loop *)object, &execution, body.buf, (size_t)body.len, skips);
     PyBuffer_Release(&body);
     if (!done)
         return NULL;
@@ -128,26 +137,42 @@ static PyObject *loop_apply(PyObject *object, PyObject *arguments)
 
 /* Construction */
 
+/* `steps`: a FieldPath of message_codec.py */
+static int add_table(struct target *target, PyObject *steps)
+{
+    Py_ssize_t depth = PyTuple_Size(steps);
+    if (depth < 0 || depth > TABLE_DEPTH_MAX || target->tables_count == TARGET_TABLES_MAX)
+        return depth >= 0;
+    struct table_path *path = &target->tables[target->tables_count++];
+    for (Py_ssize_t at = 0; at < depth; at++) {
+        const char *name;
+        PyTypeObject *owner;
+        if (!PyArg_ParseTuple(PyTuple_GetItem(steps, at), "O!O!s", &PyType_Type, &path->classes[at], &PyType_Type,
+                              &owner, &name) ||
+            !(path->offsets[path->depth++] = slot_offset(owner, name)))
+            return 0;
+    }
+    return 1;
+}
+
 static int add_target(struct command_loop *self, PyObject *id, PyObject *tuple)
 {
     struct target target = {0};
-    PyObject *codec, *state, *tables;
+    PyObject *codec, *state;
     if (!PyTuple_Check(tuple)) {
         PyErr_SetString(PyExc_TypeError, "a target is a tuple");
         return 0;
     }
     target.id = (uint16_t)PyLong_AsUnsignedLong(id);
     if (PyErr_Occurred() ||
-        !PyArg_ParseTuple(tuple, "OO!OO!OHHHOOO!O!O!", &target.decode, table_type, &target.instances, &target.call,
+        !PyArg_ParseTuple(tuple, "OO!OO!OHHHOOO!O!", &target.decode, table_type, &target.instances, &target.call,
                           &PyDict_Type, &target.replies, &target.actor, &target.actor_type, &target.version,
-                          &target.row, &codec, &state, &PyDict_Type, &target.reply_codecs, &PyType_Type,
-                          &target.actor_class, &PyTuple_Type, &tables))
+                          &target.row, &codec, &state, &PyDict_Type, &target.reply_codecs, &PyTuple_Type,
+                          &target.table_paths))
         return 0;
-    for (Py_ssize_t at = 0; at < PyTuple_Size(tables) && at < TARGET_TABLES_MAX; at++) {
-        const char *name = PyUnicode_AsUTF8AndSize(PyTuple_GetItem(tables, at), NULL);
-        if (!name || !(target.table_offsets[target.tables_count++] = slot_offset(target.actor_class, name)))
+    for (Py_ssize_t at = 0; at < PyTuple_Size(target.table_paths); at++)
+        if (!add_table(&target, PyTuple_GetItem(target.table_paths, at)))
             return 0;
-    }
     if ((codec != Py_None && Py_TYPE(codec) != message_codec_type) ||
         (state != Py_None && Py_TYPE(state) != message_codec_type)) {
         PyErr_SetString(PyExc_TypeError, "what reads a message or checks an actor is a MessageCodec or None");
@@ -167,6 +192,7 @@ static int add_target(struct command_loop *self, PyObject *id, PyObject *tuple)
     Py_INCREF(target.call);
     Py_INCREF(target.replies);
     Py_INCREF(target.actor);
+    Py_INCREF(target.table_paths);
     self->targets[self->targets_count++] = target;
     self->target_of[target.id % TARGET_HINTS] = (uint16_t)self->targets_count;
     return 1;
@@ -338,6 +364,7 @@ static int loop_traverse(PyObject *object, visitproc visit, void *arg)
         Py_VISIT(self->targets[at].call);
         Py_VISIT(self->targets[at].replies);
         Py_VISIT(self->targets[at].actor);
+        Py_VISIT(self->targets[at].table_paths);
         Py_VISIT((PyObject *)self->targets[at].codec);
         Py_VISIT((PyObject *)self->targets[at].state);
         Py_VISIT(self->targets[at].reply_codecs);
@@ -368,6 +395,7 @@ static int loop_clear(PyObject *object)
         Py_DECREF(target.call);
         Py_DECREF(target.replies);
         Py_DECREF(target.actor);
+        Py_DECREF(target.table_paths);
         Py_XDECREF((PyObject *)target.codec);
         Py_XDECREF((PyObject *)target.state);
         Py_DECREF(target.reply_codecs);
@@ -398,6 +426,7 @@ static void loop_end(PyObject *object)
 
 static PyMethodDef methods[] = {
     {"apply", loop_apply, METH_VARARGS, "(body, index, time_ns, clock_ns, skips or None): every slot, in order."},
+    {"apply_entries", apply_entries, METH_VARARGS, "See Machine.apply_entries."},
     {NULL, NULL, 0, NULL},
 };
 

@@ -2,20 +2,26 @@
 #pragma once
 #include "message_codec.h"
 
-enum { TARGET_TABLES_MAX = 4 };
+enum { TARGET_TABLES_MAX = 4, TABLE_DEPTH_MAX = 3 };
+
+/* The fields that lead from an actor to a table. */
+struct table_path {
+    size_t depth, offsets[TABLE_DEPTH_MAX];
+    PyTypeObject *classes[TABLE_DEPTH_MAX]; /* whose fields they are; the target holds references to them */
+};
 
 /* Where a message that clients may send goes. It is made once, with the machine. */
 struct target {
     uint16_t id, version, actor_type, row; /* row: of handlers */
-    PyObject *decode, *instances, *call, *replies, *actor;
+    PyObject *decode, *instances, *call, *replies, *actor, *table_paths;
     const struct message_codec *codec; /* reads the message; NULL: only `decode` does */
     const struct message_codec *state; /* checks the actor after its handler; NULL: nothing is checked */
     PyObject *reply_codecs;            /* what writes replies, by class */
     PyTypeObject *reply_type;        /* the class of the last reply, one of `replies`; NULL: none yet */
     uint16_t reply_id;               /* its id */
     const struct message_codec *reply_codec; /* and what writes it; NULL: only `encode` does */
-    PyTypeObject *actor_class;               /* `actor` holds it */
-    size_t tables_count, table_offsets[TARGET_TABLES_MAX]; /* where an actor keeps its first tables */
+    size_t tables_count;
+    struct table_path tables[TARGET_TABLES_MAX]; /* where an actor keeps its first tables */
 };
 
 enum { TARGET_HINTS = 1024 };
@@ -46,6 +52,9 @@ struct command_loop {
     int running;                 /* an entry is being applied */
     const struct target *context_target; /* whose actor and ... */
     PyObject *context_key;               /* ... which key the context holds; NULL: unknown */
+    const uint8_t *key_bytes;            /* those of `context_key` */
+    Py_ssize_t key_length;
+    struct key table_key;                /* the same, for the table of actors */
 };
 
 /* The command that is being applied. */
@@ -59,10 +68,37 @@ struct execution {
     int64_t time_ns, clock_ns;
 };
 
+/* All slots of an entry; `skips` is a set or None. 0: an exception is set. */
+int apply_commands(struct command_loop *self, struct execution *execution, const uint8_t *slots, size_t bytes,
+                   PyObject *skips);
+/* entry_loop.c */
+PyObject *apply_entries(PyObject *self, PyObject *arguments);
+
 /* Where a client's message goes; NULL: nowhere. */
 struct target *target_of(struct command_loop *self, uint16_t id);
-/* prefetch.c: prepare for the slots from `at` on; returns up to where. */
-size_t prefetch(struct command_loop *self, const uint8_t *slots, size_t at, size_t bytes);
+
+/* prefetch.c */
+
+enum { PREFETCH_COMMANDS = 4, PREFETCH_STAGES = 3, PREFETCH_LOOKUPS_MAX = 4 * PREFETCH_COMMANDS };
+
+struct lookups {
+    size_t count;
+    struct lookup {
+        const struct hash_table *table;
+        uint64_t hash;
+        const struct record *record;
+    } all[PREFETCH_LOOKUPS_MAX];
+};
+
+/* What is being fetched for an entry. It begins with zeros. */
+struct prefetch {
+    size_t at, steps;
+    uint64_t released; /* `large_tables_released` at the last step */
+    struct lookups stages[PREFETCH_STAGES];
+};
+
+/* Call it before the first command of an entry, and again after each PREFETCH_COMMANDS. */
+void prefetch(struct command_loop *self, struct prefetch *ahead, const uint8_t *slots, size_t bytes);
 
 /* execution.c. Each returns 0 with an exception that goes to the caller of `apply`. */
 

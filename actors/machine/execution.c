@@ -155,15 +155,16 @@ static int set_context(struct command_loop *self, const struct target *target, c
     self->context_target = NULL; /* the context is inconsistent until all of it is set */
     if (context_target != target && PyObject_SetAttr(self->context, self->name_actor, target->actor) < 0)
         return 0;
-    Py_ssize_t length = -1;
-    const uint8_t *held = self->context_key ? bytes_of(self->context_key, &length) : NULL;
-    int is_same = length == (Py_ssize_t)key_length && memcmp(held, execution->key, key_length) == 0;
+    int is_same = self->context_key && self->key_length == (Py_ssize_t)key_length &&
+                  are_equal(self->key_bytes, execution->key, key_length);
     if (!is_same) {
         PyObject *new_key = bytes_from(execution->key, key_length);
         if (!new_key)
             return 0;
         Py_XDECREF(self->context_key);
         self->context_key = new_key;
+        self->key_bytes = bytes_of(new_key, &self->key_length);
+        make_key(&self->table_key, KEY_BYTES, self->key_bytes, (uint32_t)key_length);
     }
     if (!(is_same && context_target) && PyObject_SetAttr(self->context, self->name_key, self->context_key) < 0)
         return 0;
@@ -322,9 +323,10 @@ static int run_handler(struct command_loop *self, const struct execution *execut
     else
         done = end_raised(self, execution);
     Py_XDECREF(encoded.new_text);
-    Py_XDECREF(new_result);
+    if (new_result)
+        release_message(new_result);
     Py_DECREF(instance);
-    Py_DECREF(new_message);
+    release_message(new_message);
     return done;
 }
 
@@ -345,7 +347,8 @@ int run(struct command_loop *self, const struct execution *execution)
     position[2] = command->tag;
     if (!set_context(self, target, execution))
         return 0;
-    PyObject *instance = table_object(target->instances, execution->key, command->key_length);
+    const struct record *record = hash_table_find(items_of(target->instances), &self->table_key);
+    PyObject *instance = record ? object_in(record->value) : NULL;
     if (!instance)
         return run_slowly(self, execution);
     int quarantined = is_quarantined(self, target);

@@ -4,27 +4,14 @@
  * and it does not matter under which name a module has imported them, or when. Outside of handlers, and in other
  * threads, the call goes straight on to the original. A handler that makes no such call pays for setting `running`.
  *
- * The stable ABI can read these places and cannot write them. So this file declares how two of CPython's objects begin,
- * and compares what it finds there with what the ABI says, before it writes.
+ * The stable ABI can read these places and cannot write them. So this file relies on how two of CPython's objects
+ * begin, and compares what it finds there with what the ABI says, before it writes.
  */
-#include "module.h"
+#include "type_object.h"
 
 struct function_object {
     PyObject_HEAD
     PyMethodDef *definition;
-};
-
-struct number_methods {
-    void *before[5];
-    ternaryfunc power;
-};
-
-struct type_object {
-    PyObject_VAR_HEAD
-    void *before[9];
-    struct number_methods *number;
-    void *sequence, *mapping;
-    hashfunc hash;
 };
 
 struct intercepted {

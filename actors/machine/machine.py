@@ -186,12 +186,28 @@ class Machine:
             self.unsettled = [] if found is None else [found]
         state = self.state  # Another build has another one.
         if state.streams.holds:
-            self.dropped_holds |= state.streams.drop_holds(state.events, time_ns, state.clock_ns)
+            self.drop_holds()
         run = self._slots.run()
         if run:
             # The CRC-32 of the whole run equals that of its slots one after the other, in one call.
             state.digest = crc32(run, state.digest)
         return run
+
+    def apply_entries(self, source: int, kept: list[tuple[int, bytes]] | None) -> None:
+        """As `apply_entry`, in C: for the entry that the `struct entry_source` at this address has
+        taken, and the next ones. `kept` gets the index and the outputs of each. It returns early
+        after a quarantine or a dropped hold, so that the caller can tell the operator."""
+        state = self.state
+        self._executor.begin_entry(state.index, state.time_ns)
+        numbers = state.index, state.time_ns, state.jumps_ns, state.digest
+        self._commands.apply_entries(
+            source, self, state, state.streams.holds, self._skips or None, kept, numbers
+        )
+
+    def drop_holds(self) -> None:
+        """The last step of each entry: drop the holds that have reached a limit."""
+        state = self.state
+        self.dropped_holds |= state.streams.drop_holds(state.events, state.time_ns, state.clock_ns)
 
     def _change_build(self, kind: int, body: bytes) -> None:
         """Go on with the build that the entry names, if it names one. An UPGRADE without a body

@@ -167,7 +167,7 @@ static PyObject *call_and_check(PyObject *self, PyObject *const *arguments, Py_s
     struct checked checked;
     memcpy(&checked, PyBytes_AsString(PyTuple_GetItem(self, 0)), sizeof checked);
     PyObject *actor = arguments[0], *message = arguments[1];
-    PyObject *new_result = PyObject_CallFunctionObjArgs(checked.method, actor, message, arguments[2], NULL);
+    PyObject *new_result = PyObject_Vectorcall(checked.method, arguments, 3, NULL);
     for (Py_ssize_t at = 0; new_result && at < checked.fields->count; at++) {
         struct walk walk = {checked.fields->items[at].key, message, VALUES_MAX};
         if (!check(&walk, checked.fields->items[at].shape, field_of(actor, checked.fields, at)))

@@ -36,13 +36,18 @@ static PyObject *slots_run(PyObject *self, PyObject *unused)
     return run->count ? bytes_from(fifo_first(run), fifo_bytes(run)) : bytes_from(NULL, 0);
 }
 
-static PyObject *slots_clear(PyObject *self, PyObject *unused)
+void clear_outputs(struct slots *slots)
 {
-    (void)unused;
-    struct fifo *run = run_of(self);
+    struct fifo *run = &slots->run;
     run->start = run->end = run->count = 0;
     if (run->capacity > KEPT_BYTES)
         fifo_free(run);
+}
+
+static PyObject *slots_clear(PyObject *self, PyObject *unused)
+{
+    (void)unused;
+    clear_outputs((struct slots *)self);
     Py_RETURN_NONE;
 }
 

@@ -1,78 +1,112 @@
 /* Fetches into the processor's cache what the next commands of an entry will most likely read.
  *
- * With a million keys a handler spends most of its time waiting for memory, one cache line after the other. Here the
- * lines of 16 commands are asked for together: first all cells of the index, then all records, then what these refer
- * to. The guess is simple: a command reads its actor, and the actor's tables at those of its fields that have the type
- * of their keys. Nothing is changed and no Python runs, so a wrong guess costs time alone.
+ * With a million keys a handler spends most of its time waiting for memory, one cache line after the other: the cell
+ * of the index, the record, the object that it refers to. Here each step asks for the cells of four commands, for the
+ * records of the four before them, and for the objects of the four before those. The lines arrive while handlers run.
+ *
+ * The guess is simple: a command reads its actor, and the actor's tables at those of its fields that have the type of
+ * their keys. Nothing is changed and no Python runs, so a wrong guess costs time alone.
  */
 #include "command_loop.h"
 
-enum { COMMANDS_AHEAD = 16, LOOKUPS_MAX = 4 * COMMANDS_AHEAD };
+enum { SLOTS_AHEAD_BYTES = 1024, LINE_BYTES = 64 };
 
-struct lookups {
-    size_t count;
-    struct {
-        const struct hash_table *table;
-        uint64_t hash;
-        const struct record *record;
-    } all[LOOKUPS_MAX];
+/* The large tables of the actor that the last command was for. */
+struct actor_tables {
+    const struct target *target;
+    const uint8_t *key;
+    size_t key_length, count;
+    const struct hash_table *all[TARGET_TABLES_MAX];
 };
 
-static void fetch_cell(struct lookups *lookups, const struct hash_table *table, uint64_t hash)
+static const struct hash_table *table_at(PyObject *object, const struct table_path *path)
 {
-    if (lookups->count == LOOKUPS_MAX)
-        return;
-    __builtin_prefetch(&table->cells[hash & table->mask]);
-    lookups->all[lookups->count].table = table;
-    lookups->all[lookups->count++].hash = hash;
+    for (size_t at = 0; object && at < path->depth; at++)
+        object = Py_TYPE(object) == path->classes[at] ? *(PyObject **)((char *)object + path->offsets[at]) : NULL;
+    return object && PyObject_TypeCheck(object, table_type) ? items_of(object) : NULL;
 }
 
-static void fetch_cells(struct lookups *lookups, const struct target *target, const struct command *command,
-                        const uint8_t *key)
+static void find_tables(struct actor_tables *tables, const struct target *target, const uint8_t *key, uint16_t length)
+{
+    if (tables->target == target && tables->key_length == length && are_equal(tables->key, key, length))
+        return;
+    *tables = (struct actor_tables){.target = target, .key = key, .key_length = length};
+    PyObject *actor = table_object(target->instances, key, length);
+    for (size_t at = 0; at < target->tables_count; at++) {
+        const struct hash_table *table = table_at(actor, &target->tables[at]);
+        if (table && is_large(table) && table->count)
+            tables->all[tables->count++] = table;
+    }
+}
+
+static void add_lookup(struct lookups *lookups, const struct hash_table *table, uint64_t hash)
+{
+    if (lookups->count < PREFETCH_LOOKUPS_MAX)
+        lookups->all[lookups->count++] = (struct lookup){table, hash, NULL};
+}
+
+static void add_lookups(struct lookups *lookups, struct actor_tables *tables, const struct target *target,
+                        const struct command *command, const uint8_t *key)
 {
     if (is_large(items_of(target->instances))) {
         struct key actor_key;
         make_key(&actor_key, KEY_BYTES, key, command->key_length);
-        fetch_cell(lookups, items_of(target->instances), actor_key.hash);
+        add_lookup(lookups, items_of(target->instances), actor_key.hash);
         return;
     }
     if (!target->tables_count || !target->codec)
         return;
-    PyObject *actor = table_object(target->instances, key, command->key_length);
-    for (size_t at = 0; actor && Py_TYPE(actor) == target->actor_class && at < target->tables_count; at++) {
-        PyObject *field = *(PyObject **)((char *)actor + target->table_offsets[at]);
-        const struct hash_table *table = field && PyObject_TypeCheck(field, table_type) ? items_of(field) : NULL;
-        if (!table || !is_large(table) || !table->count)
-            continue;
+    find_tables(tables, target, key, command->key_length);
+    for (size_t at = 0; at < tables->count; at++) {
+        const struct hash_table *table = tables->all[at];
         uint64_t hashes[CODEC_FIELDS_MAX];
         size_t count = codec_hashes(target->codec, key + command->key_length,
                                     command->length - COMMAND_BYTES - command->key_length,
                                     table->records[table->first].key.head >> KEY_KIND_SHIFT, hashes);
         for (size_t number = 0; number < count; number++)
-            fetch_cell(lookups, table, hashes[number]);
+            add_lookup(lookups, table, hashes[number]);
     }
 }
 
-size_t prefetch(struct command_loop *self, const uint8_t *slots, size_t at, size_t bytes)
+/* For the commands from `at` on; returns up to where. */
+static size_t fetch_cells(struct command_loop *self, struct lookups *lookups, const uint8_t *slots, size_t at,
+                          size_t bytes)
 {
-    struct lookups lookups;
-    lookups.count = 0;
-    for (int number = 0; number < COMMANDS_AHEAD && at + COMMAND_BYTES <= bytes; number++) {
+    struct actor_tables tables = {0};
+    lookups->count = 0;
+    for (int number = 0; number < PREFETCH_COMMANDS && at + COMMAND_BYTES <= bytes; number++) {
+        if (at + SLOTS_AHEAD_BYTES + LINE_BYTES < bytes) { /* another core has written them */
+            __builtin_prefetch(slots + at + SLOTS_AHEAD_BYTES);
+            __builtin_prefetch(slots + at + SLOTS_AHEAD_BYTES + LINE_BYTES);
+        }
         struct command command;
         memcpy(&command, slots + at, sizeof command);
         if (command.length < COMMAND_BYTES + (size_t)command.key_length || command.length > bytes - at)
             break;
         const struct target *target = command.type == TYPE_COMMAND ? target_of(self, command.tag) : NULL;
         if (target)
-            fetch_cells(&lookups, target, &command, slots + at + COMMAND_BYTES);
+            add_lookups(lookups, &tables, target, &command, slots + at + COMMAND_BYTES);
         at += slot_padded(command.length);
     }
-    for (size_t number = 0; number < lookups.count; number++) {
-        lookups.all[number].record = hash_table_guess(lookups.all[number].table, lookups.all[number].hash);
-        __builtin_prefetch(lookups.all[number].record);
-    }
-    for (size_t number = 0; number < lookups.count; number++) {
-        const struct record *record = lookups.all[number].record;
+    /* Right after each other, so that the processor looks for their pages at the same time. */
+    for (const struct lookup *lookup = lookups->all; lookup < lookups->all + lookups->count; lookup++)
+        __builtin_prefetch(&lookup->table->cells[lookup->hash & lookup->table->mask]);
+    return at;
+}
+
+static void fetch_records(struct lookups *lookups)
+{
+    for (struct lookup *lookup = lookups->all; lookup < lookups->all + lookups->count; lookup++)
+        lookup->record = hash_table_guess(lookup->table, lookup->hash);
+    for (size_t number = 0; number < lookups->count; number++)
+        __builtin_prefetch(lookups->all[number].record);
+}
+
+/* GCC removes the call of a function that only prefetches. */
+static inline __attribute__((always_inline)) void fetch_objects(const struct lookups *lookups)
+{
+    for (size_t number = 0; number < lookups->count; number++) {
+        const struct record *record = lookups->all[number].record;
         if (record && is_long(&record->key))
             __builtin_prefetch(record->key.outside.bytes);
         if (record && object_in(record->value)) {
@@ -80,5 +114,18 @@ size_t prefetch(struct command_loop *self, const uint8_t *slots, size_t at, size
             __builtin_prefetch(object_in(record->value) + 1); /* its first fields may begin the next line */
         }
     }
-    return at;
+}
+
+void prefetch(struct command_loop *self, struct prefetch *ahead, const uint8_t *slots, size_t bytes)
+{
+    struct lookups *stages = ahead->stages;
+    for (size_t at = 0; ahead->released != large_tables_released && at < PREFETCH_STAGES; at++)
+        stages[at].count = 0;
+    ahead->released = large_tables_released;
+    do {
+        size_t step = ahead->steps++;
+        fetch_objects(&stages[(step + 1) % PREFETCH_STAGES]);
+        fetch_records(&stages[(step + 2) % PREFETCH_STAGES]);
+        ahead->at = fetch_cells(self, &stages[step % PREFETCH_STAGES], slots, ahead->at, bytes);
+    } while (ahead->steps <= PREFETCH_STAGES);
 }

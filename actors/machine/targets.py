@@ -11,7 +11,7 @@ import msgspec
 from .. import _native
 from ..app import App
 from ..machine_state.state import State
-from ..message_codec import codec_for, state_codec, table_fields
+from ..message_codec import codec_for, state_codec, table_paths
 from ..routes import ActorType, Route, known_fields_only
 from ..rules import ANY_INTEGER, FIELDS_CHECKED
 from ..slot_layout import HANDLER_WORDS
@@ -43,8 +43,7 @@ class Target(NamedTuple):
             codec_for(self.route.message),
             self.state,
             {reply: codec_for(reply) for reply in self.replies},
-            self.actor.cls,
-            table_fields(self.actor.cls),
+            tuple(table_paths(self.actor.cls)),
         )
 
 

@@ -48,6 +48,9 @@ struct session *sessions_find(const struct sessions *sessions, const uint8_t id[
 {
     if (!sessions->count)
         return NULL;
+    /* Commands that a client sends together follow each other. */
+    if (memcmp(sessions->youngest->id, id, SESSION_ID_BYTES) == 0)
+        return sessions->youngest;
     for (size_t at = place_of(sessions, id);; at = (at + 1) & (sessions->capacity - 1)) {
         struct session *found = sessions->places[at];
         if (!found || memcmp(found->id, id, SESSION_ID_BYTES) == 0)

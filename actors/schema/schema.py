@@ -35,6 +35,8 @@ from ..table import table_hint
 from ..versions import Versions
 
 FORMAT = 1
+WITH_TABLES = ("leftfold.actors.exchange.tables", "leftfold.actors.cache.tables")
+"""The classes of these modules differ from their bases by Tables alone, and are one with them here."""
 
 Type = Any
 """A word or a dict, as described above."""
@@ -184,6 +186,8 @@ class Description:
 
     def _name(self, one: Any, name: str, taken: dict[str, Any]) -> tuple[str, bool]:
         """The name of a class, with a number if another one has the same; and whether it is new."""
+        if getattr(one, "__module__", None) in WITH_TABLES:
+            one = one.__base__
         found = self._names.get(one)
         if found is not None:
             return found, False

@@ -75,6 +75,7 @@ class Table(_native.Table, Generic[K, V], MutableMapping[K, V]):  # noqa: PYI059
         def __len__(self) -> int: ...
 
     else:
+        _pop_by_names = MutableMapping.pop
 
         def __class_getitem__(cls, parameters):
             # msgspec describes a class that it does not know without its parameters, but with a note.

@@ -14,6 +14,7 @@ enum { RECORDS_LEAST = 4, RECORDS_MOST = 1 << 30, HUGE_PAGE_BYTES = 2 << 20, REB
 _Static_assert(sizeof(struct record) == 32, "a record never crosses a cache line");
 
 size_t large_tables;
+uint64_t large_tables_released;
 static uint64_t secret[4];
 
 int hash_table_seed(void) { return getentropy(secret, sizeof secret) == 0; }
@@ -171,6 +172,7 @@ static void release(const struct hash_table *table)
 {
     size_t bytes = bytes_for(capacity_of(table));
     large_tables -= is_large(table);
+    large_tables_released += is_large(table);
     if (bytes < HUGE_PAGE_BYTES)
         free(table->cells);
     else

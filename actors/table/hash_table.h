@@ -49,6 +49,8 @@ struct hash_table {
 
 /* How many tables of this process are large. */
 extern size_t large_tables;
+/* How often a large table has given its memory back. While this stays the same, pointers into large tables are valid. */
+extern uint64_t large_tables_released;
 
 static inline int is_large(const struct hash_table *table) { return table->mask >= 2 * TABLE_LARGE; }
 static inline int is_long(const union stored_key *key) { return (key->head & KEY_IS_LONG) == KEY_IS_LONG; }

@@ -46,7 +46,7 @@ static inline int key_of(PyObject *object, struct key *key, PyObject **new_text)
     return 1;
 }
 
-static PyObject *key_object(const union stored_key *key)
+PyObject *key_object(const union stored_key *key)
 {
     const char *bytes = (const char *)(is_long(key) ? key->outside.bytes : key->bytes);
     Py_ssize_t length = is_long(key) ? (Py_ssize_t)key->outside.length : key->head & KEY_IS_LONG;
@@ -108,16 +108,16 @@ static PyObject *raise_missing(PyObject *key)
     return NULL;
 }
 
-static PyObject *table_subscript(PyObject *self, PyObject *key)
-{
-    const struct record *record = find(self, key);
-    return record ? value_object(record->value) : raise_missing(key);
-}
-
 PyObject *table_value(PyObject *table, PyObject *key)
 {
     const struct record *record = find(table, key);
     return record ? value_object(record->value) : NULL;
+}
+
+static PyObject *table_subscript(PyObject *self, PyObject *key)
+{
+    PyObject *new_value = table_value(self, key);
+    return new_value ? new_value : raise_missing(key);
 }
 
 static int table_contains(PyObject *self, PyObject *key) { return find(self, key) ? 1 : PyErr_Occurred() ? -1 : 0; }
@@ -126,10 +126,15 @@ static PyObject *table_get(PyObject *self, PyObject *const *arguments, Py_ssize_
 {
     if (count < 1 || count > 2)
         return PyErr_Format(PyExc_TypeError, "get takes a key, and may take a default");
-    const struct record *record = find(self, arguments[0]);
-    if (record)
-        return value_object(record->value);
-    return PyErr_Occurred() ? NULL : Py_NewRef(count == 2 ? arguments[1] : Py_None);
+    PyObject *new_value = table_value(self, arguments[0]);
+    return new_value || PyErr_Occurred() ? new_value : Py_NewRef(count == 2 ? arguments[1] : Py_None);
+}
+
+static void remove_record(PyObject *self, struct record *record)
+{
+    uint64_t value = record->value;
+    hash_table_remove(items_of(self), record);
+    release_value(self, value);
 }
 
 static int remove_key(PyObject *self, PyObject *key)
@@ -139,10 +144,25 @@ static int remove_key(PyObject *self, PyObject *key)
         raise_missing(key);
         return 0;
     }
-    uint64_t value = record->value;
-    hash_table_remove(items_of(self), record);
-    release_value(self, value);
+    remove_record(self, record);
     return 1;
+}
+
+static PyObject *table_pop(PyObject *self, PyObject *const *arguments, Py_ssize_t count, PyObject *names)
+{
+    if (names || count < 1 || count > 2) {
+        PyObject *new_method = PyObject_GetAttrString(self, "_pop_by_names");
+        PyObject *new_value = new_method ? PyObject_Vectorcall(new_method, arguments, (size_t)count, names) : NULL;
+        Py_XDECREF(new_method);
+        return new_value;
+    }
+    struct record *record = find(self, arguments[0]);
+    if (!record)
+        return count == 2 && !PyErr_Occurred() ? Py_NewRef(arguments[1]) : raise_missing(arguments[0]);
+    PyObject *new_value = value_object(record->value);
+    if (new_value)
+        remove_record(self, record);
+    return new_value;
 }
 
 static int set_value(PyObject *self, const struct key *key, PyObject *object)
@@ -333,6 +353,7 @@ static void iterator_end(PyObject *self)
 
 static PyMethodDef methods[] = {
     {"get", (PyCFunction)(void (*)(void))table_get, METH_FASTCALL, "The value of a key, or the default."},
+    {"pop", (PyCFunction)(void (*)(void))table_pop, METH_FASTCALL | METH_KEYWORDS, "Remove a key; its value, or the default."},
     {"copy", table_copy, METH_NOARGS, "A table with the same keys and the same values."},
     {"clear", table_clear_method, METH_NOARGS, "Remove all keys."},
     {"_extend", table_extend, METH_VARARGS, "(keys, values): set them all."},

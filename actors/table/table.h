@@ -28,6 +28,7 @@ static inline PyObject *table_object(PyObject *table, const uint8_t *bytes, uint
 
 /* A new reference; NULL: there is no such key, or an exception is set. */
 PyObject *table_value(PyObject *table, PyObject *key);
+PyObject *key_object(const union stored_key *key);
 PyObject *table_copy(PyObject *table, PyObject *unused);
 
 extern PyTypeObject *table_type, *table_iterator_type;

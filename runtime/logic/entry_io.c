@@ -1,49 +1,139 @@
 /* entry_io: see entry_io.h. */
 #include "entry_io.h"
 
+#include "crc32.h"
+#include "waiting.h"
 #include "wire.h"
 
-int entry_io_take(struct entry_io *io)
-{
-    uint64_t found = io->calls->peek_upto(io->apply, io->run_bytes_max);
-    uint64_t bytes = (uint32_t)found; /* UINT32_MAX if the ring refused */
-    if (bytes < WIRE_ENTRY_BYTES || bytes == UINT32_MAX)
-        return 0;
-    const uint8_t *slot = io->calls->data(io->apply) + (found >> 32);
-    uint32_t length = wire_length(slot);
-    uint16_t tag = wire_u16(slot + 6);
-    if (wire_type(slot) != WIRE_ENTRY || length < WIRE_ENTRY_BYTES || wire_padded(length) != bytes ||
-        wire_u16(slot + 32) != ENTRY_COMMANDS || (tag & ~ENTRY_SILENT))
-        return 0;
-    io->started_ns = io->calls->monotonic_ns();
-    io->index = wire_u64(slot + 8);
-    io->time_ns = (int64_t)wire_u64(slot + 24);
-    io->silent = tag;
-    io->slot_bytes = length;
-    io->body = slot + WIRE_ENTRY_BYTES;
-    io->body_bytes = length - WIRE_ENTRY_BYTES;
-    return 1;
-}
+/* After so many silent entries in a row, the next ones gather for this time, or up to this size. */
+enum { GATHER_AFTER = 100, GATHER_NS = 2000000, GATHER_BYTES = 4096 };
+
+_Static_assert(sizeof((struct entry_io *)0)->report ==
+                   WIRE_DIGESTS_BYTES + 4 * ENTRY_IO_ENTRIES_MAX + WIRE_APPLIED_BYTES, "room for the longest report");
 
 /* Relaxed: readers want no order between words, only whole ones (shm/histogram.h). */
 static void set(uint64_t *word, uint64_t value) { __atomic_store_n(word, value, __ATOMIC_RELAXED); }
 
-int entry_io_give(struct entry_io *io, const uint8_t *egress, uint64_t egress_bytes, const uint8_t *applied,
-                 uint64_t applied_bytes)
+static void put_u64(uint8_t *at, uint64_t value) { memcpy(at, &value, sizeof value); }
+
+static int is_ordinary(const uint8_t *run, uint64_t bytes)
 {
-    if (egress_bytes) {
-        int written = egress_bytes > io->egress_bytes_max ? 0 : io->calls->write(io->egress, egress, egress_bytes);
-        if (written != 1)
-            return written < 0 ? ENTRY_IO_BROKEN : ENTRY_IO_EGRESS;
+    for (uint64_t at = 0, count = 0; at < bytes; at += wire_padded(wire_length(run + at))) {
+        const uint8_t *slot = run + at;
+        if (++count > ENTRY_IO_ENTRIES_MAX || wire_type(slot) != WIRE_ENTRY || wire_length(slot) < WIRE_ENTRY_BYTES ||
+            wire_u16(slot + 32) != ENTRY_COMMANDS || (wire_u16(slot + 6) & ~ENTRY_SILENT))
+            return 0;
     }
-    if (io->calls->release(io->apply, wire_padded((uint32_t)io->slot_bytes)) < 0)
+    return 1;
+}
+
+static int take_run(struct entry_io *io)
+{
+    uint64_t found = io->calls->peek_upto(io->apply, io->run_bytes_max);
+    uint64_t bytes = (uint32_t)found; /* UINT32_MAX if the ring refused */
+    if (!bytes || bytes == UINT32_MAX)
+        return 0;
+    io->run = io->calls->data(io->apply) + (found >> 32);
+    if (!is_ordinary(io->run, bytes)) {
+        io->silent_count = 0; /* it may be a query, and more may follow */
+        return 0;
+    }
+    io->run_bytes = bytes;
+    io->done_bytes = io->done_count = 0;
+    io->started_ns = io->calls->monotonic_ns();
+    return 1;
+}
+
+int entry_io_take(struct entry_io *io)
+{
+    if (io->done_bytes == io->run_bytes && !take_run(io))
+        return 0;
+    const uint8_t *slot = io->run + io->done_bytes;
+    io->source.index = wire_u64(slot + 8);
+    io->source.time_ns = (int64_t)wire_u64(slot + 24);
+    io->source.body = slot + WIRE_ENTRY_BYTES;
+    io->source.body_bytes = wire_length(slot) - WIRE_ENTRY_BYTES;
+    io->silent_count = wire_u16(slot + 6) ? io->silent_count + 1 : 0;
+    set(io->running, 1);
+    return 1;
+}
+
+/* The same bytes as pack_digests and pack_applied of runtime/protocol. The digests are in their places already. */
+static void make_report(struct entry_io *io)
+{
+    uint8_t *slot = io->report;
+    if (io->has_peers) {
+        uint32_t length = WIRE_DIGESTS_BYTES + 4 * (uint32_t)io->done_count;
+        wire_header(slot, length, WIRE_DIGESTS, 0);
+        put_u64(slot + 8, io->source.index + 1 - io->done_count);
+        memset(slot + length, 0, 4);
+        slot += wire_padded(length);
+    }
+    wire_header(slot, WIRE_APPLIED_BYTES, WIRE_APPLIED, 0);
+    put_u64(slot + 8, io->source.index);
+    put_u64(slot + 16, io->source.digest);
+    put_u64(slot + 24, (uint64_t)io->source.deadline_ns);
+    io->report_bytes = (uint64_t)(slot - io->report) + WIRE_APPLIED_BYTES;
+}
+
+static int end_run(struct entry_io *io)
+{
+    if (io->calls->release(io->apply, io->run_bytes) < 0)
         return ENTRY_IO_BROKEN;
     if (io->apply_ns) {
         io->calls->record(io->apply_ns, (uint64_t)(io->calls->monotonic_ns() - io->started_ns));
-        set(io->entries, *io->entries + 1);
-        set(io->applied_index, io->index);
+        set(io->entries, *io->entries + io->done_count);
+        set(io->applied_index, io->source.index);
         set(io->apply_used_bytes, io->calls->used(io->apply));
     }
-    int written = io->calls->write(io->applied, applied, applied_bytes);
+    make_report(io);
+    int written = io->calls->write(io->applied, io->report, io->report_bytes);
     return written < 0 ? ENTRY_IO_BROKEN : written ? ENTRY_IO_DONE : ENTRY_IO_APPLIED;
+}
+
+int entry_io_give(struct entry_io *io, const uint8_t *outputs, uint64_t bytes)
+{
+    set(io->running, 0);
+    io->passed_bytes += bytes;
+    if (bytes && !io->silent_count) {
+        int written = bytes > io->egress_bytes_max ? 0 : io->calls->write(io->egress, outputs, bytes);
+        if (written != 1)
+            return written < 0 ? ENTRY_IO_BROKEN : ENTRY_IO_EGRESS;
+    }
+    uint64_t slot_bytes = WIRE_ENTRY_BYTES + wire_padded((uint32_t)io->source.body_bytes);
+    io->passed_bytes += slot_bytes;
+    io->done_bytes += slot_bytes;
+    memcpy(io->report + WIRE_DIGESTS_BYTES + 4 * io->done_count++, &io->source.digest, 4);
+    return io->done_bytes < io->run_bytes ? ENTRY_IO_DONE : end_run(io);
+}
+
+/* 0: a signal, the time-out or an error has ended the wait. Python's next wait raises the error. */
+static int wait_for_run(struct entry_io *io)
+{
+    if (io->silent_count >= GATHER_AFTER) {
+        io->calls->want(io->apply, GATHER_BYTES);
+        int woken = io->calls->wait(io->bell, 0, GATHER_NS);
+        io->calls->want(io->apply, 0);
+        if (woken != DOORBELL_TIMED_OUT)
+            return woken == DOORBELL_READY;
+    }
+    return io->calls->wait(io->bell, io->spin_ns, io->park_ns) == DOORBELL_READY;
+}
+
+static int take_next(struct entry_source *source)
+{
+    struct entry_io *io = (struct entry_io *)source;
+    return (io->done_bytes < io->run_bytes || (io->bell && wait_for_run(io))) && entry_io_take(io);
+}
+
+static int give(struct entry_source *source, const uint8_t *outputs, uint64_t bytes)
+{
+    struct entry_io *io = (struct entry_io *)source;
+    io->rest = entry_io_give(io, outputs, bytes);
+    return io->rest == ENTRY_IO_DONE && io->passed_bytes < io->passed_bytes_max;
+}
+
+void entry_io_open(struct entry_io *io)
+{
+    io->source = (struct entry_source){.take = take_next, .give = give, .crc32 = crc32_of};
 }

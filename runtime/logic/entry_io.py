@@ -1,17 +1,22 @@
-"""Takes an ordinary entry and passes on its outputs, by two calls of C: see entry_io.h."""
+"""Python's interface to the C that takes ordinary entries and passes on their outputs: see entry_io.h."""
 
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable
+from typing import TYPE_CHECKING
 
 from attrs import define, field
 
-from ...shm import Consumer, Counters, Producer
+from ...actors.machine.machine import Machine
+from ...shm import Consumer, Counters, Producer, Waiter
 from .._native import ffi, lib
+from ..replica.running_command import RUNNING
 from ..replica.shm_functions import SHM_TABLE
 
 if TYPE_CHECKING:
     from .._native import CData
 
 COUNTERS = ("entries", "applied_index", "apply_used_bytes")
+PASSED_BYTES_MAX = 128 * 1024
+"""After so many bytes of entries and outputs, C returns to Python."""
 
 
 @define(eq=False)
@@ -23,36 +28,53 @@ class EntryIO:
     applied: Producer
     counters: Counters
     run_bytes_max: int
-    egress_bytes_max: int
-    entry: "CData" = field(init=False, repr=False)
-    """The entry that was taken: `index`, `time_ns`, `silent`, `slot_bytes`."""
+    words: memoryview
+    """Those of running_command.py."""
+    has_peers: bool
+    io: "CData" = field(init=False, repr=False)
+    source: int = field(init=False)
+    """The address of `io`, for the machine."""
     _figures: list[object] = field(factory=list[object], init=False, repr=False)
     """Keeps the memory mapped that C writes its counts to."""
 
     def __attrs_post_init__(self) -> None:
-        entry = self.entry = ffi.new("struct entry_io *")
-        entry.calls = SHM_TABLE
+        io = self.io = ffi.new("struct entry_io *")
+        self.source = int(ffi.cast("uintptr_t", io))
+        lib.entry_io_open(io)
+        io.calls = SHM_TABLE
         for name in ("apply", "egress", "applied"):
-            setattr(entry, name, ffi.cast("struct ring_end *", getattr(self, name).handle))
-        entry.run_bytes_max, entry.egress_bytes_max = self.run_bytes_max, self.egress_bytes_max
+            setattr(io, name, ffi.cast("struct ring_end *", getattr(self, name).handle))
+        io.run_bytes_max, io.egress_bytes_max = self.run_bytes_max, self.egress.capacity // 4
+        io.has_peers, io.passed_bytes_max = self.has_peers, PASSED_BYTES_MAX
+        with ffi.from_buffer("uint64_t[]", self.words) as words:
+            io.running = ffi.cast("uint64_t *", words + RUNNING)
         histogram = self.counters.histograms["apply_ns"]
         self._figures.append(histogram)
-        entry.apply_ns = ffi.cast("uint64_t *", histogram.words)
+        io.apply_ns = ffi.cast("uint64_t *", histogram.words)
         for name in COUNTERS:
             counter = self.counters.counters[name]
             self._figures.append(counter)
             with ffi.from_buffer("uint64_t[]", counter.word) as word:
-                setattr(entry, name, ffi.cast("uint64_t *", word))
+                setattr(io, name, ffi.cast("uint64_t *", word))
 
-    def take(self) -> Any:
-        """The body of the next entry if it is an ordinary one; the buffer is valid until `give`.
-        None otherwise."""
-        entry = self.entry
-        return ffi.buffer(entry.body, entry.body_bytes) if lib.entry_io_take(entry) else None
+    def take(self) -> bool:
+        """Take the next entry if it is an ordinary one. The machine must then apply it."""
+        return bool(lib.entry_io_take(self.io))
 
-    def give(self, egress: bytes, applied: bytes) -> int:
-        """Write the entry's outputs, release the entry, write `applied`. Returns what found no
-        space: see entry_io.h."""
-        rest: int = lib.entry_io_give(self.entry, egress, len(egress), applied, len(applied))
+    def let_wait(self, doorbell: Waiter, spin_ns: int, park_ns: int) -> None:
+        """Until `finish`, C also waits for further entries. The doorbell must watch `apply`."""
+        self.io.bell = ffi.cast("struct doorbell *", doorbell.handle)
+        self.io.spin_ns, self.io.park_ns = spin_ns, park_ns
+
+    def finish(self, machine: Machine, write: Callable[[Producer, bytes], None]) -> int:
+        """After the machine's loop: write what found no space. Returns the bytes that passed."""
+        io = self.io
+        rest, io.bell = io.rest, ffi.NULL
+        if rest == lib.ENTRY_IO_EGRESS:
+            write(self.egress, b"".join(machine.unfinished))
+            rest = lib.entry_io_give(io, b"", 0)
+        if rest == lib.ENTRY_IO_APPLIED:
+            write(self.applied, bytes(ffi.buffer(io.report, io.report_bytes)))
         assert rest != lib.ENTRY_IO_BROKEN, "a ring refused"
-        return rest
+        passed_bytes, io.passed_bytes = io.passed_bytes, 0
+        return passed_bytes

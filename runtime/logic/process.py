@@ -33,7 +33,6 @@ from ...actors.rules import DIFFERENCES_SETTLED
 from ...actors.slot_layout import EntryKind
 from ...actors.snapshot.comparison import Group
 from ...shm import Consumer, Counters, Producer, Waiter, monotonic_ns
-from .._native import lib
 from ..errors import OperatorError
 from ..protocol import slots
 from ..protocol.build_names import Build
@@ -101,6 +100,8 @@ class Logic:
     only in leftfold's own apps."""
     has_peers: bool = True
     """Whether there may be other replicas, which compare digests."""
+    spin_ns: int | None = None
+    """If it is set, `work` also waits for further ordinary entries, and spins for this long first."""
     outputs: Outputs = field(factory=Outputs, init=False)
     answers: bytearray = field(factory=bytearray, init=False)
     digests: "array[int]" = field(factory=lambda: array("I"), init=False)
@@ -123,7 +124,8 @@ class Logic:
             self.applied,
             self.counters,
             APPLY_RUN_BYTES,
-            self.egress.capacity // 4,
+            self.running_command.words,
+            self.has_peers,
         )
         self.quarantine_reports = QuarantineReports(
             self.counters.counters["quarantined"], self.report
@@ -143,7 +145,8 @@ class Logic:
                 name, why = self.machine.dropped_holds.popitem()
                 said = f"The hold {name!r} is dropped, since {why}: its export may lose events."
                 self.report({"warning": said})
-            if self._apply_ordinary():
+            if self._entry_io.take():
+                self._apply_ordinary()
                 return 1
         run = self.apply.peek(APPLY_RUN_BYTES)
         if not run:
@@ -193,31 +196,16 @@ class Logic:
             )
         return 1
 
-    def _apply_ordinary(self) -> bool:
-        """Apply the next entry if it is an ordinary one (entry_io.h), with the fewest calls; the
-        result is that of `work`."""
-        body = self._entry_io.take()
-        if body is None:
-            return False
-        entry, machine, words = self._entry_io.entry, self.machine, self.running_command.words
-        index = entry.index
-        words[RUNNING] = APPLYING
-        run = machine.apply_entry(index, entry.time_ns, EntryKind.COMMANDS, body)
-        words[RUNNING] = IDLE
-        applied = slots.pack_applied(index, machine.digest, machine.next_deadline_ns)
-        if self.has_peers:
-            applied = pack_digests(index, array("I", (machine.digest,))) + applied
-            if run:
-                self.recent.keep(index, run)
-        egress = b"" if entry.silent else run
-        rest = self._entry_io.give(egress, applied)
-        if rest == lib.ENTRY_IO_EGRESS:
-            self._write(self.egress, egress)
-            rest = self._entry_io.give(b"", applied)
-        if rest == lib.ENTRY_IO_APPLIED:
-            self._write(self.applied, applied)
-        self._collect(entry.slot_bytes)
-        return True
+    def _apply_ordinary(self) -> None:
+        """Apply the entry that was taken, and those that follow while they are ordinary (entry_io.h)."""
+        if self.spin_ns is not None and not self.more:
+            self._entry_io.let_wait(self.doorbell, self.spin_ns, PARK_NS)
+            self.doorbell.watch(self.watched)
+        kept: list[tuple[int, bytes]] = []
+        self.machine.apply_entries(self._entry_io.source, kept if self.has_peers else None)
+        self._collect(self._entry_io.finish(self.machine, self._write))
+        for index, run in kept:
+            self.recent.keep(index, run)
 
     @property
     def more(self) -> bool:

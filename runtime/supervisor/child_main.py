@@ -162,7 +162,7 @@ def _run_gateway(context: ProcessContext) -> int:
         attachment.bell,
         counters,
         GatewayLimits.of(config.limits),
-        spin_ns(config.placement, GATEWAY, config.peer_address),
+        spin_ns(config.placement, GATEWAY, config.peer_address, local=is_local(config)),
         peers=peers,
         tls=certificates and certificates.clients,
         certificates=certificates,
@@ -397,6 +397,7 @@ def _run_logic(context: ProcessContext) -> int:
     gc.disable()  # Logic collects between entries, never inside a handler.
     attachment, counters = _attach(context, LOGIC)
     figures = counters.words["handlers"] if recording.is_recording() else None
+    spin = spin_ns(config.placement, LOGIC)
     process = Logic(
         Machine(app, limits, seed, position=position.words, figures=figures, load=loader.load),
         loader.offered,
@@ -420,8 +421,9 @@ def _run_logic(context: ProcessContext) -> int:
         context.report,
         first_record=loader.first_record,
         has_peers=bool(context.config.peer_address),
+        spin_ns=spin,
     )
-    duty_cycle.run(process, attachment.bell, spin_ns(context.config.placement, LOGIC), _never)
+    duty_cycle.run(process, attachment.bell, spin, _never)
     return 0
 
 

@@ -11,6 +11,7 @@ from resp_client import RespClient, started_redis
 from leftfold.actors.cache import Cache, Execute, More, app, dumps
 from leftfold.actors.cache import replies as resp
 from leftfold.actors.cache.diagnostics import HOLD_MS
+from leftfold.actors.cache.keyspace import Keyspace
 from leftfold.actors.testing import Folded
 
 NUMBERS = [b"%d" % n for bits in range(65) for n in (2**bits - 1, -(2**bits))]
@@ -156,7 +157,7 @@ def test_others_may_change_a_large_hash_while_it_is_gone_through(words: list[byt
     "line", [b"SET k# value#", b"SET k# value# EX 99", b"HSET k# field value#", b"HSET h f# value#"]
 )
 def test_memory_usage_is_near_what_python_takes(line: bytes) -> None:
-    store = Cache()
+    store = Cache(Keyspace())  # The estimate is replicated, and is that of a dict.
     tracemalloc.start()
     try:
         for number in range(1000, 3000):

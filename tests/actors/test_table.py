@@ -211,3 +211,15 @@ def test_each_object_gets_a_default_of_its_own():
         items: Table[str, int] = Table()
 
     assert Part().items is not Part().items
+
+
+def test_pop_takes_its_arguments_by_position_or_by_name():
+    table = Table({1: "a", 2: 2**70})
+    assert [table.pop(key=1), table.pop(1, default=5), table.pop(2), table.pop(2, None)] == [
+        "a",
+        5,
+        2**70,
+        None,
+    ]
+    with pytest.raises(KeyError):
+        table.pop(1.5)

@@ -29,6 +29,7 @@ class LogicRings:
         egress=1 << 20,
         applied=1 << 20,
         loader=None,
+        app=ledger.app,
         accept_build=False,
     ):
         directory.mkdir()
@@ -45,7 +46,7 @@ class LogicRings:
         self.reports = []
         self.restore = restore_in
         offered = BuildRecord("a build", NEWEST) if loader is None else loader.offered
-        app, load = (ledger.app, None) if loader is None else (loader.app, loader.load)
+        app, load = (app, None) if loader is None else (loader.app, loader.load)
         build = Build.read(offered.names)
         self.logic = Logic(
             Machine(app, Limits(), 7, position=position.words, load=load),
@@ -103,6 +104,6 @@ class LogicRings:
         position = bytes(logic.running_command.words)
         return (
             *(counters, applied, recent, logic.recent.first, logic.recent.kept_bytes, position),
-            *(logic.uncollected_bytes, logic.machine.digest, logic.machine.state_digest()),
+            *(logic.machine.digest, logic.machine.state_digest()),
             *(logic.replaying, len(logic.digests)),
         )

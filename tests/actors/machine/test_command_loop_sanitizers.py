@@ -104,6 +104,8 @@ def test_the_sanitizers_report_nothing(tmp_path: Path) -> None:
         "machine/test_imports.py",
         "machine/test_nested_values.py",
         "test_cache_plain_sets.py",
+        "machine/test_message_reuse.py",
+        "test_shipped_tables.py",
     )
     # The longest cases, which the suite runs without the sanitizers.
     fewer = ("-k", "not 20000-1000000000 and not (damaged_bodies and not Rows)") if SHORT else ()

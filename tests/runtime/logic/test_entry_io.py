@@ -5,6 +5,7 @@ import random
 from threading import Event
 
 import pytest
+from domain_logs import log_named
 from logic_rings import LogicRings
 
 from leftfold.actors import ledger
@@ -85,10 +86,10 @@ def run(place, monkeypatch, seed, *, usual, **options):
     plain = EntryIO.take
 
     def take(self):
-        body = plain(self) if usual else None
-        if body is not None:
-            took.append(self.entry.index)
-        return body
+        taken = usual and plain(self)
+        if taken:
+            took.append(self.io.source.index)
+        return taken
 
     monkeypatch.setattr(EntryIO, "take", take)
     rings = LogicRings(place, **options)
@@ -124,6 +125,25 @@ def test_whatever_comes_the_outputs_and_the_state_are_those_of_the_long_way(
     assert short[1] == long[1]
     assert len(short[2]) > 100
     assert long[2] == []
+
+
+@pytest.mark.parametrize("name", ["ledger", "tickets"])
+def test_timers_and_the_expiry_of_sessions_are_reported_alike(tmp_path, monkeypatch, name):
+    """In runs of many entries, C keeps the deadline from one to the next."""
+    found = []
+    for way in ("c", "python"):
+        app, log = log_named(name)
+        rings, rng = LogicRings(tmp_path / way, app=app), random.Random(1)
+        for index, entry in enumerate(log, 1):
+            head = slots.pack_entry_header(index, 1, entry.time_ns, entry.kind, len(entry.body), 0)
+            assert rings.apply.write(head + entry.body)
+            if rng.random() < 0.3:
+                while rings.logic.work():
+                    rings.take()
+        found.append((rings.taken, rings.state()))
+        rings.end()
+        monkeypatch.setattr(EntryIO, "take", lambda _: False)
+    assert found[0] == found[1]
 
 
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")

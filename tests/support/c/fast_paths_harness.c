@@ -91,6 +91,8 @@ static void move_journal(struct batch *batch, struct pair *persist, struct pair 
     uint64_t bytes = make_run(run, batch->last), offset = batch->offset, last = batch->last, taken_before = batch->persist_bytes;
     if (ring_write(persist->in, run, bytes) != 1)
         return; /* the ring refuses a slot with an invalid length */
+    static uint8_t blocks[8192 + 2 * 4096];
+    batch->blocks = draw(2) ? blocks : NULL;
     batch->bytes_max = draw(10) ? 8192 : 100;
     batch->place_at = draw(20) ? UINT64_MAX : offset;
     batch->end = draw(20) ? SEGMENT_BYTES : offset + draw(200);
@@ -224,7 +226,7 @@ static void move_peer(struct forwarder *forwarder, int *peer, struct pair *recei
 static void move_logic(struct entry_io *io, struct pair *apply, struct pair *egress, struct pair *applied)
 {
     static uint8_t run[8192];
-    uint64_t bytes = make_run(run, io->index);
+    uint64_t bytes = make_run(run, io->source.index);
     if (draw(2)) {
         bytes = wire_padded(wire_length(run));
         if (bytes < 8 || bytes > 400)
@@ -232,19 +234,20 @@ static void move_logic(struct entry_io *io, struct pair *apply, struct pair *egr
     }
     if (ring_write(apply->in, run, bytes) != 1)
         return;
-    if (entry_io_take(io)) {
-        need(io->body_bytes + 40 == io->slot_bytes && wire_padded((uint32_t)io->slot_bytes) == bytes, "another entry");
-        uint8_t *body = malloc(io->body_bytes + 1);
-        memcpy(body, io->body, io->body_bytes);
+    io->has_peers = (uint32_t)draw(2);
+    while (entry_io_take(io)) {
+        need(io->done_bytes + 40 + io->source.body_bytes <= bytes, "another entry");
+        uint8_t *body = malloc(io->source.body_bytes + 1);
+        memcpy(body, io->source.body, io->source.body_bytes);
         free(body);
         uint8_t out[320] = {0};
         wire_header(out, 320, WIRE_REPLY, 0);
-        int rest = entry_io_give(io, out, draw(3) ? sizeof out : 0, run, 32);
+        int rest = entry_io_give(io, out, draw(3) ? sizeof out : 0);
         if (rest == ENTRY_IO_EGRESS) {
             take_all(egress->out);
-            rest = entry_io_give(io, out, 0, run, 32);
+            rest = entry_io_give(io, out, 0);
         }
-        need(rest == ENTRY_IO_DONE || rest == ENTRY_IO_APPLIED || rest == ENTRY_IO_BROKEN, "it ended in no way that there is");
+        need(rest == ENTRY_IO_DONE || rest == ENTRY_IO_APPLIED, "a ring refused");
         entries++;
     }
     take_all(apply->out);
@@ -269,7 +272,7 @@ int main(int argc, char **argv)
     struct entry_io passage = {
         .calls = shm_calls(), .apply = apply.out, .egress = egress.in, .applied = applied.in, .run_bytes_max = 4096,
         .egress_bytes_max = 2048, .apply_ns = words[0], .entries = words[3] + 4, .applied_index = words[3] + 5,
-        .apply_used_bytes = words[3] + 6,
+        .apply_used_bytes = words[3] + 6, .running = words[3] + 7,
     };
     struct forwarder *forwarder = forwarder_new(FRAME_BYTES_MAX, READ_BYTES_MAX);
     need(bell && forwarder && file >= 0 && doorbell_watch(bell, &persist.out, 1) == 0, "start");

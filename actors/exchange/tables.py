@@ -1,0 +1,30 @@
+"""The book as `OrderBook` keeps it: orders by id and price levels are in Tables.
+
+The classes of order_book.py have dicts, since applications may put them into messages. Schemas and
+snapshots show no difference between the two, so these have the same names, and all fields in order.
+"""
+# pyright: reportIncompatibleVariableOverride=false
+
+from attrs import Factory
+
+from ..actor import state
+from ..table import Table
+from . import order_book
+from .order_book import Level
+
+
+@state
+class Half(order_book.Half):
+    """One side of the book."""
+
+    levels: Table[int, Level] = Factory(Table[int, Level])
+    ranks: list[int] = Factory(list[int])
+
+
+@state
+class Book(order_book.Book):
+    """Both sides, and where each order is."""
+
+    buys: Half = Factory(Half)
+    sells: Half = Factory(Half)
+    ranks: Table[int, int] = Factory(Table[int, int])

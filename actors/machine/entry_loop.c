@@ -1,0 +1,125 @@
+/* Applies one entry of commands after the other, for as long as a source has them (entry_source.h).
+ *
+ * It does the same as Machine.apply_entry, and a test compares the two. A process that was woken finds its caches cold,
+ * so a command that comes alone costs above all the Python functions that it passes: here that is its handler.
+ */
+#include "command_loop.h"
+#include "entry_source.h"
+
+enum { INDEX, TIME_NS, DIGEST, CONTEXT_INDEX, NEXT_DEADLINE_NS, DROP_HOLDS, NAMES };
+static PyObject *names[NAMES];
+
+struct entry_loop {
+    struct command_loop *commands;
+    struct entry_source *source;
+    PyObject *machine, *state, *holds, *skips, *kept;
+    unsigned long long index;
+    long long time_ns, jumps_ns;
+    int knows_deadline; /* whether the source has one that follows from sessions alone, */
+    int64_t expiry_ns;  /* and from which expiry */
+};
+
+static int make_names(void)
+{
+    static const char *texts[NAMES] = {"index", "time_ns", "digest", "_index", "next_deadline_ns", "drop_holds"};
+    for (int at = 0; at < NAMES; at++)
+        if (!names[at] && !(names[at] = PyUnicode_InternFromString(texts[at])))
+            return 0;
+    return 1;
+}
+
+static int begin_entry(struct entry_loop *loop)
+{
+    const struct entry_source *source = loop->source;
+    if (source->index != loop->index + 1 || source->time_ns < loop->time_ns) {
+        PyErr_Format(PyExc_AssertionError, "I5: entry %llu came after %llu, or log time goes back there",
+                     (unsigned long long)source->index, loop->index);
+        return 0;
+    }
+    PyObject *context = loop->commands->context, *new_index = PyLong_FromUnsignedLongLong(++loop->index);
+    PyObject *new_time = new_index ? PyLong_FromLongLong(loop->time_ns = source->time_ns) : NULL;
+    int done = new_time && PyObject_SetAttr(loop->state, names[INDEX], new_index) == 0 &&
+               PyObject_SetAttr(loop->state, names[TIME_NS], new_time) == 0 &&
+               PyObject_SetAttr(context, names[CONTEXT_INDEX], new_index) == 0 &&
+               PyObject_SetAttr(context, names[TIME_NS], new_time) == 0;
+    Py_XDECREF(new_index);
+    Py_XDECREF(new_time);
+    *(uint64_t *)loop->commands->position.buf = loop->index;
+    clear_outputs(loop->commands->slots);
+    return done;
+}
+
+static int note_outputs(struct entry_loop *loop, const uint8_t *outputs, size_t bytes)
+{
+    struct entry_source *source = loop->source;
+    PyObject *new_digest = PyLong_FromUnsignedLong(source->digest = source->crc32(source->digest, outputs, bytes));
+    int done = new_digest && PyObject_SetAttr(loop->state, names[DIGEST], new_digest) == 0;
+    Py_XDECREF(new_digest);
+    if (!done || loop->kept == Py_None)
+        return done;
+    PyObject *new_pair = Py_BuildValue("Ky#", loop->index, outputs, (Py_ssize_t)bytes);
+    done = new_pair && PyList_Append(loop->kept, new_pair) == 0;
+    Py_XDECREF(new_pair);
+    return done;
+}
+
+/* Without timers the deadline is the first expiry of a session, rounded up. So it stays until that expiry passes it. */
+static int find_deadline(struct entry_loop *loop)
+{
+    struct sessions_object *sessions = loop->commands->sessions;
+    const struct session *oldest = sessions_oldest(&sessions->table);
+    int is_of_sessions = oldest && !PyDict_Size(loop->commands->timers);
+    int64_t expiry_ns = oldest ? session_expiry_ns(oldest, sessions->timeout_ns) : 0;
+    if (is_of_sessions && loop->knows_deadline && expiry_ns >= loop->expiry_ns &&
+        expiry_ns <= loop->source->deadline_ns - loop->jumps_ns)
+        return 1;
+    loop->knows_deadline = is_of_sessions;
+    loop->expiry_ns = expiry_ns;
+    PyObject *new_deadline = PyObject_GetAttr(loop->machine, names[NEXT_DEADLINE_NS]);
+    loop->source->deadline_ns = !new_deadline || new_deadline == Py_None ? -1 : PyLong_AsLongLong(new_deadline);
+    Py_XDECREF(new_deadline);
+    return !PyErr_Occurred();
+}
+
+/* 0 ends the loop; an exception may be set. */
+static int apply_entry(struct entry_loop *loop)
+{
+    struct entry_source *source = loop->source;
+    struct command_loop *commands = loop->commands;
+    Py_ssize_t quarantined = PyDict_Size(commands->quarantined);
+    struct execution execution = {
+        .index = source->index, .time_ns = source->time_ns, .clock_ns = source->time_ns - loop->jumps_ns};
+    if (!begin_entry(loop) || !apply_commands(commands, &execution, source->body, source->body_bytes, loop->skips))
+        return 0;
+    Py_ssize_t holds = PyDict_Size(loop->holds);
+    if (holds) {
+        PyObject *new_none = PyObject_CallMethodObjArgs(loop->machine, names[DROP_HOLDS], NULL);
+        if (!new_none)
+            return 0;
+        Py_DECREF(new_none);
+    }
+    size_t bytes = fifo_bytes(&commands->slots->run);
+    const uint8_t *outputs = bytes ? fifo_first(&commands->slots->run) : NULL;
+    return (!bytes || note_outputs(loop, outputs, bytes)) && find_deadline(loop) &&
+           source->give(source, outputs, bytes) && holds == PyDict_Size(loop->holds) &&
+           quarantined == PyDict_Size(commands->quarantined);
+}
+
+PyObject *apply_entries(PyObject *self, PyObject *arguments)
+{
+    struct entry_loop loop = {.commands = (struct command_loop *)self};
+    unsigned long long address;
+    unsigned int digest;
+    if (!make_names() ||
+        !PyArg_ParseTuple(arguments, "KOOO!OO(KLLI)", &address, &loop.machine, &loop.state, &PyDict_Type, &loop.holds,
+                          &loop.skips, &loop.kept, &loop.index, &loop.time_ns, &loop.jumps_ns, &digest))
+        return NULL;
+    loop.source = (struct entry_source *)(uintptr_t)address;
+    loop.source->digest = digest;
+    for (int taken = 1; taken && apply_entry(&loop);) {
+        Py_BEGIN_ALLOW_THREADS
+        taken = loop.source->take(loop.source);
+        Py_END_ALLOW_THREADS
+    }
+    return PyErr_Occurred() ? NULL : Py_NewRef(Py_None);
+}

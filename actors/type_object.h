@@ -1,0 +1,30 @@
+/* Where CPython keeps some parts of a class, which the stable ABI can read and cannot write.
+ *
+ * Whoever writes one of them first compares what it finds here with what the ABI says.
+ */
+#pragma once
+#include "module.h"
+
+struct number_methods {
+    void *before[5];
+    ternaryfunc power;
+};
+
+struct type_object {
+    PyObject_VAR_HEAD
+    const char *name;
+    Py_ssize_t instance_bytes;
+    void *before_call_offset[2];
+    Py_ssize_t call_offset; /* where an instance keeps its `call` */
+    void *before_number[4];
+    struct number_methods *number;
+    void *sequence, *mapping;
+    hashfunc hash;
+    void *before_init[21];
+    initproc init;
+    allocfunc allocate;
+    newfunc new;
+    void *before_finalize[9];
+    destructor finalize;
+    PyObject *(*call)(PyObject *class, PyObject *const *arguments, size_t count, PyObject *names); /* PEP 590 */
+};
