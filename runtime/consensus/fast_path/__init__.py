@@ -6,6 +6,7 @@ leader.py           copies a leader's state to C and back
 leader_turns.[ch]   a leader's turns
 leader_peers.[ch]   the part of them that is about the peers
 leader_state.h      the struct that both use
+group_commit.[ch]   on a slow disk, waits for the clients that are being answered
 follower.py         copies a follower's state to C and back
 follower_turns.[ch] a follower's turns
 handover.py         what leader.py and follower.py share

@@ -6,6 +6,7 @@
 #ifndef CFFI_CDEF
 #pragma once
 #include "function_table.h"
+#include "group_commit.h"
 #include "wire.h"
 #endif
 
@@ -72,6 +73,9 @@ struct leader_turns {
     uint64_t *entry_bytes, *durable_ns, *applied_ns;                         /* histograms */
     uint64_t *durable_times, *applied_times; /* tables of runtime/metrics/entry_times.py, or NULL */
     uint64_t times_rows;
+    uint32_t groups_commits;               /* whether `group` may delay an entry */
+    /* kept from one run to the next */
+    struct group_commit group;
     /* set by `enter`; `leave` takes the results back */
     uint64_t id, term;
     int64_t log_ns, monotonic_ns;          /* a log time, and the clock at that moment */

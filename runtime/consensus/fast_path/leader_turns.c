@@ -348,13 +348,24 @@ static int feed(struct leader_turns *l)
 }
 
 /* How many bytes `ingress` must hold before anything is taken from it: see `wanted_bytes` of
- * runtime/consensus/ingress.py. */
+ * runtime/consensus/ingress.py, and group_commit.h. */
 static uint64_t wanted(struct leader_turns *l, const struct found *f)
 {
-    if (l->last - f->applied >= l->behind_max || f->unapplied_bytes >= l->behind_bytes_max)
+    if (l->last - f->applied >= l->behind_max || f->unapplied_bytes >= l->behind_bytes_max) {
+        l->group.until_ns = 0;
         return UINT32_MAX;
+    }
     uint64_t newest = (l->write_first + l->write_count - 1) % LEADER_WRITES;
-    return l->write_count && l->writes[newest].handed_bytes > f->durable_bytes ? l->gathered_bytes : 0;
+    if (l->write_count && l->writes[newest].handed_bytes > f->durable_bytes)
+        return l->gathered_bytes;
+    uint64_t waiting_bytes = l->calls->used(l->inputs[5]);
+    if (l->write_count && l->groups_commits && l->last >= l->first) {
+        const struct leader_entry *synced = leader_entry(l, l->last);
+        if (synced->count && waiting_bytes + synced->body_bytes <= l->gathered_bytes)
+            group_commit_synced(&l->group, f->now_ns, f->now_ns - (int64_t)synced->since_ns, synced->count,
+                                synced->body_bytes, waiting_bytes);
+    }
+    return group_commit_wanted(&l->group, f->now_ns, waiting_bytes);
 }
 
 static int turn(struct leader_turns *l, int64_t until_ns)
@@ -443,6 +454,7 @@ static int should_spin(struct leader_turns *l, uint64_t slept_at)
 int leader_run(struct leader_turns *l, int64_t until_ns, int64_t spin_ns)
 {
     uint64_t slept_at = 0;
+    l->group.until_ns = 0; /* Python may have proposed since */
     for (;;) {
         int reason = turn(l, until_ns);
         if (reason > 0)
@@ -452,6 +464,8 @@ int leader_run(struct leader_turns *l, int64_t until_ns, int64_t spin_ns)
         int64_t due_ns = smaller(until_ns, l->tick_due_ns);
         if (l->time_entry <= l->applied)
             due_ns = smaller(due_ns, l->timer_due_ns);
+        if (l->group.until_ns)
+            due_ns = smaller(due_ns, l->group.until_ns);
         int64_t wait_ns = due_ns - l->calls->monotonic_ns();
         wait_ns = wait_ns < 0 ? 0 : smaller(wait_ns, PARK_NS_MAX);
         int woken = l->calls->wait(l->bell, should_spin(l, slept_at) ? spin_ns : 0, wait_ns);

@@ -11,7 +11,7 @@ from sanitizers import SHM_SOURCES, compile_harness, run_harness
 
 pytestmark = pytest.mark.campaign
 
-SOURCES = [*c_sources("leader_turns", "leader_peers", "wire"), *SHM_SOURCES]
+SOURCES = [*c_sources("leader_turns", "leader_peers", "group_commit", "wire"), *SHM_SOURCES]
 
 
 def test_sanitizers_find_nothing_in_the_leaders_fast_path(tmp_path: Path) -> None:

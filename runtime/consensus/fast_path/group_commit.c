@@ -1,0 +1,40 @@
+/* See group_commit.h. */
+#include "group_commit.h"
+
+enum {
+    SLOW_SYNC_NS = 500000, /* on a quicker disk two groups are better: one keeps the processors busy */
+    WAIT_NS_MAX = 4000000, /* after a longer pause the journal would begin to prepare its files */
+    PAUSE_MAX = 63
+};
+
+void group_commit_synced(struct group_commit *group, int64_t now_ns, int64_t sync_ns, uint64_t count, uint64_t bytes,
+                         uint64_t waiting_bytes)
+{
+    int64_t usual_ns = sync_ns < group->sync_ns ? sync_ns : group->sync_ns;
+    group->sync_ns = sync_ns;
+    group->until_ns = 0;
+    if (usual_ns < SLOW_SYNC_NS || !count || (count == 1 && !waiting_bytes))
+        return;
+    if (group->paused) {
+        group->paused--;
+        return;
+    }
+    int64_t wait_ns = usual_ns / 4 * 3;
+    group->until_ns = now_ns + (wait_ns < WAIT_NS_MAX ? wait_ns : WAIT_NS_MAX);
+    /* The next commands may be shorter, and the slowest clients are not worth the wait. */
+    group->bytes = waiting_bytes + (bytes - bytes / count) / 16 * 15 + bytes / count / 4;
+}
+
+uint64_t group_commit_wanted(struct group_commit *group, int64_t now_ns, uint64_t waiting_bytes)
+{
+    if (!group->until_ns)
+        return 0;
+    if (waiting_bytes >= group->bytes)
+        group->pause /= 2;
+    else if (now_ns >= group->until_ns)
+        group->paused = group->pause = (2 * group->pause + 1) & PAUSE_MAX;
+    else
+        return group->bytes;
+    group->until_ns = 0;
+    return 0;
+}
