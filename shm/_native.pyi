@@ -15,6 +15,10 @@ class CData:
     spurious: int
     rings: int
     spun: int
+    # Fields of struct ring_figures.
+    trail: CData
+    trail_rows: int
+    number_of: CData
 
     def __len__(self) -> int: ...
     def __int__(self) -> int: ...

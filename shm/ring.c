@@ -79,6 +79,7 @@ struct ring_end {
     uint64_t stamp;    /* producer: the last stamp written; consumer: the last one taken */
     uint64_t since_ns; /* producer: start of the open claim; consumer: time of the last peek */
     uint64_t fill;     /* consumer: bytes in the ring at the last peek */
+    uint64_t trail_number, trail_at; /* consumer: the number in the last row, and the next row */
 };
 
 uint64_t ring_layout(void) {
@@ -234,6 +235,18 @@ static void stamp(struct ring_end *end) {
     atomic_store_explicit(&end->shared->stamp, end->stamp, memory_order_release);
 }
 
+/* Consumer: write a row of the trail. Its number is 0 meanwhile. */
+static void add_to_trail(struct ring_end *end, uint64_t size, const uint64_t times_ns[3]) {
+    if (!end->figures.trail) return;
+    uint64_t number = end->figures.number_of(at(end, end->position), size, end->trail_number);
+    if (number <= end->trail_number) return;
+    uint64_t *row = end->figures.trail + 4 * (end->trail_at++ % end->figures.trail_rows);
+    /* Release: a reader sees the stores in this order. */
+    __atomic_store_n(row, 0, __ATOMIC_RELEASE);
+    for (int i = 0; i < 3; i++) __atomic_store_n(row + 1 + i, times_ns[i], __ATOMIC_RELEASE);
+    __atomic_store_n(row, end->trail_number = number, __ATOMIC_RELEASE);
+}
+
 /* Consumer: record a release. The bytes were taken at the last peek and processed since then. */
 static void record_release(struct ring_end *end, uint64_t size) {
     uint64_t now_ns = now(), since_ns = end->since_ns;
@@ -244,8 +257,10 @@ static void record_release(struct ring_end *end, uint64_t size) {
     end->fill -= size < end->fill ? size : end->fill;
     /* Acquire: pairs with stamp(). The producer leaves stamped_ns alone until `taken` is stored. */
     uint64_t stamp = atomic_load_explicit(&end->shared->stamp, memory_order_acquire);
-    if (stamp == end->stamp || (int64_t)(end->position + size - (stamp & ~1ULL)) <= 0) return;
+    int stamped = stamp != end->stamp && (int64_t)(end->position + size - (stamp & ~1ULL)) > 0;
     uint64_t at_ns = atomic_load_explicit(&end->shared->stamped_ns, memory_order_relaxed);
+    add_to_trail(end, size, (uint64_t[]){stamped ? at_ns : 0, since_ns, now_ns});
+    if (!stamped) return;
     count(end->figures.wait_ns, since_ns > at_ns ? since_ns - at_ns : 0);
     end->stamp = stamp;
     /* Release: pairs with the acquire in stamp(). */

@@ -127,6 +127,11 @@ struct ring_figures {
     uint64_t *service_ns;  /* consumer: from a peek to the release of those bytes */
     uint64_t *batch_bytes; /* consumer: bytes freed by one release */
     uint64_t *fill_bytes;  /* consumer: bytes in the ring at a peek */
+    /* Consumer: a circle of rows, one for each release to which `number_of` gives a higher number
+     * than to all before. A row is the number, and the times of stamp (or 0), peek and release. */
+    uint64_t *trail;
+    uint64_t trail_rows;
+    uint64_t (*number_of)(const uint8_t *run, uint64_t size, uint64_t before);
 };
 void ring_record(struct ring_end *end, const struct ring_figures *figures);
 

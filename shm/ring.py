@@ -77,6 +77,7 @@ class _End:
     _pinned: CData = field(init=False, repr=False)
     _data: memoryview = field(init=False, repr=False)
     _address: int = field(init=False, repr=False)
+    _trail: CData | None = field(init=False, default=None, repr=False)
     _recorded: object = field(init=False, default=None, repr=False)
     """The histograms that C fills. This reference keeps their memory mapped."""
 
@@ -116,8 +117,17 @@ class _End:
         """Return the free bytes, which may be in two parts."""
         return self.capacity - lib.ring_used(self.handle)
 
-    def _record(self, figures: Mapping[str, Histogram | None]) -> None:
+    def _record(
+        self,
+        figures: Mapping[str, Histogram | None],
+        trail: memoryview | None = None,
+        number_of: int = 0,
+    ) -> None:
         struct = ffi.new("struct ring_figures *")
+        if trail is not None:
+            self._trail, address, _ = pin(trail)
+            struct.trail, struct.trail_rows = ffi.cast("uint64_t *", address), len(trail) // 4
+            struct.number_of = ffi.cast("void *", number_of)
         for name, histogram in figures.items():
             setattr(struct, name, ffi.NULL if histogram is None else histogram.words)
         self._recorded = figures
@@ -128,6 +138,8 @@ class _End:
         lib.ring_close(self.handle)
         self._data.release()
         ffi.release(self._pinned)
+        if self._trail is not None:
+            ffi.release(self._trail)
 
 
 @define(eq=False)
@@ -204,10 +216,15 @@ class Consumer(_End):
 
     _run: int = field(init=False, default=0, repr=False)  # as ring_peek returned it
 
-    def record(self, figures: Mapping[str, Histogram]) -> None:
-        """Fill these histograms from now on; the keys are fields of `struct ring_figures`."""
+    def record(
+        self, figures: Mapping[str, Histogram], trail: memoryview | None = None, number_of: int = 0
+    ) -> None:
+        """Fill these histograms from now on; the keys are fields of `struct ring_figures`.
+
+        So are `trail`, which has words, and `number_of`, the address of a C function.
+        """
         assert figures.keys() <= set(CONSUMER_FIGURES)
-        self._record(figures)
+        self._record(figures, trail, number_of)
 
     def __attrs_post_init__(self) -> None:
         self._open(lib.RING_CONSUMER)

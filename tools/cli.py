@@ -57,7 +57,10 @@ COMMANDS = (
     ("profile", "Write an HTML page that shows where a running replica spends its time."),
     ("metrics", "Serve a replica's figures to Prometheus, until Ctrl-C."),
     ("log", "Print a replica's log as JSON lines; `log stat` shows what fills it."),
-    ("trace", "Show where one command is in the log, how long it took, and its reply."),
+    (
+        "trace",
+        "Show where one command is in the log, its way through the processes, and its reply.",
+    ),
     ("replay", "Fold a replica's log to any position; show the state there, or debug the handler."),
     ("state", "Print the state of one actor as JSON: now, or at any position of the log."),
     ("diff", "Compare two positions of a log, two replicas, or two versions of an app."),

@@ -3,6 +3,7 @@
 definitions.py  the counters and histograms of each process
 recording.py    metrics of every process: its rings, its waits, its garbage collections
 entry_times.py  when each of the last entries was sequenced, durable and applied
+hop_times.[ch], .py  when each of them passed each ring
 
 The processes map the file and write to it. Tools can read it at any time, also after the replica
 has died: `leftfold stat`, `top`, `profile`, `trace` and `metrics`.
@@ -19,6 +20,6 @@ has died: `leftfold stat`, `top`, `profile`, `trace` and `metrics`.
     sequenced_to_applied_ns
     handlers                      calls of each handler; one call in 32 is timed
 
-The time between two rings is not measured: what consensus does after a release (Raft, writing to
+The time between two rings is in no histogram: what consensus does after a release (Raft, writing to
 `persist`), and the time to wake a process.
 """

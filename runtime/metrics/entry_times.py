@@ -9,6 +9,7 @@ It clears the index first and writes it last. So a reader that finds the same in
 it has read the times knows that they belong together.
 """
 
+from collections.abc import Mapping
 from typing import cast
 
 from attrs import define
@@ -55,3 +56,9 @@ def took_ns(words: tuple[int, ...], index: int) -> int | None:
     """Return how long an entry took, or None if the table no longer has it."""
     found, since_ns, at_ns = words[index % ROWS * 3 : index % ROWS * 3 + 3]
     return at_ns - since_ns if found == index else None
+
+
+def sequenced_ns(words: Mapping[str, tuple[int, ...]]) -> dict[int, int]:
+    """Return when each of the last applied entries was sequenced, given the tables of consensus."""
+    rows = words[words_name_of(FOLLOWED[-1])]
+    return {index: at_ns for index, at_ns in zip(rows[::3], rows[1::3], strict=True) if index}

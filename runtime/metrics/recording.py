@@ -17,6 +17,7 @@ from attrs import define, field
 from ...shm import CONSUMER_FIGURES, DOORBELL_COUNTS, Counters, Histogram, Schema
 from ..replica.shared_memory import Attachment
 from ..replica.topology import CONSENSUS, GATEWAY, PROCESSES, rings_of
+from . import hop_times
 from .entry_times import FOLLOWED, WORDS, follow, words_name_of
 
 VARIABLE = "LEFTFOLD_RECORDING"
@@ -36,6 +37,8 @@ def schema_of(process: str) -> Schema:
     """Return the metrics that this module records for a process."""
     consumed, _ = rings_of(process)
     trails = {words_name_of(name): WORDS for name in FOLLOWED} if process == CONSENSUS else {}
+    names = (ring.name for ring in consumed if ring.name in hop_times.RINGS)
+    trails |= dict.fromkeys(map(hop_times.words_name_of, names), hop_times.WORDS)
     claimed = [f"{CLAIMED[process]}_claim_ns"] if process in CLAIMED else []
     return Schema(
         histograms=(
@@ -71,7 +74,8 @@ def record(process: str, attachment: Attachment, counters: Counters) -> None:
         return
     histograms = counters.histograms
     for name, ring in attachment.consumers.items():
-        ring.record({figure: histograms[f"{name}_{figure}"] for figure in CONSUMER_FIGURES})
+        figures = {figure: histograms[f"{name}_{figure}"] for figure in CONSUMER_FIGURES}
+        ring.record(figures, counters.words.get(hop_times.words_name_of(name)), hop_times.NUMBER_OF)
     for name, ring in attachment.producers.items():
         ring.record(histograms[f"{name}_claim_ns"] if CLAIMED.get(process) == name else None)
     bell = counters.words["doorbell"]

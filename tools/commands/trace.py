@@ -2,7 +2,8 @@
 
 As long as the log holds the command, it gives the position, the log's time, the entry and the batch
 on disk that the command was part of, and, by folding, the reply. How long the command took to be
-durable and applied is known only for the last entries that this replica sequenced as leader.
+durable and applied is known only for the last entries that this replica sequenced as leader, and
+so is its way through the processes (tools/metrics/hops.py).
 """
 
 import json as json_module
@@ -13,6 +14,7 @@ from pathlib import Path
 from typing import Annotated, Any
 
 import msgspec
+from attrs import asdict
 from rich.table import Table
 
 from ...actors.slot_layout import COMMAND, EntryKind, SlotType
@@ -24,6 +26,7 @@ from ..history.decoding import Line, decoders_of, lines_of
 from ..history.fold_worker import commands
 from ..history.log_reader import History, open_history
 from ..history.outputs import command_text, output_text
+from ..metrics.hops import Trails, by_duration, hops_of, read_trails, waterfall
 from ..metrics.tables import format_ns
 from ..terminal.console import stdout_console
 from ..terminal.option_ranges import REQUEST_MAX, between
@@ -33,21 +36,22 @@ SESSION = re.compile(r"[0-9a-fA-F]{32}")
 
 def trace(
     directory: Path,
-    session: str,
-    request: Annotated[int, between(1, REQUEST_MAX)],
+    session: str | None = None,
+    request: Annotated[int | None, between(1, REQUEST_MAX)] = None,
     /,
     *,
     app: str | None = None,
     json: bool = False,
 ) -> None:
-    """Show where one command is in a replica's log, how long it took, and its reply.
+    """Show where one command is in the log, its way through the processes, and its reply.
 
     Parameters
     ----------
     directory
-        The replica's data directory; the replica may be running.
+        A replica's data directory, or one that holds those of a cluster; they may be running.
     session
-        The session's id, 32 hex digits, as `leftfold log` shows it.
+        The session's id, 32 hex digits, as `leftfold log` shows it. Without it: the way of a
+        typical one of the last commands, and of the slowest.
     request
         The number of the request in the session.
     app
@@ -55,16 +59,52 @@ def trace(
     json
         Print one JSON object.
     """
+    directories = _replicas_in(directory)
+    trails = read_trails(directories)  # First, since a busy replica soon overwrites them.
+    if session is None:
+        _show_recent(directory, trails, as_json=json)
+        return
+    if request is None:
+        raise OperatorError("Give the number of the request after the session, or leave both out.")
     if not SESSION.fullmatch(session):
         raise OperatorError(
             f"{session!r} is not a session: give its id of 32 digits in hex, as `leftfold log` shows it."
         )
-    history = open_history(directory)
+    leader = max(trails, key=lambda one: max(one.sequenced_ns, default=0), default=None)
+    history = open_history(directories[0] if leader is None else leader.directory)
     found = follow(history, bytes.fromhex(session), request, app)
+    hops = hops_of(trails, found["entry"]["index"])
     if json:
-        print(json_module.dumps(found, indent=2))
+        print(json_module.dumps(found | {"hops": [*map(asdict, hops)]}, indent=2))
     else:
         stdout_console().print(_table(found))
+        if hops:
+            stdout_console().print("", waterfall(hops))
+
+
+def _replicas_in(directory: Path) -> list[Path]:
+    """The data directories directly below this one, unless it is one itself."""
+    below = sorted(path.parent for path in directory.glob("*/journal"))
+    return below if below and not (directory / "journal").is_dir() else [directory]
+
+
+def _show_recent(directory: Path, trails: list[Trails], *, as_json: bool) -> None:
+    durations = by_duration(trails)
+    if not durations:
+        raise OperatorError(
+            f"{directory} has no times of commands: name the leader's directory or the cluster's, "
+            "and send a command first."
+        )
+    found: dict[str, Any] = {"entries": len(durations)}
+    for name, at in (("median", len(durations) // 2), ("slowest", -1)):
+        took, index = durations[at]
+        hops = hops_of(trails, index)
+        found[name] = {"index": index, "took_ns": took, "hops": [*map(asdict, hops)]}
+        if not as_json:
+            title = f"The {name} of {len(durations):,}: entry {index}, {format_ns(took)} from the gateway and back"
+            stdout_console().print(title, waterfall(hops), "")
+    if as_json:
+        print(json_module.dumps(found, indent=2))
 
 
 def follow(history: History, session: bytes, request: int, name: str | None) -> dict[str, Any]:

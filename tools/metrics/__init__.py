@@ -2,6 +2,7 @@
 
 sample.py             one reading, and the window between two
 handler_times.py      how often each handler was called, and how long it took
+hops.py               the way of one entry through the processes of a cluster
 tables.py             the figures as tables in a terminal
 percentile_curves.py  percentile curves, in a terminal and as SVG
 hdr_histogram.py      histograms in the formats of HdrHistogram

@@ -198,7 +198,7 @@ static void run_threads(int count, uint64_t messages, uint64_t seed, int event_f
         ends[i] = ring_open(producer->ring, ring_size(), RING_CONSUMER, from_producer[i]);
         if (!ends[i]) fail("cannot open a consumer");
         static uint64_t words[4][HISTOGRAM_HEADER_WORDS + HISTOGRAM_BUCKETS];
-        const struct ring_figures figures = {NULL, words[0], words[1], words[2], words[3]};
+        const struct ring_figures figures = {NULL, words[0], words[1], words[2], words[3], NULL, 0, NULL};
         ring_record(ends[i], &figures);
     }
     if (doorbell_watch(bell, ends, (uint32_t)count)) fail("watch");

@@ -16,6 +16,7 @@ from leftfold.runtime.metrics.definitions import record_reached
 from leftfold.runtime.metrics.entry_times import ROWS, WORDS, EntryTimes, took_ns
 from leftfold.runtime.replica.config import MIB
 from leftfold.shm import Counters, Schema
+from leftfold.tools.benchmarks.cluster import running as three_replicas
 from leftfold.tools.cli import call
 from leftfold.tools.history.decoding import lines_of
 from leftfold.tools.history.log_reader import open_history
@@ -113,3 +114,35 @@ def test_a_trail_keeps_the_last_entries_and_no_others(tmp_path: Path) -> None:
     assert took_ns(words, ROWS + 51) is None
     for index in (51, 52, ROWS, ROWS + 50):
         assert took_ns(words, index) == 10**9 - 1_000 * index
+
+
+def test_a_command_is_followed_through_a_cluster(tmp_path, capsys):
+    place = tmp_path / "cluster"
+    with three_replicas(tmp_path) as cluster:
+        assert call(["trace", str(place)]) == 1
+        assert "send a command first" in " ".join(capsys.readouterr().err.split())
+        with BlockingClient.connect(cluster.layout.addresses) as client:
+            for _ in range(150):  # From the hundredth on, followers apply several at a time.
+                client.ask("book", Deposit("a", 1))
+            last = cluster.figure(cluster.leader(), "commit_index")
+            wait_until(
+                lambda: all(cluster.figure(id, "applied_index") >= last for id in (1, 2, 3)),
+                "all have applied the last command",
+            )
+    hops = traced(place, commands_of(place / "replica-1")[-1], capsys)["hops"]
+    leader = hops[0]["replica"]
+    own = {hop["step"]: hop["at_ns"] for hop in hops if hop["replica"] == leader}
+    synced_ns = min(
+        hop["at_ns"] for hop in hops if hop["replica"] != leader and hop["process"] == "journal"
+    )
+    way = [own["sequences it"], own["sends it to followers"], synced_ns]
+    way += [own["has a follower's answer"], own["applies it"], own["has the reply"]]
+    assert way == sorted(way)
+
+    assert call(["trace", str(place / leader), "--json"]) == 0
+    recent = json.loads(capsys.readouterr().out)
+    assert 0 < recent["median"]["took_ns"] <= recent["slowest"]["took_ns"]
+    assert {hop["replica"] for hop in recent["median"]["hops"]} == {leader}
+    assert call(["trace", str(place)]) == 0
+    assert "journal writes and syncs it" in capsys.readouterr().out
+    assert call(["trace", str(place), "0" * 32]) == 1

@@ -1,0 +1,38 @@
+"""When each of the last entries passed each ring, for `leftfold trace`.
+
+The consumer of a ring writes a row into the metrics file whenever it has handled a run that is about a
+new entry (`trail` in shm/ring.h; hop_times.h says which entry). So C and Python record alike, and
+heartbeats record nothing. The times are of the monotonic clock, which replicas on one machine share.
+"""
+
+from typing import NamedTuple
+
+from .._native import ffi, lib
+
+RINGS = ("ingress", "persist", "send", "receive", "apply", "egress")
+ROWS = 1024
+
+
+class Row(NamedTuple):
+    """One run."""
+
+    number: int
+    written_ns: int
+    """0 if it is not known."""
+    taken_ns: int
+    released_ns: int
+
+
+WORDS = ROWS * len(Row._fields)
+NUMBER_OF = int(ffi.cast("uintptr_t", ffi.addressof(lib, "hop_number")))
+
+
+def words_name_of(ring: str) -> str:
+    """Return the name of a ring's table."""
+    return f"{ring}_trail"
+
+
+def rows_in(words: tuple[int, ...]) -> list[Row]:
+    """Return the rows of a table, the oldest first."""
+    size = len(Row._fields)
+    return sorted(Row(*words[at : at + size]) for at in range(0, len(words), size) if words[at])

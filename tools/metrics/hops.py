@@ -1,0 +1,128 @@
+"""The way of one entry through the processes of a cluster, from their rings' trails.
+
+It begins when the leader's gateway has read the entry's first command, and ends when it has the
+reply. Replicas on other machines have other clocks: there, the leader's directory alone shows when the
+entry left and when it was acknowledged.
+"""
+
+from bisect import bisect_left
+from collections.abc import Iterable, Sequence
+from pathlib import Path
+
+from attrs import frozen
+from rich.table import Table
+
+from ...runtime.metrics import entry_times, hop_times
+from ...runtime.metrics.hop_times import Row
+from ...shm import Counters, ShmError
+from .tables import format_ns
+
+LEADER_STEPS = {
+    "ingress": ("consensus", "sequences it"),
+    "send": ("gateway", "sends it to followers"),
+    "persist": ("journal", "writes and syncs it"),
+    "receive": ("consensus", "has a follower's answer"),
+    "apply": ("logic", "applies it"),
+    "egress": ("gateway", "has the reply"),
+}
+FOLLOWER_STEPS = {
+    "receive": ("consensus", "appends it"),
+    "persist": ("journal", "writes and syncs it"),
+    "send": ("gateway", "answers the leader"),
+}
+LATE_NS = 1_000_000_000
+"""A follower that is later than this has caught up in another way, or has another clock."""
+BAR_WIDTH = 16
+
+
+@frozen
+class Hop:
+    """What one process did with the entry."""
+
+    replica: str
+    process: str
+    step: str
+    at_ns: int
+    took_ns: int
+
+
+@frozen
+class Trails:
+    """What one replica has recorded."""
+
+    directory: Path
+    rows: dict[str, list[Row]]
+    sequenced_ns: dict[int, int]
+    """By index, for the last entries with commands that it has sequenced as leader."""
+
+    def row_of(self, ring: str, index: int) -> Row | None:
+        """The run that has carried the entry through a ring, if it is known."""
+        rows = self.rows[ring]
+        if ring == "ingress":
+            at_ns = self.sequenced_ns[index]
+            at = bisect_left(rows, at_ns, key=lambda row: row.taken_ns)
+            near = rows[max(0, at - 1) : at + 1]
+            found = min(near, key=lambda row: abs(row.taken_ns - at_ns), default=None)
+        else:
+            at = bisect_left(rows, index, key=lambda row: row.number)
+            found = rows[at] if at < len(rows) else None
+        return found if at or len(rows) < hop_times.ROWS - 1 else None
+
+    def span_ns(self, index: int) -> tuple[int, int] | None:
+        """The beginning and the end of the way of an entry that this replica has sequenced."""
+        if index not in self.sequenced_ns:
+            return None
+        first, last = self.row_of("ingress", index), self.row_of("egress", index)
+        return first and last and (first.written_ns or first.taken_ns, last.released_ns)
+
+
+def read_trails(directories: Iterable[Path]) -> list[Trails]:
+    """Of those replicas that have any."""
+    found: list[Trails] = []
+    for directory in directories:
+        try:
+            processes = Counters.read(directory / "counters").values()
+            words = {name: table for one in processes for name, table in one.words.items()}
+            rows = {
+                ring: hop_times.rows_in(words[hop_times.words_name_of(ring)])
+                for ring in hop_times.RINGS
+            }
+        except (OSError, ShmError, KeyError):
+            continue
+        found.append(Trails(directory, rows, entry_times.sequenced_ns(words)))
+    return found
+
+
+def hops_of(replicas: Sequence[Trails], index: int) -> list[Hop]:
+    """The hops of an entry in the order of time; none if they are no longer known."""
+    spans = {span: one for one in replicas if (span := one.span_ns(index))}
+    if not spans:
+        return []
+    begin_ns, end_ns = max(spans)  # A later leader may have given the index to another entry.
+    hops: list[Hop] = []
+    for replica in replicas:
+        steps = LEADER_STEPS if replica is spans[begin_ns, end_ns] else FOLLOWER_STEPS
+        for ring, step in steps.items():
+            row = replica.row_of(ring, index)
+            if row is not None and begin_ns <= row.taken_ns <= end_ns + LATE_NS:
+                times = row.taken_ns - begin_ns, row.released_ns - row.taken_ns
+                hops.append(Hop(replica.directory.resolve().name, *step, *times))
+    return sorted(hops, key=lambda hop: hop.at_ns)
+
+
+def by_duration(replicas: Sequence[Trails]) -> list[tuple[int, int]]:
+    """(nanoseconds, index) of the entries whose way is known, the quickest first."""
+    spans = ((one.span_ns(index), index) for one in replicas for index in one.sequenced_ns)
+    return sorted((span[1] - span[0], index) for span, index in spans if span)
+
+
+def waterfall(hops: Sequence[Hop]) -> Table:
+    """A line and a bar for each hop."""
+    table = Table("after", "for", "", "", box=None, pad_edge=False, padding=(0, 1, 0, 0))
+    end_ns = max(hop.at_ns + hop.took_ns for hop in hops) + 1
+    for hop in hops:
+        begin, end = (ns * BAR_WIDTH // end_ns for ns in (hop.at_ns, hop.at_ns + hop.took_ns))
+        bar = ("." * begin + "#" * (end + 1 - begin)).ljust(BAR_WIDTH, ".")
+        said = f"{hop.replica}: {hop.process} {hop.step}"
+        table.add_row(format_ns(hop.at_ns), format_ns(hop.took_ns), bar, said)
+    return table
