@@ -1,10 +1,14 @@
 """SETs a second with few and many clients, with and without pipelines, beside a Redis that syncs.
 
-    python -m leftfold.tools.benchmarks.clients [--seconds N] [--runs N] [--dir DIR] [--json]
+    python -m leftfold.tools.benchmarks.clients [--seconds N] [--runs N] [--dir DIR]
+    [--slower-ms N] [--json]
 
 redis-benchmark plays the clients of both servers, in turns, with 100,000 random keys. A first run of
 each finds out how many requests fill the time. The ratio is the median of those of the pairs. No
 threshold decides.
+
+A Redis without any log shows how much the clients can send at all. Its turn follows the replica's,
+which meanwhile prepares its next files, so that the Redis that syncs has the disk to itself.
 """
 
 import itertools
@@ -20,9 +24,10 @@ from ...runtime.errors import OperatorError
 from ..terminal.console import stdout_console
 from ..terminal.progress_bar import progress
 from .measure.report import command_line, machine, print_report
+from .measure.slow_disk import slower_syncs
 from .redis import servers
 from .replica import sync_alone
-from .rivals.redis_server import benchmark, missing
+from .rivals.redis_server import benchmark, missing, synced_server
 
 LOADS = tuple(itertools.product((1, 50, 500), (1, 16, 128)))
 """Clients, and the commands that each has in flight."""
@@ -34,6 +39,7 @@ def run(
     runs: int,
     directory: Path | None = None,
     loads: Sequence[tuple[int, int]] = LOADS,
+    slower_ms: float = 0,
 ) -> dict[str, Any]:
     """For each load, the rates of each run."""
     if lacking := missing():
@@ -41,41 +47,60 @@ def run(
     rows: list[dict[str, Any]] = []
     with (
         tempfile.TemporaryDirectory(prefix="leftfold-bench-", dir=directory) as place,
+        slower_syncs(slower_ms, Path(place)),
         servers(Path(place)) as ports,
         progress("measuring", len(loads), "loads") as advance,
     ):
-        for clients, pipeline in loads:
-            rates: dict[int, list[float]] = {ports.redis: [], ports.cache: []}
-            for _ in range(1 + runs):
-                for port, found in rates.items():
-                    requests = max(
-                        2 * clients * pipeline, round(found[-1] * seconds) if found else 2_000
-                    )
-                    figures = benchmark(
-                        port,
-                        clients=clients,
-                        pipeline=pipeline,
-                        requests=requests,
-                        test="SET",
-                        keys=KEYS,
-                    )
-                    found.append(figures.per_second)
-            redis, ours = (found[1:] for found in rates.values())
-            rows.append(
-                {"clients": clients, "pipeline": pipeline, "redis": redis, "leftfold": ours}
+        unlogged, unlogged_port = synced_server(Path(place) / "unlogged", logs=False)
+        named = {"redis": ports.redis, "leftfold": ports.cache, "unlogged": unlogged_port}
+        with unlogged:
+            for clients, pipeline in loads:
+                rates = _measure(named, clients, pipeline, seconds, runs)
+                rows.append({"clients": clients, "pipeline": pipeline} | rates)
+                advance(len(rows))
+        return {"machine": machine(), "slower_ms": slower_ms, "rows": rows} | sync_alone(
+            Path(place)
+        )
+
+
+def _measure(
+    ports: dict[str, int], clients: int, pipeline: int, seconds: float, runs: int
+) -> dict[str, list[float]]:
+    rates: dict[str, list[float]] = {name: [] for name in ports}
+    for _ in range(1 + runs):
+        for name, found in rates.items():
+            requests = (
+                round(found[-1] * seconds) if found else min(50 * clients * pipeline, 100_000)
             )
-            advance(len(rows))
-        return {"machine": machine(), "rows": rows} | sync_alone(Path(place))
+            figures = benchmark(
+                ports[name],
+                clients=clients,
+                pipeline=pipeline,
+                requests=max(2 * clients * pipeline, requests),
+                test="SET",
+                keys=KEYS,
+            )
+            found.append(figures.per_second)
+    return {name: found[1:] for name, found in rates.items()}
 
 
 def show(found: dict[str, Any]) -> None:
     """Print the medians."""
-    table = Table("clients", "in flight each", "Redis /s", "leftfold /s", "ratio", box=None)
+    table = Table(
+        "clients", "in flight each", "Redis /s", "leftfold /s", "ratio", "Redis, no log", box=None
+    )
     for row in found["rows"]:
-        ratio = median(a / b for a, b in zip(row["leftfold"], row["redis"], strict=True))
+        ratios = (
+            median(a / b for a, b in zip(row[name], row["redis"], strict=True))
+            for name in ("leftfold", "unlogged")
+        )
         numbers = row["clients"], row["pipeline"], median(row["redis"]), median(row["leftfold"])
-        table.add_row(*(f"{number:,.0f}" for number in numbers), f"{ratio:.2f}")
+        table.add_row(
+            *(f"{number:,.0f}" for number in numbers), *(f"{ratio:.2f}" for ratio in ratios)
+        )
     stdout_console().print(table, f"A sync of this disk takes {found['fdatasync_p50_us']:.0f} µs.")
+    if found["slower_ms"]:
+        stdout_console().print(f"Both servers waited {found['slower_ms']:g} ms longer for each.")
 
 
 def main() -> None:
@@ -84,8 +109,11 @@ def main() -> None:
     parser.add_argument("--seconds", type=float, default=1.5)
     parser.add_argument("--runs", type=int, default=3)
     parser.add_argument("--dir", type=Path, help="on which disk")
+    parser.add_argument("--slower-ms", type=float, default=0, help="added to each sync of both")
     given = parser.parse_args()
-    print_report(run(given.seconds, given.runs, given.dir), show, as_json=given.json)
+    print_report(
+        run(given.seconds, given.runs, given.dir, LOADS, given.slower_ms), show, as_json=given.json
+    )
 
 
 if __name__ == "__main__":

@@ -41,11 +41,13 @@ from ...runtime.client.asyncio_client import Client
 from ...runtime.client.blocking_client import BlockingClient
 from ...runtime.errors import OperatorError
 from ...runtime.replica.shared_memory import remove_leftovers
+from ..metrics.hops import read_trails
 from ..replicas.local_cluster import Layout, Members, figures, leader_of
 from ..replicas.local_cluster import kill as kill_replica
 from .load import frames_load as load
 from .load.open_loop import OpenLoop
 from .measure.report import command_line, print_report
+from .replica import sync_alone
 from .rivals import etcd
 from .rivals import pysyncobj as syncobj
 
@@ -166,7 +168,11 @@ def latency(directory: Path, sizes: Sizes) -> dict[str, Any]:
     found: dict[str, Any] = {}
     with running(directory) as cluster:
         alone = load.latency(*cluster.address(), commands=sizes.singles, warm_up=WARM_UP)
+        trails = read_trails(place.directory for place in cluster.layout.places.values())
     found["leftfold"] = {"p50_us": alone["p50_us"], "p99_us": alone["p99_us"]}
+    if syncs := [row.released_ns - row.taken_ns for one in trails for row in one.rows["persist"]]:
+        found["syncs of the three"] = _percentiles(syncs)
+    found["a sync alone"] = sync_alone(directory)
     if etcd.program():
         with etcd_nodes(directory / "etcd") as nodes:
             found["etcd"] = _percentiles(nodes.latencies_ns(sizes.singles, WARM_UP))

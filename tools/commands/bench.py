@@ -178,7 +178,7 @@ def accounts(
 
 
 def clients(
-    *, seconds: Annotated[float, between(0.01, 600)] = 1.5, runs: Runs = 1, json: bool = False
+    *, seconds: Annotated[float, between(0.01, 600)] = 1.0, runs: Runs = 1, json: bool = False
 ) -> int:
     """Measure SETs of 1 to 500 clients, beside a Redis that syncs before each answer.
 

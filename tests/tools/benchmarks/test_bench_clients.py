@@ -16,3 +16,13 @@ def test_each_figure_is_measured_and_shown(capsys):
     (row,) = found["rows"]
     assert row["redis"][0] > 0 and row["leftfold"][0] > 0
     assert "A sync of this disk" in capsys.readouterr().out
+
+
+@pytest.mark.campaign
+def test_on_a_slow_disk_both_wait_and_all_clients_share_a_sync():
+    if missing():
+        pytest.skip(missing())
+    alone, many = clients.run(0.3, 1, loads=[(1, 1), (20, 1)], slower_ms=20)["rows"]
+
+    assert max(*alone["redis"], *alone["leftfold"]) <= 50
+    assert many["leftfold"][0] > alone["leftfold"][0]

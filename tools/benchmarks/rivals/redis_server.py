@@ -47,13 +47,13 @@ def missing() -> str | None:
     return "redis-server and redis-benchmark are not installed: apt install redis-server"
 
 
-def synced_server(place: Path) -> "tuple[Server, int]":
-    """A server that syncs before it answers, not started yet, and its port."""
+def synced_server(place: Path, *, logs: bool = True) -> "tuple[Server, int]":
+    """A server that syncs before it answers, or has no log at all; not started yet, and its port."""
     program = shutil.which("redis-server")
     assert program is not None
     [port] = free_ports(LOOPBACK, 1)
     place.mkdir()
-    options = {"--port": str(port), "--bind": LOOPBACK, **SYNCED}
+    options = {"--port": str(port), "--bind": LOOPBACK, **(SYNCED if logs else {})}
     return Server(program, place, options), port
 
 
@@ -69,7 +69,8 @@ def benchmark(
         "-P",
         str(pipeline),
         "-n",
-        str(requests),
+        # With a part of a pipeline left over, redis-benchmark now and then reports a failure.
+        str(requests + -requests % pipeline),
         *(("-r", str(keys)) if keys else ()),
     )
     done = subprocess.run(

@@ -1,0 +1,37 @@
+"""Simulates a slow disk for the servers that a benchmark starts: each of their syncs takes longer."""
+
+import contextlib
+import os
+import subprocess
+from collections.abc import Generator
+from pathlib import Path
+from unittest.mock import patch
+
+from ....runtime.errors import OperatorError
+
+PRELOADING = """\
+import os, sys
+if "LD_PRELOAD" not in os.environ:
+    os.execve(sys.executable, sys.orig_argv, {{**os.environ, "LD_PRELOAD": {library!r}}})
+"""
+"""A replica's processes do not inherit LD_PRELOAD, so their Python starts again with it."""
+
+
+@contextlib.contextmanager
+def slower_syncs(delay_ms: float, place: Path) -> Generator[None]:
+    """In programs that are started within the block, fdatasync takes so much longer."""
+    if not delay_ms:
+        yield
+        return
+    folder = place.absolute() / "slow_disk"
+    folder.mkdir()
+    library, source = str(folder / "slow_disk.so"), Path(__file__).with_suffix(".c")
+    delay = f"-DDELAY_NS={round(delay_ms * 1e6)}"
+    try:
+        subprocess.run(["cc", "-shared", "-fPIC", delay, "-o", library, source], check=True)
+    except (OSError, subprocess.CalledProcessError) as error:
+        raise OperatorError(f"A slow disk is simulated in C: install gcc. ({error})") from error
+    (folder / "sitecustomize.py").write_text(PRELOADING.format(library=library))
+    path = os.pathsep.join(filter(None, (str(folder), os.environ.get("PYTHONPATH"))))
+    with patch.dict(os.environ, LD_PRELOAD=library, PYTHONPATH=path):
+        yield
