@@ -134,19 +134,20 @@ def hscan(execution: Execution, arguments: list[bytes]) -> resp.Reply:
 def keys(execution: Execution, arguments: list[bytes]) -> resp.Reply:
     """KEYS pattern."""
     space = execution.space
-    parts = _matching(space, [*space.values], arguments[1], execution.now_ms)
+    parts = _matching(space, space.values.copy(), arguments[1], execution.now_ms)
     if len(space.values) > KEYS_STEP:
         return resp.LongReply(parts, len(space.values) * resp.ITEM_BYTES)
     return b"".join(parts)
 
 
-def _matching(space: Keyspace, names: list[bytes], pattern: bytes, now_ms: int) -> Iterator[bytes]:
+def _matching(
+    space: Keyspace, names: Mapping[bytes, Value], pattern: bytes, now_ms: int
+) -> Iterator[bytes]:
     matches = matcher(pattern)
     found: list[bytes] = []
-    for at in range(0, len(names), KEYS_STEP):
-        found += [
-            key for key in names[at : at + KEYS_STEP] if matches(key) and space.has(key, now_ms)
-        ]
+    rest = iter(names)
+    for _ in range(0, len(names), KEYS_STEP):
+        found += [key for key in islice(rest, KEYS_STEP) if matches(key) and space.has(key, now_ms)]
         yield b""
     reply = resp.array(found)
     yield from (reply,) if isinstance(reply, bytes) else reply.parts

@@ -5,6 +5,8 @@ snapshots show no difference between the two, so this one has the same name, and
 """
 # pyright: reportIncompatibleVariableOverride=false
 
+from typing import Any
+
 from attrs import Factory
 
 from ..actor import state
@@ -22,3 +24,13 @@ class Keyspace(keyspace.Keyspace):
     queue: list[tuple[int, bytes]] = Factory(list[tuple[int, bytes]])
     watched: dict[bytes, list[int]] = Factory(dict[bytes, list[int]])
     expired: int = 0
+
+
+def _is_equal(one: Any, other: object) -> Any:
+    """Also to an instance of the base class, which attrs would not compare."""
+    if type(other) not in (one.__class__, one.__class__.__base__):
+        return NotImplemented
+    return all(getattr(one, name) == getattr(other, name) for name in one.__match_args__)
+
+
+Keyspace.__eq__ = _is_equal  # type: ignore[assignment]

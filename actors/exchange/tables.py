@@ -5,6 +5,8 @@ snapshots show no difference between the two, so these have the same names, and 
 """
 # pyright: reportIncompatibleVariableOverride=false
 
+from typing import Any
+
 from attrs import Factory
 
 from ..actor import state
@@ -28,3 +30,13 @@ class Book(order_book.Book):
     buys: Half = Factory(Half)
     sells: Half = Factory(Half)
     ranks: Table[int, int] = Factory(Table[int, int])
+
+
+def _is_equal(one: Any, other: object) -> Any:
+    """Also to an instance of the base class, which attrs would not compare."""
+    if type(other) not in (one.__class__, one.__class__.__base__):
+        return NotImplemented
+    return all(getattr(one, name) == getattr(other, name) for name in one.__match_args__)
+
+
+Half.__eq__ = Book.__eq__ = _is_equal  # type: ignore[assignment]

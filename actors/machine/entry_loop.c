@@ -91,17 +91,18 @@ static int apply_entry(struct entry_loop *loop)
         .index = source->index, .time_ns = source->time_ns, .clock_ns = source->time_ns - loop->jumps_ns};
     if (!begin_entry(loop) || !apply_commands(commands, &execution, source->body, source->body_bytes, loop->skips))
         return 0;
-    Py_ssize_t holds = PyDict_Size(loop->holds);
-    if (holds) {
-        PyObject *new_none = PyObject_CallMethodObjArgs(loop->machine, names[DROP_HOLDS], NULL);
-        if (!new_none)
+    int has_dropped = 0;
+    if (PyDict_Size(loop->holds)) {
+        PyObject *new_answer = PyObject_CallMethodObjArgs(loop->machine, names[DROP_HOLDS], NULL);
+        if (!new_answer)
             return 0;
-        Py_DECREF(new_none);
+        has_dropped = new_answer == Py_True;
+        Py_DECREF(new_answer);
     }
     size_t bytes = fifo_bytes(&commands->slots->run);
     const uint8_t *outputs = bytes ? fifo_first(&commands->slots->run) : NULL;
     return (!bytes || note_outputs(loop, outputs, bytes)) && find_deadline(loop) &&
-           source->give(source, outputs, bytes) && holds == PyDict_Size(loop->holds) &&
+           source->give(source, outputs, bytes) && !has_dropped &&
            quarantined == PyDict_Size(commands->quarantined);
 }
 

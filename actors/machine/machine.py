@@ -204,10 +204,12 @@ class Machine:
             source, self, state, state.streams.holds, self._skips or None, kept, numbers
         )
 
-    def drop_holds(self) -> None:
-        """The last step of each entry: drop the holds that have reached a limit."""
+    def drop_holds(self) -> bool:
+        """The last step of each entry: drop the holds that have reached a limit. Returns whether the
+        operator has yet to be told of one."""
         state = self.state
         self.dropped_holds |= state.streams.drop_holds(state.events, state.time_ns, state.clock_ns)
+        return bool(self.dropped_holds)
 
     def _change_build(self, kind: int, body: bytes) -> None:
         """Go on with the build that the entry names, if it names one. An UPGRADE without a body

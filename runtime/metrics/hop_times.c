@@ -24,7 +24,7 @@ uint64_t hop_number(const uint8_t *run, uint64_t bytes, uint64_t before)
     uint64_t highest = 0;
     for (const uint8_t *slot = run; slot < run + bytes; slot += wire_padded(wire_length(slot))) {
         uint16_t type = wire_type(slot);
-        if (type == WIRE_COMMAND)
+        if (type == WIRE_COMMAND || type == WIRE_OPEN || type == WIRE_CLOSE)
             return before + 1;
         uint64_t index = type == WIRE_REPLY          ? number_at(slot, 32)
                          : type == WIRE_ENTRY        ? number_at(slot, 8)

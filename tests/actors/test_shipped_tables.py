@@ -100,3 +100,5 @@ def test_an_application_may_use_book_and_keyspace_beside_the_actors():
     app = App(actors=[Own, exchange.OrderBook, cache.Cache])
     assert Folded(app).ask("a", Show()).book.ranks == {1: 2}
     assert not [name for name in app.schema()["classes"] if "~" in name]
+    assert Book() == exchange.OrderBook().book != Book(ranks={1: 2})
+    assert Keyspace() == cache.Cache().keyspace != Keyspace({b"a": 1})

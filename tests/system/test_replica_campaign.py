@@ -216,7 +216,7 @@ def died_in_a_batch(log: Path) -> bool:
     # resumed.
     found = [re.match(r"(?:<\.\.\. )?pwrite.* = (\d+)$", text) for text in calls]
     writes = [int(one[1]) for one in found if one]
-    return bool(writes) and writes[-1] < 4096
+    return bool(writes) and writes[-1] <= 2 * 4096  # With O_DIRECT a batch is whole blocks.
 
 
 def test_a_failed_sync_stops_the_replica_and_loses_no_answered_command(

@@ -171,8 +171,8 @@ def latency(directory: Path, sizes: Sizes) -> dict[str, Any]:
         trails = read_trails(place.directory for place in cluster.layout.places.values())
     found["leftfold"] = {"p50_us": alone["p50_us"], "p99_us": alone["p99_us"]}
     if syncs := [row.released_ns - row.taken_ns for one in trails for row in one.rows["persist"]]:
-        found["syncs of the three"] = _percentiles(syncs)
-    found["a sync alone"] = sync_alone(directory)
+        found["leftfold"]["journal_sync_p50_us"] = _percentiles(syncs)["p50_us"]
+    found["leftfold"]["sync_alone_p50_us"] = sync_alone(directory)["fdatasync_p50_us"]
     if etcd.program():
         with etcd_nodes(directory / "etcd") as nodes:
             found["etcd"] = _percentiles(nodes.latencies_ns(sizes.singles, WARM_UP))

@@ -73,7 +73,10 @@ def trace(
     leader = max(trails, key=lambda one: max(one.sequenced_ns, default=0), default=None)
     history = open_history(directories[0] if leader is None else leader.directory)
     found = follow(history, bytes.fromhex(session), request, app)
-    hops = hops_of(trails, found["entry"]["index"])
+    index = found["entry"]["index"]
+    hops = hops_of(trails, index)
+    for one in trails:  # An earlier leader may have sequenced it.
+        found["took_ns"] = found["took_ns"] or timings(one.directory, index)
     if json:
         print(json_module.dumps(found | {"hops": [*map(asdict, hops)]}, indent=2))
     else:
@@ -91,9 +94,10 @@ def _replicas_in(directory: Path) -> list[Path]:
 def _show_recent(directory: Path, trails: list[Trails], *, as_json: bool) -> None:
     durations = by_duration(trails)
     if not durations:
+        open_history(_replicas_in(directory)[0])  # It says what is wrong with a path.
         raise OperatorError(
             f"{directory} has no times of commands: name the leader's directory or the cluster's, "
-            "and send a command first."
+            "and send a command first. A restart clears the times."
         )
     found: dict[str, Any] = {"entries": len(durations)}
     for name, at in (("median", len(durations) // 2), ("slowest", -1)):

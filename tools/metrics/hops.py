@@ -7,6 +7,7 @@ entry left and when it was acknowledged.
 
 from bisect import bisect_left
 from collections.abc import Iterable, Sequence
+from math import inf
 from pathlib import Path
 
 from attrs import frozen
@@ -72,8 +73,13 @@ class Trails:
         """The beginning and the end of the way of an entry that this replica has sequenced."""
         if index not in self.sequenced_ns:
             return None
-        first, last = self.row_of("ingress", index), self.row_of("egress", index)
-        return first and last and (first.written_ns or first.taken_ns, last.released_ns)
+        first, applied, last = (self.row_of(ring, index) for ring in ("ingress", "apply", "egress"))
+        if not (first and applied and last) or first.taken_ns > applied.taken_ns:
+            return None
+        # The reply to a command that was sent again has the first index, and so no row of its own.
+        if last.number != index and self.sequenced_ns.get(index + 1, inf) > applied.released_ns:
+            return None
+        return first.written_ns or first.taken_ns, last.released_ns
 
 
 def read_trails(directories: Iterable[Path]) -> list[Trails]:

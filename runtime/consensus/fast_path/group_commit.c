@@ -13,7 +13,7 @@ void group_commit_synced(struct group_commit *group, int64_t now_ns, int64_t syn
     int64_t usual_ns = sync_ns < group->sync_ns ? sync_ns : group->sync_ns;
     group->sync_ns = sync_ns;
     group->until_ns = 0;
-    if (usual_ns < SLOW_SYNC_NS || !count || (count == 1 && !waiting_bytes))
+    if (usual_ns < SLOW_SYNC_NS || count < 2)
         return;
     if (group->paused) {
         group->paused--;

@@ -2,10 +2,10 @@
  *
  * Clients that wait for each answer otherwise fall into two groups, of which one is synced while the other one waits,
  * and each command takes the time of two syncs. So the leader waits until about as many bytes have come as it has just
- * made durable, for at most three quarters of a sync. A client that is alone never waits. If the bytes do not come in
+ * made durable, for at most three quarters of a sync. It never waits for a single client. If the bytes do not come in
  * time, as with clients that send at their own pace, it tries again less and less often.
  *
- * This decides only when an entry is proposed. Python's turns do not wait.
+ * This decides only when `ingress` is read, so queries wait too. Python's turns do not wait.
  */
 #ifndef CFFI_CDEF
 #pragma once

@@ -116,8 +116,8 @@ def test_the_names_that_a_log_gives_one_build_add_up() -> None:
 SHIPPED_CODE = {
     "ledger": "7ebc67f4579cd0bd",
     "tickets": "8945ee1aadf621d1",
-    "exchange": "f4d921a93adb5709",
-    "cache": "2eeaf2ffa0bf9b1c",
+    "exchange": "9766770dc684ca17",
+    "cache": "751686e97b08efcc",
 }
 
 

@@ -14,12 +14,14 @@ from leftfold.actors.ledger import Deposit, Transfer
 from leftfold.runtime.client.blocking_client import BlockingClient
 from leftfold.runtime.metrics.definitions import record_reached
 from leftfold.runtime.metrics.entry_times import ROWS, WORDS, EntryTimes, took_ns
+from leftfold.runtime.metrics.hop_times import Row
 from leftfold.runtime.replica.config import MIB
 from leftfold.shm import Counters, Schema
 from leftfold.tools.benchmarks.cluster import running as three_replicas
 from leftfold.tools.cli import call
 from leftfold.tools.history.decoding import lines_of
 from leftfold.tools.history.log_reader import open_history
+from leftfold.tools.metrics.hops import Trails, by_duration
 
 
 def commands_of(directory: Path) -> list[dict[str, Any]]:
@@ -116,6 +118,7 @@ def test_a_trail_keeps_the_last_entries_and_no_others(tmp_path: Path) -> None:
         assert took_ns(words, index) == 10**9 - 1_000 * index
 
 
+@pytest.mark.campaign
 def test_a_command_is_followed_through_a_cluster(tmp_path, capsys):
     place = tmp_path / "cluster"
     with three_replicas(tmp_path) as cluster:
@@ -146,3 +149,9 @@ def test_a_command_is_followed_through_a_cluster(tmp_path, capsys):
     assert call(["trace", str(place)]) == 0
     assert "journal writes and syncs it" in capsys.readouterr().out
     assert call(["trace", str(place), "0" * 32]) == 1
+
+
+def test_an_entry_without_a_reply_of_its_own_does_not_take_that_of_the_next():
+    rows = [Row(number, 0, 100 * number, 100 * number + 5) for number in (1, 2, 3)]
+    rings = {"ingress": rows, "apply": rows, "egress": rows[::2]}
+    assert by_duration([Trails(Path(), rings, {1: 100, 2: 200, 3: 300})]) == [(5, 1), (5, 3)]
