@@ -34,6 +34,7 @@ from .errors import DefinitionError
 from .field_rules import check_body, check_fields, check_types
 from .handler_code import check_factories, check_method
 from .message import ID_MAX, message_id, note_key
+from .message_codec import row_codec
 from .versions import Versions, check_version, upcasters, versions_of
 
 C = TypeVar("C", bound=type)
@@ -146,6 +147,7 @@ def state(cls: C, /) -> C:
     check_fields(made, made.__qualname__)
     check_types(made)
     check_factories(made)
+    made.__row_codec__ = row_codec(made)  # type: ignore[attr-defined]  # for table/rows.c
     return made
 
 

@@ -5,10 +5,7 @@
 
 #include <structmember.h>
 
-static PyObject **place_of(PyObject *message, const struct codec_field *field)
-{
-    return (PyObject **)((char *)message + field->offset);
-}
+#include "msgpack_writer.h"
 
 /* Reading */
 
@@ -223,128 +220,6 @@ size_t codec_hashes(const struct message_codec *codec, const uint8_t *body, size
 
 /* Writing */
 
-/* Where the next bytes go; NULL: there is no room for them. */
-static uint8_t *room(uint8_t **at, const uint8_t *end, size_t bytes)
-{
-    if ((size_t)(end - *at) < bytes)
-        return NULL;
-    *at += bytes;
-    return *at - bytes;
-}
-
-static int write_number(uint8_t **at, const uint8_t *end, uint8_t head, uint64_t number, size_t bytes)
-{
-    uint8_t *place = room(at, end, 1 + bytes);
-    if (!place)
-        return 0;
-    place[0] = head;
-    for (size_t byte = 0; byte < bytes; byte++)
-        place[bytes - byte] = (uint8_t)(number >> 8 * byte);
-    return 1;
-}
-
-static int write_positive(uint8_t **at, const uint8_t *end, uint64_t number)
-{
-    if (number < 1 << 7)
-        return write_number(at, end, (uint8_t)number, 0, 0);
-    if (number <= UINT8_MAX)
-        return write_number(at, end, 0xcc, number, 1);
-    if (number <= UINT16_MAX)
-        return write_number(at, end, 0xcd, number, 2);
-    if (number <= UINT32_MAX)
-        return write_number(at, end, 0xce, number, 4);
-    return write_number(at, end, 0xcf, number, 8);
-}
-
-static int write_negative(uint8_t **at, const uint8_t *end, int64_t number)
-{
-    if (number >= -32)
-        return write_number(at, end, (uint8_t)number, 0, 0);
-    if (number >= INT8_MIN)
-        return write_number(at, end, 0xd0, (uint64_t)number, 1);
-    if (number >= INT16_MIN)
-        return write_number(at, end, 0xd1, (uint64_t)number, 2);
-    if (number >= INT32_MIN)
-        return write_number(at, end, 0xd2, (uint64_t)number, 4);
-    return write_number(at, end, 0xd3, (uint64_t)number, 8);
-}
-
-static int write_int(uint8_t **at, const uint8_t *end, PyObject *value)
-{
-    int overflow;
-    long long number = PyLong_AsLongLongAndOverflow(value, &overflow);
-    if (overflow) /* msgspec writes unsigned 64-bit numbers, and raises the error for larger ones */
-        return 0;
-    return number < 0 ? write_negative(at, end, number) : write_positive(at, end, (uint64_t)number);
-}
-
-static int write_run(uint8_t **at, const uint8_t *end, const uint8_t *run, size_t length)
-{
-    uint8_t *place = room(at, end, length);
-    if (place)
-        memcpy(place, run, length);
-    return place != NULL;
-}
-
-/* A copy of fixed length needs no call. */
-static int write_name(uint8_t **at, const uint8_t *end, const struct codec_field *field)
-{
-    if ((size_t)(end - *at) < sizeof field->name)
-        return 0;
-    memcpy(*at, field->name, sizeof field->name - 1);
-    *at += field->name_bytes;
-    return 1;
-}
-
-static int write_str(uint8_t **at, const uint8_t *end, PyObject *value)
-{
-    Py_ssize_t length;
-    const char *text = PyUnicode_AsUTF8AndSize(value, &length);
-    if (!text) {
-        PyErr_Clear(); /* msgspec raises this error again */
-        return 0;
-    }
-    int has_head = length < 32          ? write_number(at, end, (uint8_t)(0xa0 | length), 0, 0)
-                   : length <= UINT8_MAX ? write_number(at, end, 0xd9, (uint64_t)length, 1)
-                                         : write_number(at, end, 0xda, (uint64_t)length, 2);
-    return has_head && write_run(at, end, (const uint8_t *)text, (size_t)length);
-}
-
-static int write_bytes(uint8_t **at, const uint8_t *end, PyObject *value)
-{
-    Py_ssize_t length;
-    const uint8_t *bytes = bytes_of(value, &length);
-    int has_head = length <= UINT8_MAX ? write_number(at, end, 0xc4, (uint64_t)length, 1)
-                                       : write_number(at, end, 0xc5, (uint64_t)length, 2);
-    return has_head && write_run(at, end, bytes, (size_t)length);
-}
-
-static int write_float(uint8_t **at, const uint8_t *end, PyObject *value)
-{
-    double number = PyFloat_AsDouble(value);
-    uint64_t bits;
-    memcpy(&bits, &number, sizeof bits);
-    return write_number(at, end, 0xcb, bits, 8);
-}
-
-/* By the class that the value has, as msgspec does, and not by what its field promises. */
-static int write_value(uint8_t **at, const uint8_t *end, PyObject *value)
-{
-    if (!value)
-        return 0;
-    if (PyLong_CheckExact(value))
-        return write_int(at, end, value);
-    if (PyUnicode_CheckExact(value))
-        return write_str(at, end, value);
-    if (value == Py_None)
-        return write_number(at, end, 0xc0, 0, 0);
-    if (value == Py_True || value == Py_False)
-        return write_number(at, end, value == Py_True ? 0xc3 : 0xc2, 0, 0);
-    if (PyFloat_CheckExact(value))
-        return write_float(at, end, value);
-    return PyBytes_CheckExact(value) && write_bytes(at, end, value);
-}
-
 size_t codec_encode(const struct message_codec *codec, PyObject *message, uint8_t text[CODEC_TEXT_BYTES])
 {
     uint8_t *at = text;
@@ -358,21 +233,7 @@ size_t codec_encode(const struct message_codec *codec, PyObject *message, uint8_
     return (size_t)(at - text);
 }
 
-/* The class */
-
 /* Checking */
-
-static unsigned int kind_of(PyObject *value)
-{
-    PyTypeObject *type = Py_TYPE(value);
-    return type == &PyLong_Type      ? HOLDS_INT
-           : type == &PyUnicode_Type ? HOLDS_STR
-           : type == &PyFloat_Type   ? HOLDS_FLOAT
-           : type == &PyBool_Type    ? HOLDS_BOOL
-           : type == &PyBytes_Type   ? HOLDS_BYTES
-           : value == Py_None        ? HOLDS_NONE
-                                     : 0;
-}
 
 static int check_field(const struct codec_field *field, PyObject **place)
 {
@@ -404,6 +265,8 @@ int codec_check(const struct message_codec *codec, PyObject *actor)
             return 0;
     return 1;
 }
+
+/* The class */
 
 size_t slot_offset(PyTypeObject *type, const char *name)
 {

@@ -28,6 +28,24 @@ struct message_codec {
     struct codec_field fields[CODEC_FIELDS_MAX];
 };
 
+static inline PyObject **place_of(PyObject *message, const struct codec_field *field)
+{
+    return (PyObject **)((char *)message + field->offset);
+}
+
+/* One of HOLDS_; 0: the value is not plain. */
+static inline unsigned int kind_of(PyObject *value)
+{
+    PyTypeObject *type = Py_TYPE(value);
+    return type == &PyLong_Type      ? HOLDS_INT
+           : type == &PyUnicode_Type ? HOLDS_STR
+           : type == &PyFloat_Type   ? HOLDS_FLOAT
+           : type == &PyBool_Type    ? HOLDS_BOOL
+           : type == &PyBytes_Type   ? HOLDS_BYTES
+           : value == Py_None        ? HOLDS_NONE
+                                     : 0;
+}
+
 /* Where a class keeps the value of a field; 0 with ValueError: it has no such slot. */
 size_t slot_offset(PyTypeObject *type, const char *name);
 

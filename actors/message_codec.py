@@ -42,6 +42,16 @@ def codec_for(cls: type) -> _native.MessageCodec | None:
     return _native.MessageCodec(cls, tuple((name, *holds[name]) for name in order))
 
 
+def row_codec(cls: type) -> _native.MessageCodec | None:
+    """The codec of a class whose instances are nothing but plain values, without lists."""
+    try:
+        hints = get_type_hints(cls, include_extras=True)
+        is_flat = all(kinds_of(hints[field.name]) for field in attrs.fields(cls))
+    except Exception:  # noqa: BLE001 (a type that cannot be evaluated yet is not a plain one)
+        return None
+    return codec_for(cls) if is_flat and not hasattr(cls, "__del__") else None
+
+
 def _described(field: "attrs.Attribute[Any]", hint: Any) -> tuple[Any, ...]:
     """What a field holds, within how many lists, and its default if that is a plain value. Empty:
     C cannot read it."""

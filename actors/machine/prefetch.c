@@ -98,8 +98,14 @@ static void fetch_records(struct lookups *lookups)
 {
     for (struct lookup *lookup = lookups->all; lookup < lookups->all + lookups->count; lookup++)
         lookup->record = hash_table_guess(lookup->table, lookup->hash);
-    for (size_t number = 0; number < lookups->count; number++)
-        __builtin_prefetch(lookups->all[number].record);
+    for (const struct lookup *lookup = lookups->all; lookup < lookups->all + lookups->count; lookup++) {
+        __builtin_prefetch(lookup->record);
+        if (lookup->record && lookup->table->row_bytes) {
+            const char *row = row_of(lookup->table, lookup->record);
+            __builtin_prefetch(row);
+            __builtin_prefetch(row + lookup->table->row_bytes - 1);
+        }
+    }
 }
 
 /* GCC removes the call of a function that only prefetches. */

@@ -16,6 +16,7 @@ from ..app import App
 from ..errors import StrictViolation
 from ..machine_state.state import State
 from ..routes import ActorType, encode_body
+from ..snapshot.round_trip import Places
 from ..table import Table
 
 Touched = tuple[ActorType, bytes]
@@ -82,11 +83,11 @@ def _compare(live: Any, decoded: Any, where: str) -> None:
         raise StrictViolation(f"{where} is {live!r} and comes back as {decoded!r}")
 
 
-def _check_shared(value: Any, where: str, seen: dict[int, str]) -> None:
+def _check_shared(value: Any, where: str, seen: Places) -> None:
     """Refuse one mutable object in two places: a snapshot makes two of it."""
     cls = cast(type[Any], type(value))
     if issubclass(cls, list | dict | Table) or (attrs.has(cls) and not _is_immutable(cls)):
-        first = seen.setdefault(id(value), where)
+        first, _ = seen.setdefault(id(value), (where, value))
         if first != where:
             raise StrictViolation(
                 f"{where} and {first} are one object; it would become two: copy it"

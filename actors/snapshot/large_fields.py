@@ -32,6 +32,8 @@ class LargeField:
 
     path: str
     kind: type
+    # The types of its keys, if it has any, and of its values.
+    hints: tuple[Any, ...]
     find: Callable[[Any], Any]
     # Decode several keys, and several values. A list has no keys.
     decode_keys: Callable[[bytes | memoryview], list[Any]]
@@ -55,6 +57,11 @@ class Part:
     encoded_keys: bytes
     payload: bytes
 
+    @property
+    def count(self) -> int:
+        """How many there are."""
+        return len(self.values)
+
 
 def cuts(cls: type) -> tuple[LargeField, ...]:
     """The fields of this class that may be large."""
@@ -70,7 +77,9 @@ def _cuts(cls: type, prefix: str, above: tuple[type, ...]) -> Iterator[LargeFiel
         kind = get_origin(hint)
         if kind in (dict, Table, list):
             *key, value = get_args(hint)
-            yield LargeField(path, kind, attrgetter(path), decoder(*key), decoder(value))
+            yield LargeField(
+                path, kind, get_args(hint), attrgetter(path), decoder(*key), decoder(value)
+            )
         elif isinstance(hint, type) and attrs.has(hint):
             yield from _cuts(hint, f"{path}.", (*above, cls))
 

@@ -23,6 +23,9 @@ SCALARS = frozenset((int, str, bytes, bool, float, type(None)))
 SHOWN_MAX = 60
 MISSING = object()
 
+Places = dict[int, tuple[str, object]]
+"""Objects with their places, by id. They are kept, since a Table uses its free instances again."""
+
 
 def _references() -> int:
     """What `getrefcount`, called from C, returns for an object in one container and one column."""
@@ -120,11 +123,11 @@ def fault(declared: Any, value: Any, where: str) -> str | None:
     return f"{where} is {shown(value)}, {why}"
 
 
-def shared(value: Any, where: str, seen: dict[int, str]) -> str | None:
+def shared(value: Any, where: str, seen: Places) -> str | None:
     """A sentence on two places that hold one mutable object; None if there are none. `seen`: the
     places so far, by id."""
     if is_mutable(cast(type[Any], type(value))):
-        first = seen.setdefault(id(value), where)
+        first, _ = seen.setdefault(id(value), (where, value))
         if first != where:
             return f"{where} and {first} are one object, which would become two: copy it"
     for part, item, _ in _parts(Any, value):

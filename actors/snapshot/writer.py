@@ -4,6 +4,7 @@ Many actors are encoded at once, and large dicts and lists in them piece by piec
 little memory besides the state. With `verify`, each record is decoded at once by the code that
 restores it, encoded again and compared: the bytes, and the live values with the decoded ones by
 type and identity. A value that would not come back the same is refused, by actor, key and field.
+Plain values in a Table are checked while they are written instead (table_runs.py).
 
 A quarantined actor that would not come back is written as a new one, with or without `verify`: no
 handler will see it again, and only its quarantine matters.
@@ -30,6 +31,7 @@ from .actor_codec import ActorCodec
 from .batching import cut
 from .depth import more_depth
 from .format import Header, Kind
+from .table_runs import Run, runs
 
 
 def empty(limits: Limits) -> State:
@@ -89,6 +91,11 @@ class Actors:
     cuts: list[tuple[bytes, large_fields.LargeField, large_fields.Container]]
     encoded_keys: bytes
     payload: bytes
+
+    @property
+    def count(self) -> int:
+        """How many there are."""
+        return len(self.keys)
 
 
 @define(eq=False)
@@ -192,14 +199,14 @@ class Writer:
         def encode(keys: list[bytes], states: list[Any]) -> Actors:
             return self._encode(stored, keys, states, quarantined)
 
-        for found in cut((instances.keys(), instances.values()), encode):
-            if self.verify:
+        for found in runs(instances, bytes, actor.cls, encode):
+            if self.verify and not isinstance(found, Run):
                 self._verify(stored, found)
             head = records.ACTORS.pack(
-                actor.id, stored.version, len(found.keys), len(found.encoded_keys)
+                actor.id, stored.version, found.count, len(found.encoded_keys)
             )
             yield records.record(Kind.ACTORS, head, found.encoded_keys, found.payload)
-            for key, place, container in found.cuts:
+            for key, place, container in () if isinstance(found, Run) else found.cuts:
                 yield from self._parts(stored, key, place, container, instances[key])
 
     def _encode(
@@ -260,13 +267,17 @@ class Writer:
                 raise self._refusal(stored, [key], [instance], error) from error
 
         path = place.path.encode()
-        for part in cut(large_fields.columns(container), encode):
-            if self.verify:
+        if isinstance(container, Table):
+            parts = runs(container, place.hints[0], place.hints[1], encode)
+        else:
+            parts = cut(large_fields.columns(container), encode)
+        for part in parts:
+            if self.verify and not isinstance(part, Run):
                 self._verify_part(stored, key, place, part, instance)
             head = records.PART.pack(
                 stored.actor.id,
                 stored.version,
-                len(part.values),
+                part.count,
                 len(key),
                 len(path),
                 len(part.encoded_keys),
@@ -320,7 +331,7 @@ class Writer:
 
     def _shared(self) -> tuple[str, tuple[int, bytes]]:
         """Which two actors hold one object, and the second of them."""
-        places: dict[int, str] = {}
+        places: round_trip.Places = {}
         for id, instances in sorted(self.state.actors.items()):
             actor = self.app.actor_types[id]
             for key, instance in instances.items():

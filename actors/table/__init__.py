@@ -7,7 +7,8 @@ and all other values work as well. While a handler runs, the machine has already
 commands name (machine/prefetch.c). In schemas and snapshots a Table is the dict with the same items,
 byte for byte, so a field may change between the two without a new version.
 
-hash_table.c  the records and their index        table.c  the mapping
+hash_table.c  the records and their index        table.c     the mapping
+rows.c        instances of a @state class        encoding.c  its items for a snapshot
 """
 # The views belong to the table, and call its private methods:
 # pyright: reportPrivateUsage=false
@@ -31,7 +32,7 @@ from .. import _native
 K = TypeVar("K", bound=str | bytes | int)
 V = TypeVar("V")
 
-KEYS, VALUES, ITEMS = range(3)
+KEYS, VALUES, ITEMS, PLACES = range(4)
 
 
 class _View:

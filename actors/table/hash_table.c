@@ -142,15 +142,16 @@ static void add_cell(struct hash_table *table, uint64_t hash, uint32_t number)
 
 /* Memory */
 
-static uint32_t capacity_of(const struct hash_table *table) { return (table->mask + 1) / 2; }
-
-static size_t bytes_for(size_t capacity) { return capacity * (2 * sizeof(uint32_t) + sizeof(struct record)); }
+static size_t bytes_for(const struct hash_table *table, size_t capacity)
+{
+    return capacity * (2 * sizeof(uint32_t) + sizeof(struct record) + table->row_bytes);
+}
 
 /* Give an empty table its memory. Much of it is mapped: it then goes back to the system when the table grows, and may
  * lie on huge pages, without which each lookup would also miss the TLB. */
 static int allocate(struct hash_table *table, size_t capacity)
 {
-    size_t bytes = bytes_for(capacity);
+    size_t bytes = bytes_for(table, capacity);
     uint32_t *cells;
     if (bytes < HUGE_PAGE_BYTES) {
         if (!(cells = aligned_alloc(sizeof(struct record), bytes)))
@@ -170,7 +171,7 @@ static int allocate(struct hash_table *table, size_t capacity)
 
 static void release(const struct hash_table *table)
 {
-    size_t bytes = bytes_for(capacity_of(table));
+    size_t bytes = bytes_for(table, capacity_of(table));
     large_tables -= is_large(table);
     large_tables_released += is_large(table);
     if (bytes < HUGE_PAGE_BYTES)
@@ -180,12 +181,12 @@ static void release(const struct hash_table *table)
 }
 
 /* Go on in new memory, without holes and with room for half as many again. */
-static int rebuild(struct hash_table *table)
+static int rebuild(struct hash_table *table, uint32_t row_bytes)
 {
     size_t capacity = RECORDS_LEAST;
     while (capacity <= (size_t)table->count + table->count / 2)
         capacity *= 2;
-    struct hash_table made = {.count = table->count, .changes = table->changes};
+    struct hash_table made = {.count = table->count, .row_bytes = row_bytes, .changes = table->changes};
     if (capacity > RECORDS_MOST || !allocate(&made, capacity))
         return 0;
     for (uint32_t at = table->first; at < table->end;) {
@@ -195,6 +196,8 @@ static int rebuild(struct hash_table *table)
             if (!table->records[at].value)
                 continue;
             made.records[made.end + count] = table->records[at];
+            if (table->row_bytes)
+                memcpy(row_of(&made, &made.records[made.end + count]), row_of(table, &table->records[at]), row_bytes);
             hashes[count] = hash_of(&table->records[at].key);
             __builtin_prefetch(&made.cells[hashes[count++] & made.mask]);
         }
@@ -208,13 +211,15 @@ static int rebuild(struct hash_table *table)
 
 /* Changes */
 
+int hash_table_add_rows(struct hash_table *table, uint32_t row_bytes) { return rebuild(table, row_bytes); }
+
 int hash_table_append(struct hash_table *table, const struct key *key, uint64_t value)
 {
     struct record record = {value, key->stored};
     int is_full = table->end == capacity_of(table) || table->used_cells == capacity_of(table);
     if (!own_key(&record.key))
         return 0;
-    if (is_full && !rebuild(table)) {
+    if (is_full && !rebuild(table, table->row_bytes)) {
         make_hole(&record);
         return 0;
     }

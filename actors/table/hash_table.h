@@ -44,6 +44,7 @@ struct hash_table {
     uint32_t first, end; /* the oldest record, and the place behind the newest */
     uint32_t count;
     uint32_t used_cells; /* with those of removed records */
+    uint32_t row_bytes;  /* further bytes of each record, in an array behind the records */
     uint64_t changes;    /* insertions and removals so far */
 };
 
@@ -54,6 +55,18 @@ extern uint64_t large_tables_released;
 
 static inline int is_large(const struct hash_table *table) { return table->mask >= 2 * TABLE_LARGE; }
 static inline int is_long(const union stored_key *key) { return (key->head & KEY_IS_LONG) == KEY_IS_LONG; }
+static inline uint32_t capacity_of(const struct hash_table *table) { return (table->mask + 1) / 2; }
+
+static inline const uint8_t *key_bytes(const union stored_key *key, size_t *length)
+{
+    *length = is_long(key) ? key->outside.length : key->head & KEY_IS_LONG;
+    return is_long(key) ? key->outside.bytes : key->bytes;
+}
+
+static inline void *row_of(const struct hash_table *table, const struct record *record)
+{
+    return (char *)(table->records + capacity_of(table)) + (size_t)(record - table->records) * table->row_bytes;
+}
 
 /* Draw the secret, so that no client can choose keys that collide. 0: errno says why not. */
 int hash_table_seed(void);
@@ -64,7 +77,9 @@ struct record *hash_table_find(const struct hash_table *table, const struct key 
 /* Append a key that is not there, with a value that is not 0. 0: no memory, and nothing has changed. */
 int hash_table_append(struct hash_table *table, const struct key *key, uint64_t value);
 void hash_table_remove(struct hash_table *table, struct record *record);
-/* Fill an empty table with the same keys and values. 0: no memory, and it stays empty. */
+/* Give each record a row, which moves with it; the table has none so far. 0: no memory, and nothing has changed. */
+int hash_table_add_rows(struct hash_table *table, uint32_t row_bytes);
+/* Fill an empty table with the same keys and values, without rows. 0: no memory, and it stays empty. */
 int hash_table_copy(struct hash_table *copy, const struct hash_table *table);
 void hash_table_clear(struct hash_table *table);
 /* The record that most likely has this hash, by the index alone; NULL: none has. The table must have cells. */

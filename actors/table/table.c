@@ -5,8 +5,10 @@
  */
 #include "table.h"
 
+#include "rows.h"
+
 enum { EXTEND_AHEAD = 32 };
-enum { KEYS, VALUES, ITEMS };
+enum { KEYS, VALUES, ITEMS, PLACES };
 
 /* Keys and values */
 
@@ -48,13 +50,13 @@ static inline int key_of(PyObject *object, struct key *key, PyObject **new_text)
 
 PyObject *key_object(const union stored_key *key)
 {
-    const char *bytes = (const char *)(is_long(key) ? key->outside.bytes : key->bytes);
-    Py_ssize_t length = is_long(key) ? (Py_ssize_t)key->outside.length : key->head & KEY_IS_LONG;
+    size_t length;
+    const char *bytes = (const char *)key_bytes(key, &length);
     switch (key->head >> KEY_KIND_SHIFT) {
     case KEY_STR:
-        return PyUnicode_DecodeUTF8(bytes, length, NULL);
+        return PyUnicode_DecodeUTF8(bytes, (Py_ssize_t)length, NULL);
     case KEY_BYTES:
-        return PyBytes_FromStringAndSize(bytes, length);
+        return PyBytes_FromStringAndSize(bytes, (Py_ssize_t)length);
     case KEY_INT:
         return PyLong_FromLongLong((int64_t)key->words[0]);
     default:
@@ -76,15 +78,24 @@ static uint64_t keep_value(PyObject *self, PyObject *object)
 
 static void release_value(PyObject *self, uint64_t value)
 {
-    if (object_in(value)) {
-        ((struct table *)self)->objects--;
-        Py_DECREF(object_in(value));
-    }
+    ((struct table *)self)->objects -= !(value & 1);
+    Py_XDECREF(object_in(value));
 }
 
-static PyObject *value_object(uint64_t value)
+/* The value of a record that is about to lose it, for `release_value`. */
+static uint64_t take_value(PyObject *self, const struct record *record)
 {
-    return value & 1 ? PyLong_FromLongLong((int64_t)value >> 1) : Py_NewRef(object_in(value));
+    if (is_row(record->value))
+        rows_release((struct table *)self, record);
+    return record->value;
+}
+
+static inline PyObject *value_object(PyObject *self, struct record *record)
+{
+    struct table *table = (struct table *)self;
+    if (record->value & 1)
+        return PyLong_FromLongLong((int64_t)record->value >> 1);
+    return table->rows ? rows_read(table, record) : Py_NewRef(object_in(record->value));
 }
 
 /* The mapping */
@@ -110,8 +121,8 @@ static PyObject *raise_missing(PyObject *key)
 
 PyObject *table_value(PyObject *table, PyObject *key)
 {
-    const struct record *record = find(table, key);
-    return record ? value_object(record->value) : NULL;
+    struct record *record = find(table, key);
+    return record ? value_object(table, record) : NULL;
 }
 
 static PyObject *table_subscript(PyObject *self, PyObject *key)
@@ -132,7 +143,7 @@ static PyObject *table_get(PyObject *self, PyObject *const *arguments, Py_ssize_
 
 static void remove_record(PyObject *self, struct record *record)
 {
-    uint64_t value = record->value;
+    uint64_t value = take_value(self, record);
     hash_table_remove(items_of(self), record);
     release_value(self, value);
 }
@@ -159,7 +170,7 @@ static PyObject *table_pop(PyObject *self, PyObject *const *arguments, Py_ssize_
     struct record *record = find(self, arguments[0]);
     if (!record)
         return count == 2 && !PyErr_Occurred() ? Py_NewRef(arguments[1]) : raise_missing(arguments[0]);
-    PyObject *new_value = value_object(record->value);
+    PyObject *new_value = value_object(self, record);
     if (new_value)
         remove_record(self, record);
     return new_value;
@@ -167,16 +178,23 @@ static PyObject *table_pop(PyObject *self, PyObject *const *arguments, Py_ssize_
 
 static int set_value(PyObject *self, const struct key *key, PyObject *object)
 {
-    struct record *record = hash_table_find(items_of(self), key);
+    struct table *table = (struct table *)self;
+    struct record *record = hash_table_find(&table->items, key);
     uint64_t value = keep_value(self, object);
     if (record) {
-        uint64_t before = record->value;
+        uint64_t before = take_value(self, record);
         record->value = value;
+        if (table->rows)
+            rows_written(table, record);
         release_value(self, before);
-    } else if (!hash_table_append(items_of(self), key, value)) {
+    } else if (!hash_table_append(&table->items, key, value)) {
         release_value(self, value);
         PyErr_NoMemory();
         return 0;
+    } else if (table->rows) {
+        rows_written(table, &table->items.records[table->items.end - 1]);
+    } else {
+        rows_consider(table, object);
     }
     return 1;
 }
@@ -206,6 +224,9 @@ static PyObject *table_extend(PyObject *self, PyObject *arguments)
     Py_ssize_t count = PyTuple_Size(keys);
     if (count != PyTuple_Size(values))
         return PyErr_Format(PyExc_ValueError, "there are not as many keys as values");
+    /* A snapshot is read in batches, and the last one was still in use when it was added. */
+    if (((struct table *)self)->rows)
+        rows_pack((struct table *)self, 2 * (size_t)count);
     for (Py_ssize_t at = 0; at < count; at++) {
         if (is_large(items) && at + EXTEND_AHEAD < count) {
             struct key ahead;
@@ -229,11 +250,13 @@ PyObject *table_copy(PyObject *self, PyObject *unused)
     struct table *copy = new_instance(Py_TYPE(self));
     if (!copy)
         return NULL;
-    if (!hash_table_copy(&copy->items, items_of(self))) {
+    /* Both tables are to hold the same objects, as two dicts would. */
+    struct table *table = (struct table *)self;
+    if ((table->rows && !rows_unpack(table)) || !hash_table_copy(&copy->items, &table->items)) {
         Py_DECREF((PyObject *)copy);
         return PyErr_NoMemory();
     }
-    copy->objects = ((struct table *)self)->objects;
+    copy->objects = table->objects;
     for (uint32_t at = copy->items.first; copy->objects && at < copy->items.end; at++)
         Py_XINCREF(object_in(copy->items.records[at].value));
     return (PyObject *)copy;
@@ -243,6 +266,8 @@ static int table_traverse(PyObject *self, visitproc visit, void *arg)
 {
     const struct table *table = (struct table *)self;
     Py_VISIT(Py_TYPE(self));
+    if (table->rows)
+        Py_VISIT((PyObject *)table->rows->codec);
     for (uint32_t at = table->items.first; table->objects && at < table->items.end; at++)
         Py_VISIT(object_in(table->items.records[at].value));
     return 0;
@@ -252,11 +277,17 @@ static int table_clear(PyObject *self)
 {
     struct table *table = (struct table *)self;
     struct hash_table before = table->items;
+    for (uint32_t at = before.first; table->rows && at < before.end; at++)
+        take_value(self, &before.records[at]);
+    PyObject *codec = table->rows ? (PyObject *)table->rows->codec : NULL;
+    free(table->rows);
+    table->rows = NULL;
     table->items = (struct hash_table){.changes = before.changes + (before.count != 0)};
     table->objects = 0;
     for (uint32_t at = before.first; at < before.end; at++)
         Py_XDECREF(object_in(before.records[at].value));
     hash_table_clear(&before);
+    Py_XDECREF(codec);
     return 0;
 }
 
@@ -284,26 +315,29 @@ struct iterator {
     int step, part;
 };
 
-static PyObject *iterator_over(PyObject *table, int part, int backwards)
+static PyObject *iterator_over(PyObject *table, int part, int backwards, uint32_t place)
 {
     struct iterator *iterator = new_instance(table_iterator_type);
     if (iterator) {
         const struct hash_table *items = items_of(table);
         iterator->table = Py_NewRef(table);
         iterator->changes = items->changes;
-        iterator->at = backwards ? (int64_t)items->end - 1 : items->first;
+        iterator->at = backwards ? (int64_t)items->end - 1 : place > items->first ? place : items->first;
         iterator->step = backwards ? -1 : 1;
         iterator->part = part;
     }
     return (PyObject *)iterator;
 }
 
-static PyObject *table_iter(PyObject *self) { return iterator_over(self, KEYS, 0); }
+static PyObject *table_iter(PyObject *self) { return iterator_over(self, KEYS, 0, 0); }
 
 static PyObject *table_walk(PyObject *self, PyObject *arguments)
 {
     int part, backwards;
-    return PyArg_ParseTuple(arguments, "ip", &part, &backwards) ? iterator_over(self, part, backwards) : NULL;
+    unsigned int place = 0;
+    if (!PyArg_ParseTuple(arguments, "ip|I", &part, &backwards, &place))
+        return NULL;
+    return iterator_over(self, part, backwards, place);
 }
 
 static PyObject *iterator_next(PyObject *self)
@@ -316,16 +350,18 @@ static PyObject *iterator_next(PyObject *self)
     if (items->changes != iterator->changes)
         return PyErr_Format(PyExc_RuntimeError, "keys of a Table were added or removed during iteration");
     while (iterator->at >= items->first && iterator->at < items->end) {
-        const struct record *record = &items->records[iterator->at];
+        struct record *record = &items->records[iterator->at];
         iterator->at += iterator->step;
         if (!record->value)
             continue;
         if (iterator->part == VALUES)
-            return value_object(record->value);
+            return value_object(iterator->table, record);
+        if (iterator->part == PLACES)
+            return PyLong_FromSsize_t(record - items->records);
         PyObject *new_key = key_object(&record->key);
         if (!new_key || iterator->part == KEYS)
             return new_key;
-        PyObject *new_value = value_object(record->value);
+        PyObject *new_value = value_object(iterator->table, record);
         PyObject *new_item = new_value ? PyTuple_Pack(2, new_key, new_value) : NULL;
         Py_DECREF(new_key);
         Py_XDECREF(new_value);
@@ -357,7 +393,8 @@ static PyMethodDef methods[] = {
     {"copy", table_copy, METH_NOARGS, "A table with the same keys and the same values."},
     {"clear", table_clear_method, METH_NOARGS, "Remove all keys."},
     {"_extend", table_extend, METH_VARARGS, "(keys, values): set them all."},
-    {"_walk", table_walk, METH_VARARGS, "(0 for keys, 1 for values, 2 for items; backwards): an iterator."},
+    {"_walk", table_walk, METH_VARARGS, "(0 for keys, 1 for values, 2 for items, 3 for places; backwards[, first place])."},
+    {"_encode", table_encode, METH_VARARGS, "(first place, count, most bytes, keys, values, codec): see encoding.c."},
     {NULL, NULL, 0, NULL},
 };
 

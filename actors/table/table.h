@@ -9,11 +9,16 @@ enum { KEY_STR, KEY_BYTES, KEY_INT, KEY_LARGE_INT };
 struct table {
     PyObject_HEAD
     struct hash_table items;
-    size_t objects; /* how many values are references */
+    size_t objects;    /* how many values are references or rows */
+    struct rows *rows; /* rows.h; NULL: there are none */
 };
 
-/* A value is an integer of 63 bits with a 1 behind it, or a reference to any other object. NULL: it is no reference. */
-static inline PyObject *object_in(uint64_t value) { return value & 1 ? NULL : (PyObject *)(uintptr_t)value; }
+/* The last bits of a value say what it is. 1: an integer of 63 bits. 10: the record's row holds it. 00: a reference. */
+enum { VALUE_TAG = 3, VALUE_IS_ROW = 2 };
+
+static inline int is_row(uint64_t value) { return (value & VALUE_TAG) == VALUE_IS_ROW; }
+/* NULL: it is no reference. */
+static inline PyObject *object_in(uint64_t value) { return value & VALUE_TAG ? NULL : (PyObject *)(uintptr_t)value; }
 
 static inline struct hash_table *items_of(PyObject *table) { return &((struct table *)table)->items; }
 
@@ -30,6 +35,8 @@ static inline PyObject *table_object(PyObject *table, const uint8_t *bytes, uint
 PyObject *table_value(PyObject *table, PyObject *key);
 PyObject *key_object(const union stored_key *key);
 PyObject *table_copy(PyObject *table, PyObject *unused);
+/* encoding.c */
+PyObject *table_encode(PyObject *table, PyObject *arguments);
 
 extern PyTypeObject *table_type, *table_iterator_type;
 extern PyType_Spec table_spec, table_iterator_spec;

@@ -1,0 +1,136 @@
+/* Writes plain values with the bytes that msgspec gives them.
+ *
+ * Each function writes at `*at` and moves it on. It returns 0, without an exception, if there is no room before `end`
+ * or the value is unusual; the caller then leaves everything to msgspec.
+ */
+#pragma once
+#include "message_codec.h"
+
+/* Where the next bytes go; NULL: there is no room for them. */
+static inline uint8_t *room(uint8_t **at, const uint8_t *end, size_t bytes)
+{
+    if ((size_t)(end - *at) < bytes)
+        return NULL;
+    *at += bytes;
+    return *at - bytes;
+}
+
+static inline int write_number(uint8_t **at, const uint8_t *end, uint8_t head, uint64_t number, size_t bytes)
+{
+    uint8_t *place = room(at, end, 1 + bytes);
+    if (!place)
+        return 0;
+    place[0] = head;
+    for (size_t byte = 0; byte < bytes; byte++)
+        place[bytes - byte] = (uint8_t)(number >> 8 * byte);
+    return 1;
+}
+
+static inline int write_positive(uint8_t **at, const uint8_t *end, uint64_t number)
+{
+    if (number < 1 << 7)
+        return write_number(at, end, (uint8_t)number, 0, 0);
+    if (number <= UINT8_MAX)
+        return write_number(at, end, 0xcc, number, 1);
+    if (number <= UINT16_MAX)
+        return write_number(at, end, 0xcd, number, 2);
+    if (number <= UINT32_MAX)
+        return write_number(at, end, 0xce, number, 4);
+    return write_number(at, end, 0xcf, number, 8);
+}
+
+static inline int write_negative(uint8_t **at, const uint8_t *end, int64_t number)
+{
+    if (number >= -32)
+        return write_number(at, end, (uint8_t)number, 0, 0);
+    if (number >= INT8_MIN)
+        return write_number(at, end, 0xd0, (uint64_t)number, 1);
+    if (number >= INT16_MIN)
+        return write_number(at, end, 0xd1, (uint64_t)number, 2);
+    if (number >= INT32_MIN)
+        return write_number(at, end, 0xd2, (uint64_t)number, 4);
+    return write_number(at, end, 0xd3, (uint64_t)number, 8);
+}
+
+static inline int write_int(uint8_t **at, const uint8_t *end, int64_t number)
+{
+    return number < 0 ? write_negative(at, end, number) : write_positive(at, end, (uint64_t)number);
+}
+
+static inline int write_run(uint8_t **at, const uint8_t *end, const uint8_t *run, size_t length)
+{
+    uint8_t *place = room(at, end, length);
+    if (place)
+        memcpy(place, run, length);
+    return place != NULL;
+}
+
+/* The head of a str or bytes: its length has one byte behind `head`, or two behind the next head. */
+static inline int write_length(uint8_t **at, const uint8_t *end, uint8_t head, size_t length)
+{
+    return length <= UINT8_MAX ? write_number(at, end, head, length, 1)
+                               : length <= UINT16_MAX && write_number(at, end, head + 1, length, 2);
+}
+
+static inline int write_str(uint8_t **at, const uint8_t *end, const void *text, size_t length)
+{
+    int has_head = length < 32 ? write_number(at, end, (uint8_t)(0xa0 | length), 0, 0) : write_length(at, end, 0xd9, length);
+    return has_head && write_run(at, end, text, length);
+}
+
+static inline int write_bytes(uint8_t **at, const uint8_t *end, const void *bytes, size_t length)
+{
+    return write_length(at, end, 0xc4, length) && write_run(at, end, bytes, length);
+}
+
+static inline int write_float(uint8_t **at, const uint8_t *end, double number)
+{
+    uint64_t bits;
+    memcpy(&bits, &number, sizeof bits);
+    return write_number(at, end, 0xcb, bits, 8);
+}
+
+static inline int write_array_head(uint8_t **at, const uint8_t *end, size_t count)
+{
+    return count < 16 ? write_number(at, end, (uint8_t)(0x90 | count), 0, 0)
+                      : count <= UINT16_MAX && write_number(at, end, 0xdc, count, 2);
+}
+
+/* By the class that the value has, as msgspec does, and not by what its field promises. */
+static inline int write_value(uint8_t **at, const uint8_t *end, PyObject *value)
+{
+    switch (value ? kind_of(value) : 0) {
+    case HOLDS_INT: {
+        int overflow;
+        int64_t number = PyLong_AsLongLongAndOverflow(value, &overflow);
+        return !overflow && write_int(at, end, number);
+    }
+    case HOLDS_STR: {
+        Py_ssize_t length;
+        const char *text = PyUnicode_AsUTF8AndSize(value, &length);
+        if (!text)
+            PyErr_Clear(); /* msgspec raises this error again */
+        return text && write_str(at, end, text, (size_t)length);
+    }
+    case HOLDS_NONE:
+        return write_number(at, end, 0xc0, 0, 0);
+    case HOLDS_BOOL:
+        return write_number(at, end, value == Py_True ? 0xc3 : 0xc2, 0, 0);
+    case HOLDS_FLOAT:
+        return write_float(at, end, PyFloat_AsDouble(value));
+    case HOLDS_BYTES:
+        return write_bytes(at, end, PyBytes_AsString(value), (size_t)Py_SIZE(value));
+    default:
+        return 0;
+    }
+}
+
+/* A copy of fixed length needs no call. */
+static inline int write_name(uint8_t **at, const uint8_t *end, const struct codec_field *field)
+{
+    if ((size_t)(end - *at) < sizeof field->name)
+        return 0;
+    memcpy(*at, field->name, sizeof field->name - 1);
+    *at += field->name_bytes;
+    return 1;
+}

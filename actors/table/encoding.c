@@ -1,0 +1,98 @@
+/* Writes a run of a table's keys and values for a snapshot, as two msgpack arrays, from where they lie.
+ *
+ * It makes no objects and counts no references, so a forked child keeps sharing the pages with its parent. It writes
+ * only values of exactly the declared types that nobody else can change, so what it writes needs no round trip as
+ * proof. A run with anything else is left to snapshot/writer.py.
+ */
+#include "../msgpack_writer.h"
+#include "rows.h"
+
+enum { OBJECTS_AHEAD = 16 };
+
+struct declared {
+    unsigned int keys, values;         /* sets of HOLDS_ */
+    const struct message_codec *codec; /* for values that are instances; or NULL */
+};
+
+static int write_key(uint8_t **at, const uint8_t *end, const union stored_key *key, unsigned int holds)
+{
+    size_t length;
+    const uint8_t *bytes = key_bytes(key, &length);
+    switch (key->head >> KEY_KIND_SHIFT) {
+    case KEY_STR:
+        return holds & HOLDS_STR && write_str(at, end, bytes, length);
+    case KEY_BYTES:
+        return holds & HOLDS_BYTES && write_bytes(at, end, bytes, length);
+    case KEY_INT:
+        return holds & HOLDS_INT && write_int(at, end, (int64_t)key->words[0]);
+    default:
+        return 0;
+    }
+}
+
+static int write_field(uint8_t **at, const uint8_t *end, union row_field field, unsigned int kind, unsigned int holds)
+{
+    if (kind == FIELD_INT)
+        return holds & HOLDS_INT && write_int(at, end, field.integer);
+    if (kind == FIELD_FLOAT)
+        return holds & HOLDS_FLOAT && write_float(at, end, field.real);
+    return field.object && holds & kind_of(field.object) && write_value(at, end, field.object);
+}
+
+/* An instance, or the row that stands for it. */
+static int write_instance(uint8_t **at, const uint8_t *end, const struct table *table, const struct record *record,
+                          const struct message_codec *codec)
+{
+    PyObject *instance = object_in(record->value);
+    if (instance ? Py_TYPE(instance) != codec->type || Py_REFCNT(instance) != 1 : table->rows->codec != codec)
+        return 0;
+    const union row_field *row = row_of(&table->items, record);
+    int done = write_number(at, end, (uint8_t)(0x80 | codec->count), 0, 0);
+    for (size_t number = 0; done && number < codec->count; number++) {
+        const struct codec_field *field = &codec->fields[number];
+        done = write_name(at, end, field) &&
+               (instance ? write_field(at, end, (union row_field){*place_of(instance, field)}, FIELD_OBJECT, field->holds)
+                         : write_field(at, end, row[number], field_kind(record->value, number), field->holds));
+    }
+    return done;
+}
+
+static int write_record_value(uint8_t **at, const uint8_t *end, const struct table *table, const struct record *record,
+                              const struct declared *declared)
+{
+    if (record->value & 1)
+        return write_field(at, end, (union row_field){.integer = (int64_t)record->value >> 1}, FIELD_INT, declared->values);
+    if (declared->codec)
+        return write_instance(at, end, table, record, declared->codec);
+    return write_field(at, end, (union row_field){object_in(record->value)}, FIELD_OBJECT, declared->values);
+}
+
+PyObject *table_encode(PyObject *self, PyObject *arguments)
+{
+    const struct table *table = (struct table *)self;
+    struct declared declared;
+    unsigned int place, count, bytes_max;
+    PyObject *codec;
+    if (!PyArg_ParseTuple(arguments, "IIIIIO", &place, &count, &bytes_max, &declared.keys, &declared.values, &codec))
+        return NULL;
+    declared.codec = Py_TYPE(codec) == message_codec_type ? (struct message_codec *)codec : NULL;
+    uint8_t *keys = malloc(2 * (size_t)bytes_max);
+    if (!keys)
+        return PyErr_NoMemory();
+    uint8_t *values = keys + bytes_max, *end = values + bytes_max, *key_at = keys, *value_at = values;
+    int done = write_array_head(&key_at, values, count) && write_array_head(&value_at, end, count);
+    for (; done && count && place < table->items.end; place++) {
+        const struct record *record = &table->items.records[place];
+        if (place + OBJECTS_AHEAD < table->items.end && object_in(record[OBJECTS_AHEAD].value))
+            __builtin_prefetch(object_in(record[OBJECTS_AHEAD].value));
+        if (!record->value)
+            continue;
+        done = write_key(&key_at, values, &record->key, declared.keys) &&
+               write_record_value(&value_at, end, table, record, &declared);
+        count--;
+    }
+    PyObject *new_pair =
+        done && !count ? Py_BuildValue("y#y#", keys, key_at - keys, values, value_at - values) : Py_NewRef(Py_None);
+    free(keys);
+    return new_pair;
+}

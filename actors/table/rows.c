@@ -1,0 +1,167 @@
+/* See rows.h. */
+#include "rows.h"
+
+#include <math.h>
+
+/* Fewer objects than ROWS_LEAST stay in the processor's cache, and are faster than rows. */
+enum { ROWS_LEAST = 32768, CONSIDER_EVERY = 4096, SWEEP_STEPS = 2, SWEEP_FROM_ONE_IN = 16 };
+
+/* Returns the instance without its fields, as a new reference; NULL: the value stays as it is. */
+static PyObject *pack(struct table *table, uint32_t place)
+{
+    if (place < table->items.first || place >= table->items.end)
+        return NULL;
+    const struct message_codec *codec = table->rows->codec;
+    struct record *record = &table->items.records[place];
+    PyObject *instance = object_in(record->value);
+    if (!instance || Py_TYPE(instance) != codec->type || Py_REFCNT(instance) != 1)
+        return NULL;
+    union row_field *row = row_of(&table->items, record);
+    uint64_t value = VALUE_IS_ROW;
+    for (size_t at = 0; at < codec->count; at++) {
+        PyObject *field = *place_of(instance, &codec->fields[at]);
+        unsigned int kind = field ? kind_of(field) : 0;
+        if (!kind)
+            return NULL;
+        int stays_object = 1;
+        if (kind == HOLDS_INT)
+            row[at].integer = PyLong_AsLongLongAndOverflow(field, &stays_object);
+        else if (kind == HOLDS_FLOAT) /* lists and tuples compare a NaN by its identity */
+            stays_object = isnan(row[at].real = PyFloat_AsDouble(field));
+        if (stays_object)
+            row[at].object = field;
+        else
+            value |= (uint64_t)(kind == HOLDS_INT ? FIELD_INT : FIELD_FLOAT) << 2 * (at + 1);
+    }
+    for (size_t at = 0; at < codec->count; at++) {
+        PyObject **field = place_of(instance, &codec->fields[at]);
+        if (field_kind(value, at) != FIELD_OBJECT)
+            Py_DECREF(*field);
+        *field = NULL;
+    }
+    record->value = value;
+    table->rows->count++;
+    return instance;
+}
+
+static PyObject *empty_instance(PyTypeObject *class)
+{
+    /* A collection could run a finalizer that changes the table. */
+    int was_collecting = PyGC_Disable();
+    PyObject *new_empty = PyType_GenericAlloc(class, 0);
+    if (was_collecting)
+        PyGC_Enable();
+    return new_empty;
+}
+
+/* Takes what `pack` has returned. 0: no memory, and the row stays. */
+static int unpack(struct table *table, struct record *record, PyObject *new_empty)
+{
+    const struct message_codec *codec = table->rows->codec;
+    const union row_field *row = row_of(&table->items, record);
+    PyObject *instance = new_empty ? new_empty : empty_instance(codec->type);
+    for (size_t at = 0; instance && at < codec->count; at++) {
+        unsigned int kind = field_kind(record->value, at);
+        if (kind == FIELD_OBJECT)
+            continue;
+        PyObject *new_number = kind == FIELD_INT ? PyLong_FromLongLong(row[at].integer) : PyFloat_FromDouble(row[at].real);
+        if (!(*place_of(instance, &codec->fields[at]) = new_number))
+            Py_CLEAR(instance);
+    }
+    if (!instance)
+        return 0;
+    for (size_t at = 0; at < codec->count; at++)
+        if (field_kind(record->value, at) == FIELD_OBJECT) /* `pack` will read its class */
+            __builtin_prefetch(*place_of(instance, &codec->fields[at]) = row[at].object);
+    record->value = (uintptr_t)instance;
+    table->rows->count--;
+    return 1;
+}
+
+/* Note a record as the newest, and pack the oldest. */
+static PyObject *take_turn(struct table *table, const struct record *record)
+{
+    uint32_t *recent = &table->rows->recent[table->rows->turn++ % ROWS_RECENT], oldest = *recent;
+    *recent = (uint32_t)(record - table->items.records);
+    return pack(table, oldest);
+}
+
+/* After `sorted(table.values())`, for one, all values are objects. Each later access packs a few. */
+static void sweep(struct table *table)
+{
+    struct rows *rows = table->rows;
+    if (table->objects - rows->count <= ROWS_RECENT + table->objects / SWEEP_FROM_ONE_IN)
+        return;
+    if (rows->sweep < table->items.first || rows->sweep >= table->items.end)
+        rows->sweep = table->items.first;
+    for (int step = 0; step < SWEEP_STEPS; step++)
+        Py_XDECREF(pack(table, rows->sweep++));
+}
+
+PyObject *rows_read(struct table *table, struct record *record)
+{
+    sweep(table);
+    if (is_row(record->value) && !unpack(table, record, take_turn(table, record)))
+        return NULL;
+    return Py_NewRef(object_in(record->value));
+}
+
+void rows_written(struct table *table, const struct record *record)
+{
+    sweep(table);
+    Py_XDECREF(take_turn(table, record));
+}
+
+void rows_pack(struct table *table, size_t count)
+{
+    for (uint32_t at = table->items.end; count && at > table->items.first; count--)
+        Py_XDECREF(pack(table, --at));
+}
+
+int rows_unpack(struct table *table)
+{
+    for (uint32_t at = table->items.first; at < table->items.end; at++)
+        if (is_row(table->items.records[at].value) && !unpack(table, &table->items.records[at], NULL))
+            return 0;
+    return 1;
+}
+
+void rows_release(struct table *table, const struct record *record)
+{
+    const union row_field *row = row_of(&table->items, record);
+    for (size_t at = 0; at < table->rows->codec->count; at++)
+        if (field_kind(record->value, at) == FIELD_OBJECT)
+            Py_DECREF(row[at].object);
+    table->rows->count--;
+}
+
+/* What @state has noted for this very class, as a new reference; NULL, without an exception: nothing. */
+static struct message_codec *codec_of(PyTypeObject *class)
+{
+    if (!PyType_CheckExact((PyObject *)class))
+        return NULL;
+    int was_collecting = PyGC_Disable();
+    PyObject *new_codec = PyObject_GetAttrString((PyObject *)class, "__row_codec__");
+    PyErr_Clear();
+    if (was_collecting)
+        PyGC_Enable();
+    if (new_codec && (Py_TYPE(new_codec) != message_codec_type || ((struct message_codec *)new_codec)->type != class))
+        Py_CLEAR(new_codec);
+    return (struct message_codec *)new_codec;
+}
+
+void rows_consider(struct table *table, PyObject *value)
+{
+    if (table->objects < ROWS_LEAST || table->items.end % CONSIDER_EVERY)
+        return;
+    struct message_codec *new_codec = codec_of(Py_TYPE(value));
+    struct rows *rows = new_codec ? calloc(1, sizeof *rows) : NULL;
+    if (!rows || !hash_table_add_rows(&table->items, (uint32_t)(new_codec->count * sizeof(union row_field)))) {
+        free(rows);
+        Py_XDECREF((PyObject *)new_codec);
+        return;
+    }
+    rows->codec = new_codec;
+    table->rows = rows;
+    rows_pack(table, table->items.count);
+}
