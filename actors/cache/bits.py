@@ -107,7 +107,7 @@ def bitpos(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
     text = _text(space, arguments[1], now_ms)
     if text is None:
         return resp.WRONG_TYPE
-    if not text:
+    if not space.has(arguments[1], now_ms):
         return resp.integer(-bit)
     found = _bit_range(arguments[3:], len(text))
     if isinstance(found, bytes):

@@ -106,13 +106,13 @@ def restore(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
         return resp.NOT_INTEGER
     if ttl_ms < 0:
         return resp.error(b"Invalid TTL value, must be >= 0")
-    deadline_ms = ttl_ms if b"ABSTTL" in options else now_ms + ttl_ms
-    if deadline_ms > INT64_MAX:
-        return resp.bad_expiry(arguments[0])
     try:
         value = _value_of(dumped)
     except _Unreadable as error:
         return error.args[0]
+    deadline_ms = ttl_ms if b"ABSTTL" in options else now_ms + ttl_ms
+    if deadline_ms > INT64_MAX:
+        return resp.bad_expiry(arguments[0])
     if exists:
         space.remove(key)
     elif not space.has_room():

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any, cast
 
 import pytest
-from hypothesis import HealthCheck, given, settings
+from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 from replica import DEADLINE_S
 from resp_client import RespClient, encoded, replies_in, started_redis
@@ -143,6 +143,8 @@ def milliseconds(replied: bytes) -> int:
     max_examples=400, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture]
 )
 @given(st.lists(commands(), min_size=1, max_size=40))
+@example([[b"RESTORE", b"a", b"9223372036854775807", b""]])
+@example([[b"SET", b"a", b""], [b"BITPOS", b"a", b"0"], [b"BITPOS", b"a", b"1", b"x"]])
 def test_every_reply_is_that_of_redis(redis_port: int, sequence: list[list[bytes]]) -> None:
     sequence = [words for words in sequence if words[0].upper() != b"SELECT" or words[1:] == [b"0"]]
     store = Cache()

@@ -117,7 +117,7 @@ SHIPPED_CODE = {
     "ledger": "7ebc67f4579cd0bd",
     "tickets": "8945ee1aadf621d1",
     "exchange": "9766770dc684ca17",
-    "cache": "751686e97b08efcc",
+    "cache": "3a07d761bcfc6e7e",
 }
 
 
