@@ -79,3 +79,17 @@ void end_instance(PyObject *self)
     release(self);
     Py_DECREF(type);
 }
+
+PyObject *pack_arguments(PyObject *first, PyObject *const *arguments, Py_ssize_t count, PyObject *names,
+                         PyObject **new_named)
+{
+    Py_ssize_t before = first != NULL;
+    *new_named = names ? PyDict_New() : NULL;
+    PyObject *new_arguments = !names || *new_named ? PyTuple_New(before + count) : NULL;
+    for (Py_ssize_t at = 0; new_arguments && at < before + count; at++)
+        PyTuple_SetItem(new_arguments, at, Py_NewRef(at < before ? first : arguments[at - before]));
+    for (Py_ssize_t at = 0; new_arguments && names && at < PyTuple_Size(names); at++)
+        if (PyDict_SetItem(*new_named, PyTuple_GetItem(names, at), arguments[count + at]) < 0)
+            Py_CLEAR(new_arguments);
+    return new_arguments;
+}

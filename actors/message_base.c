@@ -93,13 +93,7 @@ static int message_init(PyObject *self, PyObject *arguments, PyObject *names)
 /* What Python does when a class is called: __new__, then __init__. */
 static PyObject *call_as_type(PyObject *type, PyObject *const *arguments, Py_ssize_t count, PyObject *names)
 {
-    PyObject *new_named = names ? PyDict_New() : NULL;
-    PyObject *new_arguments = !names || new_named ? PyTuple_New(count) : NULL;
-    for (Py_ssize_t at = 0; new_arguments && at < count; at++)
-        PyTuple_SetItem(new_arguments, at, Py_NewRef(arguments[at]));
-    for (Py_ssize_t at = 0; new_arguments && names && at < PyTuple_Size(names); at++)
-        if (PyDict_SetItem(new_named, PyTuple_GetItem(names, at), arguments[count + at]) < 0)
-            Py_CLEAR(new_arguments);
+    PyObject *new_named, *new_arguments = pack_arguments(NULL, arguments, count, names, &new_named);
     ternaryfunc call = (ternaryfunc)PyType_GetSlot(&PyType_Type, Py_tp_call);
     PyObject *new_message = new_arguments ? call(type, new_arguments, new_named) : NULL;
     Py_XDECREF(new_arguments);

@@ -88,6 +88,10 @@ const uint8_t *slot_of(PyObject *object, size_t head_bytes, size_t *length);
 int fifo_append(struct fifo *fifo, const uint8_t *slot, size_t length);
 /* The slots of a fifo as a list of bytes. */
 PyObject *fifo_list(const struct fifo *fifo);
+/* The arguments of a vectorcall as a tuple, behind `first` if that is given, and a dict if there are names. The caller
+ * releases `*new_named` also after a failure. */
+PyObject *pack_arguments(PyObject *first, PyObject *const *arguments, Py_ssize_t count, PyObject *names,
+                         PyObject **new_named);
 /* An instance with zeros for its fields. */
 void *new_instance(PyTypeObject *type);
 void end_instance(PyObject *self);

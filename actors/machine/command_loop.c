@@ -77,8 +77,10 @@ static int apply_slots(struct command_loop *self, struct execution *execution, c
                        PyObject *skips)
 {
     self->context_target = NULL; /* timers and queries may have changed the context since */
-    struct prefetch ahead = {0};
+    struct prefetch ahead;
     int fetches = large_tables != 0;
+    if (fetches)
+        ahead = (struct prefetch){0};
     for (size_t at = 0; at < bytes; execution->ordinal++) {
         if (fetches && execution->ordinal % PREFETCH_COMMANDS == 0)
             prefetch(self, &ahead, slots, bytes);

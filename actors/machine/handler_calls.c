@@ -88,13 +88,8 @@ static PyObject *substitute(struct intercepted *function, PyObject *self, PyObje
                             PyObject *names)
 {
     PyObject *new_original = PyCFunction_New(&function->original, self);
-    PyObject *new_named = new_original ? PyDict_New() : NULL;
-    PyObject *new_arguments = new_named ? PyTuple_New(1 + count) : NULL;
-    for (Py_ssize_t at = 0; new_arguments && at <= count; at++)
-        PyTuple_SetItem(new_arguments, at, Py_NewRef(at ? arguments[at - 1] : new_original));
-    for (Py_ssize_t at = 0; new_arguments && names && at < PyTuple_Size(names); at++)
-        if (PyDict_SetItem(new_named, PyTuple_GetItem(names, at), arguments[count + at]) < 0)
-            Py_CLEAR(new_arguments);
+    PyObject *new_named = NULL;
+    PyObject *new_arguments = new_original ? pack_arguments(new_original, arguments, count, names, &new_named) : NULL;
     PyObject *new_result = call_plainly(function->substitute, new_arguments, new_named);
     Py_XDECREF(new_named);
     Py_XDECREF(new_original);

@@ -14,8 +14,6 @@
 
 enum { BLOCK_BYTES = 4096 }; /* as in records.py */
 
-static void put_u64(uint8_t *at, uint64_t value) { memcpy(at, &value, sizeof value); }
-
 /* Write all parts, usually by one system call, as Python does. Returns 0 or an errno. */
 static int write_whole(int file, struct iovec *parts, int count, uint64_t offset)
 {
@@ -138,9 +136,9 @@ int64_t batch_take(struct batch *b)
     }
     b->synced_at_ns = (uint64_t)synced_ns;
     wire_header(persisted, WIRE_PERSISTED_BYTES, WIRE_PERSISTED, 0);
-    put_u64(persisted + 8, b->last_term);
-    put_u64(persisted + 16, b->last);
-    put_u64(persisted + 24, b->persist_bytes);
+    wire_put_u64(persisted + 8, b->last_term);
+    wire_put_u64(persisted + 16, b->last);
+    wire_put_u64(persisted + 24, b->persist_bytes);
     int sent = b->calls->write(b->persisted, persisted, sizeof persisted);
     if (sent < 0)
         return BATCH_BROKEN;

@@ -14,8 +14,6 @@ _Static_assert(sizeof((struct entry_io *)0)->report ==
 /* Relaxed: readers want no order between words, only whole ones (shm/histogram.h). */
 static void set(uint64_t *word, uint64_t value) { __atomic_store_n(word, value, __ATOMIC_RELAXED); }
 
-static void put_u64(uint8_t *at, uint64_t value) { memcpy(at, &value, sizeof value); }
-
 static int is_ordinary(const uint8_t *run, uint64_t bytes)
 {
     for (uint64_t at = 0, count = 0; at < bytes; at += wire_padded(wire_length(run + at))) {
@@ -65,14 +63,14 @@ static void make_report(struct entry_io *io)
     if (io->has_peers) {
         uint32_t length = WIRE_DIGESTS_BYTES + 4 * (uint32_t)io->done_count;
         wire_header(slot, length, WIRE_DIGESTS, 0);
-        put_u64(slot + 8, io->source.index + 1 - io->done_count);
+        wire_put_u64(slot + 8, io->source.index + 1 - io->done_count);
         memset(slot + length, 0, 4);
         slot += wire_padded(length);
     }
     wire_header(slot, WIRE_APPLIED_BYTES, WIRE_APPLIED, 0);
-    put_u64(slot + 8, io->source.index);
-    put_u64(slot + 16, io->source.digest);
-    put_u64(slot + 24, (uint64_t)io->source.deadline_ns);
+    wire_put_u64(slot + 8, io->source.index);
+    wire_put_u64(slot + 16, io->source.digest);
+    wire_put_u64(slot + 24, (uint64_t)io->source.deadline_ns);
     io->report_bytes = (uint64_t)(slot - io->report) + WIRE_APPLIED_BYTES;
 }
 

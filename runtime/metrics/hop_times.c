@@ -10,11 +10,11 @@ static uint64_t index_in_message(const uint8_t *slot)
 {
     uint64_t index = 0, length = wire_length(slot), size;
     if (wire_u16(slot + 6) == RAFT_APPEND_REPLY)
-        return number_at(slot, 56) ? number_at(slot, 32) : 0;
+        return number_at(slot, RAFT_REPLY_SUCCESS_AT) ? number_at(slot, RAFT_REPLY_INDEX_AT) : 0;
     for (uint64_t at = RAFT_APPEND_BYTES; wire_u16(slot + 6) == RAFT_APPEND && at < length; at += size) {
         if (!(size = wire_slot_bytes(slot + at, length - at)))
             break;
-        index = number_at(slot + at, 8);
+        index = number_at(slot + at, WIRE_ENTRY_INDEX_AT);
     }
     return index;
 }
@@ -26,8 +26,8 @@ uint64_t hop_number(const uint8_t *run, uint64_t bytes, uint64_t before)
         uint16_t type = wire_type(slot);
         if (type == WIRE_COMMAND || type == WIRE_OPEN || type == WIRE_CLOSE)
             return before + 1;
-        uint64_t index = type == WIRE_REPLY          ? number_at(slot, 32)
-                         : type == WIRE_ENTRY        ? number_at(slot, 8)
+        uint64_t index = type == WIRE_REPLY          ? number_at(slot, WIRE_REPLY_INDEX_AT)
+                         : type == WIRE_ENTRY        ? number_at(slot, WIRE_ENTRY_INDEX_AT)
                          : type == WIRE_RAFT_MESSAGE ? index_in_message(slot)
                                                      : 0;
         if (index > highest)

@@ -127,9 +127,13 @@ struct wire_tally {
 int64_t wire_tally_frames(struct wire_tally *tally, const uint8_t *frames, uint64_t bytes);
 
 #ifndef CFFI_CDEF
+/* Where an ENTRY, a REPLY and a follower's answer to entries have their index, and that answer its success. */
+enum { WIRE_ENTRY_INDEX_AT = 8, WIRE_REPLY_INDEX_AT = 32, RAFT_REPLY_INDEX_AT = 32, RAFT_REPLY_SUCCESS_AT = 56 };
+
 static inline uint16_t wire_u16(const uint8_t *at) { uint16_t v; memcpy(&v, at, 2); return v; }
 static inline uint32_t wire_u32(const uint8_t *at) { uint32_t v; memcpy(&v, at, 4); return v; }
 static inline uint64_t wire_u64(const uint8_t *at) { uint64_t v; memcpy(&v, at, 8); return v; }
+static inline void wire_put_u64(uint8_t *at, uint64_t v) { memcpy(at, &v, 8); }
 static inline uint32_t wire_length(const uint8_t *slot) { return wire_u32(slot); }
 static inline uint16_t wire_type(const uint8_t *slot) { return wire_u16(slot + 4); }
 static inline uint64_t wire_padded(uint64_t length) { return (length + 7) & ~UINT64_C(7); }

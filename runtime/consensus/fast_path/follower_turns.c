@@ -5,7 +5,6 @@
 enum { TARGET = 8, SOURCE = 16, TERM = 24 };
 enum { PREV_INDEX = 32, PREV_TERM = 40, APPEND_COMMIT = 48, BULK = 56 };
 enum { HEARTBEAT_COMMIT = 32, ROUND = 40 };
-enum { REPLY_INDEX = 32, REPLY_SUCCESS = 56 };
 
 enum { INTERRUPTED = 2 }; /* the result of a wait that a signal has ended; see shm/waiting.h */
 
@@ -25,8 +24,6 @@ struct turn {
     uint64_t prompt_bytes;        /* the messages that need no durable write, and are sent first */
     int shows;                    /* whether Python would update the counter `commit_index` */
 };
-
-static void put_u64(uint8_t *at, uint64_t value) { memcpy(at, &value, sizeof value); }
 
 /* Relaxed: readers need no order between words, only whole words (shm/histogram.h). */
 static void set(uint64_t *word, uint64_t value) { __atomic_store_n(word, value, __ATOMIC_RELAXED); }
@@ -108,9 +105,9 @@ static uint8_t *add_message(struct turn *t, uint16_t tag, uint32_t length)
     uint8_t *slot = t->f->messages + t->messages_bytes;
     t->messages_bytes += length;
     wire_header(slot, length, WIRE_RAFT_MESSAGE, tag);
-    put_u64(slot + TARGET, f->leader);
-    put_u64(slot + SOURCE, f->id);
-    put_u64(slot + TERM, f->term);
+    wire_put_u64(slot + TARGET, f->leader);
+    wire_put_u64(slot + SOURCE, f->id);
+    wire_put_u64(slot + TERM, f->term);
     t->shows = 1;
     return slot;
 }
@@ -225,9 +222,9 @@ static int release_replies(struct turn *t)
         uint8_t *reply = add_message(t, RAFT_APPEND_REPLY, RAFT_APPEND_REPLY_BYTES);
         if (!reply)
             return FOLLOWER_FULL;
-        memset(reply + REPLY_INDEX, 0, RAFT_APPEND_REPLY_BYTES - REPLY_INDEX);
-        put_u64(reply + REPLY_INDEX, t->f->replies[n->reply_first].index);
-        put_u64(reply + REPLY_SUCCESS, 1);
+        memset(reply + RAFT_REPLY_INDEX_AT, 0, RAFT_APPEND_REPLY_BYTES - RAFT_REPLY_INDEX_AT);
+        wire_put_u64(reply + RAFT_REPLY_INDEX_AT, t->f->replies[n->reply_first].index);
+        wire_put_u64(reply + RAFT_REPLY_SUCCESS_AT, 1);
         n->reply_first = (n->reply_first + 1) % FOLLOWER_REPLIES;
         n->reply_count--;
     }
@@ -297,9 +294,9 @@ static int write_entries(struct turn *t)
     struct follower_numbers *n = &t->n;
     uint8_t *run = f->slots + f->begins[f->now.entries], *state = run + t->appended_bytes;
     wire_header(state, WIRE_HARD_STATE_BYTES, WIRE_HARD_STATE, 0); /* the next entry overwrites it */
-    put_u64(state + 8, f->term);
-    put_u64(state + 16, f->vote);
-    put_u64(state + 24, n->given_commit);
+    wire_put_u64(state + 8, f->term);
+    wire_put_u64(state + 16, f->vote);
+    wire_put_u64(state + 24, n->given_commit);
     return f->calls->write(f->persist, run, t->appended_bytes + WIRE_HARD_STATE_BYTES) == 1;
 }
 

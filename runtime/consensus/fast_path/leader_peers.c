@@ -3,8 +3,6 @@
 
 static const uint64_t NUMBER_MAX = (UINT64_C(1) << 62) - 1;
 
-static void put_u64(uint8_t *at, uint64_t value) { memcpy(at, &value, sizeof value); }
-
 static struct leader_peer *peer_of(struct leader_turns *l, uint64_t id)
 {
     for (uint64_t at = 0; at < l->peers_count; at++)
@@ -102,13 +100,13 @@ static void send_append(struct leader_turns *l, struct leader_peer *peer, int wi
     }
     if (slot) {
         wire_header(slot, (uint32_t)bytes, WIRE_RAFT_MESSAGE, RAFT_APPEND);
-        put_u64(slot + 8, peer->id);
-        put_u64(slot + 16, l->id);
-        put_u64(slot + 24, l->term);
-        put_u64(slot + 32, peer->next - 1);
-        put_u64(slot + 40, l->term); /* the entry before is of this term too, or `Raft.is_steady` would be false */
-        put_u64(slot + 48, l->commit);
-        put_u64(slot + 56, 0);
+        wire_put_u64(slot + 8, peer->id);
+        wire_put_u64(slot + 16, l->id);
+        wire_put_u64(slot + 24, l->term);
+        wire_put_u64(slot + 32, peer->next - 1);
+        wire_put_u64(slot + 40, l->term); /* the entry before is of this term too, or `Raft.is_steady` would be false */
+        wire_put_u64(slot + 48, l->commit);
+        wire_put_u64(slot + 56, 0);
     }
     if (with_entry && slot) {
         memcpy(slot + RAFT_APPEND_BYTES, l->slots + entry->at, bytes - RAFT_APPEND_BYTES);
@@ -190,11 +188,11 @@ static int send_heartbeats(struct leader_turns *l)
         const struct leader_peer *peer = &l->peers[at];
         uint8_t slot[RAFT_HEARTBEAT_BYTES];
         wire_header(slot, RAFT_HEARTBEAT_BYTES, WIRE_RAFT_MESSAGE, RAFT_HEARTBEAT);
-        put_u64(slot + 8, peer->id);
-        put_u64(slot + 16, l->id);
-        put_u64(slot + 24, l->term);
-        put_u64(slot + 32, l->commit < peer->match ? l->commit : peer->match);
-        put_u64(slot + 40, l->round);
+        wire_put_u64(slot + 8, peer->id);
+        wire_put_u64(slot + 16, l->id);
+        wire_put_u64(slot + 24, l->term);
+        wire_put_u64(slot + 32, l->commit < peer->match ? l->commit : peer->match);
+        wire_put_u64(slot + 40, l->round);
         l->dropped += l->calls->write(l->send, slot, RAFT_HEARTBEAT_BYTES) != 1;
     }
     return l->peers_count != 0;

@@ -23,8 +23,6 @@ struct found {
     uint64_t consumed_bytes, body_bytes, body_count, queries_bytes;
 };
 
-static void put_u64(uint8_t *at, uint64_t value) { memcpy(at, &value, sizeof value); }
-
 /* Relaxed: readers need no order between words, only whole words (shm/histogram.h). */
 static void set(uint64_t *word, uint64_t value) { __atomic_store_n(word, value, __ATOMIC_RELAXED); }
 static void add(uint64_t *word, uint64_t amount) { set(word, *word + amount); }
@@ -290,10 +288,10 @@ static void propose(struct leader_turns *l, const struct found *f)
         time_ns = l->last_time_ns;
     uint8_t *slot = l->slots + l->slots_bytes;
     wire_header(slot, WIRE_ENTRY_BYTES + (uint32_t)f->body_bytes, WIRE_ENTRY, 0);
-    put_u64(slot + 8, ++l->last);
-    put_u64(slot + 16, l->term);
-    put_u64(slot + 24, (uint64_t)time_ns);
-    put_u64(slot + 32, kind_and_note(l));
+    wire_put_u64(slot + 8, ++l->last);
+    wire_put_u64(slot + 16, l->term);
+    wire_put_u64(slot + 24, (uint64_t)time_ns);
+    wire_put_u64(slot + 32, kind_and_note(l));
     *leader_entry(l, l->last) = (struct leader_entry){
         (uint64_t)f->now_ns, l->slots_bytes, (uint32_t)f->body_bytes, (uint32_t)f->body_count};
     l->last_time_ns = time_ns;
@@ -314,9 +312,9 @@ static int persist(struct leader_turns *l)
     if (commit != l->given_commit || l->repeats) {
         uint8_t *state = l->slots + l->slots_bytes; /* the next entry overwrites it */
         wire_header(state, WIRE_HARD_STATE_BYTES, WIRE_HARD_STATE, 0);
-        put_u64(state + 8, l->term);
-        put_u64(state + 16, l->id);
-        put_u64(state + 24, commit);
+        wire_put_u64(state + 8, l->term);
+        wire_put_u64(state + 16, l->id);
+        wire_put_u64(state + 24, commit);
         bytes += WIRE_HARD_STATE_BYTES;
     }
     l->given_commit = commit;

@@ -59,7 +59,6 @@ static uint64_t take_all(struct ring_end *from)
 }
 
 static void put_u16(uint8_t *at, uint16_t value) { memcpy(at, &value, sizeof value); }
-static void put_u64(uint8_t *at, uint64_t value) { memcpy(at, &value, sizeof value); }
 
 /* Make slots as consensus writes them after entry `last`, sometimes with a wrong byte in one. */
 static uint64_t make_run(uint8_t *run, uint64_t last)
@@ -71,13 +70,13 @@ static uint64_t make_run(uint8_t *run, uint64_t last)
         uint32_t length = entry ? 40 + (uint32_t)draw(200) : 32;
         memset(at, 0, wire_padded(length));
         wire_header(at, length, entry ? WIRE_ENTRY : WIRE_HARD_STATE, 0);
-        put_u64(at + 8, entry ? ++last : 1);
-        put_u64(at + 16, 1);
+        wire_put_u64(at + 8, entry ? ++last : 1);
+        wire_put_u64(at + 16, 1);
         if (entry)
             for (uint32_t body = 40; body < length; body++)
                 at[body] = (uint8_t)draw(256);
         else
-            put_u64(at + 24, draw(last + 1 + (draw(20) == 0)));
+            wire_put_u64(at + 24, draw(last + 1 + (draw(20) == 0)));
         if (draw(30) == 0)
             at[4 + draw(30)] ^= (uint8_t)(1 << draw(8));
         bytes += wire_padded(length);
@@ -132,16 +131,16 @@ static uint64_t make_message(uint8_t *at, uint64_t target, uint64_t source)
     uint16_t tag = tags[draw(3)];
     uint64_t fixed = 8 + 8 * layouts[tag].numbers, length = fixed;
     memset(at, 0, FRAME_BYTES_MAX + 64);
-    put_u64(at + 8, target);
-    put_u64(at + 16, source);
-    put_u64(at + 24, draw(5));
+    wire_put_u64(at + 8, target);
+    wire_put_u64(at + 16, source);
+    wire_put_u64(at + 24, draw(5));
     if (tag == 2) {
         uint64_t index = draw(9);
-        put_u64(at + 32, index);
+        wire_put_u64(at + 32, index);
         for (uint64_t some = draw(4); some > 0 && length + 120 < FRAME_BYTES_MAX; some--) {
             uint32_t size = 40 + (uint32_t)draw(60);
             wire_header(at + length, size, WIRE_ENTRY, 0);
-            put_u64(at + length + 8, ++index);
+            wire_put_u64(at + length + 8, ++index);
             length += wire_padded(size);
         }
     } else if (tag == 5) {
