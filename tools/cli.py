@@ -70,7 +70,7 @@ COMMANDS = (
     ("schema", "Keep an app's schema in a file, and check what a change of the app would break."),
     (
         "bench",
-        "Measure a ring or a replica on this machine, beside other systems that are installed.",
+        "Measure leftfold on this machine in a minute, beside other systems that are installed.",
     ),
     ("doctor", "Check whether this machine can run a replica well."),
 )

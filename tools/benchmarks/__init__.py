@@ -8,6 +8,7 @@ machine.py      the fold alone, in one process
 replica.py      one replica                       redis.py        one replica beside Redis
 accounts.py     a thousand to a million accounts  clients.py      1 to 500 clients, beside Redis
 memory.py       bytes for each item of state      export.py       events into JetStream, and back
+records.py      records in a dict and in a Table
 cluster.py      three replicas, beside etcd and PySyncObj
 exchange.py     where the time of an order goes   placement.py    the profiles of --placement
 connections.py  ten thousand connections          idle.py         a replica that no client uses

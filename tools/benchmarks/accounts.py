@@ -34,7 +34,11 @@ SESSIONS = 8
 
 
 def run(
-    sizes: Sequence[int], commands: int, runs: int, beside: Path | None = None
+    sizes: Sequence[int],
+    commands: int,
+    runs: int,
+    beside: Path | None = None,
+    directory: Path | None = None,
 ) -> dict[str, Any]:
     """For each number of accounts, the figures of each run."""
     releases: dict[str, dict[str, str]] = {"this": {}}
@@ -52,15 +56,17 @@ def run(
         row: dict[str, Any] = {"accounts": accounts}
         for _ in range(runs):
             for name, environment in releases.items():
-                row.setdefault(name, []).append(_measure(openings, transfers, environment))
+                row.setdefault(name, []).append(
+                    _measure(openings, transfers, environment, directory)
+                )
         rows.append(row)
     return {"machine": machine(), "commands": commands, "rows": rows}
 
 
 def _measure(
-    openings: list[Call], transfers: list[Call], environment: dict[str, str]
+    openings: list[Call], transfers: list[Call], environment: dict[str, str], directory: Path | None
 ) -> dict[str, float]:
-    with tempfile.TemporaryDirectory(prefix="leftfold-bench-") as place:
+    with tempfile.TemporaryDirectory(prefix="leftfold-bench-", dir=directory) as place:
         child = Child(LEDGER_APP, Path(place) / "replica", environment=environment)
         child.start()
         try:

@@ -32,6 +32,7 @@ from .rivals.redis_server import benchmark, missing, synced_server
 LOADS = tuple(itertools.product((1, 50, 500), (1, 16, 128)))
 """Clients, and the commands that each has in flight."""
 KEYS = 100_000
+WARM_UP_S, WARM_UP_RUNS = 0.2, 4
 
 
 def run(
@@ -54,6 +55,8 @@ def run(
         unlogged, unlogged_port = synced_server(Path(place) / "unlogged", logs=False)
         named = {"redis": ports.redis, "leftfold": ports.cache, "unlogged": unlogged_port}
         with unlogged:
+            # A new replica fills its first files with zeros, which would slow down both servers.
+            _measure(named, 1, 16, min(seconds, WARM_UP_S), WARM_UP_RUNS)
             for clients, pipeline in loads:
                 rates = _measure(named, clients, pipeline, seconds, runs)
                 rows.append({"clients": clients, "pipeline": pipeline} | rates)
@@ -70,7 +73,7 @@ def _measure(
     for _ in range(1 + runs):
         for name, found in rates.items():
             requests = (
-                round(found[-1] * seconds) if found else min(50 * clients * pipeline, 100_000)
+                round(max(found) * seconds) if found else min(100 + 10 * clients * pipeline, 30_000)
             )
             figures = benchmark(
                 ports[name],

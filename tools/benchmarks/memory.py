@@ -1,10 +1,13 @@
-"""Bytes of memory for an account, an order and a cached key, beside Redis.
+"""Bytes of memory for an account, an order, a cached key and a client, beside Redis.
 
     python -m leftfold.tools.benchmarks.memory [--count N] [--json]
 
 Each figure is what a new process has grown by, in resident memory of its own, divided by the count.
 leftfold's is a machine that folds the commands, and keeps neither events nor replies. Redis is given
-the same data in the types that its users would choose. connections.py has the bytes of a session.
+the same data in the types that its users would choose.
+
+Redis has no sessions, so a client is compared: an open connection that has sent a SET, which in a
+replica has a session too. connections.py has the bytes of a session alone.
 """
 
 import multiprocessing
@@ -12,6 +15,7 @@ import shutil
 import tempfile
 from collections.abc import Callable
 from concurrent.futures import ProcessPoolExecutor
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
@@ -20,11 +24,19 @@ from attrs import frozen
 from ...actors import App, cache, exchange, ledger
 from ...actors.limits import Limits
 from ...actors.testing import Folded
+from ...runtime.supervisor.supervisor import read_status
+from ..replicas.child_process import Child
+from .load.connection import connect_socket
 from .load.frames_load import account, opening_cents
+from .measure.memory_use import resident_bytes
 from .measure.report import command_line, print_report
-from .rivals.redis_server import Server, command
+from .redis import CACHE_APP
+from .rivals.redis_server import LOOPBACK, Server, command, missing, synced_server
 
 BATCH = 1_000
+CLIENT = "connected client"
+CLIENTS = 900
+"""Fewer than the files that a process may usually open."""
 
 
 @frozen
@@ -75,17 +87,17 @@ def run(count: int) -> dict[str, Any]:
                 "redis": _redis(name, count),
             }
             for name in ITEMS
-        }
+        } | {CLIENT: _clients()}
 
 
 def _ours(name: str, count: int) -> float:
     fold = Folded(ITEMS[name].app, limits=Limits(events_kept_max=1), strict=False)
-    before = _resident_bytes("self")
+    before = resident_bytes("self")
     for number in range(count):
         fold.ask(*ITEMS[name].ours(number))
         fold.log.clear()
         fold.events.clear()
-    return (_resident_bytes("self") - before) / count
+    return (resident_bytes("self") - before) / count
 
 
 def _redis(name: str, count: int) -> float | None:
@@ -94,18 +106,51 @@ def _redis(name: str, count: int) -> float | None:
         return None
     with tempfile.TemporaryDirectory() as place, Server(program, Path(place)) as server:
         pid = server.info("server", "process_id")
-        before = _resident_bytes(pid)
+        before = resident_bytes(pid)
         for first in range(0, count, BATCH):
             numbers = range(first, min(count, first + BATCH))
             lines = [line for number in numbers for line in ITEMS[name].redis(number)]
             server.send(b"".join(command(line.encode().split()) for line in lines))
             replies = {server.line() for _ in lines}
             assert replies <= {b"+OK", b":1", b":2"}, replies
-        return (_resident_bytes(pid) - before) / count
+        return (resident_bytes(pid) - before) / count
 
 
-def _resident_bytes(process: str) -> int:
-    return 1024 * int(Path(f"/proc/{process}/status").read_text().split("RssAnon:")[1].split()[0])
+def _clients() -> dict[str, float | None]:
+    with tempfile.TemporaryDirectory(prefix="leftfold-bench-") as place:
+        child = Child(CACHE_APP, Path(place) / "cache", options=("--resp", "0"))
+        child.start()
+        try:
+            status = read_status(child.directory)
+            assert status is not None
+            ours = _client_bytes(status["resp_port"], list(map(str, status["pids"].values())))
+        finally:
+            child.kill()
+        if missing():
+            return {"leftfold": ours, "redis": None}
+        server, port = synced_server(Path(place) / "redis")
+        with server:
+            return {
+                "leftfold": ours,
+                "redis": _client_bytes(port, [server.info("server", "process_id")]),
+            }
+
+
+def _client_bytes(port: int, pids: list[str]) -> float:
+    with ExitStack() as links:
+
+        def connect(commands: int) -> None:
+            link = links.enter_context(connect_socket(LOOPBACK, port))
+            for _ in range(commands):
+                link.sendall(command(_set(0).encode().split()))
+                reply = link.recv(100)
+                assert reply == b"+OK\r\n", reply
+
+        connect(2 * CLIENTS)  # What the first commands allocate belongs to no client.
+        before = sum(map(resident_bytes, pids))
+        for _ in range(CLIENTS):
+            connect(1)
+        return (sum(map(resident_bytes, pids)) - before) / CLIENTS
 
 
 def show(found: dict[str, Any]) -> None:

@@ -1,7 +1,7 @@
 """`leftfold bench`: how fast a ring and a replica are on this machine, beside other systems that
 are installed.
 
-First throughput, as tools/benchmarks/ring.py and tools/benchmarks/redis.py measure it. Then latency
+Without a subcommand it gives an overview. `ring` and `replica` measure throughput, and then latency
 in an open loop: each message is due at a moment of its own, and its latency counts from that moment
 and not from when it could be sent, so that a stall weighs as much in the figures as it does for
 those who wait (tools/benchmarks/measure/ring_latency.py, tools/benchmarks/load/open_loop.py).
@@ -13,7 +13,7 @@ import json as json_module
 import os
 import sys
 import tempfile
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -24,6 +24,7 @@ from rich.table import Table
 from ...runtime.errors import OperatorError
 from ..benchmarks import accounts as bench_accounts
 from ..benchmarks import clients as bench_clients
+from ..benchmarks import cluster as bench_cluster
 from ..benchmarks import ring as bench_ring
 from ..benchmarks.load import frames_load as load
 from ..benchmarks.load.open_loop import OpenLoop
@@ -42,6 +43,50 @@ from ..terminal.progress_bar import progress
 Rate = Annotated[float, between(1, 1_000_000)]
 Count = Annotated[int, between(1, 10**12)]
 Runs = Annotated[int, between(1, 1000)]
+Directory = Annotated[Path | None, Parameter(name="--dir")]
+
+# The overview: sized for a minute on two cores.
+ACCOUNTS = (1_000, 1_000_000)
+TRANSFERS = 200_000
+TURN_S, TURNS = 0.12, 3
+SINGLES = 1_000
+
+
+def overview(*, directory: Directory = None, json: bool = False) -> None:
+    """Measure many accounts, many clients and three replicas, in about a minute.
+
+    Parameters
+    ----------
+    directory
+        An existing directory on the disk to measure; the logs are removed afterwards.
+    json
+        Print one JSON object.
+    """
+    _check(directory)
+    absent = missing()
+    found: dict[str, Any] = {"absent": {"redis": absent} if absent else {}}
+
+    def report(name: str, title: str, show: Callable[[Any], None], figures: Any) -> None:
+        found[name] = figures
+        if not json:
+            print(f"\n{title}", flush=True)
+            show(figures)
+
+    figures = bench_accounts.run(ACCOUNTS, TRANSFERS, 1, directory=directory)
+    report("accounts", "One replica, durable transfers", bench_accounts.show, figures)
+    if absent:
+        print(f"Many clients are not measured: {absent}.", file=sys.stderr)
+    else:
+        figures = bench_clients.run(TURN_S, TURNS, directory)
+        report("clients", "SET, beside a Redis that syncs", bench_clients.show, figures)
+    print("Measuring three replicas.", file=sys.stderr)
+    sizes = bench_cluster.Sizes(commands=0, singles=SINGLES, kills=0, calm_s=0, away=0)
+    figures = bench_cluster.run(["latency"], 1, sizes, directory)
+    report(
+        "cluster", "Three replicas on this machine, one command in flight", _show_cluster, figures
+    )
+    if json:
+        _print_json(found)
 
 
 def ring(
@@ -95,7 +140,7 @@ def replica(
     commands: Count = 500_000,
     rate: Rate = 5_000,
     seconds: Annotated[int, between(1, 3600)] = 10,
-    directory: Annotated[Path | None, Parameter(name="--dir")] = None,
+    directory: Directory = None,
     svg: Path | None = None,
     json: bool = False,
 ) -> None:
@@ -116,8 +161,7 @@ def replica(
     json
         Print the figures as JSON.
     """
-    if directory is not None and not directory.is_dir():
-        raise OperatorError(f"{directory} is not a directory: name an existing one.")
+    _check(directory)
     found: dict[str, Any] = {
         "machine": machine() | {"load_average": round(os.getloadavg()[0], 1)},
         "commands": commands,
@@ -158,7 +202,11 @@ def replica(
 
 
 def accounts(
-    *, commands: Annotated[int, between(1_000, 10**8)] = 500_000, runs: Runs = 1, json: bool = False
+    *,
+    commands: Annotated[int, between(1_000, 10**8)] = 500_000,
+    runs: Runs = 1,
+    directory: Directory = None,
+    json: bool = False,
 ) -> int:
     """Measure durable transfers between a thousand to a million accounts, and a start after kill -9.
 
@@ -168,17 +216,26 @@ def accounts(
         Transfers for each number of accounts.
     runs
         How often; the median is shown.
+    directory
+        An existing directory on the disk to measure; the logs are removed afterwards.
     json
         Print one JSON object.
     """
+    _check(directory)
     print_report(
-        bench_accounts.run(bench_accounts.SIZES, commands, runs), bench_accounts.show, as_json=json
+        bench_accounts.run(bench_accounts.SIZES, commands, runs, directory=directory),
+        bench_accounts.show,
+        as_json=json,
     )
     return 0
 
 
 def clients(
-    *, seconds: Annotated[float, between(0.01, 600)] = 1.0, runs: Runs = 1, json: bool = False
+    *,
+    seconds: Annotated[float, between(0.01, 600)] = 1.0,
+    runs: Runs = 1,
+    directory: Directory = None,
+    json: bool = False,
 ) -> int:
     """Measure SETs of 1 to 500 clients, beside a Redis that syncs before each answer.
 
@@ -188,11 +245,35 @@ def clients(
         How long each of nine loads lasts, for each server.
     runs
         How often; the median is shown.
+    directory
+        An existing directory on the disk to measure; the logs are removed afterwards.
     json
         Print one JSON object.
     """
-    print_report(bench_clients.run(seconds, runs), bench_clients.show, as_json=json)
+    _check(directory)
+    print_report(bench_clients.run(seconds, runs, directory), bench_clients.show, as_json=json)
     return 0
+
+
+def _check(directory: Path | None) -> None:
+    if directory is None:
+        return
+    if not directory.is_dir():
+        raise OperatorError(f"{directory} is not a directory: name an existing one.")
+    try:
+        os.rmdir(tempfile.mkdtemp(dir=directory))
+    except OSError as error:
+        raise OperatorError(f"Cannot write in {directory}: {error.strerror}.") from None
+
+
+def _show_cluster(found: dict[str, Any]) -> None:
+    table = Table("", "p50", "p99", box=None)
+    for name, one in found["latency"][0].items():
+        shown = "PySyncObj, which does not sync" if name == "pysyncobj" else name
+        table.add_row(shown, f"{one['p50_us']:,.0f} µs", f"{one['p99_us']:,.0f} µs")
+    stdout_console().print(table)
+    if found["absent"]:
+        print(f"Not installed, not measured: {', '.join(found['absent'])}.")
 
 
 def _of_ledger(place: Path, commands: int, rate: float, seconds: int, curves: list[Curve]) -> float:
@@ -258,6 +339,7 @@ def _print_json(found: dict[str, Any]) -> None:
 
 
 benches = Commands(name="bench")
+benches.default(overview)
 benches.command(ring)
 benches.command(replica)
 benches.command(accounts)

@@ -56,7 +56,9 @@ class ProgressBar:
             return
         rate = done / (now_s - self.began_s)
         total = f" of {format_count(self.total)}" if self.total else ""
-        said = f"{format_count(done)}{total} {self.unit}, {format_count(rate)} {self.unit}/s"
+        said = f"{format_count(done)}{total} {self.unit}"
+        if rate >= 1:
+            said += f", {format_count(rate)} {self.unit}/s"
         if not sys.stderr.isatty():
             left = f", {max(0, self.total - done) / rate:.0f} s left" if rate and self.total else ""
             print(f"{self.what}: {said}{left}", file=sys.stderr, flush=True)

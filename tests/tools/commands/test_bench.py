@@ -2,6 +2,7 @@
 installed is named."""
 
 import json
+from functools import partial
 from pathlib import Path
 from typing import Any
 from xml.etree import ElementTree
@@ -90,6 +91,9 @@ def test_a_replica_is_measured_beside_redis(
         ("ring --rate 0", EXIT_USAGE),
         ("replica --seconds 0", EXIT_USAGE),
         ("replica --dir nowhere", EXIT_OPERATOR),
+        ("--dir nowhere", EXIT_OPERATOR),
+        ("accounts --dir /proc", EXIT_OPERATOR),
+        ("replicas", EXIT_USAGE),
     ],
 )
 def test_a_mistake_is_one_sentence(
@@ -97,3 +101,31 @@ def test_a_mistake_is_one_sentence(
 ) -> None:
     assert call(["bench", *words.split()]) == code
     assert capsys.readouterr().err.count("\n") == 1
+
+
+@pytest.mark.campaign
+@pytest.mark.parametrize("with_redis", [True, False])
+def test_without_a_subcommand_it_gives_an_overview(capsys, monkeypatch, tmp_path, with_redis):
+    little = {"ACCOUNTS": (50,), "TRANSFERS": 1_000, "TURN_S": 0.01, "TURNS": 1, "SINGLES": 10}
+    for name, value in little.items():
+        monkeypatch.setattr(bench, name, value)
+    monkeypatch.setattr(bench.bench_cluster.etcd, "program", lambda: None)
+    monkeypatch.setattr(
+        bench.bench_clients, "run", partial(bench.bench_clients.run, loads=[(2, 1)])
+    )
+    if not with_redis:
+        monkeypatch.setattr(bench, "missing", lambda: "it is not installed")
+    elif why := bench.missing():
+        pytest.skip(why)
+
+    assert call(["bench", "--dir", str(tmp_path), *["--json"] * with_redis]) == 0
+    shown = capsys.readouterr()
+    if with_redis:
+        found = json.loads(shown.out)
+        assert found["accounts"]["rows"][0]["this"][0]["transfers_per_s"] > 0
+        assert found["clients"]["rows"][0]["redis"][0] > 0
+        assert found["cluster"]["latency"][0]["leftfold"]["p50_us"] > 0
+    else:
+        assert "transfers/s" in shown.out and "not measured: etcd" in shown.out
+        assert "not measured: it is not installed" in shown.err
+    assert list(tmp_path.iterdir()) == []

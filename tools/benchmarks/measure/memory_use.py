@@ -32,3 +32,8 @@ def footprint(directory: Path) -> int:
     """The supervisor, the four processes, and logic's child if there is one."""
     pids: dict[str, int] = read_status(directory)["pids"]
     return sum(pss_bytes(pid) for pid in [*pids.values(), *children_of(pids["logic"])])
+
+
+def resident_bytes(process: str) -> int:
+    """The resident memory that is no file, of the process with this id or of `self`."""
+    return 1024 * int(Path(f"/proc/{process}/status").read_text().split("RssAnon:")[1].split()[0])

@@ -2,6 +2,7 @@
 
 A sample is a slice of bytes, which the subscriber reads in place. The publisher waits while the
 subscriber's buffer is full, so nothing is lost; the subscriber polls, which is iceoryx2's quickest way.
+One file in /dev/shm and the folder /tmp/iceoryx2 stay: all programs that use iceoryx2 share them.
 """
 
 import ctypes

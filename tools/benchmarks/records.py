@@ -1,0 +1,162 @@
+"""Records in a dict and in a Table: a command, a walk over all, a snapshot, and memory.
+
+    python -m leftfold.tools.benchmarks.records [--count N] [--runs N] [--json]
+
+Two machines hold the same accounts, records of four fields, and fold the same transfers in turns. Times
+are processor time, medians of the runs. No threshold decides.
+"""
+
+import gc
+import random
+import time
+from collections.abc import Callable, Iterable
+from statistics import median
+from typing import Any
+
+import attrs
+
+from ...actors import App, Context, Table, actor, handler, state
+from ...actors.ledger import Balance, Deposit, Transfer, Transferred
+from ...actors.slot_layout import COMMAND, EntryKind, SlotType, padded
+from ...actors.testing import SESSION, Folded
+from .load.frames_load import account, opening_cents
+from .measure.memory_use import resident_bytes
+from .measure.report import command_line, print_report
+
+ENTRY_COMMANDS = 20_000
+HOT_ACCOUNTS = 1_000
+
+
+@state
+class Account:
+    """One record."""
+
+    cents: int
+    moved_cents: int
+    opened_ns: int
+    is_frozen: bool = False
+
+
+def _app(kind: Any) -> App:
+    @actor(id=1, key=str)
+    class Bank:
+        accounts: kind[str, Account] = attrs.field(factory=kind)  # type: ignore[valid-type]
+
+        @handler
+        def open(self: Any, command: Deposit, context: Context) -> Balance:
+            self.accounts[command.account] = Account(
+                command.cents, command.cents + 1, context.time_ns + 1
+            )
+            return Balance(command.cents)
+
+        @handler
+        def transfer(self: Any, command: Transfer, context: Context) -> Transferred:
+            source, target = self.accounts[command.source], self.accounts[command.target]
+            if not source.is_frozen and source.cents >= command.cents:
+                source.cents -= command.cents
+                target.cents += command.cents
+                source.moved_cents += command.cents
+                target.moved_cents += command.cents
+            return Transferred(source.cents, target.cents)
+
+    return App(actors=[Bank])
+
+
+@attrs.define
+class Bench:
+    """A machine with one bank. Each method returns the seconds that it took."""
+
+    fold: Folded
+    requests: int = 0
+
+    def apply(self, commands: Iterable[object]) -> float:
+        """Apply the commands as one entry."""
+        entry = bytearray()
+        for id, body in map(self.fold.app.encode, commands):
+            self.requests += 1
+            head = (
+                COMMAND.size + 1 + len(body),
+                SlotType.COMMAND,
+                id,
+                SESSION,
+                self.requests,
+                1,
+                1,
+                0,
+            )
+            entry += padded(COMMAND.pack(*head) + b"b" + body)
+        machine, body = self.fold.machine, bytes(entry)
+        took_s = _timed(
+            lambda: machine.apply_entry(
+                machine.state.index + 1, self.fold.time_ns, EntryKind.COMMANDS, body
+            )
+        )
+        assert not machine.state.quarantined
+        return took_s
+
+    def transfer(self, among: int) -> float:
+        """One of many transfers between random pairs of the first accounts."""
+        draw = random.Random(self.requests).randrange
+        commands = (
+            Transfer(account(draw(among)), account(draw(among)), 1) for _ in range(ENTRY_COMMANDS)
+        )
+        return self.apply(commands) / ENTRY_COMMANDS
+
+    def walk(self) -> float:
+        """Read a field of each record."""
+        bank = self.fold.actor(self.fold.app.actor_types[1].cls, "b")
+        return _timed(lambda: sum(one.cents for one in bank.accounts.values()))
+
+    def snapshot(self) -> float:
+        """Encode and check the state."""
+        return _timed(lambda: sum(map(len, self.fold.machine.snapshot())))
+
+
+def _timed(work: Callable[[], object]) -> float:
+    began_s = time.thread_time()
+    work()
+    return time.thread_time() - began_s
+
+
+def run(count: int, runs: int) -> dict[str, Any]:
+    """Each figure, for both."""
+    benches = {kind.__name__: Bench(Folded(_app(kind), strict=False)) for kind in (dict, Table)}
+    found: dict[str, dict[str, float]] = {"record_bytes": {}}
+    for name, bench in benches.items():
+        before = resident_bytes("self")
+        for first in range(0, count, ENTRY_COMMANDS):
+            numbers = range(first, min(count, first + ENTRY_COMMANDS))
+            bench.apply(Deposit(account(one), opening_cents(one)) for one in numbers)
+        found["record_bytes"][name] = (resident_bytes("self") - before) / count
+    figures: dict[str, Callable[[Bench], float]] = {
+        "transfer_us": lambda bench: 1e6 * bench.transfer(count),
+        "hot_transfer_us": lambda bench: 1e6 * bench.transfer(min(count, HOT_ACCOUNTS)),
+        "walk_s": Bench.walk,
+        "snapshot_s": Bench.snapshot,
+    }
+    for figure, measure in figures.items():
+        pairs = [list(map(measure, benches.values())) for _ in range(runs)]
+        found[figure] = dict(zip(benches, map(median, zip(*pairs, strict=True)), strict=True))
+    assert len({bench.fold.machine.state_digest() for bench in benches.values()}) == 1
+    return found
+
+
+def show(found: dict[str, Any]) -> None:
+    """Print a line for each figure."""
+    print(f"{'':16}{'dict':>8}{'Table':>8}")
+    for figure, both in found.items():
+        print(f"{figure:16}{both['dict']:8.3g}{both['Table']:8.3g}")
+
+
+def main() -> None:
+    """Measure and print."""
+    parser = command_line(__doc__)
+    parser.add_argument("--count", type=int, default=1_000_000)
+    parser.add_argument("--runs", type=int, default=7)
+    given = parser.parse_args()
+    gc.disable()  # As in the logic process.
+    print_report(run(given.count, given.runs), show, as_json=given.json)
+
+
+if __name__ == "__main__":
+    main()
