@@ -31,7 +31,7 @@ def codec_for(cls: type) -> _native.MessageCodec | None:
     holds = {field.name: _described(field, hints[field.name]) for field in attrs.fields(cls)}
     if not 0 < len(holds) <= FIELDS_MAX or not all(holds.values()):
         return None
-    if any(len(name.encode()) > NAME_BYTES_MAX or name not in vars(cls) for name in holds):
+    if any(len(name.encode()) > NAME_BYTES_MAX or not _has_own_slot(cls, name) for name in holds):
         return None
     empty = cast(Any, object).__new__(cls)
     for name in holds:
@@ -47,9 +47,15 @@ def row_codec(cls: type) -> _native.MessageCodec | None:
     try:
         hints = get_type_hints(cls, include_extras=True)
         is_flat = all(kinds_of(hints[field.name]) for field in attrs.fields(cls))
-    except Exception:  # noqa: BLE001 (a type that cannot be evaluated yet is not a plain one)
+        return codec_for(cls) if is_flat and not hasattr(cls, "__del__") else None
+    except Exception:  # noqa: BLE001 (such as a type that is not defined yet; rows are optional)
         return None
-    return codec_for(cls) if is_flat and not hasattr(cls, "__del__") else None
+
+
+def _has_own_slot(cls: type, name: str) -> bool:
+    """Not so for an inherited field, even if the class declares it again."""
+    slot = vars(cls).get(name)
+    return isinstance(slot, MemberDescriptorType) and slot.__objclass__ is cls
 
 
 def _described(field: "attrs.Attribute[Any]", hint: Any) -> tuple[Any, ...]:
@@ -76,7 +82,7 @@ def state_codec(cls: type) -> _native.MessageCodec | None:
 def state_fields(cls: type) -> tuple[tuple[str, int], ...]:
     """These fields, each with the kinds of values that it may hold."""
     hints = get_type_hints(cls, include_extras=True)
-    names = [field.name for field in attrs.fields(cls) if field.name in vars(cls)]
+    names = [field.name for field in attrs.fields(cls) if _has_own_slot(cls, field.name)]
     holds = [(name, _set_of_kinds(hints[name])) for name in names]
     found = [
         (name, kinds) for name, kinds in holds if kinds and len(name.encode()) <= NAME_BYTES_MAX

@@ -266,6 +266,8 @@ class Writer:
             except Exception as error:
                 raise self._refusal(stored, [key], [instance], error) from error
 
+        if self.verify and not self.seen.add([container], 1):
+            raise self._refusal(stored, [key], [instance], None)
         path = place.path.encode()
         if isinstance(container, Table):
             parts = runs(container, place.hints[0], place.hints[1], encode)

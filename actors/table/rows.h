@@ -2,7 +2,8 @@
  *
  * Whoever reads one gets a real instance, which the table then holds in place of the row. A little later the table
  * packs it again, but only if nobody else refers to it. So a program cannot tell rows from objects, and replicas need
- * not agree on which values are rows. No function here runs Python code.
+ * not agree on which values are rows. (A number may come back as another object, as after a snapshot.) No function
+ * here runs Python code.
  */
 #pragma once
 #include "../message_codec.h"

@@ -227,3 +227,38 @@ def test_strict_mode_does_not_take_two_rows_for_one_object():
     fold.ask("a", Pay(5))
 
     assert hall.seats[5] == Seat(6)
+
+
+def test_classes_may_declare_an_inherited_field_again():
+    @state
+    class Plain:
+        cents: int = 0
+
+    @state
+    class Dear(Plain):
+        cents: int = 500
+
+    @actor(id=1, key=str)
+    class Till(Plain):
+        cents: int = 7
+
+        @handler
+        def pay(self, command: Pay, context: Context) -> None:
+            self.cents += Dear().cents
+
+    fold = Folded(App(actors=[Till]))
+    fold.ask("a", Pay(0))
+    fold.check_replay()
+
+    assert fold.actor(Till, "a").cents == 507
+    assert next(runs(Table({1: Dear()}), int, Dear, encode_part)).payload == encode_body([Dear()])
+
+
+@pytest.mark.parametrize("kind", [dict, Table])
+def test_a_snapshot_refuses_one_large_container_in_two_actors(kind):
+    fold, hall = hall_of(kind)
+    fold.ask("b", Pay(0))
+    fold.actor(type(hall), "b").seats = hall.seats = seats(kind, 5_000)
+
+    with pytest.raises(StateNotEncodable, match=r"'b'\.seats and .*'a'\.seats are one object"):
+        list(fold.machine.snapshot())

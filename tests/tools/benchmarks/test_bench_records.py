@@ -1,0 +1,14 @@
+"""The benchmark of records runs, in a short form."""
+
+import pytest
+
+from leftfold.tools.benchmarks import records
+
+
+@pytest.mark.campaign
+def test_records_are_measured_in_a_dict_and_in_a_table(capsys):
+    found = records.run(40_000, 1)
+    records.show(found)
+
+    assert min(found["transfer_us"].values()) > 0
+    assert "snapshot_s" in capsys.readouterr().out
