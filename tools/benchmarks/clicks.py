@@ -1,6 +1,6 @@
 """From one player's click to the other players, beside Colyseus and Socket.IO.
 
-    npm install --prefix DIR @colyseus/core @colyseus/ws-transport @colyseus/sdk express \
+    npm install --prefix DIR @colyseus/{core,ws-transport,sdk}@0.18 express \
         socket.io socket.io-client bufferutil
     python -m leftfold.tools.benchmarks.clicks [--npm DIR] [--players N] [--clicks N] [--runs N]
 

@@ -101,6 +101,7 @@ def test_the_sanitizers_report_nothing(tmp_path: Path) -> None:
         "test_message.py",
         "test_message_codec.py",
         "test_table.py",
+        "test_table_rows.py",
         "machine/test_imports.py",
         "machine/test_nested_values.py",
         "test_cache_plain_sets.py",
@@ -108,7 +109,14 @@ def test_the_sanitizers_report_nothing(tmp_path: Path) -> None:
         "test_shipped_tables.py",
     )
     # The longest cases, which the suite runs without the sanitizers.
-    fewer = ("-k", "not 20000-1000000000 and not (damaged_bodies and not Rows)") if SHORT else ()
+    fewer = (
+        (
+            "-k",
+            "not 20000-1000000000 and not wrong_row and not two_rows and not (damaged_bodies and not Rows)",
+        )
+        if SHORT
+        else ()
+    )
     found = run_tests(module, *fewer, *(str(ACTORS_TESTS / name) for name in driving))
 
     assert found.returncode == 0, found.stdout[-3_000:] + found.stderr[-6_000:]
