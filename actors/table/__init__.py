@@ -3,9 +3,10 @@
     balances: Table[str, int] = Table()
 
 Keys of up to 23 bytes and integers of 63 bits lie in its own memory and are no objects; longer keys
-and all other values work as well. While a handler runs, the machine has already fetched what the next
-commands name (machine/prefetch.c). In schemas and snapshots a Table is the dict with the same items,
-byte for byte, so a field may change between the two without a new version.
+and all other values work as well. A large Table also keeps records of plain fields in its own memory.
+While a handler runs, the machine has already fetched what the next commands name (machine/prefetch.c).
+In schemas and snapshots a Table is the dict with the same items, byte for byte, so a field may change
+between the two without a new version.
 
 hash_table.c  the records and their index        table.c     the mapping
 rows.c        instances of a @state class        encoding.c  its items for a snapshot
