@@ -245,18 +245,30 @@ def test_the_name_of_a_replica_is_looked_up_at_each_connection() -> None:
                 raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
             return known[host]
 
+        earlier = set(threading.enumerate())
+
+        def until(condition, what):
+            """Lookups run in real threads, which the simulated clock must not leave behind."""
+
+            def after_lookups():
+                for thread in set(threading.enumerate()) - earlier:
+                    thread.join(10)
+                return condition()
+
+            running.until(after_lookups, what)
+
         one = running.start(1, addresses=named)
         one.peers.own = attrs.evolve(one.peers.own, address=named[1])
         two, three = (running.start(id, addresses=named) for id in (2, 3))
         two.peers.names.find = three.peers.names.find = find
         running.until(lambda: running.linked(2, 3), "the others are linked meanwhile")
         answering.set()
-        running.until(lambda: two.said, "the name is unknown")
+        until(lambda: two.said, "the name is unknown")
         assert two.said == [
             "Replica 1: the name bank-1.internal cannot be looked up (Name or service not known)."
         ]
         known["bank-1.internal"] = ("127.0.0.77", "127.0.0.2")  # Nobody listens at the first.
-        running.until(running.linked, "linked")
+        until(running.linked, "linked")
 
         running.kill(1)
         running.held[9].close()
@@ -265,7 +277,7 @@ def test_the_name_of_a_replica_is_looked_up_at_each_connection() -> None:
         running.listeners[1] = listen("127.0.0.10", int(ports[1]))
         again = running.start(1, addresses=named, instance=5)
         again.peers.own = attrs.evolve(again.peers.own, address=named[1])
-        running.until(running.linked, "linked at the new address")
+        until(running.linked, "linked at the new address")
 
 
 @pytest.mark.parametrize(
