@@ -104,23 +104,25 @@ class Server:
     _received: bytes = field(default=b"", init=False)
 
     def __enter__(self) -> Self:
-        path = self.place / "socket"
         options = {
             "--port": "0",
-            "--unixsocket": str(path),
-            "--dir": str(self.place),
+            "--unixsocket": "socket",
             "--save": "",
-            "--logfile": str(self.place / "log"),
+            "--logfile": "log",
             **self.options,
         }
         (self.place / "log").unlink(missing_ok=True)
         arguments = [self.program, *(word for option in options.items() for word in option)]
-        self._process = subprocess.Popen(ending_with_parent(arguments), stdout=subprocess.DEVNULL)
+        self._process = subprocess.Popen(
+            ending_with_parent(arguments), stdout=subprocess.DEVNULL, cwd=self.place
+        )
+        # The path of a socket has at most 107 bytes, and that of the directory may have more.
+        path = f"/proc/{self._process.pid}/cwd/socket"
         deadline_s = time.monotonic() + START_S_MAX
         self._socket = socket.socket(socket.AF_UNIX)
         while True:
             try:
-                self._socket.connect(str(path))
+                self._socket.connect(path)
                 break
             except OSError:
                 if self._process.poll() is not None or time.monotonic() > deadline_s:
