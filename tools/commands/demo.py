@@ -13,7 +13,6 @@ What a demo that was itself killed with -9 left in the temporary directory is re
 one.
 """
 
-import asyncio
 import contextlib
 import sys
 import time
@@ -42,7 +41,7 @@ from ..replicas.temporary_directory import temporary_directory
 from ..terminal.console import stdout_console
 from ..terminal.option_ranges import SEED_MAX, Port, between
 from ..terminal.progress_bar import progress
-from ..terminal.sigterm import sigterm_as_interrupt
+from ..terminal.sigterm import run_until_sigterm, sigterm_as_interrupt
 from .demo_cluster import demo_cluster, print_source
 
 APP = "leftfold.actors.exchange:app"
@@ -145,7 +144,7 @@ def _show(child: Child, flow: OrderSource) -> int:
     console.print(f"An exchange runs on port {child.port}, its log in {child.directory}.")
     sent = _send(child, flow, console)
     symbols = sorted(flow.symbols)
-    before = asyncio.run(query_books("127.0.0.1", child.port, symbols))
+    before = run_until_sigterm(query_books("127.0.0.1", child.port, symbols))
     folded = digest_log(child.directory)
     _print_sent(console, sent, len(symbols))
     _print_tops(console, before, flow)
@@ -158,7 +157,7 @@ def _show(child: Child, flow: OrderSource) -> int:
     console.print(
         f"Ready again after {restart_s:.2f} s, {child.ready['index']} entries replayed from disk."
     )
-    after = asyncio.run(query_books("127.0.0.1", child.port, symbols))
+    after = run_until_sigterm(query_books("127.0.0.1", child.port, symbols))
     same = _print_comparison(console, child, folded, books_digest(before), books_digest(after))
     child.stop()
     return 0 if same and sent.orders == len(flow) else 1
@@ -167,7 +166,7 @@ def _show(child: Child, flow: OrderSource) -> int:
 def _send(child: Child, flow: OrderSource, console: Console) -> SendResult:
     print_source(console, flow)
     with progress("Sending", len(flow), "orders") as advance:
-        return asyncio.run(send("127.0.0.1", child.port, flow, advance))
+        return run_until_sigterm(send("127.0.0.1", child.port, flow, advance))
 
 
 def _print_sent(console: Console, sent: SendResult, symbols: int) -> None:

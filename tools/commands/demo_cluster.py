@@ -40,6 +40,7 @@ from ..replicas.find_leader import ask
 from ..replicas.local_cluster import Layout, Members, figures, kill, leader_of
 from ..terminal.console import stdout_console
 from ..terminal.progress_bar import progress
+from ..terminal.sigterm import run_until_sigterm
 
 APP = "leftfold.actors.exchange:app"
 AGREE_S = 60.0
@@ -184,7 +185,7 @@ def _compare(console: Console, members: Members, flow: OrderSource) -> bool:
     layout = members.layout
     symbols = sorted(flow.symbols)
     (host, port), *others = layout.addresses
-    answered = books_digest(asyncio.run(query_books(host, port, symbols, tuple(others))))
+    answered = books_digest(run_until_sigterm(query_books(host, port, symbols, tuple(others))))
     expected = books_digest(_fold(flow, symbols))
     index, outputs = _wait_until_level(layout)
     members.stop()

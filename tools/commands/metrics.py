@@ -6,9 +6,8 @@ runs; of a dead replica the last figures are served. Needs prometheus-client: pi
 prometheus-client.
 """
 
-import signal
+import queue
 import sys
-import threading
 from importlib.resources import files
 from pathlib import Path
 
@@ -16,6 +15,7 @@ from ...runtime.errors import OperatorError
 from ..metrics.prometheus import Collector
 from ..replicas.status_file import DEFAULT_DIRECTORY
 from ..terminal.option_ranges import Port
+from ..terminal.sigterm import on_sigterm
 
 PORT = 9464
 ALERTS, DASHBOARD = "alerts.yml", "dashboard.json"
@@ -70,13 +70,13 @@ def metrics(
         raise OperatorError(
             f"Cannot listen on {host}:{port}: {error.strerror}. Choose another port with --port."
         ) from None
-    ended = threading.Event()
-    before = signal.signal(signal.SIGTERM, lambda number, frame: ended.set())
-    print(f"http://{host}:{server.server_port}/metrics", flush=True)
+    # Not an Event: its `set` would deadlock if the signal came while `wait` holds the lock.
+    signals = queue.SimpleQueue[None]()
     try:
-        ended.wait()
+        with on_sigterm(lambda: signals.put(None)):
+            print(f"http://{host}:{server.server_port}/metrics", flush=True)
+            signals.get()
     finally:
-        signal.signal(signal.SIGTERM, before)
         server.shutdown()
         thread.join()
         server.server_close()

@@ -3,7 +3,6 @@
 Needs picows, of the extra `web`.
 """
 
-import asyncio
 import importlib
 import resource
 import sys
@@ -18,7 +17,7 @@ from ...runtime.web.config import WebConfig, WebLimits
 from ...shm import die_with_parent
 from ..replicas.replica_tokens import read_tokens
 from ..terminal.option_ranges import Pid, Port, between
-from ..terminal.sigterm import sigterm_as_interrupt
+from ..terminal.sigterm import run_until_sigterm
 
 CONNECTIONS_MAX = WebLimits().connections_max
 RATE_MAX = WebLimits().requests_per_s_max
@@ -127,11 +126,10 @@ def web(
             f"Ready on {scheme}://{address_text((host, port))}, for {connect}{plain}.", flush=True
         )
 
-    with sigterm_as_interrupt():
-        try:
-            asyncio.run(server.run(ready))
-        except KeyboardInterrupt:
-            print("Stopped.", flush=True)
+    try:
+        run_until_sigterm(server.run(ready))
+    except KeyboardInterrupt:
+        print("Stopped.", flush=True)
     return 0
 
 

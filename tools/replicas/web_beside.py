@@ -15,6 +15,7 @@ from ...runtime.replica.config import ReplicaConfig
 from ...runtime.replica.host_address import address_text
 
 Tell = Callable[[str, dict[str, Any]], Any]
+STOP_S = 10.0
 
 
 @define(eq=False)
@@ -71,9 +72,13 @@ def start_web(
 
 
 def end_web(process: "subprocess.Popen[str]") -> None:
-    """End it, and wait until it is gone."""
+    """End it, and wait until it is gone. It is killed if it does not stop within `STOP_S`."""
     process.terminate()
-    process.wait()
+    try:
+        process.wait(STOP_S)
+    except subprocess.TimeoutExpired:
+        process.kill()
+        process.wait()
 
 
 def _tell_lines(output: TextIO, tell: Tell) -> None:

@@ -1,22 +1,64 @@
 """SIGTERM, as service managers send it, ends a command as Ctrl-C does: the command stops what it
-started and removes what it made.
+started and removes what it made. For the main thread only, where Python handles signals.
 """
 
+import asyncio
 import contextlib
 import signal
-from collections.abc import Generator
+from collections.abc import Callable, Coroutine, Generator
+from typing import Any, TypeVar
+
+T = TypeVar("T")
 
 
 @contextlib.contextmanager
-def sigterm_as_interrupt() -> Generator[None]:
-    """In the block, SIGTERM raises KeyboardInterrupt."""
-
-    def interrupt(number: int, frame: object) -> None:
-        del number, frame
-        raise KeyboardInterrupt
-
-    before = signal.signal(signal.SIGTERM, interrupt)
+def on_sigterm(handle: Callable[[], None]) -> Generator[None]:
+    """In the block, SIGTERM calls `handle`. That may happen anywhere, so it must take no lock."""
+    before = signal.signal(signal.SIGTERM, lambda number, frame: handle())
     try:
         yield
     finally:
         signal.signal(signal.SIGTERM, before)
+
+
+def sigterm_as_interrupt() -> contextlib.AbstractContextManager[None]:
+    """In the block, SIGTERM raises KeyboardInterrupt. Run coroutines with `run_until_sigterm`."""
+
+    def interrupt() -> None:
+        raise KeyboardInterrupt
+
+    return on_sigterm(interrupt)
+
+
+def run_until_sigterm(work: Coroutine[Any, Any, T]) -> T:
+    """As `asyncio.run`. SIGTERM cancels the work; KeyboardInterrupt follows once the loop is closed.
+
+    An exception from the signal handler would break whichever task or callback is running. A second
+    SIGTERM changes nothing, since a service manager and a parent process may each send one.
+    """
+    task: asyncio.Task[Any] | None = None
+    is_terminated = False
+
+    def cancel() -> None:
+        nonlocal is_terminated
+        if not is_terminated and task is not None and not task.done():
+            task.get_loop().call_soon_threadsafe(task.cancel)
+        is_terminated = True
+
+    async def main() -> T:
+        nonlocal task
+        task = asyncio.current_task()
+        if is_terminated:
+            work.close()
+            raise asyncio.CancelledError
+        return await work
+
+    try:
+        with on_sigterm(cancel):
+            result = asyncio.run(main())
+        if not is_terminated:
+            return result
+    except asyncio.CancelledError:
+        if not is_terminated:
+            raise
+    raise KeyboardInterrupt

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from replica import DEADLINE_S, wait_until
 
+from leftfold.tools.replicas import web_beside
 from leftfold.tools.replicas.status_file import is_leftfold
 
 
@@ -38,3 +39,13 @@ def test_a_web_server_begins_and_ends_with_its_replica(tmp_path: Path) -> None:
         finally:
             running.kill()
     assert not any(is_leftfold(int(pid)) for pid in children.split())
+
+
+def test_a_web_server_that_does_not_stop_is_killed(monkeypatch):
+    monkeypatch.setattr(web_beside, "STOP_S", 0.05)
+    command = ["sh", "-c", "trap '' TERM; echo ready; exec cat"]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as stuck:
+        stuck.stdout.readline()
+        web_beside.end_web(stuck)
+
+    assert stuck.returncode == -signal.SIGKILL
