@@ -16,7 +16,7 @@ from ..app import App
 from ..errors import StrictViolation
 from ..machine_state.state import State
 from ..routes import ActorType, encode_body
-from ..snapshot.round_trip import Places
+from ..snapshot.round_trip import Places, is_mutable
 from ..table import Table
 
 Touched = tuple[ActorType, bytes]
@@ -84,9 +84,11 @@ def _compare(live: Any, decoded: Any, where: str) -> None:
 
 
 def _check_shared(value: Any, where: str, seen: Places) -> None:
-    """Refuse one mutable object in two places: a snapshot makes two of it."""
-    cls = cast(type[Any], type(value))
-    if issubclass(cls, list | dict | Table) or (attrs.has(cls) and not _is_immutable(cls)):
+    """Refuse one mutable object in two places: a snapshot makes two of it.
+
+    Not `round_trip.shared`, which evaluates the type hints of every object: this runs at each command.
+    """
+    if is_mutable(cast(type[Any], type(value))):
         first, _ = seen.setdefault(id(value), (where, value))
         if first != where:
             raise StrictViolation(
@@ -110,8 +112,3 @@ def _parts(value: Any) -> Iterator[tuple[str, Any]]:
     elif isinstance(value, list | tuple):
         for number, item in enumerate(cast(list[Any], value)):
             yield f"[{number}]", item
-
-
-def _is_immutable(cls: type[Any]) -> bool:
-    """Whether an object may be in two places: messages and frozen classes do not change."""
-    return "__message_id__" in vars(cls) or attrs.inspect(cls).is_frozen

@@ -112,9 +112,9 @@ def stand_in(instance: Any, paths: list[str]) -> Any:
     return copy
 
 
-def columns(container: Container) -> tuple[Iterable[Any], ...]:
+def columns(container: dict[Any, Any] | list[Any]) -> tuple[Iterable[Any], ...]:
     """The items of a container as `encode_part` takes them."""
-    if isinstance(container, dict | Table):
+    if isinstance(container, dict):
         return container.keys(), container.values()
     return (container,)
 

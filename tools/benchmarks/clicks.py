@@ -15,6 +15,7 @@ import contextlib
 import json
 import os
 import queue
+import re
 import shutil
 import statistics
 import subprocess
@@ -37,7 +38,7 @@ PLAYERS = Path(__file__).parent / "load/click_players.js"
 SERVERS = Path(__file__).parent / "rivals/click_servers.js"
 PACKAGES = {
     "leftfold": (),
-    "Colyseus": ("@colyseus/core", "@colyseus/ws-transport", "@colyseus/sdk", "express"),
+    "Colyseus": (*(f"@colyseus/{name}@0.18" for name in ("core", "ws-transport", "sdk")), "express"),
     "Socket.IO": ("socket.io", "socket.io-client", "bufferutil"),
 }
 CROWD_SHARE = 25
@@ -115,7 +116,7 @@ def run(npm: Path, players: int, clicks: int, runs: int) -> dict[str, Any]:
     for system, packages in PACKAGES.items():
         if not node.program:
             absent[system] = "install Node.js"
-        elif not all((node.modules / name).is_dir() for name in packages):
+        elif not all((node.modules / re.sub(r"@[\d.]+$", "", name)).is_dir() for name in packages):
             absent[system] = f"npm install --prefix DIR {' '.join(packages)}, then --npm DIR"
     found = {system: list[dict[str, float]]() for system in PACKAGES if system not in absent}
     for _ in range(runs):

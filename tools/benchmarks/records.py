@@ -17,8 +17,9 @@ import attrs
 
 from ...actors import App, Context, Table, actor, handler, state
 from ...actors.ledger import Balance, Deposit, Transfer, Transferred
-from ...actors.slot_layout import COMMAND, EntryKind, SlotType, padded
+from ...actors.slot_layout import EntryKind, padded
 from ...actors.testing import SESSION, Folded
+from ...runtime.protocol import client_frames
 from .load.frames_load import account, opening_cents
 from .measure.memory_use import resident_bytes
 from .measure.report import command_line, print_report
@@ -74,17 +75,7 @@ class Bench:
         entry = bytearray()
         for id, body in map(self.fold.app.encode, commands):
             self.requests += 1
-            head = (
-                COMMAND.size + 1 + len(body),
-                SlotType.COMMAND,
-                id,
-                SESSION,
-                self.requests,
-                1,
-                1,
-                0,
-            )
-            entry += padded(COMMAND.pack(*head) + b"b" + body)
+            entry += padded(client_frames.command(id, SESSION, self.requests, 1, b"b", body))
         machine, body = self.fold.machine, bytes(entry)
         took_s = _timed(
             lambda: machine.apply_entry(

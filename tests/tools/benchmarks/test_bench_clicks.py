@@ -20,3 +20,4 @@ def test_leftfold_is_measured_and_what_is_not_installed_is_named(
     assert 0 < figures["p50_ms"] <= figures["p99_ms"] and figures["to_all_p50_ms"] > 0
     assert set(found["absent"]) == {"Colyseus", "Socket.IO"}
     assert "not measured: Colyseus: npm install" in capsys.readouterr().out
+    assert "@colyseus/core@0.18" in found["absent"]["Colyseus"]
