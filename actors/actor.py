@@ -28,13 +28,13 @@ from typing import Any, Literal, TypeVar, dataclass_transform, overload
 
 import attrs
 
-from .default_values import with_own_defaults
+from .codec.message_codec import row_codec
+from .determinism.handler_code import check_factories, check_method
 from .effect import is_effect
 from .errors import DefinitionError
-from .field_rules import check_body, check_fields, check_types
-from .handler_code import check_factories, check_method
 from .message import ID_MAX, message_id, note_key
-from .message_codec import row_codec
+from .schema.default_values import with_own_defaults
+from .schema.field_rules import check_body, check_fields, check_types
 from .versions import Versions, check_version, upcasters, versions_of
 
 C = TypeVar("C", bound=type)

@@ -14,16 +14,16 @@ from typing import Any
 import msgspec
 
 from .actor import RESULT_KINDS, Declaration, Method, declaration
+from .codec.integers import decoder
+from .determinism.handler_code import check_method
 from .errors import DefinitionError
-from .field_rules import check_types
-from .handler_code import check_method
-from .integers import decoder
 from .limits import OUTSIDE_BYTES_MAX
 from .machine_state.pending_effects import Outcome, PendingEffect
 from .message import message_id, message_versions
 from .post import KEY_TYPES, Returned, decode_post
-from .resp_commands import RespCommand, resp_commands_of
-from .routes import (
+from .schema.field_rules import check_types
+from .schema.resp_commands import RespCommand, resp_commands_of
+from .schema.routes import (
     ActorType,
     Decode,
     Key,

@@ -19,16 +19,17 @@ import attrs
 from attrs import define, setters
 
 from .app import App
+from .codec.integers import encode_64_bits
 from .effect import Effect, options_of
-from .errors import ContextMisuse, LimitExceeded, TargetQuarantined
-from .failure import Undecodable
-from .integers import encode_64_bits
+from .errors import ContextMisuse, LimitExceeded, NoHoldsLeft, NoTimersLeft, TargetQuarantined
 from .limits import HOLDS_MAX, OUTSIDE_BYTES_MAX, SECOND_NS, Limits
 from .machine_state.pending_effects import EFFECT, NEVER_NS, PendingEffect
 from .machine_state.state import State
 from .message import message_id
 from .post import CLUSTER_NAME, CLUSTER_NAME_RULE, KEY_TYPES, EncodedCommand, Post, hold_name
-from .routes import ActorType, Key, Route, decode_key, encode_key
+from .protocol.failure import Undecodable
+from .protocol.rules import Rules
+from .schema.routes import ActorType, Key, Route, decode_key, encode_body, encode_key
 
 INT64_MAX = (1 << 63) - 1
 
@@ -83,6 +84,8 @@ class Context:
     _seed: int
     # The three words of the machine's position; the second is the ordinal.
     _position: memoryview
+    # A context that a handler shows is part of its reply, so newer fields are left out of its repr.
+    _rules: Rules = attrs.field(repr=False)
     # Log time in nanoseconds since 1970, the same for all commands of an entry.
     time_ns: int = 0
     _index: int = 0
@@ -93,15 +96,10 @@ class Context:
     _outputs: list[Output] = attrs.field(factory=list[Output])
     _rng: Random | None = None
     _rng_position: tuple[int, int] = (-1, -1)
-    # Its name is in the answers, so older rules have another one.
-    _no_timers_left: type[LimitExceeded] = attrs.field(default=LimitExceeded, repr=False)
-    _no_holds_left: type[LimitExceeded] = attrs.field(default=LimitExceeded, repr=False)
-    # Whether what runs may go beyond these two limits (machine/shared_limits.py).
-    _has_reserve: bool = attrs.field(default=False, repr=False)
-    _encode_body: Callable[[object], bytes] = attrs.field(default=encode_64_bits, repr=False)
-    # Whether the ids of timers depend on the command alone.
-    _own_timer_ids: bool = attrs.field(default=False, repr=False)
-    # Who sent the query. A context that a handler shows is part of its reply, so this is left out.
+    # Whether what runs may go beyond the limits on timers and holds (machine/shared_limits.py).
+    _has_reserve: bool = attrs.field(init=False, repr=False)
+    _encode_body: Callable[[object], bytes] = attrs.field(init=False, repr=False)
+    # Who sent the query.
     _asking: str = attrs.field(default="", repr=False)
     # What runs, if it is no client's command: a timer, a result or an imported message.
     _cause: object = attrs.field(default=None, repr=False)
@@ -109,6 +107,10 @@ class Context:
     # no key.
     _starts: Counter[object] = attrs.field(factory=Counter[object], repr=False)
     _starts_position: tuple[int, int] = attrs.field(default=(-1, -1), repr=False)
+
+    def __attrs_post_init__(self) -> None:
+        self._has_reserve = self._rules.shared_limits_refused
+        self._encode_body = encode_body if self._rules.any_integer else encode_64_bits
 
     @property
     def position(self) -> tuple[int, int]:
@@ -241,7 +243,9 @@ class Context:
         if type(key) not in KEY_TYPES.values():
             raise ContextMisuse(f"a key is str, int or bytes, not {type(key).__name__}")
         if not self._state.streams.has_room_for(hold_name(cluster), with_reserve=self._has_reserve):
-            raise self._no_holds_left(f"at most {HOLDS_MAX} exporters and other clusters")
+            # The name of the class is in the reply.
+            error = NoHoldsLeft if self._rules.shared_limits_refused else LimitExceeded
+            raise error(f"at most {HOLDS_MAX} exporters and other clusters")
         encoded = EncodedCommand(
             cast(Any, type(key).__name__),
             self._check_key(encode_key(type(key), key)),
@@ -270,9 +274,10 @@ class Context:
     def _put_timer(self, deadline_ns: int, route: Route, message_id: int, message: object) -> int:
         timers = self._state.timers
         if len(timers.by_id) >= self._limits.timers_max * (2 if self._has_reserve else 1):
-            raise self._no_timers_left(f"more than {self._limits.timers_max} timers")
+            error = NoTimersLeft if self._rules.timers_refused else LimitExceeded
+            raise error(f"more than {self._limits.timers_max} timers")
         body = self._encode(message)
-        id = timers.reserve(self.position if self._own_timer_ids else None)
+        id = timers.reserve(self.position if self._rules.timer_ids_per_command else None)
         self._put(SetTimer(id, deadline_ns, route.actor.id, self._key, message_id, body))
         return id
 

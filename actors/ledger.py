@@ -13,12 +13,7 @@ decide.
 
 import attrs
 
-from .actor import actor, handler, query
-from .app import App
-from .context import Context
-from .errors import Rejected
-from .message import Command, message
-from .table import Table
+from leftfold import App, Command, Context, Rejected, Table, actor, handler, message, query
 
 # The most that one payment may move, and one account hold. The sum of a million accounts fits into
 # 64 bits.

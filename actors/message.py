@@ -22,10 +22,10 @@ from typing import Any, Generic, TypeVar, cast, dataclass_transform
 import attrs
 
 from . import _native
-from .default_values import with_own_defaults
+from .codec.message_codec import FIELDS_MAX
 from .errors import DefinitionError
-from .field_rules import check_body, check_fields, check_types
-from .message_codec import FIELDS_MAX
+from .schema.default_values import with_own_defaults
+from .schema.field_rules import check_body, check_fields, check_types
 from .versions import Versions, check_version, versions_of
 
 Reply_co = TypeVar("Reply_co", covariant=True)

@@ -13,7 +13,7 @@ import msgspec
 from attrs import frozen
 
 from .limits import CLUSTER_NAME_MAX
-from .routes import Key
+from .schema.routes import Key
 
 POST = 0
 """The message id and the actor type of an event that holds a post."""

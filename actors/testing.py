@@ -18,9 +18,7 @@ from typing import Any, TypeVar
 import msgspec
 from attrs import define, frozen
 
-from . import system_requests as requests
 from .app import App
-from .build_record import BuildRecord
 from .effect import Effect, GaveUp
 from .errors import ActorsError, Rejected
 from .limits import SECOND_NS, Limits
@@ -30,9 +28,10 @@ from .machine_state.pending_effects import PendingEffect, decode_effect
 from .machine_state.state import Quarantine
 from .message import Command, message_version
 from .post import POST, Post, decode_post
-from .routes import Key, encode_body, encode_key, reply_types
-from .rules import NEWEST
-from .slot_layout import (
+from .protocol import system_requests as requests
+from .protocol.build_record import BuildRecord
+from .protocol.rules import NEWEST
+from .protocol.slot_layout import (
     CALLER_FOLLOWS,
     COMMAND,
     EVENT,
@@ -43,6 +42,7 @@ from .slot_layout import (
     Status,
     padded,
 )
+from .schema.routes import Key, encode_body, encode_key, reply_types
 
 R = TypeVar("R")
 

@@ -10,11 +10,18 @@ A seat has at most one holder, and stays sold. Payment is for the application to
 
 import attrs
 
-from .actor import actor, handler, on_timer, query, state
-from .app import App
-from .context import Context
-from .errors import Rejected
-from .message import Command, message
+from leftfold import (
+    App,
+    Command,
+    Context,
+    Rejected,
+    actor,
+    handler,
+    message,
+    on_timer,
+    query,
+    state,
+)
 
 SEATS_MAX = 10_000
 BUYER_BYTES_MAX = 64

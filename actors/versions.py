@@ -36,9 +36,9 @@ from typing import Any, TypeAlias, TypeVar
 import msgspec
 from attrs import frozen
 
+from .codec.integers import encode, read_extension
 from .errors import DefinitionError, UnreadableVersion, UpcastFailed
-from .failure import describe_error
-from .integers import encode, read_extension
+from .protocol.failure import describe_error
 
 Fields: TypeAlias = dict[str, Any]
 Lift = Callable[[Fields], Fields]

@@ -7,8 +7,7 @@ application that uses it.
 
 import attrs
 
-from .effect import Effect, effect
-from .message import message
+from leftfold import Effect, effect, message
 
 
 @message(id=65_002)

@@ -2,7 +2,6 @@
 
 cli.py         which commands there are, and how each of them ends
 __main__.py    starts cli.py so that Ctrl-C never shows a traceback
-former_paths.py  the names that modules have in c87f290
 commands/      each command in the file of its name
 history/       reads logs and snapshots, and folds them to any position
 replicas/      starts replicas, finds them, and sends them an operator's requests
@@ -17,9 +16,3 @@ typing/        types of C modules that have none of their own
 Commands use the folders below them, and no folder uses commands/: what two commands share lies in
 one of the others.
 """
-
-import sys
-
-from .former_paths import FormerPaths
-
-sys.meta_path.append(FormerPaths())

@@ -22,7 +22,7 @@ from cyclopts import (
     UnusedCliTokensError,
 )
 
-from ..actors.plain_text import several_lines
+from ..actors.protocol.plain_text import several_lines
 from ..runtime.errors import OperatorError
 from .terminal.log_lines import ERROR, is_journal
 

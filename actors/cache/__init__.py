@@ -30,11 +30,9 @@ from typing import cast
 import msgspec
 from attrs import Factory
 
+from leftfold import App, Command, Context, actor, handler, message, on_timer, query, state
+
 from .._native import table_sets as plain_sets
-from ..actor import actor, handler, on_timer, query, state
-from ..app import App
-from ..context import Context
-from ..message import Command, message
 from . import replies as resp
 from . import tables
 from .commands import COMMANDS as COMMANDS

@@ -9,7 +9,8 @@ from typing import TYPE_CHECKING
 
 from attrs import define
 
-from ..context import Context
+from leftfold import Context
+
 from . import replies as resp
 from .keyspace import LOOKUPS, Keyspace, parse_integer
 

@@ -13,7 +13,7 @@ from heapq import heapify, heappop, heappush
 
 from attrs import Factory
 
-from ..actor import state
+from leftfold import state
 
 Value = bytes | int | dict[bytes, bytes]
 

@@ -3,7 +3,7 @@
  * It stops before the first command that needs more than an assignment: another one, one with options, a value that is
  * too long, a key that has a deadline. Python goes on from there.
  */
-#include "../table/table.h"
+#include "table.h"
 
 enum { AHEAD = 16 };
 

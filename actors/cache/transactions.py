@@ -11,7 +11,8 @@ from typing import TYPE_CHECKING
 
 from attrs import Factory
 
-from ..actor import state
+from leftfold import state
+
 from . import replies as resp
 from .keyspace import parse_integer
 

@@ -17,11 +17,8 @@ Who owns an order, whether he can pay, and when the market is open are for the a
 
 import attrs
 
-from ..actor import actor, handler, query
-from ..app import App
-from ..context import Context
-from ..errors import Rejected
-from ..message import Command, message
+from leftfold import App, Command, Context, Rejected, actor, handler, message, query
+
 from . import tables
 from .order_book import PRICE_MAX, Book, Fill, Level, Side
 

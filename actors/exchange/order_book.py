@@ -15,7 +15,7 @@ from typing import Literal
 
 import attrs
 
-from ..actor import state
+from leftfold import state
 
 Side = Literal["buy", "sell"]
 

@@ -5,12 +5,11 @@ snapshots show no difference between the two, so these have the same names, and 
 """
 # pyright: reportIncompatibleVariableOverride=false
 
-from typing import Any
-
 from attrs import Factory
 
-from ..actor import state
-from ..table import Table
+from leftfold import Table, state
+from leftfold.actors.table import equals_base
+
 from . import order_book
 from .order_book import Level
 
@@ -32,11 +31,4 @@ class Book(order_book.Book):
     ranks: Table[int, int] = Factory(Table[int, int])
 
 
-def _is_equal(one: Any, other: object) -> Any:
-    """Also to an instance of the base class, which attrs would not compare."""
-    if type(other) not in (one.__class__, one.__class__.__base__):
-        return NotImplemented
-    return all(getattr(one, name) == getattr(other, name) for name in one.__match_args__)
-
-
-Half.__eq__ = Book.__eq__ = _is_equal  # type: ignore[assignment]
+Half.__eq__ = Book.__eq__ = equals_base  # type: ignore[assignment]

@@ -13,11 +13,18 @@ from random import Random
 
 import attrs
 
-from ..actor import actor, handler, on_timer, query, state
-from ..app import App
-from ..context import Context
-from ..errors import Rejected
-from ..message import Command, message
+from leftfold import (
+    App,
+    Command,
+    Context,
+    Rejected,
+    actor,
+    handler,
+    message,
+    on_timer,
+    query,
+    state,
+)
 
 WIDTH, HEIGHT = 72, 44
 """The right edge leads to the left one, and the lower one to the upper."""

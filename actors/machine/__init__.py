@@ -11,7 +11,6 @@ system.py         requests for the machine itself; effects.py and imports.py car
 build_change.py   gives the state to another build of the App
 session_slots.py  opens and closes sessions
 prefetch.c        fetches what the next commands will read
-handler_calls.py  refuses the clock, randomness and I/O when a handler reaches them; with handler_calls.c
 nested_values.py  finds wrong values inside of lists, dicts and parts; with nested_values.c
 handler_times.c   how often each handler ran, and how long
 inspection.py     one actor as plain values, for people

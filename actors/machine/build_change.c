@@ -1,7 +1,7 @@
 /* Makes instances of a new build's actor class from those of the old one, field by field: a hundred nanoseconds for
  * each actor, where encoding and decoding take a microsecond. build_change.py says which classes allow it.
  */
-#include "../message_codec.h"
+#include "message_codec.h"
 
 enum { FIELDS_MAX = 64 };
 

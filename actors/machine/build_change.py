@@ -16,10 +16,10 @@ import attrs
 
 from .. import _native
 from ..app import App
+from ..codec.message_codec import is_bare
 from ..limits import Limits
 from ..machine_state.state import State
-from ..message_codec import is_bare
-from ..routes import ActorType
+from ..schema.routes import ActorType
 from ..snapshot import reader, writer
 from ..snapshot.actor_codec import ActorCodec
 from ..table import Table, dict_hint

@@ -443,6 +443,7 @@ static PyType_Slot parts[] = {
     {0, NULL},
 };
 
+PyTypeObject *command_loop_type;
 PyType_Spec command_loop_spec = {
     .name = "leftfold.actors._native.CommandLoop",
     .basicsize = sizeof(struct command_loop),

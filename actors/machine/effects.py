@@ -15,18 +15,18 @@ from typing import Any
 
 from attrs import define, evolve
 
-from .. import system_requests as requests
 from ..app import App
 from ..effect import GaveUp, options_of
 from ..errors import Rejected
-from ..failure import describe_error, shortened
 from ..limits import SECOND_NS
 from ..machine_state.pending_effects import PendingEffect, Phase, decode_effect
 from ..machine_state.state import State
 from ..machine_state.timers import Timer
-from ..routes import encode_body
+from ..protocol import system_requests as requests
+from ..protocol.failure import describe_error, shortened
+from ..protocol.system_requests import Done
+from ..schema.routes import encode_body
 from ..snapshot.writer import named
-from ..system_requests import Done
 from .execution import Executor
 
 KEYS_MAX = 1_000

@@ -27,32 +27,30 @@ import attrs
 
 from .. import _native
 from ..app import App
+from ..codec.message_codec import codec_for
 from ..context import CancelTimer, Context, Output, Send, SetTimer
-from ..default_values import DefaultValue
+from ..determinism import handler_calls
 from ..errors import NoHoldsLeft, NoTimersLeft, Rejected, StrictViolation
-from ..failure import Code, RefusedCall, Undecodable, WrongReply, describe_error, encoded_text
-from ..integers import encode_64_bits
 from ..limits import HOLDS_MAX, Limits
 from ..machine_state.state import Quarantine, State
 from ..machine_state.streams import Hold
 from ..machine_state.timers import Timer
 from ..message import message_id
-from ..message_codec import codec_for
 from ..post import POST, EncodedCommand, Post, hold_name
-from ..routes import ActorType, Route, decode_key, encode_body
-from ..rules import (
-    ANY_INTEGER,
-    DIFFERENCES_SETTLED,
-    FAILED_STATE_KEPT,
-    FIRST,
-    FLOATS_PORTABLE,
-    SHARED_LIMITS_REFUSED,
-    TIMERS_REFUSED,
-    UNKNOWN_FIELDS_REFUSED,
+from ..protocol.failure import (
+    Code,
+    RefusedCall,
+    Undecodable,
+    WrongReply,
+    describe_error,
+    encoded_text,
 )
-from ..slot_layout import Status
-from ..system_requests import SYSTEM
-from . import handler_calls, quarantines, strict_mode
+from ..protocol.rules import Rules
+from ..protocol.slot_layout import Status
+from ..protocol.system_requests import SYSTEM
+from ..schema.default_values import DefaultValue
+from ..schema.routes import ActorType, Route, decode_key, encode_body
+from . import quarantines, strict_mode
 from .shared_limits import SavedActors, sets_timers
 from .targets import Target, Targets
 
@@ -76,15 +74,16 @@ class Executor:
         state: State,
         limits: Limits,
         seed: int,
+        *,
+        rules: Rules,
         strict: bool,
         position: memoryview,
         slots: _native.Slots,
         watch: Watch | None,
-        figures: memoryview | None = None,
-        rules: int = FIRST,
-        system: AnswerSystem | None = None,
-        skips: Container[tuple[int, int]] = (),
-        checks_calls: bool = False,
+        figures: memoryview | None,
+        system: AnswerSystem | None,
+        skips: Container[tuple[int, int]],
+        checks_calls: bool,
     ) -> None:
         """`system` answers the commands that are for the machine itself. Of those in `skips`, only
         the application's method is left out: their senders would repeat them for ever."""
@@ -100,15 +99,14 @@ class Executor:
         self._position = position
         self._slots = slots
         self._watch = watch
-        self.context = Context(app, state, limits, seed, position)
+        self.context = Context(app, state, limits, seed, position, rules)
         self.outputs: list[Output] = self.context._outputs
         self.quarantined = state.quarantined
-        self.encode = encode_body if rules >= ANY_INTEGER else encode_64_bits
-        self.context._encode_body = self.encode
+        self.encode = self.context._encode_body
         # The actors to which the running command has sent, and the method that runs, for a failure.
         self._touched: list[tuple[ActorType, bytes]] = []
         self._method = ""
-        floats = _native.PORTABLE_FLOATS if rules >= FLOATS_PORTABLE else 0
+        floats = _native.PORTABLE_FLOATS if rules.floats_portable else 0
         self._call_mode = floats | (_native.CHECKED_CALLS if checks_calls else 0)
         if self._call_mode:
             handler_calls.install(app)
@@ -122,7 +120,7 @@ class Executor:
         # What clients may send.
         self.commands = targets.of(
             {id: route for id, route in app.commands.items() if not route.method.internal},
-            known_fields=rules >= UNKNOWN_FIELDS_REFUSED,
+            known_fields=rules.unknown_fields_refused,
         )
         self._queries = targets.of(app.queries)
         self._query_codecs = {
@@ -138,23 +136,17 @@ class Executor:
         }
         self._rules = rules
         self.timers = state.timers.by_id
-        self.timers_max = sys.maxsize
-        if rules >= TIMERS_REFUSED:
-            self.timers_max = limits.timers_max
-            self.context._no_timers_left = NoTimersLeft
+        self.timers_max = limits.timers_max if rules.timers_refused else sys.maxsize
         self._saved: SavedActors | None = None
-        self._has_reserve = self.context._has_reserve = rules >= SHARED_LIMITS_REFUSED
+        self._has_reserve = rules.shared_limits_refused
         posts = any(route.method.kind == "on_returned" for route in app.results.values())
         self.holds = state.streams.holds if posts and self._has_reserve else None
         """None: no command is refused for want of a hold."""
         self.holds_max = HOLDS_MAX
-        if self._has_reserve:
-            self.context._no_holds_left = NoHoldsLeft
-        self.context._own_timer_ids = rules >= DIFFERENCES_SETTLED
 
     def begin_entry(self, index: int, time_ns: int) -> None:
         """The executions that follow belong to this entry."""
-        DefaultValue.rules_in_force = self._rules
+        DefaultValue.rules = self._rules
         self.context._index = index
         self.context.time_ns = time_ns
         self._position[0] = index
@@ -562,10 +554,10 @@ class Executor:
         )
         for actor, touched in [(target.actor, key), *self._touched]:
             why = quarantine
-            if self._rules >= DIFFERENCES_SETTLED:
+            if self._rules.differences_settled:
                 instances = self._state.actors[actor.id]
                 why = quarantines.marked(quarantine, actor, instances.get(touched))
-                may_mend = why.code == Code.LOST_STATE and self._rules >= FAILED_STATE_KEPT
+                may_mend = why.code == Code.LOST_STATE and self._rules.failed_state_kept
                 if may_mend and quarantines.read_back(actor, instances, touched):
                     why = quarantines.marked(quarantine, actor, instances[touched])
             self._state.quarantined.setdefault((actor.id, touched), why)

@@ -129,6 +129,7 @@ static PyType_Slot parts[] = {
     {0, NULL},
 };
 
+PyTypeObject *handler_times_type;
 PyType_Spec handler_times_spec = {
     .name = "leftfold.actors._native.HandlerTimes",
     .basicsize = sizeof(struct handler_times),

@@ -15,7 +15,6 @@ from attrs import define, evolve
 from ..app import App
 from ..context import effect_key
 from ..errors import Rejected
-from ..failure import describe_error, shortened
 from ..limits import (
     DEAD_LETTERS_MAX,
     POST_BYTES_MAX,
@@ -28,9 +27,9 @@ from ..machine_state.state import State
 from ..machine_state.streams import DeadLetter, Source
 from ..machine_state.timers import Timer
 from ..post import CLUSTER_NAME, CLUSTER_NAME_RULE, POST, EncodedCommand, Post
-from ..routes import encode_body
-from ..slot_layout import Status
-from ..system_requests import (
+from ..protocol.failure import describe_error, shortened
+from ..protocol.slot_layout import Status
+from ..protocol.system_requests import (
     Done,
     ForgetSource,
     ImportMessage,
@@ -38,6 +37,7 @@ from ..system_requests import (
     ReadSource,
     SourceState,
 )
+from ..schema.routes import encode_body
 from .execution import Executor
 
 RENAME = " (`leftfold streams --rename` corrects a wrong name)"

@@ -16,8 +16,8 @@ import msgspec
 
 from ..app import App
 from ..machine_state.state import State
-from ..routes import ActorType, decode_key
-from ..slot_layout import Status
+from ..protocol.slot_layout import Status
+from ..schema.routes import ActorType, decode_key
 from ..snapshot.actor_codec import ActorCodec
 from ..table import Table
 

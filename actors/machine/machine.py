@@ -23,18 +23,18 @@ from attrs import Factory, define
 
 from .. import _native
 from ..app import App
-from ..build_record import BuildRecord
 from ..errors import ActorsError
 from ..limits import Limits
 from ..machine_state.pending_effects import EFFECT
 from ..machine_state.state import State
 from ..machine_state.timers import Timer
-from ..routes import Key, Route, encode_key
-from ..rules import CALLS_CHECKED, DIFFERENCES_SETTLED, FIRST, SYSTEM_REQUESTS
-from ..slot_layout import CALLER_FOLLOWS, COMMAND, EntryKind, SlotType, Status, reply_slot
+from ..protocol.build_record import BuildRecord
+from ..protocol.rules import FIRST, Rules
+from ..protocol.slot_layout import CALLER_FOLLOWS, COMMAND, EntryKind, SlotType, Status, reply_slot
+from ..protocol.system_requests import SYSTEM
+from ..schema.routes import Key, Route, encode_key
 from ..snapshot import comparison, reader, writer
 from ..snapshot.reader import LoadBuild
-from ..system_requests import SYSTEM
 from . import build_change, inspection, quarantines, system
 from .effects import Effects
 from .execution import SKIPPED_TEXT, Executor, Watch
@@ -115,22 +115,23 @@ class Machine:
         state, limits = self.state, self.limits
         self.build = BuildRecord.read(state.build)
         """The build in force, or None if the log has not named one."""
+        self.active_rules = rules = Rules(self.rules)
         is_spared = self.build is not None and self.build.is_called(state.unchecked_build)
-        checks_calls = self.rules >= CALLS_CHECKED and not is_spared
+        checks_calls = rules.calls_checked and not is_spared
         self._executor = Executor(
             self.app,
             state,
             limits,
             self.seed,
-            self._strict,
-            self._position,
-            self._slots,
-            self._watch,
-            self._figures,
-            self.rules,
-            system.answer if self.rules >= SYSTEM_REQUESTS else None,
-            self._skips,
-            checks_calls if self._checks_calls is None else self._checks_calls,
+            rules=rules,
+            strict=self._strict,
+            position=self._position,
+            slots=self._slots,
+            watch=self._watch,
+            figures=self._figures,
+            system=system.answer if rules.system_requests else None,
+            skips=self._skips,
+            checks_calls=checks_calls if self._checks_calls is None else self._checks_calls,
         )
         self._executor.begin_entry(state.index, state.time_ns)
         self._commands = _native.CommandLoop(
@@ -142,7 +143,7 @@ class Machine:
             self.app.versions,
             self._position,
             REFUSALS,
-            SessionSlots(state, self._slots, REFUSALS, self.rules).take,
+            SessionSlots(state, self._slots, REFUSALS, rules).take,
             limits.session_window,
             limits.session_replies_bytes_max,
             limits.reply_bytes_max,
@@ -151,7 +152,7 @@ class Machine:
 
     @property
     def rules(self) -> int:
-        """The rules in force (rules.py)."""
+        """The active cluster version (protocol/rules.py)."""
         return FIRST if self.build is None else self.build.rules
 
     def apply(
@@ -179,7 +180,7 @@ class Machine:
             self._fire_timers()
         elif kind in (EntryKind.TERM_START, EntryKind.UPGRADE):
             self._change_build(kind, bytes(body))
-            if self.rules >= DIFFERENCES_SETTLED:
+            if self.active_rules.differences_settled:
                 self.unsettled = quarantines.unsettled(self.app, self.state)
         elif kind == EntryKind.QUARANTINE:
             found = quarantines.carry_out(self.app, state, bytes(body))
@@ -254,10 +255,11 @@ class Machine:
         # A new release alone may change the name: of an app that includes the cache, or in a log
         # that has named no build so far.
         has_run = is_same or state.actors_count > 0
-        if has_run and self.rules < CALLS_CHECKED <= found.rules:
+        old, new = self.active_rules, Rules(found.rules)
+        if has_run and new.calls_checked and not old.calls_checked:
             state.unchecked_build = found.name
-        if found.rules >= DIFFERENCES_SETTLED:
-            if before is None or before.rules < DIFFERENCES_SETTLED:
+        if new.differences_settled:
+            if not old.differences_settled:
                 quarantines.keep_all(state)
             elif not is_same:
                 quarantines.end_all(state)
@@ -365,7 +367,7 @@ class Machine:
 
     def comparable_digest(self) -> bytes:
         """What replicas compare."""
-        if self.rules < DIFFERENCES_SETTLED:
+        if not self.active_rules.differences_settled:
             return self.state_digest()
         return comparison.digest(self.app, self.state, self.seed)
 
@@ -419,7 +421,7 @@ class Machine:
 
     def _fire_timers(self) -> None:
         state, timers = self.state, self.state.timers
-        waiting = state.quarantined if self.rules >= DIFFERENCES_SETTLED else ()
+        waiting = state.quarantined if self.active_rules.differences_settled else ()
         due = timers.due(state.time_ns, self.limits.timers_per_entry, waiting)
         self.fired = [timers.by_id[id] for id in due]
         for ordinal, id in enumerate(due):

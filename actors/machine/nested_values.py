@@ -16,7 +16,7 @@ from uuid import UUID
 from msgspec import inspect
 
 from .. import _native
-from ..message_codec import state_fields
+from ..codec.message_codec import state_fields
 from ..table import Table, table_hint
 
 Method = Callable[[Any, Any, Any], Any]

@@ -73,6 +73,7 @@ static PyType_Slot parts[] = {
     {0, NULL},
 };
 
+PyTypeObject *slots_type;
 PyType_Spec slots_spec = {
     .name = "leftfold.actors._native.Slots",
     .basicsize = sizeof(struct slots),

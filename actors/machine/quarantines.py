@@ -29,10 +29,10 @@ import msgspec
 from attrs import evolve, frozen
 
 from ..app import App
-from ..failure import Code
 from ..machine_state.state import Quarantine, State
 from ..machine_state.timers import Timer
-from ..routes import ActorType, encode_body
+from ..protocol.failure import Code
+from ..schema.routes import ActorType, encode_body
 from ..snapshot.actor_codec import ActorCodec
 from ..snapshot.depth import more_depth
 from ..snapshot.writer import comes_back

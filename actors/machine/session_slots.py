@@ -8,8 +8,8 @@ from attrs import define
 
 from .. import _native
 from ..machine_state.state import State
-from ..rules import CALLERS_KNOWN
-from ..slot_layout import LAST_REQUEST, SlotType, Status, reply_slot
+from ..protocol.rules import Rules
+from ..protocol.slot_layout import LAST_REQUEST, SlotType, Status, reply_slot
 
 NO_SESSION = bytes(16)
 
@@ -21,7 +21,7 @@ class SessionSlots:
     state: State
     slots: _native.Slots
     refusals: dict[Status, bytes]
-    rules: int
+    rules: Rules
 
     def take(self, type_: int, id: bytes, ordinal: int, caller: bytes) -> None:
         """Open or close a session, and answer. A slot of any other type is ignored."""
@@ -29,7 +29,7 @@ class SessionSlots:
         body, status = b"", Status.OK
         if type_ == SlotType.OPEN and id != NO_SESSION:
             last = -1
-            if self.rules < CALLERS_KNOWN:
+            if not self.rules.callers_known:
                 last = state.sessions.open(id, state.clock_ns)
             elif _is_text(caller):
                 last = state.sessions.open(id, state.clock_ns, caller)

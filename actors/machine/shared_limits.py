@@ -16,7 +16,7 @@ import attrs
 from ..actor import declaration
 from ..limits import HOLDS_MAX, HOLDS_RESERVE
 from ..machine_state.state import State
-from ..routes import ActorType, encode_body
+from ..schema.routes import ActorType, encode_body
 from ..table import Table
 
 SMALL_VALUES_MAX = 1_000
@@ -86,7 +86,7 @@ def _is_small(instance: object) -> bool:
 
 def sets_timers(cls: type) -> bool:
     """Whether a method of this class names `set_timer`, or takes the result of an effect. Before
-    SHARED_LIMITS_REFUSED, no others are saved."""
+    `Rules.shared_limits_refused`, no others are saved."""
     if any(method.kind == "on_result" for method in declaration(cls).methods):
         return True
     functions = (value for base in cls.__mro__ for value in vars(base).values())

@@ -15,7 +15,7 @@ import attrs
 from ..app import App
 from ..errors import StrictViolation
 from ..machine_state.state import State
-from ..routes import ActorType, encode_body
+from ..schema.routes import ActorType, encode_body
 from ..snapshot.round_trip import Places, is_mutable
 from ..table import Table
 

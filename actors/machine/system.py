@@ -10,17 +10,17 @@ from typing import Any
 import msgspec
 from attrs import evolve
 
-from .. import system_requests as requests
 from ..app import App
 from ..errors import Rejected
-from ..failure import shortened
 from ..limits import HOLDS_MAX, OUTSIDE_BYTES_MAX
 from ..machine_state.state import State
 from ..machine_state.streams import Hold
 from ..post import EncodedCommand
-from ..routes import encode_body
-from ..slot_layout import Status
-from ..system_requests import SYSTEM, Done
+from ..protocol import system_requests as requests
+from ..protocol.failure import shortened
+from ..protocol.slot_layout import Status
+from ..protocol.system_requests import SYSTEM, Done
+from ..schema.routes import encode_body
 from .effects import Effects
 from .execution import Answer, Executor
 from .imports import Imports, check_name

@@ -10,11 +10,11 @@ import msgspec
 
 from .. import _native
 from ..app import App
+from ..codec.message_codec import codec_for, state_codec, table_paths
 from ..machine_state.state import State
-from ..message_codec import codec_for, state_codec, table_paths
-from ..routes import ActorType, Route, known_fields_only
-from ..rules import ANY_INTEGER, FIELDS_CHECKED
-from ..slot_layout import HANDLER_WORDS
+from ..protocol.rules import Rules
+from ..protocol.slot_layout import HANDLER_WORDS
+from ..schema.routes import ActorType, Route, known_fields_only
 from ..table import Table
 from . import nested_values
 
@@ -51,7 +51,7 @@ class Targets:
     """Makes the targets of an App's routes."""
 
     def __init__(
-        self, app: App, state: State, rules: int, figures: memoryview | None, checks_nested: bool
+        self, app: App, state: State, rules: Rules, figures: memoryview | None, checks_nested: bool
     ) -> None:
         self._shapes = {
             id: nested_values.shapes_of(actor.cls)
@@ -62,7 +62,7 @@ class Targets:
         self._rules = rules
         self._rows = _rows(app, figures)
         self._states = {
-            id: state_codec(actor.cls) if rules >= FIELDS_CHECKED else None
+            id: state_codec(actor.cls) if rules.fields_checked else None
             for id, actor in app.actor_types.items()
         }
 
@@ -72,7 +72,7 @@ class Targets:
         for id, route in routes.items():
             shapes = None if route.method.kind == "query" else self._shapes.get(route.actor.id)
             decode = route.decode
-            if self._rules < ANY_INTEGER:
+            if not self._rules.any_integer:
                 decode = msgspec.msgpack.Decoder(route.message).decode
             targets[id] = Target(
                 known_fields_only(route.message, decode) if known_fields else decode,

@@ -330,6 +330,7 @@ static PyType_Slot parts[] = {
     {0, NULL},
 };
 
+PyTypeObject *retained_events_type;
 PyType_Spec retained_events_spec = {
     .name = "leftfold.actors._native.RetainedEvents",
     .basicsize = sizeof(struct retained_events),

@@ -11,7 +11,14 @@ these a sink is filled again that has lost its end.
 """
 
 from .. import _native
-from ..slot_layout import EVENT, EVENTS_LOST, SUBSCRIBE, SUBSCRIBE_FROM_NOW, SUBSCRIBED, SlotType
+from ..protocol.slot_layout import (
+    EVENT,
+    EVENTS_LOST,
+    SUBSCRIBE,
+    SUBSCRIBE_FROM_NOW,
+    SUBSCRIBED,
+    SlotType,
+)
 
 Position = tuple[int, int, int]
 SUBSCRIBED_TYPE = int(SlotType.SUBSCRIBED)

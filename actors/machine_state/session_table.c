@@ -220,6 +220,7 @@ static PyType_Slot parts[] = {
 };
 
 /* A handler that copies its context fails with this name, so it is part of a reply, and stays. */
+PyTypeObject *sessions_type;
 PyType_Spec sessions_spec = {
     .name = "leftfold.actors._fold.Sessions",
     .basicsize = sizeof(struct sessions_object),

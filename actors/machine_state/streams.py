@@ -12,7 +12,7 @@ from attrs import Factory, define, evolve, frozen
 
 from ..limits import HOLD_AGE_NS, HOLD_BYTES, HOLDS_MAX, HOLDS_RESERVE, SECOND_NS
 from ..post import Stamp
-from ..slot_layout import EVENT
+from ..protocol.slot_layout import EVENT
 from .retained_events import Position, RetainedEvents
 
 

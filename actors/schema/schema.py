@@ -30,9 +30,9 @@ from attrs import Factory, define
 
 from ..actor import RESULT_KINDS, declaration
 from ..message import message_id, message_versions
-from ..routes import ActorType, Route
 from ..table import table_hint
 from ..versions import Versions
+from .routes import ActorType, Route
 
 FORMAT = 1
 WITH_TABLES = ("leftfold.actors.exchange.tables", "leftfold.actors.cache.tables")

@@ -9,7 +9,7 @@ from typing import Any
 
 from attrs import define
 
-from ..routes import ActorType
+from ..schema.routes import ActorType
 from . import large_fields
 
 

@@ -25,7 +25,7 @@ from ..machine_state.sessions import Sessions
 from ..machine_state.state import State
 from ..machine_state.streams import Streams
 from ..machine_state.timers import Timers
-from ..routes import encode_body
+from ..schema.routes import encode_body
 from ..table import Table as StateTable
 from . import format as records
 from .depth import more_depth

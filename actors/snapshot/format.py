@@ -40,7 +40,7 @@ from ..errors import SnapshotRefused
 from ..machine_state.state import Quarantine
 from ..machine_state.streams import Streams
 from ..machine_state.timers import Timer
-from ..routes import encode_body
+from ..schema.routes import encode_body
 
 FORMAT = 2
 DIGEST_BYTES = 32

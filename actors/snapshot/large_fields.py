@@ -17,8 +17,8 @@ from typing import Any, cast, get_args, get_origin, get_type_hints
 import attrs
 from attrs import define, frozen
 
-from .. import integers
-from ..integers import decode_untyped, encode
+from ..codec import integers
+from ..codec.integers import decode_untyped, encode
 from ..table import Table
 
 CUT_ITEMS = 4_096

@@ -16,16 +16,16 @@ import msgspec
 from attrs import Factory, define, evolve
 
 from ..app import App
-from ..build_record import BuildRecord
-from ..default_values import DefaultValue
+from ..codec.integers import decode_untyped
 from ..errors import SnapshotRefused
-from ..integers import decode_untyped
 from ..limits import Limits
 from ..machine_state.pending_effects import EFFECT, decode_effect
 from ..machine_state.state import State
-from ..routes import encode_body
-from ..rules import FIRST
+from ..protocol.build_record import BuildRecord
+from ..protocol.rules import FIRST, Rules
 from ..schema.compatibility import of_stored
+from ..schema.default_values import DefaultValue
+from ..schema.routes import encode_body
 from ..table import Table
 from . import format as records
 from . import large_fields
@@ -56,7 +56,7 @@ def read(
     collecting = gc.isenabled()
     gc.disable()
     try:
-        DefaultValue.rules_in_force = FIRST
+        DefaultValue.rules = Rules(FIRST)
         reader = Reader(app, seed, empty(limits), warn, load)
         with more_depth():
             reader.read(chunks)
@@ -156,7 +156,7 @@ class Reader:
         state.build, state.previous_build, state.withdrawn_build, state.unchecked_build = builds
         found = BuildRecord.read(state.build)
         if found is not None:
-            DefaultValue.rules_in_force = found.rules
+            DefaultValue.rules = Rules(found.rules)
             if self.load is not None:
                 self.app = self.load(found)
 

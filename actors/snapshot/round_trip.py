@@ -16,7 +16,7 @@ from typing import Any, cast, get_args, get_origin, get_type_hints
 import attrs
 from attrs import Factory, define
 
-from ..integers import decoder, encode
+from ..codec.integers import decoder, encode
 from ..table import Table
 
 SCALARS = frozenset((int, str, bytes, bool, float, type(None)))

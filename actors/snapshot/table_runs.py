@@ -12,7 +12,7 @@ from typing import Any, Union, get_args, get_origin
 
 import attrs
 
-from ..message_codec import KINDS, row_codec
+from ..codec.message_codec import KINDS, row_codec
 from ..table import KEYS, PLACES, VALUES, Table
 from .batching import BYTES_MAX, P, cut
 

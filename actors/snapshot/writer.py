@@ -23,7 +23,7 @@ from ..machine_state.retained_events import RetainedEvents
 from ..machine_state.sessions import Sessions
 from ..machine_state.state import State
 from ..machine_state.streams import Streams
-from ..routes import ActorType, decode_key, encode_body
+from ..schema.routes import ActorType, decode_key, encode_body
 from ..table import Table
 from . import format as records
 from . import large_fields, round_trip

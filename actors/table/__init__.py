@@ -145,3 +145,11 @@ def table_hint(info: msgspec.inspect.Type) -> Any:
     if isinstance(info, msgspec.inspect.Metadata):
         return dict[str, Any](cast(Any, info).extra or ()).get("table")
     return dict_hint(info.cls) if isinstance(info, msgspec.inspect.CustomType) else None
+
+
+def equals_base(one: Any, other: object) -> Any:
+    """`__eq__` for a state class that has Tables where its base class has dicts. attrs would not
+    compare instances of the two."""
+    if type(other) not in (one.__class__, one.__class__.__base__):
+        return NotImplemented
+    return all(getattr(one, name) == getattr(other, name) for name in one.__match_args__)

@@ -4,7 +4,7 @@
  * only values of exactly the declared types that nobody else can change, so what it writes needs no round trip as
  * proof. A run with anything else is left to snapshot/writer.py.
  */
-#include "../msgpack_writer.h"
+#include "msgpack_writer.h"
 #include "rows.h"
 
 enum { OBJECTS_AHEAD = 16 };

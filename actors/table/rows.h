@@ -6,7 +6,7 @@
  * here runs Python code.
  */
 #pragma once
-#include "../message_codec.h"
+#include "message_codec.h"
 
 enum { ROWS_RECENT = 32 };
 enum { FIELD_OBJECT, FIELD_INT, FIELD_FLOAT };

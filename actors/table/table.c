@@ -413,6 +413,7 @@ static PyType_Slot parts[] = {
     {0, NULL},
 };
 
+PyTypeObject *table_type;
 PyType_Spec table_spec = {
     .name = "leftfold.actors._native.Table",
     .basicsize = sizeof(struct table),
@@ -428,6 +429,7 @@ static PyType_Slot iterator_parts[] = {
     {0, NULL},
 };
 
+PyTypeObject *table_iterator_type;
 PyType_Spec table_iterator_spec = {
     .name = "leftfold.actors._native.TableIterator",
     .basicsize = sizeof(struct iterator),

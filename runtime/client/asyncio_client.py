@@ -26,7 +26,7 @@ from typing import Any, Self, TypeVar, cast, overload
 from attrs import define, field
 
 from ...actors.message import Command
-from ...actors.routes import Key
+from ...actors.schema.routes import Key
 from ..protocol import client_frames as frames
 from ..protocol.client_frames import BEFORE_ALL, Position
 from .asyncio_connection import Connection, set_outcome

@@ -13,7 +13,7 @@ from typing import Any, Self
 from attrs import define, field
 
 from ...actors.message import Command
-from ...actors.routes import Key
+from ...actors.schema.routes import Key
 from ..protocol import client_frames as frames
 from ..protocol.client_frames import CALLER_BYTES_MAX
 from . import reconnect as addresses

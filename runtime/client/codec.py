@@ -12,12 +12,12 @@ import msgspec
 from attrs import frozen
 
 from ...actors.actor import declaration
+from ...actors.codec.integers import decoder
 from ...actors.errors import UnreadableVersion, UpcastFailed
-from ...actors.integers import decoder
 from ...actors.message import Command, keys_of, message_id, message_version, message_versions
 from ...actors.post import POST
-from ...actors.routes import Key, encode_body, encode_key, reply_types
-from ...actors.system_requests import SYSTEM
+from ...actors.protocol.system_requests import SYSTEM
+from ...actors.schema.routes import Key, encode_body, encode_key, reply_types
 from ..protocol import client_frames as frames
 from ..protocol.client_frames import Position
 from .errors import Unreadable, failure

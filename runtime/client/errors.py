@@ -26,7 +26,7 @@ catch the same thing.
 """
 
 from ...actors.errors import Rejected
-from ...actors.slot_layout import Status
+from ...actors.protocol.slot_layout import Status
 from ..errors import LeftfoldError
 from ..protocol.client_frames import END_OF_INDEX, Position
 

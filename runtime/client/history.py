@@ -25,7 +25,7 @@ from typing import Any
 import msgspec
 from attrs import define, field
 
-from ...actors.routes import Key
+from ...actors.schema.routes import Key
 
 PROCESSES_MAX = 1_000_000
 """How many numbers a recorder has for its operations. They begin at this times the process id."""

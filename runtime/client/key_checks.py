@@ -8,9 +8,9 @@ wait. A replica that does not know the query gets the request unchecked. No I/O.
 from attrs import define, field
 
 from ...actors.message import message_version
-from ...actors.routes import encode_body
-from ...actors.slot_layout import Status
-from ...actors.system_requests import NO_KEY, SYSTEM, CheckKey
+from ...actors.protocol.slot_layout import Status
+from ...actors.protocol.system_requests import NO_KEY, SYSTEM, CheckKey
+from ...actors.schema.routes import encode_body
 from ..protocol import client_frames as frames
 from .errors import BadRequest
 from .request import Request

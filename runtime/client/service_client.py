@@ -2,7 +2,7 @@
 
 When the cluster is away or the session has expired, it says so, opens
 another session and sends the request again. So it suits only requests that do no harm when they come
-twice, as those of actors/system_requests.py. It stays with the first cluster that has answered.
+twice, as those of actors/protocol/system_requests.py. It stays with the first cluster that has answered.
 """
 
 import asyncio
@@ -15,7 +15,7 @@ from attrs import define, field
 
 from ...actors.errors import Rejected
 from ...actors.message import Command
-from ...actors.system_requests import NO_KEY
+from ...actors.protocol.system_requests import NO_KEY
 from ..errors import OperatorError
 from ..protocol.client_frames import ANY_CLUSTER
 from .asyncio_client import Client

@@ -31,7 +31,7 @@ from typing import Any
 
 from attrs import define, field
 
-from ...actors.slot_layout import COMMAND, SlotType, Status
+from ...actors.protocol.slot_layout import COMMAND, SlotType, Status
 from ..protocol import client_frames as frames
 from ..protocol.client_frames import END_OF_INDEX, KEY_BYTES_MAX, Position
 from .errors import BadRequest, DiskFull, OutOfOrder, SessionExpired, WrongCluster, failure

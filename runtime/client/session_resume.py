@@ -25,7 +25,7 @@ steps.
 
 from attrs import define, field
 
-from ...actors.slot_layout import Status
+from ...actors.protocol.slot_layout import Status
 from ..protocol import client_frames as frames
 from .errors import AnswerForgotten, NotApplied
 

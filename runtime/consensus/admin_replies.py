@@ -12,7 +12,7 @@ from typing import Any
 
 from attrs import define, field
 
-from ...actors.slot_layout import SlotType, Status, reply_slot
+from ...actors.protocol.slot_layout import SlotType, Status, reply_slot
 from ...raft import Raft
 from ...shm import Producer
 from ..protocol import slots

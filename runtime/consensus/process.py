@@ -17,7 +17,7 @@ from typing import Any
 
 from attrs import define, evolve, field
 
-from ...actors.slot_layout import EntryKind
+from ...actors.protocol.slot_layout import EntryKind
 from ...raft import CONFIGURATION, NOTHING, TERM_START, Raft, Ready, Role
 from ...shm import Consumer, Counters, Inputs, Producer
 from ..errors import OperatorError

@@ -16,7 +16,7 @@ from typing import Any
 
 from attrs import define, field
 
-from ...actors.build_record import BuildRecord
+from ...actors.protocol.build_record import BuildRecord
 from ...raft import Config, Damage, HardState, Log, Membership, Observer, Raft, Stored
 from ...shm import Consumer, Counters, Producer
 from ..protocol import slots

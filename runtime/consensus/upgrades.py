@@ -1,7 +1,7 @@
 """Decides when another build of the application comes into force.
 
 Each replica *offers* the build that it was started with. The build *in force* applies the entries,
-on all replicas, and the log says which it is (actors/build_record.py). Once all voters offer the
+on all replicas, and the log says which it is (actors/protocol/build_record.py). Once all voters offer the
 same build, their leader proposes an UPGRADE entry with it. So new code comes into use when the last
 voter was restarted with it, at one entry for all.
 
@@ -14,7 +14,7 @@ from typing import Any
 
 from attrs import define, evolve, field
 
-from ...actors.build_record import BuildRecord
+from ...actors.protocol.build_record import BuildRecord
 from ...raft import Raft
 from ..protocol.build_names import Build
 from ..protocol.build_offer import BuildOffer

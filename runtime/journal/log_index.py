@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING
 
 from attrs import define, field
 
-from ...actors.slot_layout import SKIP_BODY, EntryKind
+from ...actors.protocol.slot_layout import SKIP_BODY, EntryKind
 from .._native import ffi, lib
 from ..protocol import slots
 

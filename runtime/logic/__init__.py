@@ -5,7 +5,7 @@ entry_io.[ch], .py    takes an ordinary entry and passes on its outputs, in C
 load_app.py           finds the application that `module:attribute` names
 app_build.py          which version of the application's code this is
 code_hash.py          the hash of that code, which names the build
-first_build.py        the name that releases up to c87f290 give to a build
+first_release/        recognizes and replays builds of the first release, whose logs have no sources
 source_archive.py     the sources of a build, as the log keeps them
 build_loader.py       loads the application of a build that the log names
 build_check.py        whether this build may replay entries of one whose sources are missing

@@ -17,7 +17,7 @@ from ...actors.app import App
 from ..errors import OperatorError
 from ..protocol.build_names import Build
 from .code_hash import DIGEST_BYTES, code_hash, is_as_in_c87f290
-from .first_build import first_name
+from .first_release.first_build import first_name
 from .load_app import settings_of
 
 

@@ -30,14 +30,14 @@ from typing import Any, get_type_hints
 from attrs import define, field
 
 from ...actors.app import App
-from ...actors.build_record import BuildRecord
-from ...actors.rules import FIRST, NEWEST, code_of_a_log
+from ...actors.protocol.build_record import BuildRecord
+from ...actors.protocol.rules import FIRST, NEWEST, code_of_a_log
 from ...actors.settings import AppSettings, use_settings
 from ..errors import OperatorError
 from ..protocol.build_names import Build
 from .app_build import build_of
 from .code_hash import INSTALLED, OWN, Place, is_as_in_c87f290
-from .first_build import first_name
+from .first_release.first_build import first_name
 from .source_archive import BYTES_MAX, NAMES_BYTES, SourceArchive
 
 

@@ -6,13 +6,13 @@ next entry of the log: a QUARANTINE that names the actor, or a CHECK of a smalle
 """
 
 from ...actors.app import App
-from ...actors.failure import Code
-from ...actors.handler_code import suspicion
+from ...actors.determinism.handler_code import suspicion
 from ...actors.machine.machine import Machine
 from ...actors.machine.quarantines import QuarantineRecord
 from ...actors.machine_state.state import Quarantine
-from ...actors.routes import Route
-from ...actors.slot_layout import COMMAND, EntryKind
+from ...actors.protocol.failure import Code
+from ...actors.protocol.slot_layout import COMMAND, EntryKind
+from ...actors.schema.routes import Route
 from ..protocol.digests import AskCulprit, Difference
 from .digest_child import DigestChild
 from .recent_outputs import RecentOutputs

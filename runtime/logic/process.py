@@ -25,12 +25,11 @@ from typing import Any
 
 from attrs import define, evolve, field
 
-from ...actors.build_record import BuildRecord
 from ...actors.errors import ActorsError
 from ...actors.machine.machine import Machine, Outputs
 from ...actors.machine.quarantines import QuarantineRecord
-from ...actors.rules import DIFFERENCES_SETTLED
-from ...actors.slot_layout import EntryKind
+from ...actors.protocol.build_record import BuildRecord
+from ...actors.protocol.slot_layout import EntryKind
 from ...actors.snapshot.comparison import Group
 from ...shm import Consumer, Counters, Producer, Waiter, monotonic_ns
 from ..errors import OperatorError
@@ -327,7 +326,7 @@ class Logic:
         if index == child.index and child.table is not None:
             found = child.table.values
         elif index <= self.machine.state.index:
-            with_sources = self.machine.rules >= DIFFERENCES_SETTLED
+            with_sources = self.machine.active_rules.differences_settled
             found = self.recent.digests(index, with_sources=with_sources)
         for part in pack_ordinals(index, found):
             self._write(self.applied, part)
@@ -395,7 +394,7 @@ class Logic:
         status = self.child.ended()
         if status is not None:
             self._write_to_journal(slots.pack_snapshot_ended(self.child.index, status))
-            if status == EXIT_NOT_ENCODABLE and self.machine.rules >= DIFFERENCES_SETTLED:
+            if status == EXIT_NOT_ENCODABLE and self.machine.active_rules.differences_settled:
                 self._write_anew(*self.child.refused)
         digested = self.digest_child.ended()
         if digested is not None:

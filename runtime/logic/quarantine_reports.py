@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Any
 
 from attrs import define, field
 
-from ...actors.failure import Code
-from ...actors.plain_text import one_line
+from ...actors.protocol.failure import Code
+from ...actors.protocol.plain_text import one_line
 from ...shm import Counter, monotonic_ns
 
 if TYPE_CHECKING:

@@ -12,7 +12,7 @@ from zlib import crc32
 from attrs import define, field
 
 from ...actors.machine_state.timers import Timer
-from ...actors.slot_layout import EVENT, REPLY, SlotType, Status
+from ...actors.protocol.slot_layout import EVENT, REPLY, SlotType, Status
 from ..protocol import slots
 from ..protocol.digests import Source
 

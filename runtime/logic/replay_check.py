@@ -13,8 +13,8 @@ from collections.abc import Container
 from typing import NoReturn
 
 from ...actors import App
-from ...actors.slot_layout import COMMAND, SlotType
-from ...actors.system_requests import SYSTEM
+from ...actors.protocol.slot_layout import COMMAND, SlotType
+from ...actors.protocol.system_requests import SYSTEM
 from ..errors import OperatorError
 from ..protocol.build_names import Build
 from ..protocol.slots import slots_of

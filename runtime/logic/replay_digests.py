@@ -13,7 +13,7 @@ from collections import deque
 from attrs import define, field
 
 from ...actors import App
-from ...actors.slot_layout import COMMAND, SlotType
+from ...actors.protocol.slot_layout import COMMAND, SlotType
 from ..protocol import slots
 
 KEPT_ENTRIES_MAX = 16

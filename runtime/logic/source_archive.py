@@ -64,7 +64,7 @@ class SourceArchive:
     def with_first_parts(self) -> "SourceArchive":
         """The same application with leftfold's apps as they answered in c87f290, where they are others
         since. first_parts.json.xz has their modules."""
-        with lzma.open(Path(__file__).with_name("first_parts.json.xz")) as file:
+        with lzma.open(Path(__file__).parent / "first_release/first_parts.json.xz") as file:
             first = {name: Module(*module) for name, module in json.load(file).items()}
         packages = tuple(f"{name}." for name, module in first.items() if module.is_package)
         kept = {

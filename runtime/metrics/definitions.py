@@ -3,7 +3,7 @@
 from collections import deque
 from collections.abc import Mapping
 
-from ...actors.slot_layout import HANDLER_WORDS
+from ...actors.protocol.slot_layout import HANDLER_WORDS
 from ...shm import Consumer, Counters, Histogram, Schema
 from ..replica.topology import CONSENSUS, GATEWAY, JOURNAL, LOGIC, PROCESSES, rings_of
 from . import recording

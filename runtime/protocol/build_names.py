@@ -26,7 +26,7 @@ class Build:
     @classmethod
     def read(cls, text: str | bytes | memoryview) -> "Build":
         """Parse the names from a text or from the body of an entry, where a zero byte ends them
-        (actors/build_record.py). Accepts any bytes."""
+        (actors/protocol/build_record.py). Accepts any bytes."""
         if not isinstance(text, str):
             text = bytes(text).decode(errors="replace")
         return cls(tuple(name for name in text.partition("\0")[0].split("\n") if name))

@@ -21,7 +21,7 @@ class BuildOffer:
 
     build: Build = field(factory=Build)
     rules: int = 0
-    """The newest rules (actors/rules.py) that the replica knows; 0: it is too old to say."""
+    """The newest rules (actors/protocol/rules.py) that the replica knows; 0: it is too old to say."""
     has_sources: bool = False
 
     @classmethod

@@ -1,7 +1,7 @@
 """The client's side of the protocol with the gateway: a decoder and encoders for its frames.
 
 Sans-IO: `Decoder.receive(data)` takes the bytes that a socket returned and returns the frames that
-are complete. actors/slot_layout.py defines the layouts. runtime/client/session.py decides what a
+are complete. actors/protocol/slot_layout.py defines the layouts. runtime/client/session.py decides what a
 frame does to a session.
 """
 
@@ -10,7 +10,7 @@ from typing import TypeAlias
 
 from attrs import define, field
 
-from ...actors.slot_layout import (
+from ...actors.protocol.slot_layout import (
     CALLER_FOLLOWS,
     COMMAND,
     EVENT,

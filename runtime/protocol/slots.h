@@ -3,7 +3,7 @@
  *
  * runtime/ defines them only here: C includes this file, and slots.py reads it through `_native`.
  * The structs of slots.py, client_frames.py and raft_messages.py describe the fields after the
- * header, and check their sizes against these. actors/slot_layout.py describes the types from 1 to
+ * header, and check their sizes against these. actors/protocol/slot_layout.py describes the types from 1 to
  * 24, which clients and actors use too.
  */
 #ifndef CFFI_CDEF
@@ -71,7 +71,7 @@ enum wire_type {
     WIRE_SETTLED = 69
 };
 
-/* The kinds of log entries; EntryKind in actors/slot_layout.py says what each does to the state. */
+/* The kinds of log entries; EntryKind in actors/protocol/slot_layout.py says what each does to the state. */
 enum entry_kind {
     ENTRY_COMMANDS = 0,
     ENTRY_TERM_START = 1,

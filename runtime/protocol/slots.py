@@ -7,7 +7,7 @@ ring `ingress` the body of one entry without decoding them, and the journal writ
 straight from its ring.
 
 slots.h defines the types. The messages that clients and actors use too are in
-actors/slot_layout.py.
+actors/protocol/slot_layout.py.
 """
 
 import json
@@ -605,7 +605,7 @@ class Peers:
     addresses: Mapping[int, str] = field(factory=dict[int, str])
     """Where each member listens for other replicas: host:port. It may include this replica."""
     rules: int = 0
-    """The newest rules of leftfold that this replica knows (actors/rules.py)."""
+    """The newest rules of leftfold that this replica knows (actors/protocol/rules.py)."""
     has_sources: bool = False
     """Whether the log can keep the sources of its build."""
     last_id: int = 0

@@ -5,8 +5,11 @@ leftfold.runtime.client have. A name is imported when it is first used, so that 
 costs nothing: every process of a replica does it.
 """
 
+import sys
 from importlib import import_module
 from typing import TYPE_CHECKING
+
+from .former_paths import FormerPaths
 
 if TYPE_CHECKING:
     from leftfold.actors import (
@@ -130,6 +133,8 @@ __all__ = [
     "unchecked",
     "upcast",
 ]
+
+sys.meta_path.append(FormerPaths())
 
 _HOMES = ("leftfold.actors", "leftfold.runtime.client", "leftfold.actors.testing")
 """Where the names are, in the order in which to look. An application needs the first one alone."""

@@ -14,7 +14,7 @@ from zlib import crc32
 from attrs import define, field
 
 from ...actors.machine_state.streams import Source as SourceState
-from ...actors.system_requests import ImportMessage, ReadSource
+from ...actors.protocol.system_requests import ImportMessage, ReadSource
 from ..client.service_client import Outage, Poll, ServiceClient
 from ..errors import OperatorError
 from .records import MessageReader

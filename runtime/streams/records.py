@@ -18,15 +18,15 @@ import msgspec
 from attrs import define, field, frozen
 
 from ...actors.app import App
-from ...actors.failure import describe_error, shortened
-from ...actors.integers import decode_untyped
+from ...actors.codec.integers import decode_untyped
 from ...actors.limits import OUTSIDE_BYTES_MAX, POST_BYTES_MAX
 from ...actors.machine.inspection import plain
 from ...actors.machine_state.retained_events import Position
 from ...actors.machine_state.streams import SinkEnd
 from ...actors.post import POST, EncodedCommand, Post, decode_post
-from ...actors.routes import Key, Route, encode_body, encode_key
-from ...actors.slot_layout import EVENT
+from ...actors.protocol.failure import describe_error, shortened
+from ...actors.protocol.slot_layout import EVENT
+from ...actors.schema.routes import Key, Route, encode_body, encode_key
 from ..client.codec import Event
 from ..errors import OperatorError
 

@@ -14,7 +14,7 @@ from typing import Any, Protocol
 import msgspec
 from picows import WSCloseCode, WSFrame, WSListener, WSMsgType, WSTransport
 
-from ...actors.slot_layout import CALLER_FOLLOWS, HEADER, SlotType
+from ...actors.protocol.slot_layout import CALLER_FOLLOWS, HEADER, SlotType
 from .._native import lib
 from ..protocol import client_frames as frames
 from .browser_protocol import (

@@ -5,7 +5,7 @@ server answers with Welcome, at once or as soon as it has a connection to the cl
 Welcome says that this connection is another one: what the browser has sent and has no answer to may
 be lost, so it sends that again, in order.
 
-Bytes are one or more frames, as clients and replicas exchange them (actors/slot_layout.py):
+Bytes are one or more frames, as clients and replicas exchange them (actors/protocol/slot_layout.py):
 
     from the browser  OPEN, CLOSE, COMMAND, QUERY, of its own session; PING
                       LIVE: as QUERY, answered again whenever the answer has changed, until Stop

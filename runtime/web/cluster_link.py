@@ -11,7 +11,7 @@ from typing import Protocol, cast
 
 from attrs import define, field
 
-from ...actors.slot_layout import HEADER, SlotType
+from ...actors.protocol.slot_layout import HEADER, SlotType
 from ..client.cluster_client import reason_of
 from ..client.codec import ATTEMPT_S, CONNECT_S
 from ..client.credentials import Credentials

@@ -21,8 +21,8 @@ from aiohttp import web
 from attrs import define, field
 
 from ...actors.app import App
-from ...actors.routes import Key, Route, encode_key
-from ...actors.slot_layout import REPLY, SlotType, Status
+from ...actors.protocol.slot_layout import REPLY, SlotType, Status
+from ...actors.schema.routes import Key, Route, encode_key
 from ..protocol import client_frames as frames
 from ..protocol.client_frames import Position
 from .browser_connection import RUN_BYTES_MAX

@@ -25,7 +25,7 @@ const VERSION = 1;
 const TYPE = { OPEN: 2, COMMAND: 3, CLOSE: 4, QUERY: 5, PING: 8, REPLY: 17, ANSWER: 18, EVENT: 19, REFUSED: 22,
   LIVE: 64, EVENTS: 65 };
 
-// Where the fields of frames are, as in actors/slot_layout.py.
+// Where the fields of frames are, as in actors/protocol/slot_layout.py.
 const COMMAND = { session: 8, request: 24, unanswered: 32, key_length: 36, version: 38, size: 40 };
 const REPLY = { request: 24, index: 32, ordinal: 40, status: 44, size: 48 };
 const EVENT = { index: 8, ordinal: 16, number: 20, key_length: 26, size: 40 };

@@ -13,7 +13,7 @@ from typing import Any
 
 from attrs import define, field
 
-from ...actors.slot_layout import COMMAND, HEADER, REPLY, SlotType
+from ...actors.protocol.slot_layout import COMMAND, HEADER, REPLY, SlotType
 from .browser_protocol import LIVE
 
 TURN_S = 0.05

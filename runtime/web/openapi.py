@@ -5,7 +5,7 @@ from typing import Any
 import msgspec
 
 from ...actors.app import App
-from ...actors.routes import Route
+from ...actors.schema.routes import Route
 
 VERSION = "3.1.0"
 

@@ -26,7 +26,7 @@ from picows import (
 )
 
 from ...actors.app import App
-from ...actors.slot_layout import EVENT, REPLY, SlotType
+from ...actors.protocol.slot_layout import EVENT, REPLY, SlotType
 from ..client.reconnect import Addresses, parse
 from ..errors import OperatorError
 from ..protocol import client_frames as frames

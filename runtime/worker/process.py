@@ -19,9 +19,9 @@ from attrs import define, field
 from ...actors.app import App
 from ...actors.effect import options_of
 from ...actors.errors import Rejected
-from ...actors.failure import describe_error, shortened
 from ...actors.machine_state.pending_effects import PendingEffect
-from ...actors.system_requests import FailEffect, FinishEffect, LeaseEffect, ReadyEffects
+from ...actors.protocol.failure import describe_error, shortened
+from ...actors.protocol.system_requests import FailEffect, FinishEffect, LeaseEffect, ReadyEffects
 from ..client.service_client import Poll, ServiceClient
 
 Function = Callable[[Any, str], Any]

@@ -6,7 +6,7 @@ import pytest
 from sample_bank import Account, Balance, BalanceOf, Deposit, Held, Moved, Release, Unhold, app
 
 from leftfold.actors import App, DefinitionError
-from leftfold.actors.routes import decode_key, encode_key, reply_types
+from leftfold.actors.schema.routes import decode_key, encode_key, reply_types
 
 PRELUDE = """
 from leftfold.actors import *

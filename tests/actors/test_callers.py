@@ -4,10 +4,10 @@ import pytest
 from guestbook import Names, NamesOf, Sign, app
 
 from leftfold import Folded, Rejected
-from leftfold.actors.build_record import BuildRecord
 from leftfold.actors.machine.machine import Machine, Outputs
-from leftfold.actors.rules import CALLERS_KNOWN
-from leftfold.actors.slot_layout import REPLY, EntryKind, Status
+from leftfold.actors.protocol.build_record import BuildRecord
+from leftfold.actors.protocol.rules import CALLERS_KNOWN
+from leftfold.actors.protocol.slot_layout import REPLY, EntryKind, Status
 from leftfold.runtime.protocol import client_frames as frames
 
 

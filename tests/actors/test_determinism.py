@@ -25,7 +25,7 @@ ALLOWED = {  # Random is seeded from the position.
     ("machine/nested_values.py", "datetime"),  # Only the classes of fields.
     # It refuses their functions to handlers.
     *(
-        ("machine/handler_calls.py", name)
+        ("determinism/handler_calls.py", name)
         for name in ("datetime", "os", "random", "threading", "time")
     ),
 }

@@ -9,7 +9,7 @@ import domain_logs
 import pytest
 from domain_logs import PITCH, PITCH_ABSENT, fold, log_named
 
-from leftfold.actors.slot_layout import HEADER, REPLY, SlotType, Status
+from leftfold.actors.protocol.slot_layout import HEADER, REPLY, SlotType, Status
 from leftfold.actors.testing import slots_of
 
 REAL = pytest.param(

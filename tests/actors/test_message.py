@@ -17,7 +17,7 @@ import pytest
 
 from leftfold.actors import Command, DefinitionError, message
 from leftfold.actors.message import message_id
-from leftfold.actors.routes import encode_body
+from leftfold.actors.schema.routes import encode_body
 
 
 @message(id=1)

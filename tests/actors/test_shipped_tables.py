@@ -9,9 +9,9 @@ from domain_logs import flow_steps
 from leftfold import App, Command, Context, Folded, Rejected, Table, actor, handler, message
 from leftfold.actors import cache, exchange
 from leftfold.actors.cache.keyspace import Keyspace
+from leftfold.actors.codec.message_codec import table_paths
 from leftfold.actors.exchange.order_book import Book
-from leftfold.actors.message_codec import table_paths
-from leftfold.actors.routes import encode_body
+from leftfold.actors.schema.routes import encode_body
 from leftfold.tools.orders.order_flow import generate
 
 LINES = (

@@ -25,8 +25,8 @@ from leftfold import (
 from leftfold.actors.errors import StateNotEncodable, StrictViolation
 from leftfold.actors.machine import build_change
 from leftfold.actors.machine.machine import Machine
-from leftfold.actors.routes import encode_body
-from leftfold.actors.slot_layout import COMMAND, EntryKind, SlotType, padded
+from leftfold.actors.protocol.slot_layout import COMMAND, EntryKind, SlotType, padded
+from leftfold.actors.schema.routes import encode_body
 from leftfold.actors.testing import SESSION
 
 NUMBERS = [sign * 2**bits + off for sign in (1, -1) for bits in (0, 62, 63, 200) for off in (-1, 0)]

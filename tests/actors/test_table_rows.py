@@ -13,7 +13,7 @@ import pytest
 from leftfold import App, Command, Context, Folded, Table, actor, handler, message, state
 from leftfold.actors.errors import StateNotEncodable
 from leftfold.actors.machine.machine import Machine
-from leftfold.actors.routes import encode_body
+from leftfold.actors.schema.routes import encode_body
 from leftfold.actors.snapshot.large_fields import encode_part
 from leftfold.actors.snapshot.table_runs import Run, runs
 

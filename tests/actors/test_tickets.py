@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from leftfold.actors.errors import Rejected
 from leftfold.actors.message import Command
-from leftfold.actors.slot_layout import EntryKind
+from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.actors.testing import Folded
 from leftfold.actors.tickets import (
     HOLD_NS_MAX,

@@ -30,9 +30,17 @@ from leftfold.actors.errors import SnapshotRefused, UnreadableVersion, UpcastFai
 from leftfold.actors.limits import SECOND_NS
 from leftfold.actors.machine.machine import Machine, Outputs
 from leftfold.actors.message import message_version, message_versions
-from leftfold.actors.routes import encode_body
+from leftfold.actors.protocol.slot_layout import (
+    COMMAND,
+    EVENT,
+    REPLY,
+    EntryKind,
+    SlotType,
+    Status,
+    padded,
+)
 from leftfold.actors.schema.compatibility import compare
-from leftfold.actors.slot_layout import COMMAND, EVENT, REPLY, EntryKind, SlotType, Status, padded
+from leftfold.actors.schema.routes import encode_body
 from leftfold.actors.testing import SESSION, START_NS, Folded, slots_of
 from leftfold.runtime.client import codec as calls
 from leftfold.runtime.client.errors import Unreadable

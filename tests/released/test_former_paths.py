@@ -1,4 +1,4 @@
-"""The programs and modules that c87f290 has under other names are found by those names."""
+"""The programs and modules that a release had under other names are found by those names."""
 
 import subprocess
 import sys
@@ -6,16 +6,22 @@ from importlib import import_module
 
 import pytest
 
+from leftfold.former_paths import PRESENT
 from leftfold.runtime.clock import Clock, LogTime
-from leftfold.tools.former_paths import PRESENT
 
 HOUR_NS = 3600 * 10**9
 
 
 @pytest.mark.parametrize("name", PRESENT)
 def test_a_former_name_gives_the_present_functions(name):
-    function = "demo" if name.endswith("demo") else "main"
-    assert getattr(import_module(name), function) is getattr(import_module(PRESENT[name]), function)
+    former, present = import_module(name), import_module(PRESENT[name])
+    names = [one for one in vars(present) if not one.startswith("__")]
+    assert names and all(getattr(former, one) is getattr(present, one) for one in names)
+
+
+def test_a_former_name_needs_no_other_import():
+    code = "from leftfold.actors.rules import CALLS_CHECKED; print(CALLS_CHECKED)"
+    assert subprocess.check_output([sys.executable, "-P", "-c", code], text=True) == "5\n"
 
 
 def test_a_benchmark_runs_by_its_former_command():

@@ -18,7 +18,7 @@ from leftfold.actors import exchange, ledger, tickets
 from leftfold.actors.app import App
 from leftfold.actors.machine.machine import Machine, Outputs
 from leftfold.actors.message import Command
-from leftfold.actors.slot_layout import COMMAND, EntryKind, SlotType, padded
+from leftfold.actors.protocol.slot_layout import COMMAND, EntryKind, SlotType, padded
 from leftfold.tools.orders.order_flow import Action, generate, read_pitch, to_command
 
 PITCH = DATA / "pitch-example.txt"

@@ -14,7 +14,7 @@ from typing import Any
 
 from consensus_rings import Rings, everything
 
-from leftfold.actors.slot_layout import COMMAND as COMMAND_STRUCT
+from leftfold.actors.protocol.slot_layout import COMMAND as COMMAND_STRUCT
 from leftfold.raft import (
     CONFIGURATION,
     TERM_START,

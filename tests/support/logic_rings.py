@@ -3,10 +3,10 @@
 import socket
 
 from leftfold.actors import ledger
-from leftfold.actors.build_record import BuildRecord
 from leftfold.actors.limits import Limits
 from leftfold.actors.machine.machine import Machine
-from leftfold.actors.rules import NEWEST
+from leftfold.actors.protocol.build_record import BuildRecord
+from leftfold.actors.protocol.rules import NEWEST
 from leftfold.runtime.logic.build_check import BuildCheck
 from leftfold.runtime.logic.digest_child import DigestChild
 from leftfold.runtime.logic.forked_child import ForkedChild

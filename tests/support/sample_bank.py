@@ -26,7 +26,7 @@ from leftfold.actors import (
 )
 from leftfold.actors.limits import SECOND_NS, Limits
 from leftfold.actors.machine.machine import Machine, Outputs
-from leftfold.actors.slot_layout import COMMAND, EntryKind, SlotType, padded
+from leftfold.actors.protocol.slot_layout import COMMAND, EntryKind, SlotType, padded
 
 
 @message(id=1)

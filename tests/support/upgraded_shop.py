@@ -14,8 +14,8 @@ from pathlib import Path
 
 from written_log import WrittenLog
 
-from leftfold.actors.build_record import BuildRecord
-from leftfold.actors.slot_layout import EntryKind
+from leftfold.actors.protocol.build_record import BuildRecord
+from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.runtime.logic.load_app import load_app
 
 NAME = "upgraded_shop_app:app"

@@ -21,7 +21,7 @@ from typing import Any
 import msgspec
 from replica import DEADLINE_S, RunningReplica, wait_until
 
-from leftfold.actors.slot_layout import Status
+from leftfold.actors.protocol.slot_layout import Status
 from leftfold.runtime.protocol import client_frames as frames
 
 TOTAL, ADD, READ, EXIT, DAWDLE, ADD_LATER, DUE, FAIL = range(900, 908)

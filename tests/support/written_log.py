@@ -9,7 +9,7 @@ from attrs import define, field
 
 from leftfold.actors import App, ledger
 from leftfold.actors.message import message_version
-from leftfold.actors.slot_layout import COMMAND, SKIP_BODY, EntryKind, SlotType, padded
+from leftfold.actors.protocol.slot_layout import COMMAND, SKIP_BODY, EntryKind, SlotType, padded
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.journal.journal import Journal
 from leftfold.runtime.journal.snapshot_store import snapshot_name

@@ -17,8 +17,8 @@ from cluster import Cluster, cluster
 from replica import wait_until
 from test_cluster import ask
 
-from leftfold.actors.rules import DIFFERENCES_SETTLED
-from leftfold.actors.slot_layout import COMMAND, EntryKind, SlotType, padded
+from leftfold.actors.protocol.rules import DIFFERENCES_SETTLED
+from leftfold.actors.protocol.slot_layout import COMMAND, EntryKind, SlotType, padded
 from leftfold.raft import (
     AppendEntriesReply,
     Config,

@@ -18,7 +18,7 @@ from replica import DEADLINE_S, replica, wait_until
 
 from leftfold import BlockingClient
 from leftfold.actors.ledger import PayIn
-from leftfold.actors.system_requests import NO_KEY, ReadOverview
+from leftfold.actors.protocol.system_requests import NO_KEY, ReadOverview
 from leftfold.runtime.errors import OperatorError
 from leftfold.tools.cli import call
 from leftfold.tools.replicas.admin_client import AdminClient

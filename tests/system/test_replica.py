@@ -46,7 +46,7 @@ from wire_clients import (
     total_of,
 )
 
-from leftfold.actors.slot_layout import Status
+from leftfold.actors.protocol.slot_layout import Status
 from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.replica.config import TransportLimits
 from leftfold.runtime.replica.topology import PROCESSES

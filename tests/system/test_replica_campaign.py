@@ -34,7 +34,7 @@ from wire_clients import (
 
 from leftfold.actors import exchange
 from leftfold.actors.machine.machine import Outputs
-from leftfold.actors.slot_layout import Status
+from leftfold.actors.protocol.slot_layout import Status
 from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.protocol import slots
 from leftfold.runtime.replica.config import TransportLimits

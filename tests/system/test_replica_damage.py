@@ -36,7 +36,7 @@ from test_replica_snapshots import (
 )
 from wire_clients import ADD, checking_clients, connected, port_of, total_of
 
-from leftfold.actors.slot_layout import Status
+from leftfold.actors.protocol.slot_layout import Status
 from leftfold.runtime.journal.segments import SPARE_NAME
 from leftfold.runtime.journal.snapshot_store import list_snapshots
 from leftfold.runtime.protocol import client_frames as frames

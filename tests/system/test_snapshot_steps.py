@@ -29,7 +29,7 @@ from wire_clients import FrameConnection, connected
 
 from leftfold.actors.limits import Limits
 from leftfold.actors.machine.machine import Machine, Outputs
-from leftfold.actors.slot_layout import Status
+from leftfold.actors.protocol.slot_layout import Status
 from leftfold.runtime.journal.snapshot_store import list_snapshots
 from leftfold.runtime.logic.load_app import load_app
 from leftfold.runtime.protocol import client_frames as frames

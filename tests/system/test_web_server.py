@@ -19,7 +19,7 @@ from web_server import EXCHANGE, PlainBrowser, RunningWebServer, plain_browser, 
 from websockets.exceptions import ConnectionClosed
 
 from leftfold.actors.exchange import Cancel, DepthOf, Limit, app
-from leftfold.actors.slot_layout import HEADER, REPLY, SlotType
+from leftfold.actors.protocol.slot_layout import HEADER, REPLY, SlotType
 from leftfold.runtime.client import BlockingClient
 from leftfold.runtime.client.codec import call
 from leftfold.runtime.protocol import client_frames as frames

@@ -38,7 +38,10 @@ PLAYERS = Path(__file__).parent / "load/click_players.js"
 SERVERS = Path(__file__).parent / "rivals/click_servers.js"
 PACKAGES = {
     "leftfold": (),
-    "Colyseus": (*(f"@colyseus/{name}@0.18" for name in ("core", "ws-transport", "sdk")), "express"),
+    "Colyseus": (
+        *(f"@colyseus/{name}@0.18" for name in ("core", "ws-transport", "sdk")),
+        "express",
+    ),
     "Socket.IO": ("socket.io", "socket.io-client", "bufferutil"),
 }
 CROWD_SHARE = 25

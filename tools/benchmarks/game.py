@@ -15,7 +15,7 @@ from rich.table import Table
 
 from ...actors.game import SNAKES_MAX, TICK_NS, WILD, Arena, Join, Turn, app
 from ...actors.machine.machine import Machine, Outputs
-from ...actors.slot_layout import EntryKind
+from ...actors.protocol.slot_layout import EntryKind
 from ...actors.testing import Folded
 from ..terminal.console import stdout_console
 from .measure.report import command_line, machine, print_report

@@ -26,14 +26,14 @@ from attrs import define
 from rich.console import Console
 from rich.table import Table
 
-from ...actors.build_record import BuildRecord
+from ...actors.codec.message_codec import codec_for
 from ...actors.ledger import Ledger, Transfer, Transferred
 from ...actors.ledger import app as ledger
 from ...actors.machine.machine import Machine, Outputs
-from ...actors.message_codec import codec_for
-from ...actors.routes import encode_body
-from ...actors.rules import CALLS_CHECKED
-from ...actors.slot_layout import COMMAND, EntryKind, SlotType, padded
+from ...actors.protocol.build_record import BuildRecord
+from ...actors.protocol.rules import CALLS_CHECKED
+from ...actors.protocol.slot_layout import COMMAND, EntryKind, SlotType, padded
+from ...actors.schema.routes import encode_body
 from ...actors.table import Table as StateTable
 from .measure.report import command_line, machine, print_report
 

@@ -17,7 +17,7 @@ import attrs
 
 from ...actors import App, Context, Table, actor, handler, state
 from ...actors.ledger import Balance, Deposit, Transfer, Transferred
-from ...actors.slot_layout import EntryKind, padded
+from ...actors.protocol.slot_layout import EntryKind, padded
 from ...actors.testing import SESSION, Folded
 from ...runtime.protocol import client_frames
 from .load.frames_load import account, opening_cents

@@ -26,7 +26,7 @@ from rich.table import Table
 
 from ...actors.ledger import Account, Deposit
 from ...actors.ledger import app as ledger
-from ...actors.slot_layout import Status
+from ...actors.protocol.slot_layout import Status
 from ...runtime.protocol import client_frames as frames
 from ...runtime.replica.topology import PROCESSES
 from ...runtime.supervisor.supervisor import read_status

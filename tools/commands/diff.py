@@ -22,7 +22,7 @@ from cyclopts import Parameter
 from rich.console import Console
 from rich.table import Table
 
-from ...actors.plain_text import json_for_terminals
+from ...actors.protocol.plain_text import json_for_terminals
 from ...runtime.errors import OperatorError
 from ..history.comparison import Side, decode, pairs
 from ..history.decoding import Line

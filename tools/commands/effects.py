@@ -6,8 +6,14 @@ from typing import Annotated
 import attrs
 
 from ...actors.limits import SECOND_NS
-from ...actors.plain_text import one_line
-from ...actors.system_requests import NO_KEY, EffectRow, GiveUpEffect, ListEffects, RetryEffect
+from ...actors.protocol.plain_text import one_line
+from ...actors.protocol.system_requests import (
+    NO_KEY,
+    EffectRow,
+    GiveUpEffect,
+    ListEffects,
+    RetryEffect,
+)
 from ...runtime.client import BlockingClient
 from ...runtime.errors import OperatorError
 from ..replicas.system_client import DEFAULT_ADDRESS, system_client

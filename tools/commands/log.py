@@ -18,8 +18,8 @@ from cyclopts import App as Commands
 from cyclopts import Parameter
 
 from ...actors import App
-from ...actors.plain_text import json_for_terminals
-from ...actors.system_requests import REQUESTS
+from ...actors.protocol.plain_text import json_for_terminals
+from ...actors.protocol.system_requests import REQUESTS
 from ...runtime.errors import OperatorError
 from ..history.builds import Builds
 from ..history.decoding import KINDS, Line, decoders_of, lines_of

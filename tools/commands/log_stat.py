@@ -18,9 +18,9 @@ from rich.console import Console
 from rich.table import Table
 
 from ...actors import App
-from ...actors.plain_text import json_for_terminals
-from ...actors.slot_layout import COMMAND, EntryKind, SlotType
-from ...actors.system_requests import SYSTEM
+from ...actors.protocol.plain_text import json_for_terminals
+from ...actors.protocol.slot_layout import COMMAND, EntryKind, SlotType
+from ...actors.protocol.system_requests import SYSTEM
 from ...runtime.journal.records import RECORD_HEADER_BYTES
 from ...runtime.protocol.slots import ENTRY_HEADER_BYTES, padded, slots_of
 from ..history.decoding import NAMES, SESSION_KINDS, decoders_of

@@ -17,7 +17,7 @@ from cyclopts import Parameter
 
 from ...actors import App
 from ...actors.machine.machine import Machine, Outputs
-from ...actors.plain_text import json_for_terminals
+from ...actors.protocol.plain_text import json_for_terminals
 from ...runtime.errors import OperatorError
 from ..history.builds import Builds, builds_of
 from ..history.condition import Condition

@@ -27,7 +27,7 @@ import attrs
 import msgspec
 from cyclopts import Parameter
 
-from ...actors.slot_layout import EntryKind
+from ...actors.protocol.slot_layout import EntryKind
 from ...raft import ConfigurationUnreadable, Membership
 from ...runtime.errors import JournalFailed, OperatorError
 from ...runtime.journal.journal import Journal

@@ -16,9 +16,9 @@ from cyclopts import Parameter
 
 from ...actors import App
 from ...actors.machine.machine import Machine
-from ...actors.plain_text import json_for_terminals
-from ...actors.routes import ActorType, Key, encode_key
-from ...actors.slot_layout import Status
+from ...actors.protocol.plain_text import json_for_terminals
+from ...actors.protocol.slot_layout import Status
+from ...actors.schema.routes import ActorType, Key, encode_key
 from ...runtime.errors import OperatorError
 from ...runtime.logic.load_app import load_app
 from ...runtime.protocol import client_frames as frames

@@ -17,7 +17,7 @@ from rich.live import Live
 from rich.table import Table
 from rich.text import Text
 
-from ...actors.system_requests import ReadOverview
+from ...actors.protocol.system_requests import ReadOverview
 from ...runtime.errors import OperatorError
 from ...runtime.gateway.tls_renewal import announcement
 from ...runtime.logic.quarantine_reports import sentences

@@ -4,8 +4,8 @@ import json as json_module
 
 import msgspec
 
-from ...actors.plain_text import one_line
-from ...actors.system_requests import (
+from ...actors.protocol.plain_text import one_line
+from ...actors.protocol.system_requests import (
     NO_KEY,
     ForgetSource,
     NameCluster,

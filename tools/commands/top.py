@@ -23,7 +23,7 @@ from rich.live import Live
 from rich.table import Table
 from rich.text import Text
 
-from ...actors.plain_text import one_line
+from ...actors.protocol.plain_text import one_line
 from ...runtime.errors import OperatorError
 from ..metrics.handler_times import HandlerNames
 from ..metrics.sample import Window, take_reading

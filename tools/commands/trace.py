@@ -17,7 +17,7 @@ import msgspec
 from attrs import asdict
 from rich.table import Table
 
-from ...actors.slot_layout import COMMAND, EntryKind, SlotType
+from ...actors.protocol.slot_layout import COMMAND, EntryKind, SlotType
 from ...runtime.errors import OperatorError
 from ...runtime.metrics.entry_times import FOLLOWED, took_ns, words_name_of
 from ...runtime.protocol.slots import EntryHeader, slots_of

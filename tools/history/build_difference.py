@@ -18,7 +18,7 @@ import msgspec
 from attrs import asdict, frozen
 
 from ...actors import App
-from ...actors.slot_layout import EntryKind
+from ...actors.protocol.slot_layout import EntryKind
 from ...runtime.errors import OperatorError
 from ...runtime.logic.app_build import build_of
 from ...runtime.protocol.build_names import Build

@@ -1,6 +1,6 @@
 """The code that folds a log: for each entry the build of the app that was in force.
 
-The log names the build that applies its entries, and keeps its sources (actors/build_record.py). So
+The log names the build that applies its entries, and keeps its sources (actors/protocol/build_record.py). So
 an old entry is folded by the code of its time, whatever the current directory holds now. The app in
 the current directory folds what the log names no sources for, as in logs of older releases. An
 operator can also name one app that folds everything.
@@ -15,10 +15,10 @@ from typing import cast
 from attrs import define, field
 
 from ...actors import App
-from ...actors.build_record import BuildRecord
 from ...actors.limits import Limits
 from ...actors.machine.machine import Machine
-from ...actors.rules import code_of_a_log
+from ...actors.protocol.build_record import BuildRecord
+from ...actors.protocol.rules import code_of_a_log
 from ...actors.snapshot import format as snapshot_format
 from ...actors.snapshot.reader import LoadBuild
 from ...actors.snapshot.writer import empty

@@ -23,7 +23,7 @@ from attrs import define, field, frozen
 
 from ...actors import App
 from ...actors.machine_state.state import State
-from ...actors.routes import ActorType, Key, decode_key, encode_key
+from ...actors.schema.routes import ActorType, Key, decode_key, encode_key
 from ...runtime.errors import OperatorError
 
 COMMAND_NAMES = (

@@ -13,11 +13,11 @@ from typing import Any
 import msgspec
 
 from ...actors import ActorsError, App
-from ...actors.build_record import BuildRecord
 from ...actors.machine.quarantines import QuarantineRecord
 from ...actors.machine.system import DECODERS, inner_command
-from ...actors.slot_layout import COMMAND, SKIP_BODY, EntryKind, SlotType
-from ...actors.system_requests import SYSTEM
+from ...actors.protocol.build_record import BuildRecord
+from ...actors.protocol.slot_layout import COMMAND, SKIP_BODY, EntryKind, SlotType
+from ...actors.protocol.system_requests import SYSTEM
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.slots import EntryHeader, slots_of
 from .builds import Builds, builds_of

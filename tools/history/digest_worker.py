@@ -17,7 +17,7 @@ from attrs import frozen
 
 from ...actors.machine.machine import Outputs
 from ...actors.post import POST
-from ...actors.slot_layout import EntryKind, SlotType
+from ...actors.protocol.slot_layout import EntryKind, SlotType
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.slots import slots_of
 from .builds import builds_of

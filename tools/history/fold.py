@@ -13,7 +13,7 @@ from ...actors import App
 from ...actors.limits import Limits
 from ...actors.machine.execution import Watch
 from ...actors.machine.machine import Machine, Outputs
-from ...actors.slot_layout import EntryKind
+from ...actors.protocol.slot_layout import EntryKind
 from ...actors.snapshot.reader import LoadBuild
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.slots import EntryHeader, padded, slots_of

@@ -30,10 +30,10 @@ from typing import Any
 import msgspec
 
 from ...actors import ActorsError, App
-from ...actors.build_record import BuildRecord
 from ...actors.machine.build_change import convert
 from ...actors.machine.machine import Machine, Outputs
-from ...actors.slot_layout import EntryKind
+from ...actors.protocol.build_record import BuildRecord
+from ...actors.protocol.slot_layout import EntryKind
 from ...runtime.errors import OperatorError
 from ...runtime.logic.app_build import build_of
 from .builds import Builds, builds_of

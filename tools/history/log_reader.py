@@ -12,7 +12,7 @@ from pathlib import Path
 
 from attrs import define, field
 
-from ...actors.slot_layout import EntryKind
+from ...actors.protocol.slot_layout import EntryKind
 from ...runtime.errors import CorruptJournal, JournalFailed, OperatorError
 from ...runtime.journal.log_index import Inconsistent, LogIndex
 from ...runtime.journal.reader import Extent, Reader

@@ -3,9 +3,9 @@
 import msgspec
 
 from ...actors import App
-from ...actors.plain_text import one_line
 from ...actors.post import POST, decode_post
-from ...actors.slot_layout import EVENT, REPLY, EntryKind, SlotType, Status
+from ...actors.protocol.plain_text import one_line
+from ...actors.protocol.slot_layout import EVENT, REPLY, EntryKind, SlotType, Status
 from ...runtime.protocol.slots import EntryHeader, slots_of
 from .decoding import Line
 

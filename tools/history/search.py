@@ -15,7 +15,7 @@ from ...actors import App
 from ...actors.machine.machine import Machine, Outputs
 from ...actors.machine.system import inner_command
 from ...actors.machine_state.state import State
-from ...actors.slot_layout import COMMAND, REPLY, EntryKind, SlotType, Status
+from ...actors.protocol.slot_layout import COMMAND, REPLY, EntryKind, SlotType, Status
 from ...actors.snapshot.reader import LoadBuild
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.slots import EntryHeader, slots_of

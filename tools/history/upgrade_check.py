@@ -14,8 +14,8 @@ from pathlib import Path
 import attrs
 from attrs import define, field
 
+from ...actors.protocol.slot_layout import EntryKind, SlotType
 from ...actors.schema.compatibility import Incompatibility, compare
-from ...actors.slot_layout import EntryKind, SlotType
 from ...runtime.errors import OperatorError
 from ...runtime.logic.app_build import build_of
 from ...runtime.logic.load_app import load_app

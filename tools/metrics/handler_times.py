@@ -10,7 +10,7 @@ names; where it cannot be imported, ids are shown.
 from attrs import define, frozen
 
 from ...actors import App
-from ...actors.slot_layout import HANDLER_WORDS
+from ...actors.protocol.slot_layout import HANDLER_WORDS
 from ...runtime.errors import OperatorError
 from ...runtime.logic.load_app import load_app
 from ...runtime.replica.topology import LOGIC

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from rich.table import Table
 from rich.text import Text
 
-from ...actors.plain_text import one_line
+from ...actors.protocol.plain_text import one_line
 from ...runtime.logic.quarantine_reports import sentences
 from ...runtime.replica.config import KIB, TransportLimits
 from ...runtime.replica.topology import CONSENSUS, GATEWAY, JOURNAL, PROCESSES, RINGS

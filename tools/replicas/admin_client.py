@@ -15,8 +15,8 @@ from typing import Self
 from attrs import define, field
 
 from ...actors.message import Command
-from ...actors.slot_layout import COMMAND, SlotType, Status
-from ...actors.system_requests import NO_KEY, SYSTEM
+from ...actors.protocol.slot_layout import COMMAND, SlotType, Status
+from ...actors.protocol.system_requests import NO_KEY, SYSTEM
 from ...runtime.client.cluster_client import reason_of
 from ...runtime.client.codec import Reply, call
 from ...runtime.client.credentials import AUTHORITY_VARIABLE, Credentials

@@ -2,7 +2,7 @@
 
 Lines that are broken at a guessed width would be lost for grep and awk. Text is shown as it is: no
 brackets are taken for rich's markup, and no control characters reach the terminal, since many texts
-hold what a stranger chose (actors/plain_text.py).
+hold what a stranger chose (actors/protocol/plain_text.py).
 """
 
 import sys
@@ -11,7 +11,7 @@ from typing import Any
 from rich.console import Console
 from rich.text import Text
 
-from ...actors.plain_text import several_lines
+from ...actors.protocol.plain_text import several_lines
 
 COLUMNS_WITHOUT_TERMINAL = 10_000
 

@@ -18,7 +18,7 @@ from typing import TextIO
 
 from attrs import frozen
 
-from ...actors.plain_text import one_line
+from ...actors.protocol.plain_text import one_line
 
 ERROR, WARNING, NOTICE, INFO = 3, 4, 5, 6
 """Levels as in syslog(3)."""

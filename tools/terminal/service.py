@@ -13,7 +13,7 @@ from contextlib import suppress
 from math import inf
 from typing import Any, Self
 
-from ...actors.plain_text import one_line
+from ...actors.protocol.plain_text import one_line
 from ...runtime.client.service_client import ServiceClient
 from .background_output import BackgroundOutput
 from .log_lines import INFO, WARNING, LogLines, time_text

@@ -18,7 +18,7 @@ from collections.abc import Callable
 
 from attrs import define, evolve, field
 
-from ....actors.rules import DIFFERENCES_SETTLED
+from ....actors.protocol.rules import Rules
 from ....raft import Raft, Role
 from ....shm import Producer
 from ...errors import OperatorError
@@ -83,7 +83,7 @@ class DivergenceMonitor:
             self._pass_on_question()
             self.urgent = self.peers.ordinals_wanted != 0
             return
-        if self.rules >= DIFFERENCES_SETTLED:
+        if Rules(self.rules).differences_settled:
             verdict = self._settle()
         else:
             verdict = self.output_checks.look() or self.state_checks.look()

@@ -16,7 +16,7 @@ from struct import Struct
 
 from attrs import define, field, frozen
 
-from ....actors.slot_layout import COMMAND, EntryKind
+from ....actors.protocol.slot_layout import COMMAND, EntryKind
 from ....raft import Entry, Raft, Role
 from ...protocol import slots
 from ...protocol.digests import DIGESTS_MAX, UNPLACED, Digests, Odd

@@ -18,7 +18,7 @@ from collections import deque
 
 from attrs import define, evolve, field
 
-from ....actors.slot_layout import COMMAND, EntryKind
+from ....actors.protocol.slot_layout import COMMAND, EntryKind
 from ....actors.snapshot.comparison import REST, Group
 from ....raft import Raft, Role
 from ....shm import Producer

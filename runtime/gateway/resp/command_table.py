@@ -16,8 +16,8 @@ from ....actors import App, cache
 from ....actors.cache.execution import DATABASES
 from ....actors.cache.keyspace import VALUE_BYTES_MAX
 from ....actors.message import message_version
-from ....actors.resp_commands import RespCommand
-from ....actors.routes import encode_key
+from ....actors.schema.resp_commands import RespCommand
+from ....actors.schema.routes import encode_key
 from ..._native import ffi, lib
 from ...errors import OperatorError
 from ...replica.config import GatewayLimits

@@ -6,12 +6,12 @@ import attrs
 import pytest
 
 from leftfold.actors import App, Command, Context, actor, handler, message, on_timer
-from leftfold.actors.build_record import BuildRecord
 from leftfold.actors.errors import StateNotEncodable
 from leftfold.actors.limits import SECOND_NS
 from leftfold.actors.machine.machine import Machine
-from leftfold.actors.rules import FIELDS_CHECKED, FIRST, UNKNOWN_FIELDS_REFUSED
-from leftfold.actors.slot_layout import EntryKind
+from leftfold.actors.protocol.build_record import BuildRecord
+from leftfold.actors.protocol.rules import FIELDS_CHECKED, FIRST, UNKNOWN_FIELDS_REFUSED
+from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.actors.testing import CommandFailed, Folded
 
 

@@ -34,8 +34,16 @@ from sample_bank import (
 from leftfold.actors import App, Command, Context, _native, actor, handler, message, upcast
 from leftfold.actors.limits import Limits
 from leftfold.actors.machine.machine import Machine, Outputs
-from leftfold.actors.routes import encode_body
-from leftfold.actors.slot_layout import COMMAND, EVENT, REPLY, EntryKind, SlotType, Status, padded
+from leftfold.actors.protocol.slot_layout import (
+    COMMAND,
+    EVENT,
+    REPLY,
+    EntryKind,
+    SlotType,
+    Status,
+    padded,
+)
+from leftfold.actors.schema.routes import encode_body
 from leftfold.actors.testing import slots_of
 
 A, B = b"a" * 16, b"b" * 16

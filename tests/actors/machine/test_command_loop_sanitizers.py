@@ -99,7 +99,7 @@ def test_the_sanitizers_report_nothing(tmp_path: Path) -> None:
         "machine/test_command_loop.py",
         "machine_state/test_sessions.py",
         "test_message.py",
-        "test_message_codec.py",
+        "codec/test_message_codec.py",
         "test_table.py",
         "test_table_rows.py",
         "machine/test_imports.py",

@@ -11,10 +11,10 @@ import sample_bank
 from sample_bank import Account, command_slot, control_slot, query_slot, random_log
 
 from leftfold.actors import App, Command, Context, _native, actor, handler, message
-from leftfold.actors.build_record import BuildRecord
 from leftfold.actors.limits import SECOND_NS
 from leftfold.actors.machine.machine import Machine, Outputs
-from leftfold.actors.slot_layout import COMMAND, HANDLER_WORDS, EntryKind, SlotType
+from leftfold.actors.protocol.build_record import BuildRecord
+from leftfold.actors.protocol.slot_layout import COMMAND, HANDLER_WORDS, EntryKind, SlotType
 from leftfold.runtime.replica.topology import LOGIC
 from leftfold.shm import Snapshot
 from leftfold.tools.metrics.handler_times import (

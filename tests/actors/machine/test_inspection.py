@@ -18,7 +18,7 @@ from leftfold.actors.ledger import app as ledger_app
 from leftfold.actors.limits import Limits
 from leftfold.actors.machine.inspection import plain
 from leftfold.actors.machine.machine import Machine
-from leftfold.actors.slot_layout import COMMAND, REPLY, SlotType, Status, padded
+from leftfold.actors.protocol.slot_layout import COMMAND, REPLY, SlotType, Status, padded
 from leftfold.actors.snapshot import large_fields
 from leftfold.actors.table import Table
 from leftfold.actors.testing import CommandFailed, Folded

@@ -28,8 +28,8 @@ from leftfold.actors import Rejected
 from leftfold.actors.errors import StrictViolation
 from leftfold.actors.limits import Limits
 from leftfold.actors.machine.machine import Machine, Outputs
-from leftfold.actors.routes import encode_body
-from leftfold.actors.slot_layout import COMMAND, REPLY, EntryKind, SlotType, Status, padded
+from leftfold.actors.protocol.slot_layout import COMMAND, REPLY, EntryKind, SlotType, Status, padded
+from leftfold.actors.schema.routes import encode_body
 from leftfold.actors.testing import CommandFailed, Folded, slots_of
 
 SESSION = b"s" * 16

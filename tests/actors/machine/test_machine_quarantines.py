@@ -5,15 +5,15 @@ from typing import Any
 import pytest
 
 from leftfold.actors import App, Command, Context, actor, handler, message, on_timer
-from leftfold.actors.build_record import BuildRecord
 from leftfold.actors.errors import StateNotEncodable
-from leftfold.actors.failure import Code
 from leftfold.actors.limits import SECOND_NS
 from leftfold.actors.machine import quarantines
 from leftfold.actors.machine.quarantines import QuarantineRecord
 from leftfold.actors.machine_state.state import Quarantine
-from leftfold.actors.rules import DIFFERENCES_SETTLED, NEWEST, UNKNOWN_FIELDS_REFUSED
-from leftfold.actors.slot_layout import EntryKind
+from leftfold.actors.protocol.build_record import BuildRecord
+from leftfold.actors.protocol.failure import Code
+from leftfold.actors.protocol.rules import DIFFERENCES_SETTLED, NEWEST, UNKNOWN_FIELDS_REFUSED
+from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.actors.snapshot import comparison
 from leftfold.actors.snapshot.comparison import REST, Group
 from leftfold.actors.testing import CommandFailed, Folded

@@ -18,12 +18,12 @@ from apps import counters, savings, savings_old
 from sample_bank import control_slot
 
 from leftfold.actors import App, Command, Context, actor, handler, message
-from leftfold.actors.build_record import BuildRecord
 from leftfold.actors.limits import SECOND_NS
 from leftfold.actors.machine.machine import Machine, Outputs
-from leftfold.actors.routes import encode_body
-from leftfold.actors.rules import FIRST, NEWEST, UNKNOWN_FIELDS_REFUSED
-from leftfold.actors.slot_layout import COMMAND, REPLY, EntryKind, SlotType, Status, padded
+from leftfold.actors.protocol.build_record import BuildRecord
+from leftfold.actors.protocol.rules import FIRST, NEWEST, UNKNOWN_FIELDS_REFUSED
+from leftfold.actors.protocol.slot_layout import COMMAND, REPLY, EntryKind, SlotType, Status, padded
+from leftfold.actors.schema.routes import encode_body
 from leftfold.actors.testing import slots_of
 
 SESSION = b"s" * 16

@@ -7,9 +7,9 @@ import attrs
 import pytest
 
 from leftfold import App, Command, Context, Folded, Table, actor, handler, message
-from leftfold.actors.build_record import BuildRecord
-from leftfold.actors.rules import CALLS_CHECKED
-from leftfold.actors.slot_layout import EntryKind
+from leftfold.actors.protocol.build_record import BuildRecord
+from leftfold.actors.protocol.rules import CALLS_CHECKED
+from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.actors.testing import CommandFailed
 
 

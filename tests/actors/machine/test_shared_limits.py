@@ -5,10 +5,10 @@ import pytest
 
 from leftfold import App, Command, Context, Folded, Rejected, actor, handler, message, on_timer
 from leftfold.actors import Returned, on_returned
-from leftfold.actors.build_record import BuildRecord
 from leftfold.actors.limits import HOLDS_MAX, Limits
-from leftfold.actors.rules import SHARED_LIMITS_REFUSED
-from leftfold.actors.slot_layout import EntryKind
+from leftfold.actors.protocol.build_record import BuildRecord
+from leftfold.actors.protocol.rules import SHARED_LIMITS_REFUSED
+from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.actors.testing import CommandFailed
 
 

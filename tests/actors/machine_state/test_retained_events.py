@@ -10,7 +10,7 @@ from leftfold.actors.machine_state.retained_events import (
     RetainedEvents,
     position_of,
 )
-from leftfold.actors.slot_layout import (
+from leftfold.actors.protocol.slot_layout import (
     EVENT,
     EVENTS_LOST,
     SUBSCRIBE,

@@ -13,7 +13,7 @@ from sample_bank import LIMITS, Account, Deposit, app, command_slot, control_slo
 from leftfold.actors.limits import SECOND_NS, Limits
 from leftfold.actors.machine.machine import Machine, Outputs
 from leftfold.actors.machine_state.sessions import Session, Sessions
-from leftfold.actors.slot_layout import LAST_REQUEST, REPLY, EntryKind, SlotType, Status
+from leftfold.actors.protocol.slot_layout import LAST_REQUEST, REPLY, EntryKind, SlotType, Status
 from leftfold.actors.testing import slots_of
 
 A, B = b"a" * 16, b"b" * 16

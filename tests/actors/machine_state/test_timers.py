@@ -6,12 +6,12 @@ import pytest
 from sample_bank import LIMITS, Account, Balance, Deposit, Hold, Misbehave, Unhold, app
 
 from leftfold.actors import Rejected
-from leftfold.actors.build_record import BuildRecord
 from leftfold.actors.limits import SECOND_NS, Limits
 from leftfold.actors.machine.machine import Machine
 from leftfold.actors.machine_state.timers import Timer, Timers
-from leftfold.actors.rules import UNKNOWN_FIELDS_REFUSED
-from leftfold.actors.slot_layout import EntryKind
+from leftfold.actors.protocol.build_record import BuildRecord
+from leftfold.actors.protocol.rules import UNKNOWN_FIELDS_REFUSED
+from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.actors.testing import CommandFailed, Folded
 
 

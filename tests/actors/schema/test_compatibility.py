@@ -14,8 +14,8 @@ from campaign_length import seeds
 from random_schemas import attributes, changed_fields, edges, fields
 
 from leftfold.actors import App, Command, Context, actor, handler, message
-from leftfold.actors.routes import encode_body
 from leftfold.actors.schema.compatibility import compare, decode_schema, kept
+from leftfold.actors.schema.routes import encode_body
 
 PAIRS = 150
 SEEDS = 8

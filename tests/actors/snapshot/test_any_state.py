@@ -13,10 +13,10 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from leftfold.actors import App, Command, Context, actor, handler, message, state
-from leftfold.actors.build_record import BuildRecord
 from leftfold.actors.errors import SnapshotRefused
 from leftfold.actors.machine.machine import Machine
-from leftfold.actors.slot_layout import EntryKind
+from leftfold.actors.protocol.build_record import BuildRecord
+from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.actors.snapshot import format as records
 from leftfold.actors.testing import Folded
 

@@ -6,7 +6,7 @@ import pytest
 from paths import ROOT
 
 import leftfold
-from leftfold.actors.slot_layout import Status
+from leftfold.actors.protocol.slot_layout import Status
 from leftfold.runtime.client.errors import NEVER_APPLIED, ClientError, ReplyTooLarge, failure
 
 ROW = re.compile(r"^\| (`\w+`(?:, `\w+`)*) \| .* \| `(\w+)` \| `(\w+)` \|$", re.MULTILINE)

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 from socketless_connections import session_id
 
-from leftfold.actors.slot_layout import Status
+from leftfold.actors.protocol.slot_layout import Status
 from leftfold.runtime.client.errors import (
     AnswerForgotten,
     DiskFull,

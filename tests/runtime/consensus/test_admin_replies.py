@@ -3,7 +3,7 @@ order."""
 
 import json
 
-from leftfold.actors.slot_layout import Status
+from leftfold.actors.protocol.slot_layout import Status
 from leftfold.runtime.consensus.admin_replies import ANSWERS_WAITING_MAX, AdminReplies
 from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.protocol import slots

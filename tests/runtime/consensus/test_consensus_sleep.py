@@ -5,7 +5,7 @@ from typing import Any, cast
 
 from raft_samples import lead, raft_with, take
 
-from leftfold.actors.slot_layout import EntryKind
+from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.runtime.consensus.divergence.first_difference import FirstDifference
 from leftfold.runtime.consensus.divergence.monitor import DivergenceMonitor
 from leftfold.runtime.consensus.divergence.outputs import OutputChecks

@@ -7,7 +7,7 @@ from typing import Any, cast
 from attrs import evolve
 from consensus_rings import Rings
 
-from leftfold.actors.build_record import BuildRecord
+from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.raft import Role
 from leftfold.runtime.consensus.admin_requests import AdminRequests
 from leftfold.runtime.consensus.upgrades import DIFFERENT_NS, Upgrades

@@ -9,9 +9,10 @@ from app_sources import LOOSE, WITH_CACHE, write
 from imported_modules import imports_undone
 
 from leftfold.actors import App, DefinitionError, ledger
-from leftfold.runtime.logic import code_hash, first_build
+from leftfold.runtime.logic import code_hash
 from leftfold.runtime.logic.app_build import build_of
 from leftfold.runtime.logic.build_loader import BuildLoader
+from leftfold.runtime.logic.first_release import first_build
 from leftfold.runtime.logic.load_app import load_app
 from leftfold.runtime.protocol.build_names import Build
 
@@ -114,10 +115,10 @@ def test_the_names_that_a_log_gives_one_build_add_up() -> None:
 
 
 SHIPPED_CODE = {
-    "ledger": "7ebc67f4579cd0bd",
-    "tickets": "8945ee1aadf621d1",
-    "exchange": "9766770dc684ca17",
-    "cache": "3a07d761bcfc6e7e",
+    "ledger": "a03ca2e022b80db3",
+    "tickets": "98b88bde0b85fff7",
+    "exchange": "c5b79c564aeb90fa",
+    "cache": "c4883ec3307c543c",
 }
 
 

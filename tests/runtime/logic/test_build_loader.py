@@ -13,11 +13,11 @@ from app_sources import LOOSE, PACKAGE, WITH_CACHE, write
 from imported_modules import imports_undone
 
 from leftfold.actors import App
-from leftfold.actors.build_record import BuildRecord
 from leftfold.actors.machine.machine import Machine, Outputs
-from leftfold.actors.routes import encode_body
-from leftfold.actors.rules import NEWEST, code_of_a_log
-from leftfold.actors.slot_layout import COMMAND, EntryKind, SlotType, padded
+from leftfold.actors.protocol.build_record import BuildRecord
+from leftfold.actors.protocol.rules import NEWEST, code_of_a_log
+from leftfold.actors.protocol.slot_layout import COMMAND, EntryKind, SlotType, padded
+from leftfold.actors.schema.routes import encode_body
 from leftfold.actors.testing import CommandFailed, Folded
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.logic.build_loader import BuildLoader

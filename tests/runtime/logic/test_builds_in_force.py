@@ -11,12 +11,12 @@ from attrs import evolve
 from logic_rings import LogicRings
 
 from leftfold.actors import ledger
-from leftfold.actors.build_record import BuildRecord
 from leftfold.actors.errors import ActorsError
 from leftfold.actors.machine import build_change
-from leftfold.actors.routes import encode_body
-from leftfold.actors.rules import NEWEST
-from leftfold.actors.slot_layout import COMMAND, EntryKind, SlotType
+from leftfold.actors.protocol.build_record import BuildRecord
+from leftfold.actors.protocol.rules import NEWEST
+from leftfold.actors.protocol.slot_layout import COMMAND, EntryKind, SlotType
+from leftfold.actors.schema.routes import encode_body
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.protocol import slots

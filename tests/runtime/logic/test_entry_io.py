@@ -9,7 +9,7 @@ from domain_logs import log_named
 from logic_rings import LogicRings
 
 from leftfold.actors import ledger
-from leftfold.actors.slot_layout import EntryKind
+from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.runtime.logic.entry_io import EntryIO
 from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.protocol import slots

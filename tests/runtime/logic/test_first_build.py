@@ -6,7 +6,7 @@ import pytest
 from app_sources import LOOSE, PACKAGE, write
 from imported_modules import imports_undone
 
-from leftfold.runtime.logic.first_build import first_name, imports
+from leftfold.runtime.logic.first_release.first_build import first_name, imports
 from leftfold.runtime.logic.load_app import load_app
 
 

@@ -14,7 +14,7 @@ from replica import wait_until
 
 from leftfold.actors import App, Command, Context, actor, handler, message
 from leftfold.actors.machine.machine import Machine, Outputs
-from leftfold.actors.slot_layout import COMMAND, SlotType, padded
+from leftfold.actors.protocol.slot_layout import COMMAND, SlotType, padded
 from leftfold.runtime.logic.forked_child import EXIT_DONE, ForkedChild
 from leftfold.runtime.logic.snapshot_child import EXIT_NOT_ENCODABLE, SnapshotChild
 from leftfold.runtime.protocol import slots

@@ -4,7 +4,7 @@ and what was written is read back."""
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from leftfold.actors.build_record import BuildRecord
+from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.runtime.protocol import slots
 from leftfold.runtime.protocol.build_names import Build
 from leftfold.runtime.protocol.build_offer import BuildOffer

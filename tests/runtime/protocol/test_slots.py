@@ -2,7 +2,7 @@
 
 import pytest
 
-from leftfold.actors.slot_layout import SlotType
+from leftfold.actors.protocol.slot_layout import SlotType
 from leftfold.runtime.logic.process import pieces
 from leftfold.runtime.protocol import slots
 

@@ -30,7 +30,7 @@ def test_a_name_that_is_not_there_is_an_ordinary_import_error() -> None:
         from leftfold import Actor  # noqa: F401  # type: ignore[attr-defined]
 
 
-def test_importing_the_root_package_imports_nothing_else() -> None:
+def test_importing_the_root_package_imports_nothing_but_the_table_of_former_paths() -> None:
     program = (
         "import sys, leftfold; print(*sorted(n for n in sys.modules if n.startswith('leftfold')));"
         "from leftfold import App; print('leftfold.runtime' in sys.modules)"
@@ -39,4 +39,4 @@ def test_importing_the_root_package_imports_nothing_else() -> None:
         [sys.executable, "-c", program], capture_output=True, text=True, check=True
     )
 
-    assert done.stdout == "leftfold\nFalse\n"
+    assert done.stdout == "leftfold leftfold.former_paths\nFalse\n"

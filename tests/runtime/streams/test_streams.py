@@ -13,7 +13,7 @@ from outside import SERVERS, FoldedCluster, Nats, until
 
 from leftfold.actors import ledger, tickets
 from leftfold.actors.limits import Limits
-from leftfold.actors.system_requests import ReadSource
+from leftfold.actors.protocol.system_requests import ReadSource
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.streams.exporter import Exporter
 from leftfold.runtime.streams.importer import Importer

@@ -1,4 +1,4 @@
-from leftfold.actors.slot_layout import EVENT, SlotType
+from leftfold.actors.protocol.slot_layout import EVENT, SlotType
 from leftfold.runtime.protocol.client_frames import Decoder
 from leftfold.runtime.web.event_stream import Cursor, EventStream
 

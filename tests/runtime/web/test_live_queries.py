@@ -1,6 +1,6 @@
 from typing import Any
 
-from leftfold.actors.slot_layout import REPLY, SlotType
+from leftfold.actors.protocol.slot_layout import REPLY, SlotType
 from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.web.browser_protocol import LIVE
 from leftfold.runtime.web.live_queries import ASKED_PER_TURN_MAX, PATIENCE_S, PROBE_S, LiveQueries

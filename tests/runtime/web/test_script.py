@@ -6,7 +6,7 @@ import struct
 import pytest
 from paths import ROOT
 
-from leftfold.actors import slot_layout
+from leftfold.actors.protocol import slot_layout
 from leftfold.runtime.client.errors import FAILURES
 from leftfold.runtime.protocol.client_frames import CALLER_BYTES_MAX, KEY_BYTES_MAX
 from leftfold.runtime.web import browser_protocol

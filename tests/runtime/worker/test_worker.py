@@ -10,8 +10,8 @@ from apps.charging import Buy, Charged, Order, app
 from outside import FoldedCluster, until
 
 from leftfold.actors.errors import UnreadableVersion
-from leftfold.actors.routes import encode_body
-from leftfold.actors.system_requests import ListEffects
+from leftfold.actors.protocol.system_requests import ListEffects
+from leftfold.actors.schema.routes import encode_body
 from leftfold.actors.webhook import Response, Webhook
 from leftfold.runtime.worker.process import Worker
 from leftfold.runtime.worker.webhook import WebhookSender, signing_key

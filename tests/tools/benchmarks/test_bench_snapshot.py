@@ -9,7 +9,7 @@ import msgspec
 import pytest
 
 from leftfold.actors.machine.machine import Machine, Outputs
-from leftfold.actors.slot_layout import EntryKind
+from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.tools.benchmarks import snapshot as bench_snapshot
 from leftfold.tools.benchmarks.measure import snapshot_pauses as stalls
 from leftfold.tools.benchmarks.rivals import redis_bgsave as bgsave

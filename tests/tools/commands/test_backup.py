@@ -23,7 +23,7 @@ from wire_clients import CheckingClient
 from written_log import LAST, LEDGER, WrittenLog, written_deposits
 
 from leftfold.actors.ledger import Deposit, app
-from leftfold.actors.slot_layout import EntryKind
+from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.runtime.journal.journal import Journal
 from leftfold.runtime.protocol.snapshot_file import contents, read_header
 from leftfold.runtime.replica.identity import load_identity

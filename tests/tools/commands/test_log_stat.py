@@ -10,7 +10,7 @@ import pytest
 from written_log import SESSION, WrittenLog
 
 from leftfold.actors.ledger import Deposit, PayIn, app
-from leftfold.actors.slot_layout import EntryKind
+from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.runtime.journal.records import BLOCK_BYTES
 from leftfold.tools.cli import call
 from leftfold.tools.history.log_reader import open_history

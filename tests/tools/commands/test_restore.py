@@ -16,10 +16,10 @@ from hypothesis import strategies as st
 from sample_bank import LIMITS, Account, app, fold, random_log
 
 from leftfold.actors import App, Command, Context, actor, handler, message
-from leftfold.actors.build_record import BuildRecord
 from leftfold.actors.errors import SnapshotRefused, StateNotEncodable
 from leftfold.actors.machine.machine import Machine
-from leftfold.actors.rules import NEWEST
+from leftfold.actors.protocol.build_record import BuildRecord
+from leftfold.actors.protocol.rules import NEWEST
 from leftfold.actors.snapshot import batching as batch
 from leftfold.actors.snapshot import format as content
 from leftfold.actors.snapshot import large_fields

@@ -12,8 +12,8 @@ from replica import leavings, replica
 from upgraded_shop import FIRST, NAME, SECOND, record_of, write_log, write_sources
 from written_log import WrittenLog
 
-from leftfold.actors.build_record import BuildRecord
-from leftfold.actors.slot_layout import EntryKind
+from leftfold.actors.protocol.build_record import BuildRecord
+from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.runtime.client.blocking_client import BlockingClient
 from leftfold.runtime.logic.load_app import load_app
 from leftfold.tools.commands.upgrade import next_step

@@ -15,7 +15,7 @@ from upgraded_shop import write_log, write_sources
 from written_log import WrittenLog
 
 from leftfold.actors import App
-from leftfold.actors.slot_layout import EntryKind
+from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.logic.load_app import load_app
 from leftfold.tools.history import build_difference as accepted

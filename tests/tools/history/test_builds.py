@@ -13,7 +13,7 @@ from attrs import define
 from upgraded_shop import FIRST, NAME, SECOND, write_log, write_sources
 from written_log import SESSION, WrittenLog, environment_for
 
-from leftfold.actors.rules import NEWEST
+from leftfold.actors.protocol.rules import NEWEST
 from leftfold.tools.history.builds import builds_of
 from leftfold.tools.history.digest_worker import digest_log
 from leftfold.tools.history.fold import fold

@@ -12,7 +12,7 @@ from sample_bank import Account, Deposit, Hold, Transfer, app
 from written_log import WrittenLog, environment_for
 
 from leftfold.actors.machine.machine import Machine
-from leftfold.actors.slot_layout import EntryKind
+from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.runtime.errors import OperatorError
 from leftfold.tools.history.condition import COMMAND_NAMES, Condition, names_of
 from leftfold.tools.history.fold import fold

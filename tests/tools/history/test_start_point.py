@@ -10,7 +10,7 @@ import pytest
 from written_log import LAST, LEDGER, WrittenLog, environment_for, written_deposits
 
 from leftfold.actors.ledger import Deposit, Ledger, app
-from leftfold.actors.slot_layout import EntryKind
+from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.journal.snapshot_store import snapshot_name
 from leftfold.runtime.protocol.snapshot_file import read_header

@@ -7,7 +7,7 @@ import pytest
 from domain_logs import PITCH, PITCH_ABSENT, entries, flow_steps, fold
 
 from leftfold.actors.exchange import Cancel, Limit, Market, OrderBook, Reduce, Traded, app
-from leftfold.actors.slot_layout import EVENT, HEADER, SlotType
+from leftfold.actors.protocol.slot_layout import EVENT, HEADER, SlotType
 from leftfold.actors.testing import slots_of
 from leftfold.tools.orders.distributions import PROBABILITIES, apply_action, quantile, quantiles
 from leftfold.tools.orders.order_flow import (

@@ -27,8 +27,8 @@ from attrs import asdict, define, field, frozen
 
 from ....actors import App
 from ....actors.machine.machine import Machine, Outputs
-from ....actors.routes import encode_body
-from ....actors.slot_layout import COMMAND, EntryKind, SlotType, padded
+from ....actors.protocol.slot_layout import COMMAND, EntryKind, SlotType, padded
+from ....actors.schema.routes import encode_body
 from ....actors.snapshot import large_fields
 from ....actors.snapshot.actor_codec import ActorCodec
 from .fork_cost import memory, run_in_fork, write_all

@@ -8,7 +8,7 @@ from zlib import crc32
 from raft_samples import raft_with
 
 from leftfold.actors.machine_state.timers import Timer
-from leftfold.actors.slot_layout import EVENT, REPLY, SlotType, Status, padded
+from leftfold.actors.protocol.slot_layout import EVENT, REPLY, SlotType, Status, padded
 from leftfold.runtime.consensus.divergence.first_difference import (
     ASK_AGAIN_TICKS,
     PATIENCE_TICKS,

@@ -1,0 +1,174 @@
+/* The base of all message classes. When a class is called with all its fields by position, C sets them here.
+ *
+ * For each reply and event a handler would otherwise pay a call of a Python function, some 8 % of a transfer. Any other
+ * call (fields by name, defaults, a wrong number of them) goes to the __init__ that attrs has written, under the name
+ * __attrs_init__. message.py says which classes are made in this way.
+ *
+ * Most messages live for one command. So each class keeps one instance to which nobody refers any more, and uses it for
+ * the next message.
+ */
+#include "message_codec.h"
+#include "type_object.h"
+
+enum { RECENT_CLASSES = 61 };
+
+struct message_class {
+    PyTypeObject *type;
+    PyObject *spare; /* an instance without values, or NULL */
+    int has_spare;   /* whether one may be kept */
+    size_t count, offsets[CODEC_FIELDS_MAX];
+};
+
+/* The address of each class's struct. It holds references to the classes, so that none can take the address of another. */
+static PyObject *classes;
+static struct message_class *recent_classes[RECENT_CLASSES];
+static newfunc object_new;
+
+/* NULL, without an exception: C does not make its instances. */
+static inline struct message_class *find_class(PyTypeObject *type)
+{
+    struct message_class **recent = &recent_classes[(uintptr_t)type % RECENT_CLASSES];
+    if (*recent && (*recent)->type == type)
+        return *recent;
+    PyObject *address = classes ? PyDict_GetItem(classes, (PyObject *)type) : NULL;
+    return address ? *recent = PyLong_AsVoidPtr(address) : NULL;
+}
+
+static PyObject **field_of(PyObject *message, const struct message_class *class, size_t number)
+{
+    return (PyObject **)((char *)message + class->offsets[number]);
+}
+
+static inline PyObject *take_spare(struct message_class *class)
+{
+    PyObject *spare = class->spare;
+    class->spare = NULL;
+    return spare ? spare : PyType_GenericAlloc(class->type, 0);
+}
+
+PyObject *empty_message(PyTypeObject *type)
+{
+    struct message_class *class = find_class(type);
+    return class ? take_spare(class) : PyType_GenericAlloc(type, 0);
+}
+
+void release_message(PyObject *message)
+{
+    struct message_class *class = Py_REFCNT(message) == 1 ? find_class(Py_TYPE(message)) : NULL;
+    if (class && class->has_spare && !((struct type_object *)class->type)->finalize) {
+        for (size_t at = 0; at < class->count; at++)
+            Py_CLEAR(*field_of(message, class, at));
+        if (!class->spare) {
+            class->spare = message;
+            return;
+        }
+    }
+    Py_DECREF(message);
+}
+
+static int init_by_attrs(PyObject *self, PyObject *arguments, PyObject *names)
+{
+    PyObject *new_init = PyObject_GetAttrString(self, "__attrs_init__");
+    if (!new_init && PyErr_ExceptionMatches(PyExc_AttributeError))
+        PyErr_Format(PyExc_TypeError, "%R is no message yet: put @message(id=...) above its class", Py_TYPE(self));
+    PyObject *new_none = new_init ? PyObject_Call(new_init, arguments, names) : NULL;
+    Py_XDECREF(new_none);
+    Py_XDECREF(new_init);
+    return new_none ? 0 : -1;
+}
+
+static int message_init(PyObject *self, PyObject *arguments, PyObject *names)
+{
+    const struct message_class *class = find_class(Py_TYPE(self));
+    if (names || !class || (size_t)PyTuple_Size(arguments) != class->count)
+        return init_by_attrs(self, arguments, names);
+    for (size_t at = 0; at < class->count; at++) {
+        PyObject **place = field_of(self, class, at), *before = *place;
+        *place = Py_NewRef(PyTuple_GetItem(arguments, (Py_ssize_t)at));
+        Py_XDECREF(before); /* it may be called again */
+    }
+    return 0;
+}
+
+/* What Python does when a class is called: __new__, then __init__. */
+static PyObject *call_as_type(PyObject *type, PyObject *const *arguments, Py_ssize_t count, PyObject *names)
+{
+    PyObject *new_named, *new_arguments = pack_arguments(NULL, arguments, count, names, &new_named);
+    ternaryfunc call = (ternaryfunc)PyType_GetSlot(&PyType_Type, Py_tp_call);
+    PyObject *new_message = new_arguments ? call(type, new_arguments, new_named) : NULL;
+    Py_XDECREF(new_arguments);
+    Py_XDECREF(new_named);
+    return new_message;
+}
+
+/* The same without a tuple of the arguments, unless somebody has replaced one of the two methods. */
+static PyObject *call_class(PyObject *type, PyObject *const *arguments, size_t count, PyObject *names)
+{
+    const struct type_object *parts = (struct type_object *)type;
+    struct message_class *class = find_class((PyTypeObject *)type);
+    count &= SIZE_MAX >> 1; /* the highest bit is a flag */
+    if (names || !class || count != class->count || parts->init != message_init || parts->new != object_new)
+        return call_as_type(type, arguments, (Py_ssize_t)count, names);
+    PyObject *new_message = take_spare(class);
+    for (size_t at = 0; new_message && at < count; at++)
+        *field_of(new_message, class, at) = Py_NewRef(arguments[at]);
+    return new_message;
+}
+
+/* If not, a message is made and freed as any object is, which only takes longer. */
+static int is_layout_known(PyTypeObject *type)
+{
+    const struct type_object *parts = (struct type_object *)type, *of_classes = (void *)Py_TYPE((PyObject *)type);
+    object_new = (newfunc)PyType_GetSlot(&PyBaseObject_Type, Py_tp_new);
+    return of_classes->call_offset == offsetof(struct type_object, call) && parts->init == message_init &&
+           parts->new == object_new;
+}
+
+PyObject *set_by_position(PyObject *module, PyObject *arguments)
+{
+    (void)module;
+    PyObject *names;
+    struct message_class found = {0};
+    if (!PyArg_ParseTuple(arguments, "O!O!", &PyType_Type, &found.type, &PyTuple_Type, &names))
+        return NULL;
+    found.count = (size_t)PyTuple_Size(names);
+    if (found.count > CODEC_FIELDS_MAX) {
+        PyErr_SetString(PyExc_ValueError, "too many fields");
+        return NULL;
+    }
+    for (size_t at = 0; at < found.count; at++) {
+        const char *name = PyUnicode_AsUTF8AndSize(PyTuple_GetItem(names, (Py_ssize_t)at), NULL);
+        if (!name || !(found.offsets[at] = slot_offset(found.type, name)))
+            return NULL;
+    }
+    struct message_class *class = malloc(sizeof *class);
+    PyObject *new_address = class ? PyLong_FromVoidPtr(class) : PyErr_NoMemory();
+    int failed = !new_address || (!classes && !(classes = PyDict_New())) ||
+                 PyDict_SetItem(classes, (PyObject *)found.type, new_address) < 0;
+    Py_XDECREF(new_address);
+    if (failed) {
+        free(class);
+        return NULL;
+    }
+    *class = found;
+    if (is_layout_known(found.type)) {
+        struct type_object *parts = (struct type_object *)found.type;
+        parts->call = call_class;
+        class->has_spare = (size_t)parts->instance_bytes == sizeof(PyObject) + found.count * sizeof(PyObject *);
+    }
+    Py_RETURN_NONE;
+}
+
+static PyType_Slot parts[] = {
+    {Py_tp_doc, "What every message class inherits."},
+    {Py_tp_init, message_init},
+    {0, NULL},
+};
+
+/* A handler's failure may show this name, so it is part of a reply, and stays. */
+PyTypeObject *message_type;
+PyType_Spec message_spec = {
+    .name = "leftfold.actors._fold.Message",
+    .flags = Py_TPFLAGS_DEFAULT | Py_TPFLAGS_BASETYPE,
+    .slots = parts,
+};

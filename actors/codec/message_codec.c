@@ -1,0 +1,404 @@
+/* The codec of message_codec.h. It reads and writes the memory in which an object keeps its slots, as attribute access
+ * does. A new object is made without __init__, as msgspec does.
+ */
+#include "message_codec.h"
+
+#include <structmember.h>
+
+#include "msgpack_writer.h"
+
+/* Reading */
+
+struct reader {
+    const uint8_t *at, *end;
+};
+
+/* The next bytes, or NULL if there are not so many. */
+static const uint8_t *next(struct reader *reader, size_t bytes)
+{
+    if ((size_t)(reader->end - reader->at) < bytes)
+        return NULL;
+    reader->at += bytes;
+    return reader->at - bytes;
+}
+
+/* A big-endian number. */
+static int next_number(struct reader *reader, size_t bytes, uint64_t *number)
+{
+    const uint8_t *found = next(reader, bytes);
+    if (!found)
+        return 0;
+    *number = 0;
+    for (size_t at = 0; at < bytes; at++)
+        *number = *number << 8 | found[at];
+    return 1;
+}
+
+/* The integer with this head, in two's complement. Only behind the head 0xcf it is unsigned. */
+static inline int next_int(struct reader *reader, uint8_t head, uint64_t *number)
+{
+    *number = (uint64_t)(int8_t)head;
+    if (head <= 0x7f || head >= 0xe0)
+        return 1;
+    size_t bytes = (size_t)1 << (head & 3);
+    if (head < 0xcc || head > 0xd3 || !next_number(reader, bytes, number))
+        return 0;
+    unsigned int shift = head < 0xd0 ? 0 : 64 - 8 * (unsigned int)bytes;
+    *number = (uint64_t)((int64_t)(*number << shift) >> shift);
+    return 1;
+}
+
+static PyObject *read_int(struct reader *reader, uint8_t head)
+{
+    uint64_t number;
+    if (!next_int(reader, head, &number))
+        return NULL;
+    return head == 0xcf ? PyLong_FromUnsignedLongLong(number) : PyLong_FromLongLong((int64_t)number);
+}
+
+static PyObject *read_float(struct reader *reader)
+{
+    uint64_t number;
+    double value;
+    if (!next_number(reader, 8, &number))
+        return NULL;
+    memcpy(&value, &number, sizeof value);
+    return PyFloat_FromDouble(value);
+}
+
+/* Read the length after a head, which has 1, 2 or 4 bytes by its size class, and then that many bytes. */
+static const uint8_t *next_run(struct reader *reader, unsigned int size_class, uint64_t *length)
+{
+    if (!next_number(reader, (size_t)1 << size_class, length))
+        return NULL;
+    return next(reader, (size_t)*length);
+}
+
+static inline const uint8_t *next_str(struct reader *reader, uint8_t head, uint64_t *length)
+{
+    if (head >> 5 == 5)
+        return next(reader, *length = head & 0x1f);
+    return head >= 0xd9 && head <= 0xdb ? next_run(reader, head - 0xd9u, length) : NULL;
+}
+
+static inline const uint8_t *next_bytes(struct reader *reader, uint8_t head, uint64_t *length)
+{
+    return head >= 0xc4 && head <= 0xc6 ? next_run(reader, head - 0xc4u, length) : NULL;
+}
+
+static PyObject *read_str(struct reader *reader, uint8_t head)
+{
+    uint64_t length;
+    const uint8_t *text = next_str(reader, head, &length);
+    return text ? PyUnicode_DecodeUTF8((const char *)text, (Py_ssize_t)length, NULL) : NULL;
+}
+
+static PyObject *read_bytes(struct reader *reader, uint8_t head)
+{
+    uint64_t length;
+    const uint8_t *found = next_bytes(reader, head, &length);
+    return found ? bytes_from(found, (size_t)length) : NULL;
+}
+
+static inline PyObject *read_value(struct reader *reader, unsigned int holds)
+{
+    const uint8_t *head_at = next(reader, 1);
+    if (!head_at)
+        return NULL;
+    uint8_t head = *head_at;
+    if (head == 0xc0)
+        return holds & HOLDS_NONE ? Py_NewRef(Py_None) : NULL;
+    if (head == 0xc2 || head == 0xc3)
+        return holds & HOLDS_BOOL ? PyBool_FromLong(head & 1) : NULL;
+    if (head == 0xcb)
+        return holds & HOLDS_FLOAT ? read_float(reader) : NULL;
+    PyObject *found = NULL;
+    if (holds & HOLDS_STR)
+        found = read_str(reader, head);
+    if (!found && holds & HOLDS_INT)
+        found = read_int(reader, head);
+    if (!found && holds & HOLDS_BYTES)
+        found = read_bytes(reader, head);
+    return found;
+}
+
+/* A value within so many lists. */
+static PyObject *read_nested(struct reader *reader, unsigned int holds, unsigned int lists)
+{
+    if (!lists)
+        return read_value(reader, holds);
+    const uint8_t *head = next(reader, 1);
+    if (!head)
+        return NULL;
+    uint64_t count = *head & 0x0f;
+    if (*head >> 4 != 9 && ((*head != 0xdc && *head != 0xdd) || !next_number(reader, *head == 0xdc ? 2 : 4, &count)))
+        return NULL;
+    PyObject *list = count <= (uint64_t)(reader->end - reader->at) ? PyList_New((Py_ssize_t)count) : NULL;
+    for (uint64_t at = 0; list && at < count; at++) {
+        PyObject *item = read_nested(reader, holds, lists - 1);
+        if (!item || PyList_SetItem(list, (Py_ssize_t)at, item) < 0)
+            Py_CLEAR(list);
+    }
+    return list;
+}
+
+/* Read the name of a field; NULL: the class has none of that name. Usually it is the expected one. */
+static const struct codec_field *read_name(const struct message_codec *codec, struct reader *reader, size_t expected)
+{
+    for (size_t at = expected; at < expected + codec->count; at++) {
+        const struct codec_field *field = &codec->fields[at < codec->count ? at : at - codec->count];
+        if ((size_t)(reader->end - reader->at) >= field->name_bytes &&
+            are_equal(reader->at, field->name, field->name_bytes)) {
+            reader->at += field->name_bytes;
+            return field;
+        }
+    }
+    return NULL;
+}
+
+static int read_fields(const struct message_codec *codec, struct reader *reader, PyObject *message)
+{
+    const uint8_t *head = next(reader, 1);
+    if (!head || *head < 0x80 || *head > (0x80 | codec->count))
+        return 0;
+    size_t given = *head & 0x0f;
+    for (size_t at = 0; at < given; at++) {
+        const struct codec_field *field = read_name(codec, reader, at);
+        if (!field || *place_of(message, field) ||
+            !(*place_of(message, field) = read_nested(reader, field->holds, field->lists)))
+            return 0;
+    }
+    for (size_t at = 0; given < codec->count && at < codec->count; at++) {
+        PyObject **place = place_of(message, &codec->fields[at]);
+        if (!*place && !(*place = Py_XNewRef(codec->fields[at].default_value)))
+            return 0;
+    }
+    return reader->at == reader->end;
+}
+
+PyObject *codec_decode(const struct message_codec *codec, const uint8_t *body, size_t length)
+{
+    struct reader reader = {body, body + length};
+    PyObject *message = empty_message(codec->type);
+    if (message && !read_fields(codec, &reader, message)) {
+        Py_CLEAR(message); /* this also releases the fields that were read */
+        if (PyErr_Occurred() && !PyErr_ExceptionMatches(PyExc_MemoryError))
+            PyErr_Clear();
+    }
+    return message;
+}
+
+size_t codec_hashes(const struct message_codec *codec, const uint8_t *body, size_t length, unsigned int kind,
+                    uint64_t hashes[CODEC_FIELDS_MAX])
+{
+    struct reader reader = {body, body + length};
+    size_t count = 0;
+    next(&reader, 1);
+    for (size_t at = 0; at < codec->count && next(&reader, codec->fields[at].name_bytes + 1); at++) {
+        uint8_t head = reader.at[-1];
+        uint64_t number, size = sizeof number;
+        unsigned int found;
+        const void *bytes = &number;
+        if (head == 0xc0 || head == 0xc2 || head == 0xc3 || (head == 0xcb && next(&reader, 8)))
+            continue;
+        if (next_int(&reader, head, &number))
+            found = KEY_INT;
+        else if ((bytes = next_str(&reader, head, &size)))
+            found = KEY_STR;
+        else if ((bytes = next_bytes(&reader, head, &size)))
+            found = KEY_BYTES;
+        else
+            break;
+        if (found == kind) {
+            struct key key;
+            make_key(&key, kind, bytes, (uint32_t)size);
+            hashes[count++] = key.hash;
+        }
+    }
+    return count;
+}
+
+/* Writing */
+
+size_t codec_encode(const struct message_codec *codec, PyObject *message, uint8_t text[CODEC_TEXT_BYTES])
+{
+    uint8_t *at = text;
+    const uint8_t *end = text + CODEC_TEXT_BYTES;
+    *at++ = (uint8_t)(0x80 | codec->count);
+    for (size_t field_at = 0; field_at < codec->count; field_at++) {
+        const struct codec_field *field = &codec->fields[field_at];
+        if (!write_name(&at, end, field) || !write_value(&at, end, *place_of(message, field)))
+            return 0;
+    }
+    return (size_t)(at - text);
+}
+
+/* Checking */
+
+static int check_field(const struct codec_field *field, PyObject **place)
+{
+    const char *name = (const char *)field->name + 1;
+    PyObject *value = *place;
+    unsigned int kind = value ? kind_of(value) : 0;
+    if (kind == HOLDS_INT && !(field->holds & HOLDS_INT) && field->holds & HOLDS_FLOAT) {
+        double number = PyLong_AsDouble(value);
+        PyObject *new_float = PyErr_Occurred() ? NULL : PyFloat_FromDouble(number);
+        if (!new_float)
+            return 0;
+        *place = new_float;
+        Py_DECREF(value);
+        return 1;
+    }
+    if (!value)
+        PyErr_Format(PyExc_AttributeError, "%s is missing, and a snapshot needs it", name);
+    else if (!(kind & field->holds))
+        PyErr_Format(PyExc_TypeError, "%s holds a value of %R, which is not of its declared type", name, Py_TYPE(value));
+    else
+        return 1;
+    return 0;
+}
+
+int codec_check(const struct message_codec *codec, PyObject *actor)
+{
+    for (size_t at = 0; at < codec->count; at++)
+        if (!check_field(&codec->fields[at], place_of(actor, &codec->fields[at])))
+            return 0;
+    return 1;
+}
+
+/* The class */
+
+size_t slot_offset(PyTypeObject *type, const char *name)
+{
+    const PyMemberDef *member = PyType_GetSlot(type, Py_tp_members);
+    for (; member && member->name; member++)
+        if (member->type == T_OBJECT_EX && strcmp(member->name, name) == 0)
+            return (size_t)member->offset;
+    PyErr_Format(PyExc_ValueError, "there is no slot %s", name);
+    return 0;
+}
+
+static int add_field(struct message_codec *codec, PyObject *pair)
+{
+    const char *name;
+    struct codec_field *field = &codec->fields[codec->count];
+    if (!PyArg_ParseTuple(pair, "sI|IO", &name, &field->holds, &field->lists, &field->default_value))
+        return 0;
+    size_t length = strlen(name);
+    if (length > 31) {
+        PyErr_SetString(PyExc_ValueError, "a name has at most 31 bytes");
+        return 0;
+    }
+    field->name[0] = (uint8_t)(0xa0 | length);
+    memcpy(field->name + 1, name, length);
+    field->name_bytes = 1 + length;
+    field->offset = slot_offset(codec->type, name);
+    Py_XINCREF(field->default_value);
+    codec->count++;
+    return field->offset != 0;
+}
+
+static PyObject *plain_new(PyTypeObject *type, PyObject *arguments, PyObject *names)
+{
+    (void)names;
+    PyObject *class, *fields;
+    if (!PyArg_ParseTuple(arguments, "O!O!", &PyType_Type, &class, &PyTuple_Type, &fields))
+        return NULL;
+    if (PyTuple_Size(fields) > CODEC_FIELDS_MAX) {
+        PyErr_SetString(PyExc_ValueError, "too many fields");
+        return NULL;
+    }
+    struct message_codec *codec = new_instance(type);
+    if (!codec)
+        return NULL;
+    Py_INCREF(class);
+    codec->type = (PyTypeObject *)class;
+    for (Py_ssize_t at = 0; at < PyTuple_Size(fields); at++) {
+        PyObject *pair = PyTuple_GetItem(fields, at);
+        if (!PyTuple_Check(pair) || !add_field(codec, pair)) {
+            if (!PyErr_Occurred())
+                PyErr_SetString(PyExc_TypeError, "a field is a name and what it holds");
+            Py_DECREF((PyObject *)codec);
+            return NULL;
+        }
+    }
+    return (PyObject *)codec;
+}
+
+static PyObject *decode(PyObject *self, PyObject *body)
+{
+    Py_ssize_t length;
+    const uint8_t *bytes = bytes_of(body, &length);
+    PyObject *message = bytes ? codec_decode((struct message_codec *)self, bytes, (size_t)length) : NULL;
+    return message || PyErr_Occurred() ? message : Py_NewRef(Py_None);
+}
+
+static PyObject *encode(PyObject *self, PyObject *message)
+{
+    struct message_codec *codec = (struct message_codec *)self;
+    uint8_t text[CODEC_TEXT_BYTES];
+    if (Py_TYPE(message) != codec->type) {
+        PyErr_SetString(PyExc_TypeError, "a message of another class");
+        return NULL;
+    }
+    size_t length = codec_encode(codec, message, text);
+    return length ? bytes_from(text, length) : Py_NewRef(Py_None);
+}
+
+static PyObject *check(PyObject *self, PyObject *actor)
+{
+    struct message_codec *codec = (struct message_codec *)self;
+    if (Py_TYPE(actor) != codec->type) {
+        PyErr_SetString(PyExc_TypeError, "an actor of another class");
+        return NULL;
+    }
+    return codec_check(codec, actor) ? Py_NewRef(Py_None) : NULL;
+}
+
+static int traverse(PyObject *self, visitproc visit, void *arg)
+{
+    Py_VISIT(Py_TYPE(self));
+    Py_VISIT((PyObject *)((struct message_codec *)self)->type);
+    return 0;
+}
+
+static int clear(PyObject *self)
+{
+    (void)self; /* nothing is cleared: the class may still be used while its reference cycle is collected */
+    return 0;
+}
+
+static void end(PyObject *self)
+{
+    PyObject_GC_UnTrack(self);
+    struct message_codec *codec = (struct message_codec *)self;
+    for (size_t at = 0; at < codec->count; at++)
+        Py_XDECREF(codec->fields[at].default_value);
+    Py_XDECREF((PyObject *)codec->type);
+    end_instance(self);
+}
+
+static PyMethodDef methods[] = {
+    {"decode", decode, METH_O, "The message with this body; None: it is left to msgspec."},
+    {"encode", encode, METH_O, "The body of a message; None: it is left to msgspec."},
+    {"check", check, METH_O, "Raise if a field of this actor holds what a snapshot cannot keep."},
+    {NULL, NULL, 0, NULL},
+};
+
+static PyType_Slot parts[] = {
+    {Py_tp_doc, "(class, ((field, what it holds[, lists[, default]]), ...) in the map's order): reads and writes its messages."},
+    {Py_tp_new, plain_new},
+    {Py_tp_dealloc, end},
+    {Py_tp_traverse, traverse},
+    {Py_tp_clear, clear},
+    {Py_tp_methods, methods},
+    {0, NULL},
+};
+
+PyTypeObject *message_codec_type;
+PyType_Spec message_codec_spec = {
+    .name = "leftfold.actors._native.MessageCodec",
+    .basicsize = sizeof(struct message_codec),
+    .flags = Py_TPFLAGS_DEFAULT | Py_TPFLAGS_HAVE_GC | Py_TPFLAGS_IMMUTABLETYPE,
+    .slots = parts,
+};

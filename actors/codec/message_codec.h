@@ -1,0 +1,65 @@
+/* Reads and writes messages whose fields are numbers, texts, bytes or None, without msgspec; see message_codec.py.
+ *
+ * The bytes and the values are the same as msgspec's. Whatever is unusual is left to msgspec: an unknown field,
+ * a repeated one, a value of another type, text that is not UTF-8, a large message. So this code never has to say what
+ * is wrong with a message; it only reports that it did not read or write it.
+ */
+#pragma once
+#include "table.h"
+
+enum { CODEC_FIELDS_MAX = 15, CODEC_TEXT_BYTES = 512 };
+
+/* What a field may hold: a set of these. */
+enum { HOLDS_NONE = 1, HOLDS_BOOL = 2, HOLDS_INT = 4, HOLDS_FLOAT = 8, HOLDS_STR = 16, HOLDS_BYTES = 32 };
+
+struct codec_field {
+    uint8_t name[33]; /* as in the map: a msgpack str of at most 31 bytes, with its head, and a zero */
+    size_t name_bytes;
+    size_t offset; /* of the value in the object */
+    unsigned int holds;
+    unsigned int lists;      /* how many lists are around the values; msgspec writes those */
+    PyObject *default_value; /* a plain value, or NULL */
+};
+
+struct message_codec {
+    PyObject_HEAD
+    PyTypeObject *type;
+    size_t count;
+    struct codec_field fields[CODEC_FIELDS_MAX];
+};
+
+static inline PyObject **place_of(PyObject *message, const struct codec_field *field)
+{
+    return (PyObject **)((char *)message + field->offset);
+}
+
+/* One of HOLDS_; 0: the value is not plain. */
+static inline unsigned int kind_of(PyObject *value)
+{
+    PyTypeObject *type = Py_TYPE(value);
+    return type == &PyLong_Type      ? HOLDS_INT
+           : type == &PyUnicode_Type ? HOLDS_STR
+           : type == &PyFloat_Type   ? HOLDS_FLOAT
+           : type == &PyBool_Type    ? HOLDS_BOOL
+           : type == &PyBytes_Type   ? HOLDS_BYTES
+           : value == Py_None        ? HOLDS_NONE
+                                     : 0;
+}
+
+/* Where a class keeps the value of a field; 0 with ValueError: it has no such slot. */
+size_t slot_offset(PyTypeObject *type, const char *name);
+
+extern PyTypeObject *message_codec_type;
+extern PyType_Spec message_codec_spec;
+
+/* The message with this body; NULL: it is left to msgspec, or an exception is set. */
+PyObject *codec_decode(const struct message_codec *codec, const uint8_t *body, size_t length);
+/* The hashes that the fields of this body would have as keys of this kind (table/table.h); how many there are. It makes
+ * no object, and stops at whatever is unusual. */
+size_t codec_hashes(const struct message_codec *codec, const uint8_t *body, size_t length, unsigned int kind,
+                    uint64_t hashes[CODEC_FIELDS_MAX]);
+/* Write the body of a message of this class; its length, 0: it is left to msgspec. Sets no exception. */
+size_t codec_encode(const struct message_codec *codec, PyObject *message, uint8_t text[CODEC_TEXT_BYTES]);
+/* Check that the fields of an actor hold what a snapshot can keep. An integer in a field for floats becomes a float, as
+ * it would in a snapshot. 0: one does not, and an exception says which. */
+int codec_check(const struct message_codec *codec, PyObject *actor);

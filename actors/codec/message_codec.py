@@ -1,0 +1,142 @@
+"""Finds the messages that C can read and write itself (message_codec.h), which is faster than
+msgspec.
+
+Their fields hold int, bool, float, str, bytes or None, or lists of these, and no code of the class
+runs when a message is decoded. msgspec still defines the bytes: the order of the fields is taken from
+what it writes, and it gets every message that is unusual in any way.
+"""
+
+from types import MemberDescriptorType, NoneType, UnionType
+from typing import Any, Final, Union, cast, get_args, get_origin, get_type_hints
+
+import attrs
+import msgspec
+
+from .. import _native
+from ..table import dict_hint
+
+KINDS: Final[dict[type, int]] = {NoneType: 1, bool: 2, int: 4, float: 8, str: 16, bytes: 32}
+TABLE_DEPTH_MAX = 3
+FIELDS_MAX = 15
+NAME_BYTES_MAX = 31
+HOOKS = ("__attrs_pre_init__", "__attrs_post_init__")
+OWN = ("__new__", "__setattr__", "__getattribute__")
+
+
+def codec_for(cls: type) -> _native.MessageCodec | None:
+    """The codec for the messages of this class; None: msgspec must read and write them."""
+    if cls is NoneType or not is_bare(cls):
+        return None
+    hints = get_type_hints(cls, include_extras=True)
+    holds = {field.name: _described(field, hints[field.name]) for field in attrs.fields(cls)}
+    if not 0 < len(holds) <= FIELDS_MAX or not all(holds.values()):
+        return None
+    if any(len(name.encode()) > NAME_BYTES_MAX or not _has_own_slot(cls, name) for name in holds):
+        return None
+    empty = cast(Any, object).__new__(cls)
+    for name in holds:
+        setattr(empty, name, None)
+    order = cast(dict[str, Any], msgspec.msgpack.decode(msgspec.msgpack.encode(empty)))
+    if set(order) != set(holds):
+        return None
+    return _native.MessageCodec(cls, tuple((name, *holds[name]) for name in order))
+
+
+def row_codec(cls: type) -> _native.MessageCodec | None:
+    """The codec of a class whose instances are nothing but plain values, without lists."""
+    try:
+        hints = get_type_hints(cls, include_extras=True)
+        is_flat = all(kinds_of(hints[field.name]) for field in attrs.fields(cls))
+        return codec_for(cls) if is_flat and not hasattr(cls, "__del__") else None
+    except Exception:  # noqa: BLE001 (such as a type that is not defined yet; rows are optional)
+        return None
+
+
+def _has_own_slot(cls: type, name: str) -> bool:
+    """Not so for an inherited field, even if the class declares it again."""
+    slot = vars(cls).get(name)
+    return isinstance(slot, MemberDescriptorType) and slot.__objclass__ is cls
+
+
+def _described(field: "attrs.Attribute[Any]", hint: Any) -> tuple[Any, ...]:
+    """What a field holds, within how many lists, and its default if that is a plain value. Empty:
+    C cannot read it."""
+    lists = 0
+    while get_origin(hint) is list and len(get_args(hint)) == 1:
+        hint, lists = get_args(hint)[0], lists + 1
+    kinds = kinds_of(hint)
+    default = [field.default] if type(field.default) in KINDS else []
+    return (kinds, lists, *default) if kinds else ()
+
+
+def state_codec(cls: type) -> _native.MessageCodec | None:
+    """What checks an actor's plain fields after each handler; None if it has none.
+
+    It does not look into lists, dicts and parts, nor at fields of other types, inherited ones, and
+    those behind the fifteenth: machine/nested_values.py does.
+    """
+    fields = state_fields(cls)
+    return _native.MessageCodec(cls, fields) if fields else None
+
+
+def state_fields(cls: type) -> tuple[tuple[str, int], ...]:
+    """These fields, each with the kinds of values that it may hold."""
+    hints = get_type_hints(cls, include_extras=True)
+    names = [field.name for field in attrs.fields(cls) if _has_own_slot(cls, field.name)]
+    holds = [(name, _set_of_kinds(hints[name])) for name in names]
+    found = [
+        (name, kinds) for name, kinds in holds if kinds and len(name.encode()) <= NAME_BYTES_MAX
+    ]
+    return tuple(found[:FIELDS_MAX])
+
+
+FieldPath = tuple[tuple[type, type, str], ...]
+"""For each field: the class that has it, the one that defines its slot, and its name."""
+
+
+def table_paths(cls: type, before: FieldPath = ()) -> list[FieldPath]:
+    """The fields that lead from an actor class to each Table in it, the shortest ways first."""
+    if len(before) == TABLE_DEPTH_MAX:
+        return []
+    hints = get_type_hints(cls)
+    found: list[FieldPath] = []
+    for field in attrs.fields(cls):
+        slot = getattr(cls, field.name, None)
+        if not isinstance(slot, MemberDescriptorType):
+            continue
+        hint, path = hints.get(field.name), (*before, (cls, slot.__objclass__, slot.__name__))
+        if dict_hint(hint):
+            found.append(path)
+        elif isinstance(hint, type) and attrs.has(hint):
+            found += table_paths(hint, path)
+    return sorted(found, key=len)
+
+
+def is_bare(cls: type) -> bool:
+    """Whether an instance is nothing but its fields, and no code runs when one is set."""
+    fields = attrs.fields(cls)
+    word = object().__sizeof__() // 2
+    return (
+        cls.__basicsize__ == object.__basicsize__ + word * len(fields)
+        and cls.__dictoffset__ == 0
+        and all(getattr(cls, name) is getattr(object, name) for name in OWN)
+        and not any(hasattr(cls, hook) for hook in HOOKS)
+        and not any(field.validator is not None for field in fields)
+    )
+
+
+def kinds_of(hint: Any) -> int:
+    """The kinds of values that a field of this type may hold, as a set of bits; 0: others too, or
+    only msgspec can say which of them a number in the bytes is."""
+    found = _set_of_kinds(hint)
+    return 0 if found & KINDS[int] and found & KINDS[float] else found
+
+
+def _set_of_kinds(hint: Any) -> int:
+    parts = get_args(hint) if get_origin(hint) in (Union, UnionType) else (hint,)
+    found = 0
+    for part in parts:
+        if part is not None and part not in KINDS:
+            return 0
+        found |= KINDS[NoneType if part is None else part]
+    return found

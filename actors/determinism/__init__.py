@@ -1,0 +1,7 @@
+"""What a handler may call, so that it gives the same result on every replica and in every replay.
+
+advice.py          the sources of nondeterminism, and what to use in place of each
+handler_code.py    checks a handler's bytecode when its class is defined
+handler_calls.py   checks the calls that a handler makes while it runs; with handler_calls.c
+portable_math.py   `**` and `math` with the same results on every machine
+"""

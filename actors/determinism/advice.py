@@ -1,0 +1,23 @@
+"""The sources of nondeterminism, and what a handler should use in place of each.
+
+Both checks give this advice. handler_calls.py puts it into replies, so it is replicated state: a
+change of its wording is a new rule (protocol/rules.py).
+"""
+
+from typing import NamedTuple
+
+
+class Source(NamedTuple):
+    """Something that differs between replicas."""
+
+    name: str
+    remedy: str
+    may_be_cached: bool = False
+
+
+CLOCK = Source("the clock", "use context.time_ns")
+RANDOMNESS = Source("randomness", "use context.rng or context.uuid()")
+THREADS = Source("a thread", "for later work use context.set_timer")
+OUTSIDE = Source("I/O", "start an effect, or send the data in the command")
+READING = OUTSIDE._replace(may_be_cached=True)
+ENVIRONMENT = Source("the environment", "use a setting, or send the value in the command", True)

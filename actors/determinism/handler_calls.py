@@ -1,0 +1,264 @@
+"""Fails a command whose handler reaches the clock, random numbers, threads, I/O or the environment,
+through whatever modules; and has its floats computed by portable_math.py. handler_calls.c and an
+audit hook bring these calls here.
+
+The verdict is replicated state, so a change of the lists here is a new rule (rules.py). It must not
+depend on what a process has done before, or on who watches it. So these may do anything: imports,
+logging, debuggers, signal handlers and finalizers. And libraries and functions with a cache may
+read, which they do at their first use only.
+
+The text of the failure has no file and no line, because replicas of one build may differ in comments
+and in the names of files. Each machine keeps the line beside its state (`RefusedCall.line`).
+
+It finds mistakes and is no sandbox: it does not see what compiled libraries do, or globals that
+change. The comparison of the replicas finds those.
+"""
+
+import _random
+import _thread
+import math
+import os
+import random
+import sys
+import threading
+import time
+import uuid
+from collections.abc import Callable, Iterator
+from datetime import date, datetime
+from functools import cache, partial, wraps
+from types import BuiltinFunctionType, CodeType, FrameType
+from typing import Any
+
+from .. import _native
+from .._native import CHECKED_CALLS, PORTABLE_FLOATS
+from ..app import App
+from ..protocol.failure import RefusedCall
+from .advice import CLOCK, ENVIRONMENT, OUTSIDE, RANDOMNESS, READING, THREADS, Source
+from .handler_code import STORE_GLOBAL
+
+FUNCTIONS: tuple[tuple[object, str, Source], ...] = (
+    (time, "time monotonic perf_counter process_time thread_time clock_gettime", CLOCK),
+    (time, "time_ns monotonic_ns perf_counter_ns process_time_ns thread_time_ns", CLOCK),
+    (time, "clock_gettime_ns localtime gmtime ctime asctime strftime", CLOCK),
+    (datetime, "now utcnow", CLOCK),
+    (date, "today", CLOCK),
+    (os, "times", CLOCK),
+    (vars(uuid).get("_uuid"), "generate_time_safe", CLOCK),
+    (os, "urandom getrandom", RANDOMNESS),
+    (_random.Random(0), "seed", RANDOMNESS),
+    (_thread, "start_new_thread", THREADS),
+    (os, "stat lstat access readlink statvfs", READING),
+    (os, "getpid getppid getuid getlogin getcwd uname cpu_count getloadavg", ENVIRONMENT),
+)
+"""Built-in functions that raise no audit event."""
+PURE_WITH = {"localtime": 1, "gmtime": 1, "ctime": 1, "asctime": 1, "strftime": 2, "seed": 1}
+"""With so many arguments, these depend on nothing else. All replicas have the same time zone."""
+EVENTS = (
+    ("Thread.start", THREADS),
+    ("open os.listdir os.scandir", READING),
+    ("os.mkdir os.remove os.rename os.rmdir os.link os.symlink os.truncate os.chmod", OUTSIDE),
+    ("os.chdir os.system os.fork os.exec os.posix_spawn subprocess.Popen builtins.input", OUTSIDE),
+    ("socket.__new__ socket.connect socket.sendto socket.getaddrinfo", OUTSIDE),
+    ("socket.gethostbyname http.client.send urllib.Request sqlite3.connect", OUTSIDE),
+    ("tempfile.mkstemp tempfile.mkdtemp", OUTSIDE),
+    ("os.environ os.putenv os.unsetenv socket.gethostname", ENVIRONMENT),
+)
+"""Audit events; `Thread.start` and `os.environ` are our own."""
+FLOAT_FUNCTIONS = (
+    "pow exp exp2 expm1 log log2 log10 log1p cbrt sin cos tan asin acos atan atan2 "
+    "sinh cosh tanh asinh acosh atanh erf erfc gamma lgamma"
+)
+
+EXEMPT = frozenset({
+    # They report, as each replica is configured, and give nothing back.
+    "logging", "warnings", "_py_warnings", "traceback", "linecache", "structlog", "loguru", "rich",
+    "sentry_sdk", "opentelemetry", "prometheus_client",
+    # They load tables at their first use.
+    "zoneinfo", "encodings", "_strptime", "gettext", "mimetypes", "sysconfig", "platform",
+    # Debuggers, and finalizers.
+    "bdb", "pdb", "pydevd", "_pydevd_bundle", "_pydevd_sys_monitoring", "coverage", "weakref",
+})  # fmt: skip
+"""The packages that may do anything within a handler."""
+ASKED_ONCE = frozenset({("tempfile", "_gettempdir"), ("uuid", "getnode")})
+"""Functions that may do anything too: the process keeps their first result."""
+DOING_IO = frozenset({"tempfile", "subprocess", "urllib"})
+"""What these packages call first differs between their first use and later ones: all counts as I/O."""
+MACHINE = __name__.removesuffix("determinism.handler_calls") + "machine."
+"""The package whose frames are below a handler's."""
+
+_application_packages: set[str] = set()
+"""The packages that define actors."""
+
+
+def install(app: App) -> None:
+    """Get ready for this App's handlers. Outside of handlers all calls do what they did."""
+    modules = (actor.cls.__module__ for actor in app.actor_types.values())
+    _application_packages.update(module.partition(".")[0] for module in modules)
+    _intercept_functions()
+    _add_hooks()
+
+
+def _intercept_functions() -> None:
+    """Those that a test has replaced at present are left for the next machine."""
+    # time-machine writes to the same places, and puts back what it found there when it ends.
+    travel = getattr(sys.modules.get("time_machine"), "escape_hatch", None)
+    is_travelling = travel is not None and travel.is_travelling()
+    for owner, names, source in FUNCTIONS:
+        for name in () if is_travelling and source is CLOCK else names.split():
+            _intercept(owner, name, CHECKED_CALLS, partial(_checked, source))
+    for name in ("random", "getrandbits"):  # All of the module's functions use these.
+        _intercept(
+            random, name, CHECKED_CALLS, partial(_checked, RANDOMNESS), vars(random)["_inst"]
+        )
+    for name in FLOAT_FUNCTIONS.split():
+        _intercept(math, name, PORTABLE_FLOATS, _portable)
+
+
+def _intercept(
+    owner: object, name: str, mode: int, substitute: Callable[..., Any], *only: object
+) -> None:
+    function = getattr(owner, name, None)
+    if isinstance(function, BuiltinFunctionType) and function.__name__ == name:
+        _native.intercept(function, mode, substitute, *only)
+
+
+@cache
+def _add_hooks() -> None:
+    _native.intercept_power(partial(_portable, math.pow))
+    checks = {name: partial(_audited, source) for names, source in EVENTS for name in names.split()}
+    hook = partial(_native.if_checked, checks)
+    sys.addaudithook(hook)
+    environment = vars(os)["_Environ"]
+    for name in ("__getitem__", "__iter__"):
+        setattr(environment, name, _with_event(getattr(environment, name), hook, "os.environ"))
+    threading.Thread.start = _with_event(threading.Thread.start, hook, "Thread.start")
+
+
+def _with_event(
+    method: Callable[..., Any], hook: Callable[..., None], event: str
+) -> Callable[..., Any]:
+    @wraps(method)
+    def call(*arguments: object) -> Any:
+        hook(event, ())
+        return method(*arguments)
+
+    return call
+
+
+def _portable(original: Callable[..., float], /, *arguments: Any) -> float:
+    if any(map(_is_import, _frames())):  # Another process may import it outside of any handler.
+        return original(*arguments)
+    return _portable_call()(original, arguments)
+
+
+@cache
+def _portable_call() -> Callable[[Callable[..., float], tuple[Any, ...]], float]:
+    from .portable_math import call  # Few applications need it.
+
+    return call
+
+
+def _checked(source: Source, original: Callable[..., Any], /, *arguments: Any, **named: Any) -> Any:
+    name = original.__name__
+    if len(arguments) != PURE_WITH.get(name) or arguments[-1] is None:
+        _check(source, f"{name}()")
+    return original(*arguments, **named)
+
+
+def _audited(source: Source, event: str, details: tuple[Any, ...]) -> None:
+    if event == "sqlite3.connect" and details[0] == ":memory:":
+        return
+    zones = getattr(sys.modules.get("zoneinfo"), "TZPATH", ())
+    if event == "open" and str(details[0]).startswith(zones):
+        return  # ZoneInfo opens it from C, so no frame tells.
+    is_writing = event == "open" and details[2] & (os.O_WRONLY | os.O_RDWR)
+    _check(OUTSIDE if is_writing else source, event)
+
+
+def _check(source: Source, call: str) -> None:
+    """Fail the running handler, unless whoever makes this call may do so."""
+    frames: list[FrameType] = []
+    for frame in _frames():
+        if _package(frame) in EXEMPT or _is_import(frame) or frame.f_code.co_name == "__del__":
+            return
+        if (_package(frame), frame.f_code.co_name) in ASKED_ONCE:
+            return
+        if _package(frame) in DOING_IO:
+            source = OUTSIDE
+        frames.append(frame)
+    if call == "seed()" and any(_package(frame) == "copy" for frame in frames):
+        return  # The copy of a generator gets its state next.
+    written = [frame for frame in frames if _package(frame) not in sys.stdlib_module_names]
+    if source.may_be_cached and (_is_library(written) or any(map(_may_keep, written))):
+        return
+    if any(map(_is_bystander, frames)):
+        return
+    ends = written[:1] + written[1:][-1:]
+    places = (f"{frame.f_code.co_filename}:{frame.f_lineno}" for frame in ends)
+    # Lambdas and comprehensions count as their function: not every Python gives them a frame.
+    function = written[0].f_code.co_qualname.partition(".<locals>")[0] if written else "it"
+    refusal = RefusedCall(
+        f"{function} uses {source.name}, which differs on each replica and at each replay: "
+        f"{source.remedy}"
+    )
+    refusal.line = f"{call} at {', called from '.join(places)}"
+    _native.fail_handler(refusal)
+    raise refusal
+
+
+def _frames() -> Iterator[FrameType]:
+    """The frames from the intercepted call up to the handler."""
+    frame: FrameType | None = sys._getframe(2)  # pyright: ignore[reportPrivateUsage]
+    while frame is not None:
+        module = str(frame.f_globals.get("__name__"))
+        if module.startswith(MACHINE):
+            return
+        if module != __name__:
+            yield frame
+        frame = frame.f_back
+
+
+def _package(frame: FrameType) -> str:
+    return str(frame.f_globals.get("__name__")).partition(".")[0]
+
+
+def _is_import(frame: FrameType) -> bool:
+    return frame.f_code.co_filename.startswith("<frozen importlib")
+
+
+def _is_library(frames: list[FrameType]) -> bool:
+    """Whether the first frame is of an installed package, and not of that of the handler, which is
+    installed on one replica and comes from the log on another."""
+    if not frames or "-packages/" not in frames[0].f_code.co_filename:
+        return False
+    return _package(frames[0]) not in _application_packages
+
+
+def _may_keep(frame: FrameType) -> bool:
+    """Whether this function has a place outside of the state to keep what it reads. Then a query
+    may have read it on one replica, and only the others would refuse."""
+    code, names = frame.f_code, frame.f_globals
+    first = code.co_varnames[0] if code.co_argcount else ""
+    return (
+        hasattr(names.get(code.co_qualname), "cache_info")
+        or STORE_GLOBAL in code.co_code[::2]
+        or any(isinstance(names.get(name), dict | list | set) for name in _names(code))
+        or (first in ("self", "cls") and not hasattr(frame.f_locals.get(first), "__attrs_attrs__"))
+    )
+
+
+def _names(code: CodeType) -> Iterator[str]:
+    """Also those of its comprehensions, which have code of their own before Python 3.12."""
+    yield from code.co_names
+    for constant in code.co_consts:
+        if isinstance(constant, CodeType):
+            yield from _names(constant)
+
+
+def _is_bystander(frame: FrameType) -> bool:
+    """Whether this is a signal handler or a trace function, which are given the frame that they
+    interrupt; or a method of what `print` writes to."""
+    code, values = frame.f_code, frame.f_locals
+    given = [values.get(name, code) for name in code.co_varnames[: code.co_argcount]]
+    is_output = any(one is sys.stdout or one is sys.stderr for one in given[:1])
+    return is_output or any(one is frame.f_back for one in given)

@@ -1,0 +1,269 @@
+"""Refuses handlers whose code asks for something that differs between replicas, or at each replay:
+the clock, random numbers, the environment, files, other processes, addresses, and globals that
+handlers change. The text names line and remedy.
+
+It reads the code of handlers and timers' methods, and of the functions of the same module and the
+methods of the same class that they name. It does not see what libraries do, nor values that are
+passed on: handler_calls.py finds those when they are called. Queries may ask the clock,
+because one replica answers them and nothing stays of it.
+
+Code that comes from a log has run already, and is not refused (rules.py).
+"""
+
+import builtins
+import dis
+import sys
+from collections.abc import Callable, Generator, Iterator
+from contextlib import contextmanager, suppress
+from types import BuiltinMethodType, CodeType, FunctionType, ModuleType
+from typing import Any, cast
+
+import attrs
+
+from .. import _native
+from ..errors import DefinitionError
+from ..protocol.rules import Definitions
+from .advice import CLOCK, ENVIRONMENT, OUTSIDE, RANDOMNESS, THREADS
+
+STATE = "keep it in a field of an actor"
+
+_NAMES = (
+    ("builtins", "open input", OUTSIDE),
+    ("httpx", "get post put patch delete request Client", OUTSIDE),
+    ("os", "urandom getrandom", RANDOMNESS),
+    ("os", "environ getenv getpid", ENVIRONMENT),
+    ("os", "system popen listdir", OUTSIDE),
+    ("random", "choice choices gauss getrandbits randbytes randint random randrange", RANDOMNESS),
+    ("random", "sample seed shuffle uniform", RANDOMNESS),
+    ("requests", "get post put patch delete request Session", OUTSIDE),
+    ("secrets", "choice randbelow randbits token_bytes token_hex token_urlsafe", RANDOMNESS),
+    ("secrets", "SystemRandom", RANDOMNESS),
+    ("socket", "socket create_connection getaddrinfo", OUTSIDE),
+    ("socket", "gethostname", ENVIRONMENT),
+    ("subprocess", "run Popen call check_call check_output getoutput", OUTSIDE),
+    ("threading", "Thread Timer", THREADS),
+    ("time", "time time_ns monotonic monotonic_ns perf_counter perf_counter_ns", CLOCK),
+    ("time", "process_time localtime ctime", CLOCK),
+    ("urllib.request", "urlopen", OUTSIDE),
+    ("uuid", "uuid1 uuid4 getnode", RANDOMNESS),
+)
+SECRETS = "; a secret must come with the command"
+REFUSED: dict[str, dict[str, str]] = {}
+"""The remedy for each name that handlers may not use, by module."""
+for _module, _names, _source in _NAMES:
+    _remedy = _source.remedy + (SECRETS if _module == "secrets" else "")
+    REFUSED.setdefault(_module, {}).update(dict.fromkeys(_names.split(), _remedy))
+
+STORE_GLOBAL = dis.opmap["STORE_GLOBAL"]
+UNKNOWN = object()
+
+
+@attrs.frozen
+class Unloaded:
+    """What a handler imports from a module that nobody has imported yet."""
+
+    module: str
+    name: str = ""
+
+
+@contextmanager
+def unchecked() -> Generator[None]:
+    """Let a function of another module use the clock, files and the like within a handler, for
+    measurements and reports. Nothing of it may reach the state, a reply or an event."""
+    mode = _native.swap_call_mode(0)
+    _native.swap_call_mode(mode & ~_native.CHECKED_CALLS)
+    try:
+        yield
+    finally:
+        _native.swap_call_mode(mode)
+
+
+def check_method(cls: type, function: Callable[..., object], where: str) -> None:
+    """Refuse a method that asks for something that differs. `where` is for the text."""
+    if Definitions.are_checked and isinstance(function, FunctionType):
+        _check_function(cls, function, where, set())
+
+
+def check_factories(cls: type) -> None:
+    """The same for the factories of the fields' defaults, which run when a handler makes a part, or
+    a command its actor."""
+    for field in attrs.fields(cls) if Definitions.are_checked else ():
+        factory = getattr(field.default, "factory", None)
+        where = f"{cls.__qualname__}.{field.name}"
+        refused = _refused(factory)
+        if refused is not None:
+            raise DefinitionError(_sentence(where, *refused))
+        if isinstance(factory, FunctionType):
+            _check_function(cls, factory, where, set())
+
+
+def _check_function(cls: type, function: FunctionType, where: str, seen: set[CodeType]) -> None:
+    """Check a function, and those of its module and of the class that it names."""
+    names = vars(builtins) | function.__globals__
+    for name, cell in zip(function.__code__.co_freevars, function.__closure__ or (), strict=True):
+        names[name] = UNKNOWN
+        with suppress(ValueError):  # It gets its value later.
+            names[name] = cell.cell_contents
+    own = function.__code__.co_varnames[:1] if function in vars(cls).values() else ()
+    names |= dict.fromkeys(own, cls)  # For functions within the method.
+    codes = [function.__code__]
+    while codes:
+        code = codes.pop()
+        if code in seen:
+            continue
+        seen.add(code)
+        codes += [one for one in code.co_consts if isinstance(one, CodeType)]
+        for name, line in _assigned_globals(code):
+            place = f"{where} ({code.co_filename}:{line})"
+            raise DefinitionError(
+                f"{place} changes the global {name}, which starts anew with each process: {STATE}"
+            )
+        # To read the steps takes much longer than to look at the names.
+        if not any(
+            name in REFUSED or callable(vars(cls).get(name)) or _is_worth_reading(names.get(name))
+            for name in (*code.co_names, *code.co_freevars)
+        ):
+            continue
+        local = dict.fromkeys(own, cls) if code is function.__code__ else {}
+        for found, line in _named(code, names, local, cls):
+            refused = _refused(found)
+            if refused is not None:
+                place = f"{where} ({code.co_filename}:{line})"
+                raise DefinitionError(_sentence(place, *refused))
+            if isinstance(found, FunctionType) and found.__module__ == function.__module__:
+                _check_function(cls, found, where, seen)
+
+
+def _assigned_globals(code: CodeType) -> Iterator[tuple[str, int | None]]:
+    """The globals that the code assigns to, each with its line."""
+    if STORE_GLOBAL not in code.co_code[::2]:  # To read the steps takes much longer.
+        return
+    for step in dis.get_instructions(code):
+        if step.opname == "STORE_GLOBAL":
+            yield str(step.argval), step.positions.lineno if step.positions else None
+
+
+def _sentence(where: str, name: str, remedy: str) -> str:
+    return f"{where} uses {name}, which differs on each replica and at each replay: {remedy}"
+
+
+def _is_worth_reading(found: object) -> bool:
+    """Whether this global may give something that handlers may not use."""
+    if isinstance(found, ModuleType):
+        return found.__name__ in ("datetime", "urllib", *REFUSED)
+    is_function = isinstance(found, FunctionType)
+    return is_function or _is_calendar(found) or _refused(found) is not None
+
+
+def _is_calendar(found: object) -> bool:
+    """Whether this is the class `datetime` or `date`."""
+    return isinstance(found, type) and found.__module__ == "datetime"
+
+
+def _named(
+    code: CodeType, names: dict[str, Any], local: dict[str, Any], cls: type
+) -> Iterator[tuple[object, int | None]]:
+    """The objects that the code names, each with its line: `a`, `a.b` and `a.b.c`."""
+    found: Any = UNKNOWN
+    for step in dis.get_instructions(code):
+        operation = step.opname
+        # Python 3.13 has operations for two variables at once.
+        both = cast(tuple[str, ...], step.argval if type(step.argval) is tuple else (step.argval,))
+        name = both[-1] if both else ""  # The constant () is a tuple too.
+        if operation in ("LOAD_ATTR", "LOAD_METHOD", "IMPORT_FROM"):
+            if found is cls:
+                found = vars(cls).get(name, UNKNOWN)
+                found = getattr(found, "__func__", found)  # Of a static method.
+            elif isinstance(found, Unloaded):
+                found = Unloaded(found.module, name)
+            elif isinstance(found, ModuleType) or _is_calendar(found):
+                found = getattr(found, name, UNKNOWN)
+            else:
+                found = UNKNOWN
+        elif operation in ("LOAD_GLOBAL", "LOAD_NAME", "LOAD_DEREF"):
+            found = names.get(name, UNKNOWN)
+        elif operation == "IMPORT_NAME":
+            found = sys.modules.get(name, Unloaded(name))
+        elif operation.startswith("STORE_FAST"):
+            local[both[0]] = found
+            found = local.get(name, UNKNOWN) if "LOAD" in operation else UNKNOWN
+        elif operation.startswith("LOAD_FAST"):
+            found = local.get(name, UNKNOWN)
+        else:
+            found = UNKNOWN
+        if found is not UNKNOWN:
+            yield found, step.positions.lineno if step.positions else None
+
+
+def _refused(found: object) -> tuple[str, str] | None:
+    """The name and the remedy, if handlers may not use this object."""
+    if isinstance(found, BuiltinMethodType) and _is_calendar(found.__self__):
+        is_clock = found.__name__ in ("now", "utcnow", "today")
+        return (f"datetime.{found.__name__}", CLOCK.remedy) if is_clock else None
+    if isinstance(found, Unloaded):
+        remedy = REFUSED.get(found.module, {}).get(found.name)
+        return (f"{found.module}.{found.name}", remedy) if remedy else None
+    if found is None or found is UNKNOWN or isinstance(found, ModuleType):
+        return None
+    if found is id:
+        return "id", "compare objects with `is`, and name them by a field"
+    if isinstance(found, Iterator):
+        kind = type(cast(object, found)).__name__
+        return f"a global {kind}", f"{STATE}, such as the next number"
+    for module_name, remedies in REFUSED.items():
+        module = sys.modules.get(module_name)
+        for name, remedy in remedies.items() if module is not None else ():
+            if getattr(module, name, UNKNOWN) is found:
+                return f"{module_name}.{name}".removeprefix("builtins."), remedy
+    return None
+
+
+CONSTANT = (int, float, str, bytes, bool, tuple, frozenset)
+"""Global values that change only if a function assigns to their names."""
+
+
+def suspicion(function: Callable[..., object]) -> str:
+    """Where to look if a method came to different results on the replicas: the first line that
+    depends on more than the command, the actor and the context, or else its own first line."""
+    code, names = getattr(function, "__code__", None), getattr(function, "__globals__", {})
+    if code is None:
+        return "its code is not known"
+    file = code.co_filename.rpartition("/")[2]
+    constants: list[str] = []
+    for line, what, is_certain in _dependencies(code, names):
+        if is_certain:
+            return f"{file}:{line} {what}"
+        constants.append(f"{file}:{line} {what}")
+    return constants[0] if constants else f"look for it in {file}:{code.co_firstlineno}"
+
+
+def _dependencies(code: CodeType, names: dict[str, Any]) -> Iterator[tuple[int, str, bool]]:
+    """(line, what it does, whether that may change at all) for what a method depends on."""
+    line = code.co_firstlineno
+    for step in dis.get_instructions(code):
+        line = (step.positions.lineno if step.positions else None) or line
+        name = str(step.argval)
+        if step.opname == "STORE_GLOBAL":
+            yield line, f"changes the global {name}", True
+        elif step.opname != "LOAD_GLOBAL":
+            continue
+        elif name in names:
+            value = names[name]
+            if value is not None and not callable(value) and not isinstance(value, ModuleType):
+                changes = not isinstance(value, CONSTANT) or _is_assigned(name, names)
+                yield line, f"reads the global {name}", changes
+        elif name in ("id", "hash", "set", "frozenset"):
+            yield line, f"uses {name}(), whose result or order differs in each process", True
+
+
+def _is_assigned(name: str, names: dict[str, Any]) -> bool:
+    """Whether a function of this module assigns to the global."""
+    codes = [one.__code__ for one in names.values() if isinstance(one, FunctionType)]
+    codes += [
+        method.__code__
+        for one in names.values()
+        if isinstance(one, type) and one.__module__ == names.get("__name__")
+        for method in vars(one).values()
+        if isinstance(method, FunctionType)
+    ]
+    return any(found == name for code in codes for found, _ in _assigned_globals(code))

@@ -1,0 +1,76 @@
+/* The compiled module `leftfold.actors._native`: what a command costs besides its handler.
+ *
+ *   Slots           machine/outputs.c                 the outputs of an entry, in order
+ *   CommandLoop     machine/command_loop.c            the commands of an entry, one after the other
+ *                   machine/execution.c               how one of them runs
+ *                   machine/entry_loop.c              one entry after the other
+ *   HandlerTimes    machine/handler_times.c           how often each handler was called, and how long it took
+ *   intercept       determinism/handler_calls.c       the clock, files and `**`, when a handler reaches them
+ *   call_and_check  machine/nested_values.c           wrong values inside of an actor
+ *   Sessions        machine_state/session_table.c     the session table; its rules are in machine_state/sessions.c
+ *   RetainedEvents  machine_state/retained_events.c   the last events
+ *   Table           table/table.c                     a dict for large state; machine/prefetch.c fetches from it ahead
+ *   MessageCodec    codec/message_codec.c             reads and writes messages of simple fields
+ *   Message         codec/message_base.c              the base of all message classes: makes them cheaply
+ *   convert_instances  machine/build_change.c         actors for another build of the application
+ *   keys_before     cache/dict_keys.c                 the keys of a dict from any place on
+ *   plain_sets      cache/plain_sets.c                the cache's SETs without options
+ *
+ * Python (machine/execution.py) has the rare cases: an actor that is created, an error, a send, a timer, an older
+ * version. So each rule has one place. Python can also run every command, and a test compares both paths over random
+ * logs, byte for byte.
+ *
+ * This is a plain extension module and not cffi, because it handles Python's objects. It uses the stable ABI of 3.11,
+ * is made once in a process, and does not support subinterpreters.
+ */
+#include "message_codec.h"
+
+static PyMethodDef functions[] = {
+    {"put_event", put_event_from_python, METH_VARARGS,
+     "(slots, events, (index, ordinal, number), actor type, key, message id, version, time_ns, body): an event goes "
+     "out, and is kept."},
+    {"set_by_position", set_by_position, METH_VARARGS,
+     "(class, names of its fields): a call of the class with all fields by position sets them in C."},
+    {"convert_instances", convert_instances, METH_VARARGS,
+     "(instances by key, their class, new class, ((field, whether the old class has it, else its value), ...)): the "
+     "instances of the new class, by key."},
+    {"plain_sets", (PyCFunction)(void (*)(void))plain_sets, METH_FASTCALL,
+     "(commands, values, deadlines, commands_max, keys_max, value_bytes_max): how many it has carried out."},
+    {"table_sets", (PyCFunction)(void (*)(void))plain_sets, METH_FASTCALL,
+     "The same. Logs keep the cache's sources, and a release whose plain_sets takes no Table must not load these."},
+    {"keys_before", keys_before, METH_VARARGS,
+     "(dict, end, count): the keys at the places before `end`, and the place where they begin."},
+    {NULL, NULL, 0, NULL},
+};
+
+static struct PyModuleDef definition = {
+    PyModuleDef_HEAD_INIT,
+    .m_name = "leftfold.actors._native",
+    .m_doc = "What a command costs besides its handler.",
+    .m_size = -1,
+    .m_methods = functions,
+};
+
+/* The reference stays with this file. */
+static int add_type(PyObject *module, PyType_Spec *spec, PyTypeObject **place)
+{
+    *place = (PyTypeObject *)PyType_FromSpec(spec);
+    return *place && PyModule_AddType(module, *place) == 0;
+}
+
+PyMODINIT_FUNC PyInit__native(void)
+{
+    if (!hash_table_seed())
+        return PyErr_SetFromErrno(PyExc_OSError);
+    PyObject *module = PyModule_Create(&definition);
+    if (module && add_type(module, &slots_spec, &slots_type) && add_type(module, &sessions_spec, &sessions_type) &&
+        add_type(module, &retained_events_spec, &retained_events_type) &&
+        add_type(module, &table_spec, &table_type) && add_type(module, &table_iterator_spec, &table_iterator_type) &&
+        add_type(module, &command_loop_spec, &command_loop_type) &&
+        add_type(module, &message_codec_spec, &message_codec_type) &&
+        add_type(module, &handler_times_spec, &handler_times_type) && add_type(module, &message_spec, &message_type) &&
+        add_handler_calls(module) && add_nested_values(module))
+        return module;
+    Py_XDECREF(module);
+    return NULL;
+}

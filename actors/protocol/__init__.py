@@ -1,0 +1,9 @@
+"""What the machine reads from the log and writes to clients. All of it is replicated state.
+
+slot_layout.py       the bytes of commands, replies and events; slot_layout.h for C
+system_requests.py   what workers, exporters and importers ask of the machine
+build_record.py      which build of the app is active from an entry on
+rules.py             which of leftfold's behaviors are active from an entry on
+failure.py           the codes and the text of failures
+plain_text.py        shows untrusted strings safely
+"""

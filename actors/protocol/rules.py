@@ -1,0 +1,96 @@
+"""leftfold's own behavior, by cluster version: what a command is answered and what is kept.
+
+This behavior is replicated state, like the application's code: replicas that follow different rules
+diverge. So the log names the cluster version (build_record.py), and every later release applies each
+entry by the rules of its version. A new version takes effect at one entry, once all voters know it.
+
+To change a reply, the text of a rejection, a limit or a digest, add a `Rule` here and ask for it by
+name where the behavior differs: `if rules.unknown_fields_refused`. Older logs keep the old behavior.
+
+Which classes are accepted is not a rule. But a log may need classes that a later release refuses,
+so those refusals do not apply to code that is loaded from a log (`code_of_a_log`).
+"""
+
+from collections.abc import Generator
+from contextlib import contextmanager
+
+from attrs import frozen
+
+FIRST = 1
+"""The cluster version of the first release."""
+NEWEST = 5
+"""This release knows the versions from FIRST to NEWEST."""
+
+
+@frozen
+class Rule:
+    """A property of `Rules` that is true from one cluster version on."""
+
+    since: int
+
+    def __get__(self, rules: "Rules | None", _: type) -> bool:
+        return rules is None or rules.version >= self.since
+
+
+@frozen
+class Rules:
+    """The behavior of one cluster version."""
+
+    version: int
+
+    unknown_fields_refused = Rule(2)
+    """A command with a field that its class lacks is refused. Before, the field was ignored."""
+    defaults_copied = Rule(3)
+    """Each object has its own copy of a default such as `{}`. Before, a class's objects shared it."""
+    fields_checked = Rule(3)
+    """A handler fails if it leaves a value in its actor's fields that no snapshot can hold. Before,
+    snapshots failed from then on."""
+    timers_refused = Rule(3)
+    """A command that finds no room for its timer is refused. Before, its actor was quarantined."""
+    timer_ids_per_command = Rule(3)
+    """A timer's id depends on the position of its command alone. Before, ids were counted."""
+    differences_settled = Rule(3)
+    """A log entry quarantines an actor on which replicas disagree, and a new build brings quarantined
+    actors back (machine/quarantines.py). Before, the replicas stopped."""
+    callers_known = Rule(3)
+    """A session that is opened for a caller has that caller. Before, no session had one."""
+    any_integer = Rule(3)
+    """Messages and replies may hold integers beyond 64 bits (codec/integers.py)."""
+    system_requests = Rule(4)
+    """The machine answers workers, exporters and importers (system_requests.py)."""
+    floats_portable = Rule(5)
+    """`**` and `math` in a handler are computed by portable_math.py. Before, by the C library."""
+    calls_checked = Rule(5)
+    """A handler fails if it reaches the clock, randomness, threads, I/O or the environment
+    (handler_calls.py), or leaves a wrong value where nested_values.py looks. The build with which a
+    cluster reaches this version is exempt."""
+    shared_limits_refused = Rule(5)
+    """A command that finds no room for a timer or a hold is refused at any depth, and there is a
+    reserve (machine/shared_limits.py). Before, only for a timer that its own actor's class names."""
+    failed_state_kept = Rule(5)
+    """An actor that fails with a value such as a tuple for a list keeps what survives serialization.
+    Before, its state was lost."""
+
+
+def __getattr__(name: str) -> int:
+    """The version that introduced a rule, by its name in capitals: `CALLS_CHECKED` is 5."""
+    rule = vars(Rules).get(name.lower()) if name.isupper() else None
+    if isinstance(rule, Rule):
+        return rule.since
+    raise AttributeError(f"module {__name__!r} has no attribute {name!r}", name=name)
+
+
+class Definitions:
+    """Whether classes that older releases accepted may be refused now."""
+
+    are_checked = True
+
+
+@contextmanager
+def code_of_a_log() -> Generator[None]:
+    """Accept, while a module is imported, what the release that wrote the log accepted."""
+    before, Definitions.are_checked = Definitions.are_checked, False
+    try:
+        yield
+    finally:
+        Definitions.are_checked = before

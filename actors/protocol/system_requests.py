@@ -1,0 +1,253 @@
+"""The requests of workers, exporters and importers, which the machine answers itself.
+
+They travel as ordinary commands and queries, so both clients can send them. Their message id is 0,
+which no application has, and the place of the version holds the number of the request, from 1 on.
+Their key is empty. machine/system.py carries them out.
+"""
+
+from collections.abc import Callable
+from typing import Annotated, Any, TypeVar, dataclass_transform
+
+import attrs
+from msgspec import Meta
+
+from ..limits import HOLD_BYTES_MAX
+from ..machine_state.pending_effects import NEVER_NS, Outcome, PendingEffect
+from ..machine_state.streams import Hold, SinkEnd, Source
+from ..message import Command, message
+from ..post import EncodedCommand, Post
+
+C = TypeVar("C", bound=type)
+
+SYSTEM = 0
+"""The message id of these requests and of their replies."""
+NO_KEY = b""
+REQUESTS: dict[int, type] = {}
+"""By number."""
+
+Uint32 = Annotated[int, Meta(ge=0, lt=1 << 32)]
+Count = Annotated[int, Meta(ge=0, le=NEVER_NS)]
+Position = tuple[Count, Uint32, Uint32]
+StreamPosition = Annotated[str, Meta(pattern=r"^[0-9-]{0,48}\Z")]
+
+
+@dataclass_transform(frozen_default=True)
+def system_message(number: int = 0) -> Callable[[C], C]:
+    """Make the class a request with this number, or a reply. A number is in logs for ever."""
+
+    def decorate(cls: C) -> C:
+        made: Any = message(id=1, version=number, oldest=number)(cls)
+        made.__message_id__ = SYSTEM
+        if number:
+            assert REQUESTS.setdefault(number, made) is made
+        return made
+
+    return decorate
+
+
+@system_message()
+class Done:
+    """The reply to a request that may have come too late, which is no error."""
+
+    changed: bool
+
+
+# Effects
+
+
+@system_message()
+class Keys:
+    keys: list[str]
+
+
+@system_message(1)
+class ReadyEffects(Command[Keys]):
+    """A query: effects of these classes that wait for a worker."""
+
+    message_ids: list[int]
+    most: Count
+
+
+@system_message()
+class Lease:
+    effect: PendingEffect | None
+
+
+@system_message(2)
+class LeaseEffect(Command[Lease]):
+    """Begin an attempt, unless another worker was faster."""
+
+    key: str
+
+
+@system_message(3)
+class FinishEffect(Command[Done]):
+    """Give an effect its result. The first one counts, whoever has the lease."""
+
+    key: str
+    outcome: Outcome
+
+
+@system_message(4)
+class FailEffect(Command[Done]):
+    """End an attempt without a result."""
+
+    key: str
+    attempt: int
+    error: str
+
+
+@system_message(5)
+class RetryEffect(Command[Done]):
+    """End an effect's pause or lease now."""
+
+    key: str
+
+
+@system_message(6)
+class GiveUpEffect(Command[Done]):
+    """Let no further attempt begin."""
+
+    key: str
+
+
+@attrs.frozen
+class EffectRow:
+    """An effect as an operator sees it."""
+
+    key: str
+    effect: str
+    actor: str
+    phase: str
+    started_ns: int
+    attempts: int
+    last_error: str
+
+
+@system_message()
+class EffectRows:
+    rows: list[EffectRow]
+    total: int
+
+
+@system_message(7)
+class ListEffects(Command[EffectRows]):
+    """A query: a page of the effects, oldest first."""
+
+    skip: Count = 0
+
+
+# Export
+
+
+@system_message()
+class Events:
+    run: bytes
+    """EVENT slots."""
+    floor: Position
+    """The newest event that is no longer kept."""
+
+
+@system_message(8)
+class ReadEvents(Command[Events]):
+    """A query: the next events behind a position."""
+
+    after: Position
+
+
+@system_message()
+class HoldPosition:
+    position: Position | None
+    """None if there is a gap, and nothing has changed."""
+
+
+@system_message(9)
+class KeepHold(Command[HoldPosition]):
+    """Make a hold, or move it."""
+
+    name: str
+    position: Position
+    accept_gap: bool
+    """If events behind the position are gone, hold those that are left."""
+    sink_end: SinkEnd | None
+    bytes_max: Annotated[int, Meta(ge=1, le=HOLD_BYTES_MAX)]
+    age_max_ns: Count
+
+
+@system_message(10)
+class ReleaseHold(Command[Done]):
+    name: str
+
+
+# Import
+
+
+@system_message(11)
+class ImportMessage(Command[Done]):
+    """Take a message of a stream, if `previous` is the last one that was taken. It holds a command,
+    or a post with the name of the cluster that it comes from, or the reason why it is neither."""
+
+    source: str
+    previous: StreamPosition
+    position: StreamPosition
+    checksum: Uint32
+    command: EncodedCommand | None = None
+    post: Post | None = None
+    sender: str = ""
+    unreadable: str = ""
+
+
+@system_message(12)
+class ForgetSource(Command[Done]):
+    name: str
+
+
+@system_message()
+class SourceState:
+    source: Source
+    schema_checksum: int
+    """Of the build in force."""
+
+
+@system_message(13)
+class ReadSource(Command[SourceState]):
+    """A query: how far a stream was imported."""
+
+    name: str
+
+
+@system_message(15)
+class NameCluster(Command[Done]):
+    """Say by which name others post to this cluster. Another name than before takes `rename`."""
+
+    name: str
+    rename: bool = False
+
+
+# Status
+
+
+@system_message()
+class Overview:
+    effects: int
+    holds: dict[str, Hold]
+    held_bytes: dict[str, int]
+    sources: dict[str, Source]
+    """Each with the last of its dead letters alone."""
+    floor: Position
+
+
+@system_message(14)
+class ReadOverview(Command[Overview]):
+    """A query: all holds and sources, and the number of effects."""
+
+
+# Clients
+
+
+@system_message(16)
+class CheckKey(Command[Done]):
+    """A query: it is rejected if the actor that takes this message has keys of another type."""
+
+    message_id: int
+    key_type: str

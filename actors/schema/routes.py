@@ -1,0 +1,158 @@
+"""Routes: which method of which actor type takes a message, and how keys and bodies become bytes.
+
+The App (app.py) makes these from its classes. The schema, the RESP commands and the machine are
+given them, so none of them needs to know the App.
+"""
+
+import sys
+from collections.abc import Callable
+from types import NoneType, UnionType
+from typing import Any, ForwardRef, Union, get_args, get_origin
+
+import attrs
+import msgspec
+
+from ..actor import RESULT_KINDS, Method
+from ..codec import integers
+from ..effect import Effect
+from ..errors import DefinitionError, UnreadableVersion
+from ..message import Command, message_id
+from ..versions import Versions
+
+Key = str | int | bytes
+Decode = Callable[[bytes], Any]
+
+encode_body: Callable[[object], bytes] = integers.encode
+
+KEY_INT_BYTES = 8
+
+
+def encode_key(kind: type, key: Key) -> bytes:
+    """The canonical bytes of a key: UTF-8, 8 bytes little-endian signed, or the bytes."""
+    if type(key) is not kind:
+        raise TypeError(f"the key must be {kind.__name__}, not {type(key).__name__}")
+    if isinstance(key, str):
+        return key.encode()
+    if isinstance(key, int):
+        return key.to_bytes(KEY_INT_BYTES, "little", signed=True)
+    return key
+
+
+def decode_key(kind: type, encoded: bytes) -> Key:
+    """The key that these bytes stand for; ValueError if they stand for none."""
+    if kind is str:
+        return encoded.decode()
+    if kind is int:
+        if len(encoded) != KEY_INT_BYTES:
+            raise ValueError("an int key has 8 bytes")
+        return int.from_bytes(encoded, "little", signed=True)
+    return encoded
+
+
+@attrs.frozen(eq=False)
+class ActorType:
+    """One actor class, and what is needed to keep its instances."""
+
+    id: int
+    cls: type
+    key: type
+    emits: dict[type, int]
+    decode: Decode
+    versions: Versions
+    _decode_many: Callable[[bytes], list[Any]]
+
+    def decode_states(self, version: int, payload: bytes | memoryview) -> list[Any]:
+        """The actors in a msgpack array of states; an older version is lifted, a newer refused."""
+        if version != self.versions.current:
+            payload = self.versions.lift_bodies(version, bytes(payload))
+        return self._decode_many(payload)  # type: ignore[arg-type]
+
+    @property
+    def version(self) -> int:
+        """The version that states are written with."""
+        return self.versions.current
+
+    @property
+    def name(self) -> str:
+        """The class's name, for texts."""
+        return self.cls.__qualname__
+
+
+@attrs.frozen(eq=False)
+class Route:
+    """The method that takes one message class."""
+
+    message: type
+    message_id: int
+    actor: ActorType
+    method: Method
+    decode: Decode
+    # The wire id of each class that the method may return; NoneType is 0.
+    replies: dict[type, int]
+    versions: Versions
+
+    def decoder(self, version: int) -> Decode:
+        """Decodes what this version of the message wrote, lifted to the present one."""
+        decode, versions = self.decode, self.versions
+        if version == versions.current:
+            return decode
+        return lambda body: decode(versions.lift_body(version, body))
+
+    @property
+    def call(self) -> Callable[[Any, Any, Any], Any]:
+        """The function as (actor, message, context), whether or not it wants the context. The
+        message of a method that takes a result is the pair of both."""
+        function = self.method.function
+        if self.method.kind in RESULT_KINDS:
+            return lambda instance, pair, context: function(instance, *pair, context)
+        if self.method.takes_context:
+            return function
+        return lambda instance, message, _: function(instance, message)
+
+
+def reply_types(message: type) -> tuple[type, ...]:
+    """The classes in `Command[...]` or `Effect[...]` of this class; without one, None."""
+    for base in getattr(message, "__orig_bases__", ()):
+        if get_origin(base) in (Command, Effect):
+            found = get_args(base)[0]
+            break
+    else:
+        return (NoneType,)
+    if isinstance(found, ForwardRef):
+        found = found.__forward_arg__
+    if isinstance(found, str):
+        try:
+            found = eval(found, vars(sys.modules[message.__module__]))
+        except NameError as error:
+            raise DefinitionError(
+                f"{message.__qualname__}: the reply {found} is not defined at module level"
+            ) from error
+    parts = get_args(found) if get_origin(found) in (Union, UnionType) else (found,)
+    replies = tuple(NoneType if part is None else part for part in parts)
+    for reply in replies:
+        if not isinstance(reply, type) or (reply is not NoneType and message_id(reply) is None):
+            raise DefinitionError(
+                f"{message.__qualname__}: a reply is a @message class or None, not {reply!r}"
+            )
+    return replies
+
+
+_decode_names = msgspec.msgpack.Decoder(dict[str, msgspec.Raw]).decode
+
+
+def known_fields_only(message: type, decode: Decode) -> Decode:
+    """`decode`, for commands of clients: it refuses a field that the class lacks, because whoever
+    sent it means something by it."""
+    names = frozenset(field.name for field in attrs.fields(message))
+
+    def decode_known(body: bytes) -> Any:
+        found = decode(body)
+        unknown = _decode_names(body).keys() - names
+        if unknown:
+            raise UnreadableVersion(
+                f"{message.__qualname__} has no field {min(unknown)} here: the sender's class is "
+                "newer, or names it otherwise"
+            )
+        return found
+
+    return decode_known

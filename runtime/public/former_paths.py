@@ -1,0 +1,64 @@
+"""Keeps modules that have moved importable, and runnable with `python -m`, by their released names.
+
+Programs use these names, and so do the sources that logs store. A module found here has no code of
+its own: it forwards every name to the current module.
+"""
+
+from importlib.machinery import ModuleSpec
+from types import CodeType, ModuleType
+
+ACTORS = "leftfold.actors"
+TOOLS = "leftfold.tools"
+ACTORS_FOLDERS = {
+    "codec": "integers message_codec",
+    "determinism": "handler_code portable_math",
+    "protocol": "build_record failure plain_text rules slot_layout system_requests",
+    "schema": "default_values field_rules resp_commands routes",
+}
+BENCHMARKS = (
+    "cluster connections exchange idle machine placement recovery redis replica ring snapshot"
+)
+PRESENT = {
+    **{
+        f"{ACTORS}.{name}": f"{ACTORS}.{folder}.{name}"
+        for folder, names in ACTORS_FOLDERS.items()
+        for name in names.split()
+    },
+    f"{ACTORS}.machine.handler_calls": f"{ACTORS}.determinism.handler_calls",
+    "leftfold.runtime.logic.first_build": "leftfold.runtime.logic.first_release.first_build",
+    f"{TOOLS}.former_paths": __name__,
+    **{f"{TOOLS}.bench_{name}": f"{TOOLS}.benchmarks.{name}" for name in BENCHMARKS.split()},
+    f"{TOOLS}.bench_large": f"{TOOLS}.benchmarks.large_state",
+    f"{TOOLS}.bench_profiling": f"{TOOLS}.benchmarks.recording",
+    f"{TOOLS}.orderflow": f"{TOOLS}.orders.order_flow",
+    f"{TOOLS}.demo": f"{TOOLS}.commands.demo",
+}
+"""The current name of each module, by its former name."""
+SOURCE = """
+if __name__ == "__main__":
+    import runpy
+    runpy.run_module("{0}", run_name="__main__", alter_sys=True)
+else:
+    import {0} as _present
+    from {0} import *
+    __getattr__ = _present.__getattribute__
+"""
+
+
+class FormerPaths:
+    """A finder for `sys.meta_path`, and the loader of what it finds."""
+
+    def find_spec(self, name: str, path: object, target: object = None, /) -> ModuleSpec | None:
+        """Python asks this last, for a module that has no file."""
+        return ModuleSpec(name, self) if name in PRESENT else None  # pyright: ignore[reportArgumentType]
+
+    def create_module(self, spec: ModuleSpec) -> None:
+        """An ordinary module will do."""
+
+    def get_code(self, name: str) -> CodeType:
+        """The code that `python -m` runs."""
+        return compile(SOURCE.format(PRESENT[name]), f"<{name}>", "exec")
+
+    def exec_module(self, module: ModuleType) -> None:
+        """Fill a module that is imported."""
+        exec(self.get_code(module.__name__), vars(module))  # noqa: S102 - the code above

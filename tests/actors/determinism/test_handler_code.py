@@ -1,0 +1,181 @@
+"""A handler that asks the clock, chance or the world outside is refused when its class is made, with
+line and remedy; one that only looks like it is not."""
+
+import sys
+from types import ModuleType
+
+import pytest
+
+from leftfold.actors import DefinitionError
+from leftfold.actors.determinism.handler_code import check_method
+from leftfold.actors.protocol.rules import code_of_a_log
+
+MODULE = """
+import datetime, os, random, secrets, time, uuid
+import datetime as dt, random as chance
+from datetime import date
+from random import Random, randrange
+from time import time_ns
+import attrs
+from leftfold.actors import *
+
+@message(id=1)
+class Add(Command[None]):
+    n: int
+@message(id=2)
+class Look(Command[None]): ...
+@message(id=3)
+class Due: ...
+{before}
+@actor(id=1, key=str)
+class A:
+    n: int = 0
+    last: object = None if False else 0
+    @handler
+    def add(self, command: Add, context: Context) -> None:
+        {body}
+    {methods}
+{after}
+app = App(actors=[A])
+""".replace("    last: object = None if False else 0\n", "")
+
+
+def make(body: str = "...", before: str = "", methods: str = "", after: str = "") -> ModuleType:
+    module = ModuleType("an_application")
+    sys.modules[module.__name__] = module
+    text = MODULE.format(body=body, before=before, methods=methods, after=after)
+    try:
+        exec(compile(text, "an_application.py", "exec"), vars(module))  # noqa: S102
+    finally:
+        del sys.modules[module.__name__]
+    return module
+
+
+@pytest.mark.parametrize(
+    ("body", "named"),
+    [
+        ("self.n = random.randrange(6)", r"\(an_application.py:\d+\) uses random.randrange, .*rng"),
+        ("self.n = chance.random()", "uses random.random, .*context.rng"),
+        ("self.n = randrange(6)", "uses random.randrange, .*context.rng"),
+        ("import random as r; self.n = r.randrange(6)", "uses random.randrange"),
+        ("from random import randint; self.n = randint(1, 6)", "uses random.randint"),
+        ("self.n = [random.random() for _ in range(3)]", "uses random.random"),
+        ("self.n = max((1, 2), key=lambda n: random.random())", "uses random.random"),
+        ("self.n = secrets.token_hex()", "uses secrets.token_hex"),
+        ("self.n = int(time.time())", "uses time.time, .*context.time_ns"),
+        ("self.n = time_ns()", "uses time.time_ns, .*context.time_ns"),
+        ("self.n = datetime.datetime.now().year", "uses datetime.now, .*context.time_ns"),
+        ("self.n = dt.datetime.utcnow().year", "uses datetime.utcnow"),
+        ("self.n = date.today().year", "uses datetime.today"),
+        ("self.n = uuid.uuid4().int", r"uses uuid.uuid4, .*context.uuid\(\)"),
+        ("self.n = os.urandom(1)[0]", "uses os.urandom"),
+        ("self.n = int(os.environ['N'])", "uses os.environ"),
+        ("self.n = int(os.environ.get('N', 1))", "uses os.environ"),
+        ("self.n = len(open('file').read())", "uses open, .*start an effect"),
+        ("import subprocess; subprocess.run(['true'])", "uses subprocess.run"),
+        ("from httpx import get; get('address')", "uses httpx.get"),
+    ],
+)
+def test_a_handler_that_differs_is_refused_with_line_and_remedy(body: str, named: str) -> None:
+    with pytest.raises(DefinitionError, match=f"A.add {named}" if named[0] == "\\" else named):
+        make(body)
+
+
+@pytest.mark.parametrize(
+    ("body", "named"),
+    [
+        (
+            "global LAST; LAST = command.n",
+            r"an_application.py:\d+\) changes the global LAST, .*field",
+        ),
+        ("self.n = next(NUMBERS)", "uses a global count, .*keep it in a field"),
+        ("self.n = number()", "changes the global LAST"),
+        ("self.n = id(command)", "uses id, .*compare objects with `is`"),
+    ],
+)
+def test_a_handler_that_changes_a_global_or_asks_for_an_address_is_refused(
+    body: str, named: str
+) -> None:
+    before = """
+import itertools
+NUMBERS, LAST = itertools.count(), 0
+def number():
+    global LAST
+    LAST += 1
+    return LAST
+"""
+    with pytest.raises(DefinitionError, match=named):
+        make(body, before)
+
+
+def test_functions_and_methods_that_a_handler_calls_count_too() -> None:
+    roll = "def roll(): return random.randrange(6)"
+    with pytest.raises(DefinitionError, match=r"A.add .* uses random.randrange"):
+        make("self.n = roll()", before=roll)
+    with pytest.raises(DefinitionError, match=r"A.add .* uses random.randrange"):
+        make("self.n = roll()", after=roll)
+    with pytest.raises(DefinitionError, match=r"A.add .* uses time.time"):
+        make("self.n = self.now()", methods="def now(self): return time.time()")
+    with pytest.raises(DefinitionError, match=r"A.add .* uses time.time"):
+        make("self.n = max(1, 2, key=lambda n: self.now())", methods="def now(self): time.time()")
+    with pytest.raises(DefinitionError, match=r"A.due .* uses time.time"):
+        make(methods="@on_timer\n    def due(self, due: Due, context: Context): time.time()")
+
+
+def test_a_factory_that_differs_is_refused() -> None:
+    with pytest.raises(DefinitionError, match=r"A.at_ns uses time.time_ns"):
+        make(methods="at_ns: int = attrs.field(factory=time.time_ns)")
+    with pytest.raises(DefinitionError, match=r"A.at_ns .*uses random.random"):
+        make(methods="at_ns: float = attrs.field(factory=lambda: random.random())")
+    with pytest.raises(DefinitionError, match=r"Part.id uses uuid.uuid4"):
+        make(before="@state\nclass Part:\n    id: uuid.UUID = attrs.field(factory=uuid.uuid4)\n")
+
+
+@pytest.mark.parametrize(
+    "body",
+    [
+        "self.n = Random(command.n).randrange(6)",
+        "self.n = random.Random(command.n).randrange(6)",
+        "self.n = context.rng.randrange(6) + context.time_ns",
+        "self.n = time.gmtime(context.time_ns // 10**9).tm_year",
+        "self.n = datetime.date.fromordinal(command.n).year",
+        "time = command.n; self.n = time.real",
+        "self.n = uuid.UUID(int=command.n).int",
+        "self.n = len(os.path.join('a', 'b'))",
+    ],
+)
+def test_a_handler_that_is_the_same_everywhere_is_accepted(body: str) -> None:
+    make(body)
+
+
+def test_a_function_that_has_the_name_of_a_field_is_not_taken_for_one_that_is_called() -> None:
+    clock = "def n(): return time.time()"
+    make("self.n = command.n", before=clock)
+    make("self.n = command.look", methods="@query\n    def look(self, query: Look): time.time()")
+
+
+def test_constants_and_names_like_id_are_no_globals_that_change() -> None:
+    make(
+        "id = command.n; self.n = id + LIMIT + TABLE[0] + len(NAMES)",
+        "LIMIT, TABLE, NAMES = 1, [1], {1}",
+    )
+
+
+def test_queries_may_ask_the_clock() -> None:
+    make(methods="@query\n    def look(self, query: Look) -> None: time.time()")
+
+
+def test_code_of_a_log_is_accepted() -> None:
+    with code_of_a_log():
+        make("self.n = random.randrange(6)")
+    with pytest.raises(DefinitionError):
+        make("self.n = random.randrange(6)")
+
+
+def test_a_method_may_hold_an_empty_tuple() -> None:
+    def helper(items: tuple[int, ...]) -> None: ...
+
+    def method() -> None:
+        helper(())
+
+    check_method(object, method, "method")

@@ -1,0 +1,99 @@
+"""In a handler `**` and the functions of `math` give the nearest float, on every processor."""
+
+import math
+import os
+import subprocess
+import sys
+from collections.abc import Iterator
+from itertools import product
+from random import Random
+
+import mpmath
+import pytest
+
+from leftfold.actors.determinism.handler_calls import FLOAT_FUNCTIONS
+from leftfold.actors.determinism.portable_math import call
+
+EDGES = (
+    5e-324,
+    1e-300,
+    1 - 2**-53,
+    1.0,
+    1 + 2**-52,
+    2.0,
+    math.pi,
+    27.0,
+    709.5,
+    745.0,
+    1e22,
+    1.7e308,
+)
+EXACT = {
+    "pow": mpmath.power,
+    "exp2": lambda x: 2**x,
+    "log2": lambda x: mpmath.log(x, 2),
+    "cbrt": lambda x: mpmath.sign(x) * mpmath.cbrt(abs(x)),
+    "lgamma": lambda x: mpmath.loggamma(x).real,
+    "erfc": lambda x: mpmath.erfc(max(x, -30)),
+}
+
+
+def cases(name: str, count: int) -> Iterator[tuple[float, ...]]:
+    chance, width = Random(name), 2 if name in ("pow", "atan2") else 1
+    yield from product([sign * edge for edge in EDGES for sign in (1, -1)], repeat=width)
+    for _ in range(count):
+        yield tuple(chance.uniform(-1, 1) * chance.choice((1e-9, 1, 5, 150)) for _ in range(width))
+
+
+@pytest.mark.parametrize("count", [40, pytest.param(5_000, marks=pytest.mark.long)])
+@pytest.mark.parametrize("name", FLOAT_FUNCTIONS.split())
+def test_the_result_is_the_nearest_float(name: str, count: int) -> None:
+    original, exact = getattr(math, name), EXACT.get(name) or getattr(mpmath, name)
+    for given in cases(name, count):
+        try:
+            plain = original(*given)
+        except (ValueError, OverflowError) as error:
+            with pytest.raises(type(error)):
+                call(original, given)
+            continue
+        found = call(original, given)
+        with mpmath.workprec(200):
+            off = abs(exact(*map(mpmath.mpf, given)) - found) if plain else abs(found)
+            assert off / math.ulp(found) < 0.500001, given
+
+
+def test_special_values_are_those_of_python() -> None:
+    for original, *given in (
+        *((math.sin, -0.0), (math.atan, math.inf), (math.exp, math.nan), (math.pow, math.nan, 0)),
+        *((math.log, 8, 2), (math.log10, 10**400), (math.gamma, 6), (math.atan2, -0.0, -1)),
+    ):
+        assert repr(call(original, tuple(given))) == repr(original(*given))
+
+
+SAVING = """
+import math, zlib
+from math import exp
+from leftfold import App, Command, Context, Folded, actor, handler, message
+@message(id=1)
+class Grow(Command[None]): ...
+@actor(id=1, key=str)
+class Saving:
+    digest: int = 0
+    @handler
+    def grow(self, command: Grow, context: Context) -> None:
+        for n in range(1, 3000):
+            x = n / 151
+            found = 1.03**x, pow(x, 1.7), exp(x), math.sin(x), context.rng.expovariate(x)
+            self.digest = zlib.crc32(repr(found).encode(), self.digest)
+fold = Folded(App(actors=[Saving]))
+fold.ask("a", Grow())
+print(fold.actor(Saving, "a").digest)
+"""
+
+
+@pytest.mark.parametrize("without", ["", "-AVX2_Usable,-FMA_Usable,-AVX2,-FMA,-FMA4"])
+def test_a_processor_without_fma_comes_to_the_same_state(without: str) -> None:
+    environment = os.environ | {"GLIBC_TUNABLES": f"glibc.cpu.hwcaps={without}"}
+    assert (
+        int(subprocess.check_output([sys.executable, "-c", SAVING], env=environment)) == 3175551479
+    )

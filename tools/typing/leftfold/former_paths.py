@@ -1,0 +1,1 @@
+../../../runtime/public/former_paths.py
