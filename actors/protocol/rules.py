@@ -18,7 +18,7 @@ from attrs import frozen
 
 FIRST = 1
 """The cluster version of the first release."""
-NEWEST = 5
+NEWEST = 6
 """This release knows the versions from FIRST to NEWEST."""
 
 
