@@ -34,7 +34,7 @@ from .actor import actor, handler, on_result, on_returned, on_timer, query, stat
 from .app import App
 from .context import Context
 from .determinism.handler_code import unchecked
-from .effect import Effect, GaveUp, Retry, effect, runs
+from .effect import Cancelled, Effect, GaveUp, Retry, effect, runs
 from .errors import ActorsError, DefinitionError, Rejected, TargetQuarantined
 from .message import Command, message
 from .post import Returned
@@ -45,6 +45,7 @@ from .versions import Fields, upcast
 __all__ = [
     "ActorsError",
     "App",
+    "Cancelled",
     "Command",
     "Context",
     "DefinitionError",

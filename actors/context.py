@@ -63,9 +63,9 @@ class SetTimer:
 
 @define(on_setattr=setters.NO_OP)
 class CancelTimer:
-    """A timer to be forgotten."""
+    """A timer to be forgotten, or an effect to be cancelled: its id is the effect's key."""
 
-    id: int
+    id: int | str
     actor_type: int
     key: bytes
 
@@ -206,7 +206,23 @@ class Context:
         """Cancel a timer that this actor has set. If it has fired, nothing happens."""
         self._check_handler("cancel_timer")
         assert self._actor is not None
-        self._put(CancelTimer(id, self._actor.id, self._key))
+        is_ignored = isinstance(id, str) and not self._rules.effects_cancelled
+        self._put(CancelTimer(0 if is_ignored else id, self._actor.id, self._key))
+
+    def cancel_effect(self, key: str) -> None:
+        """Cancel an effect of this actor, by the key that `start` returned: no new attempt begins.
+
+        The @on_result method still gets exactly one result, in a later log entry: that of an attempt
+        which is running now and succeeds, or else `Cancelled`. If the effect already has its result,
+        nothing happens.
+        """
+        self._check_handler("cancel_effect")
+        assert self._actor is not None
+        if not self._rules.effects_cancelled:
+            raise ContextMisuse("cancel_effect needs cluster version 6")
+        if type(key) is not str:
+            raise ContextMisuse("cancel_effect takes the key that context.start returned")
+        self._put(CancelTimer(key, self._actor.id, self._key))
 
     def start(self, effect: Effect[Any]) -> str:
         """Have a worker run the effect, and this actor's @on_result method get its result.

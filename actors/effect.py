@@ -46,6 +46,12 @@ class GaveUp:
     last_error: str = ""
 
 
+@attrs.frozen
+class Cancelled(GaveUp):
+    """The result of an effect that its actor cancelled with `context.cancel_effect`. If `attempts` is
+    0, it never ran. Otherwise a failed attempt may have had an effect, as with any `GaveUp`."""
+
+
 @attrs.frozen(kw_only=True)
 class Retry:
     """The pause after a failed attempt begins with `first_s`, and doubles up to `most_s`. With

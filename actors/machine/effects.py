@@ -16,10 +16,10 @@ from typing import Any
 from attrs import define, evolve
 
 from ..app import App
-from ..effect import GaveUp, options_of
+from ..effect import Cancelled, GaveUp, options_of
 from ..errors import Rejected
 from ..limits import SECOND_NS
-from ..machine_state.pending_effects import PendingEffect, Phase, decode_effect
+from ..machine_state.pending_effects import CANCELLED_NS, PendingEffect, Phase, decode_effect
 from ..machine_state.state import State
 from ..machine_state.timers import Timer
 from ..protocol import system_requests as requests
@@ -115,7 +115,8 @@ class Effects:
         if found is not None:
             timer, effect = found
             deadline_ns = timer.deadline_ns if effect.phase is Phase.RUNNING else now_ns
-            self._keep(timer, evolve(effect, give_up_ns=now_ns), deadline_ns)
+            give_up_ns = CANCELLED_NS if effect.give_up_ns == CANCELLED_NS else now_ns
+            self._keep(timer, evolve(effect, give_up_ns=give_up_ns), deadline_ns)
         return Done(found is not None)
 
     def rows(self, request: requests.ListEffects) -> requests.EffectRows:
@@ -136,8 +137,9 @@ class Effects:
             self._deliver(timer, effect, *self.app.decode_effect(timer.actor_type, effect))
         elif effect.give_up_ns <= self.state.time_ns:
             message, _ = self.app.decode_effect(timer.actor_type, effect)
-            gave_up = GaveUp(effect.key, effect.attempts, effect.last_error)
-            self._deliver(timer, effect, message, gave_up)
+            cls = Cancelled if effect.give_up_ns == CANCELLED_NS else GaveUp
+            result = cls(effect.key, effect.attempts, effect.last_error)
+            self._deliver(timer, effect, message, result)
         else:
             self._keep(timer, evolve(effect, phase=Phase.READY), effect.give_up_ns)
 

@@ -14,6 +14,8 @@ from attrs import Factory, define, frozen
 EFFECT = 0
 """The message id of a timer that holds an effect."""
 NEVER_NS = (1 << 63) - 1
+CANCELLED_NS = 1
+"""The `give_up_ns` of an effect that a handler has cancelled: it is in the past for every entry."""
 
 
 class Phase(StrEnum):

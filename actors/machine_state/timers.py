@@ -14,9 +14,10 @@ timer, or a deadline that was moved, stays in it until it comes to the top.
 from collections.abc import Container
 from heapq import heapify, heappop, heappush
 
-from attrs import Factory, define, field, frozen
+import msgspec
+from attrs import Factory, define, evolve, field, frozen
 
-from .pending_effects import EFFECT, EffectIndex
+from .pending_effects import CANCELLED_NS, EFFECT, EffectIndex, Phase, decode_effect
 
 ORDINAL_SHIFT = 14
 """More timers than one command sets."""
@@ -69,14 +70,27 @@ class Timers:
         self.restore(timer)
         self._limit_heap()
 
-    def cancel(self, id: int, actor_type: int, key: bytes) -> None:
-        """Remove a timer of this actor, if it has not fired."""
-        timer = self.by_id.get(id)
+    def cancel(self, id: int | str, actor_type: int, key: bytes) -> None:
+        """Remove a timer of this actor, if it has not fired. A string is the key of an effect."""
+        timer = self.by_id.get(self.effects.by_key.get(id, 0) if isinstance(id, str) else id)
         if timer is None or (timer.actor_type, timer.key) != (actor_type, key):
             return
         if timer.message_id != EFFECT:
-            del self.by_id[id]
+            del self.by_id[timer.id]
             self._limit_heap()
+        elif isinstance(id, str):
+            self._cancel_effect(timer)
+
+    def _cancel_effect(self, timer: Timer) -> None:
+        """The timer stays, to deliver the result: at once, or when the running attempt has ended."""
+        effect = decode_effect(timer.body)
+        if effect.phase is Phase.FINISHED:
+            return
+        if effect.phase is not Phase.RUNNING:
+            effect = evolve(effect, phase=Phase.PAUSED)
+            timer = evolve(timer, deadline_ns=CANCELLED_NS)
+        body = msgspec.msgpack.encode(evolve(effect, give_up_ns=CANCELLED_NS))
+        self.replace(evolve(timer, body=body))
 
     def due(
         self, now_ns: int, maximum: int, waiting: Container[tuple[int, bytes]] = ()

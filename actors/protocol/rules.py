@@ -70,6 +70,8 @@ class Rules:
     failed_state_kept = Rule(5)
     """An actor that fails with a value such as a tuple for a list keeps what survives serialization.
     Before, its state was lost."""
+    effects_cancelled = Rule(6)
+    """A handler can cancel an effect by its key. Before, `cancel_timer` ignored such a key."""
 
 
 def __getattr__(name: str) -> int:

@@ -15,6 +15,7 @@ if TYPE_CHECKING:
     from leftfold.actors import (
         ActorsError,
         App,
+        Cancelled,
         Command,
         Context,
         DefinitionError,
@@ -82,6 +83,7 @@ __all__ = [
     "App",
     "BadRequest",
     "BlockingClient",
+    "Cancelled",
     "Client",
     "ClientClosed",
     "ClientError",
