@@ -10,6 +10,7 @@ import re
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
+from typing import Any
 
 from attrs import frozen
 
@@ -108,3 +109,11 @@ def choose(backups: Sequence[StoredBackup], moment: int | datetime | None) -> St
 def local_text(at: datetime) -> str:
     """A time as this machine's clock shows it."""
     return f"{at.astimezone():%Y-%m-%d %H:%M:%S %Z}"
+
+
+def describe_backup(fields: dict[str, Any]) -> str:
+    """The log message for a backup that was added to a series."""
+    return (
+        f"Backup up to entry {fields['last']} in {fields['target']}: {fields['bytes']:,} bytes, "
+        f"folded to state {fields['state_digest']}; {len(fields['removed'])} expired."
+    )

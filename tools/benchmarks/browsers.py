@@ -10,7 +10,6 @@ to somebody else's screen. One Python program plays all browsers. No threshold d
 
 import asyncio
 import json
-import queue
 import resource
 import secrets
 import tempfile
@@ -36,7 +35,7 @@ from ...runtime.web.browser_protocol import EVENTS, PATH, VERSION
 from ...runtime.web.config import WebLimits
 from ..metrics.sample import cpu_of
 from ..replicas.child_process import Child
-from ..replicas.web_beside import end_web, start_web
+from ..replicas.web_beside import web_sidecar
 from .measure.memory_use import pss_bytes
 from .measure.report import command_line, machine, print_report
 
@@ -153,15 +152,11 @@ def run(sizes: Sizes) -> dict[str, Any]:
     with tempfile.TemporaryDirectory(prefix="leftfold-bench-") as place:
         child = Child(EXCHANGE, Path(place) / "exchange")
         child.start()
-        said: queue.Queue[dict[str, Any]] = queue.Queue()
-        server = start_web(
-            EXCHANGE, f"127.0.0.1:{child.port}", 0, lambda event, facts: said.put(facts)
-        )
         try:
-            url = said.get(timeout=START_S)["web"].replace("http", "ws", 1) + PATH
-            return machine() | asyncio.run(_measure(url, server.pid, sizes))
+            with web_sidecar(EXCHANGE, f"127.0.0.1:{child.port}", 0) as server:
+                url = server.wait_until_ready(START_S)["url"].replace("http", "ws", 1) + PATH
+                return machine() | asyncio.run(_measure(url, server.pid, sizes))
         finally:
-            end_web(server)
             child.kill()
 
 

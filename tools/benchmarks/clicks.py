@@ -14,7 +14,6 @@ Colyseus needs Node.js 22.
 import contextlib
 import json
 import os
-import queue
 import re
 import shutil
 import statistics
@@ -29,7 +28,7 @@ from rich.table import Table
 
 from ...runtime.errors import OperatorError
 from ..replicas.child_process import Child, ending_with_parent
-from ..replicas.web_beside import end_web, start_web
+from ..replicas.web_beside import web_sidecar
 from ..terminal.console import stdout_console
 from .measure.report import command_line, machine, print_report
 
@@ -91,13 +90,8 @@ def _server(node: Node, system: str) -> Generator[int]:
         child = Child(APP, Path(place) / "rooms")
         child.start()
         stack.callback(child.kill)
-        said: queue.Queue[dict[str, Any]] = queue.Queue()
-        web = start_web(APP, f"127.0.0.1:{child.port}", 0, lambda event, facts: said.put(facts))
-        stack.callback(end_web, web)
-        first = said.get(timeout=WAIT_S)
-        if "web" not in first:
-            raise OperatorError(first["sentence"])
-        yield int(first["web"].rpartition(":")[2])
+        web = stack.enter_context(web_sidecar(APP, f"127.0.0.1:{child.port}", 0))
+        yield web.wait_until_ready(WAIT_S)["address"][1]
 
 
 def _measure(node: Node, system: str, players: int, clicks: int) -> dict[str, float]:

@@ -35,7 +35,7 @@ from ...runtime.replica.durable_files import create_directory, sync_directory
 from ...runtime.replica.identity import IDENTITY_NAME, load_identity
 from ...shm import die_with_parent
 from ..backups.schedule import Schedule, parse_period
-from ..backups.series import Retention, StoredBackup, backups_among
+from ..backups.series import Retention, StoredBackup, backups_among, describe_backup
 from ..backups.stores import Store, open_store
 from ..history.backup_manifest import NAME, Blocks, Manifest, Member, verify, verify_bytes
 from ..history.digest_worker import digest_log
@@ -137,12 +137,8 @@ def _series(
     store = open_store(target)
 
     def take() -> None:
-        facts = {"target": target} | add_backup(directory, store, retention)
-        sentence = "Backup up to entry {last} in {target}: {bytes:,} bytes, folded to state {state_digest}".format_map(
-            facts
-        )
-        sentence += f"; {len(facts['removed'])} expired."
-        print(msgspec.json.encode(facts).decode() if json else sentence, flush=True)
+        fields = {"event": "backup", "target": target} | add_backup(directory, store, retention)
+        print(msgspec.json.encode(fields).decode() if json else describe_backup(fields), flush=True)
 
     def warn(sentence: str) -> None:
         print(f"leftfold: {sentence}", file=sys.stderr, flush=True)

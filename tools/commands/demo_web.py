@@ -6,20 +6,17 @@ started again after some seconds.
 """
 
 import asyncio
-import os
 import random
-import subprocess
-import sys
 import threading
 from pathlib import Path
 
 from ...runtime.client import Client
 from ...runtime.client.errors import ClientError
-from ...runtime.errors import OperatorError
-from ...runtime.replica.host_address import is_loopback
+from ...runtime.replica.host_address import address_text, is_loopback
 from ..orders.live_exchange import Cluster, KillRequested, Report
 from ..orders.market_maker import make_market
 from ..replicas.local_cluster import Layout, Members, figures, kill, leader_of, pids_of
+from ..replicas.web_beside import web_sidecar
 from .up import Running
 
 APP = "leftfold.tools.orders.live_exchange:app"
@@ -36,40 +33,15 @@ def demo_web(directory: Path, host: str, port: int) -> int:
     pages.mkdir()
     (pages / "index.html").write_text(PAGE.read_text())
     layout = Layout.found(directory / "cluster", APP, 3, 0)
-    server = _serve(layout, pages, host, port)
-    try:
+    addresses = ",".join(map(address_text, layout.addresses))
+    options = ["--static", str(pages), "--host", host]
+    if not is_loopback(host):
+        options.append("--insecure-i-know")
+    with web_sidecar(APP, addresses, port, options=options) as server:
+        print(f"An exchange for browsers: open {server.wait_until_ready()['url']}", flush=True)
         threading.Thread(target=lambda: asyncio.run(_accompany(layout)), daemon=True).start()
         with (layout.directory / "output.txt").open("ab") as errors:
             return Running(Members(layout, errors=errors), RESTART_S, as_json=False).run()
-    finally:
-        server.kill()
-        server.wait()
-
-
-def _serve(layout: Layout, pages: Path, host: str, port: int) -> "subprocess.Popen[str]":
-    """Start the web server, and say where it is."""
-    addresses = ",".join(f"{place.host}:{place.port}" for place in layout.places.values())
-    server = subprocess.Popen(
-        [
-            *(sys.executable, "-P", "-m", "leftfold.tools", "web", APP, "--connect", addresses),
-            *("--static", str(pages), "--host", host, "--port", str(port)),
-            f"--end-with={os.getpid()}",
-            *(() if is_loopback(host) else ("--insecure-i-know",)),
-        ],
-        stdin=subprocess.DEVNULL,
-        stdout=subprocess.PIPE,
-        stderr=subprocess.PIPE,
-        text=True,
-        process_group=0,
-    )
-    assert server.stdout is not None and server.stderr is not None
-    ready = server.stdout.readline()
-    if not ready:
-        server.wait()
-        raise OperatorError(server.stderr.read().strip().removeprefix("leftfold: "))
-    url = ready.removeprefix("Ready on ").partition(",")[0]
-    print(f"An exchange for browsers: open {url}", flush=True)
-    return server
 
 
 async def _accompany(layout: Layout) -> None:

@@ -13,6 +13,7 @@ import inspect
 import json as json_module
 import sys
 import time
+from collections.abc import Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
@@ -29,7 +30,7 @@ from ...runtime.replica.identity import (
 from ...runtime.replica.settings_file import SettingsFile
 from ...runtime.replica.start_options import StartOptions
 from ...runtime.supervisor.sd_notify import Notifier
-from ...runtime.supervisor.supervisor import Observer, Supervisor, read_status
+from ...runtime.supervisor.supervisor import Supervisor, read_status
 from ...shm import die_with_parent
 from ..history.log_position import parse_command
 from ..replicas.configured_app import configured_app
@@ -44,6 +45,7 @@ from .run_membership import found_cluster, is_member, join_cluster, parse_member
 if TYPE_CHECKING:
     from rich.progress import Progress, TaskID
 
+    from ..replicas.sidecar import Sidecar
     from ..terminal.console import PlainConsole
 
 EXIT_OPERATOR = 1
@@ -293,6 +295,18 @@ def run(
     output = BackgroundOutput(display.print_json if json else display.observe)
     for warning in warnings:
         output.put("warning", {"sentence": warning})
+
+    def sidecars(address: str) -> Iterator["Sidecar"]:
+        """The child processes that start once the replica serves at this address."""
+        if web is not None:
+            from ..replicas.web_beside import replica_web_sidecar
+
+            yield replica_web_sidecar(start, address, web, output.put)
+        if backups:
+            from ..backups.beside import backup_sidecar
+
+            yield backup_sidecar(backups, output.put)
+
     try:
         with contextlib.ExitStack() as around:
             if health is not None:
@@ -302,16 +316,16 @@ def run(
                 where = f"http://{address_text((start.host, at))}"
                 sentence = f"Health at {where}/livez, /readyz and /leader."
                 output.put("notice", {"sentence": sentence, "health": where})
-            observer: Observer = output.put
-            if web is not None:
-                from ..replicas.web_beside import WebBeside
+            started = False
 
-                observer = around.enter_context(WebBeside(start, web, output.put)).observe
-            if backups:
-                from ..backups.beside import BackupsBeside
+            def observer(event: str, fields: dict[str, Any]) -> None:
+                nonlocal started
+                output.put(event, fields)
+                if event == "ready" and not started:
+                    started = True
+                    for sidecar in sidecars(address_text(tuple(fields["address"]))):
+                        around.enter_context(sidecar)
 
-                beside = BackupsBeside(backups, observer)
-                observer = around.enter_context(contextlib.closing(beside)).observe
             notifier = Notifier.from_environment() if end_with is None else Notifier()
             return Supervisor(start, observer, notifier).run()
     except OperatorError as error:

@@ -36,7 +36,7 @@ from ..replicas.local_cluster import (
     leader_of,
     pids_of,
 )
-from ..replicas.web_beside import end_web, start_web
+from ..replicas.web_beside import web_sidecar
 from ..terminal.background_output import BackgroundOutput
 from ..terminal.console import stdout_console
 from ..terminal.log_lines import INFO, LogLines, time_text
@@ -118,11 +118,8 @@ def up(
         if web is None:
             return running.run()
         addresses = ",".join(map(address_text, layout.addresses))
-        server = start_web(app, addresses, web, running.tell)
-        try:
+        with web_sidecar(app, addresses, web, running.tell):
             return running.run()
-        finally:
-            end_web(server)
 
 
 @define(eq=False)

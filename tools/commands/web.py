@@ -4,8 +4,10 @@ Needs picows, of the extra `web`.
 """
 
 import importlib
+import json as json_module
 import resource
 import sys
+import time
 from pathlib import Path
 from typing import Annotated
 
@@ -16,6 +18,7 @@ from ...runtime.replica.host_address import address_text
 from ...runtime.web.config import WebConfig, WebLimits
 from ...shm import die_with_parent
 from ..replicas.replica_tokens import read_tokens
+from ..terminal.log_lines import time_text
 from ..terminal.option_ranges import Pid, Port, between
 from ..terminal.sigterm import run_until_sigterm
 
@@ -41,6 +44,7 @@ def web(
     insecure_i_know: bool = False,
     connections: Annotated[int, between(1, 1_000_000)] = CONNECTIONS_MAX,
     rate: Annotated[int, between(1, 1_000_000)] = RATE_MAX,
+    json: bool = False,
     end_with: Pid = None,
 ) -> int:
     """Serve an app to browsers, until Ctrl-C.
@@ -83,6 +87,8 @@ def web(
         The most browsers at a time.
     rate
         The most requests of one browser in a second; beyond it, the browser has to wait.
+    json
+        Print the events "ready" and "stopped" as JSON lines on stdout.
     """
     if end_with is not None:
         die_with_parent(end_with)
@@ -119,17 +125,20 @@ def web(
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
 
+    def report(event: str, message: str, **fields: object) -> None:
+        record = {"event": event, "time": time_text(time.time()), **fields}
+        print(json_module.dumps(record) if json else message, flush=True)
+
     def ready(host: str, port: int, http_port: int) -> None:
-        scheme = "https" if tls_certificate else "http"
+        url = f"{'https' if tls_certificate else 'http'}://{address_text((host, port))}"
         plain = f", with plain HTTP on port {http_port}" if http_port else ""
-        print(
-            f"Ready on {scheme}://{address_text((host, port))}, for {connect}{plain}.", flush=True
-        )
+        message = f"Ready on {url}, for {connect}{plain}."
+        report("ready", message, url=url, address=[host, port], http_port=http_port or None)
 
     try:
         run_until_sigterm(server.run(ready))
     except KeyboardInterrupt:
-        print("Stopped.", flush=True)
+        report("stopped", "Stopped.")
     return 0
 
 

@@ -11,6 +11,7 @@ find_leader.py        which replica such a request goes to
 snapshot_request.py   ask for a snapshot, and wait for it
 child_process.py      one replica as a child process
 local_cluster.py      a cluster on this machine: its directory, its addresses, its processes
-web_beside.py         a web server beside replicas
+sidecar.py            another `leftfold` command as a child process, and its JSON events
+web_beside.py         the web server as such a sidecar
 temporary_directory.py    directories that are removed even after a kill -9 of their owner
 """

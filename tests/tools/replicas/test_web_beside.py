@@ -10,7 +10,6 @@ from pathlib import Path
 
 from replica import DEADLINE_S, wait_until
 
-from leftfold.tools.replicas import web_beside
 from leftfold.tools.replicas.status_file import is_leftfold
 
 
@@ -32,20 +31,15 @@ def test_a_web_server_begins_and_ends_with_its_replica(tmp_path: Path) -> None:
                     return False
 
             wait_until(connected, "the web server has found the replica")
-            children = Path(f"/proc/{running.pid}/task/{running.pid}/children").read_text()
+            children = [
+                int(pid)
+                for file in Path(f"/proc/{running.pid}/task").glob("*/children")
+                for pid in file.read_text().split()
+            ]
+            assert any(b"\0web\0" in Path(f"/proc/{pid}/cmdline").read_bytes() for pid in children)
             running.send_signal(signal.SIGTERM)
             assert [event for event in events if event["event"] == "warning"] == []
             assert running.wait(DEADLINE_S) == 0
         finally:
             running.kill()
-    assert not any(is_leftfold(int(pid)) for pid in children.split())
-
-
-def test_a_web_server_that_does_not_stop_is_killed(monkeypatch):
-    monkeypatch.setattr(web_beside, "STOP_S", 0.05)
-    command = ["sh", "-c", "trap '' TERM; echo ready; exec cat"]
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as stuck:
-        stuck.stdout.readline()
-        web_beside.end_web(stuck)
-
-    assert stuck.returncode == -signal.SIGKILL
+    assert not any(is_leftfold(pid) for pid in children)
