@@ -13,6 +13,7 @@ key_checks.py           asks the replica whether a key has the right type
 session_resume.py       how a process goes on with the session of an earlier one
 subscriptions.py        the events of a session's subscriptions
 codec.py                messages to requests, replies to messages
+failover.py             what to do after a rejection or a disconnect; no I/O
 reconnect.py            which address to try next, and after what pause
 liveness.py             whether the replica still answers
 window_queue.py         calls that wait until the window has room
@@ -26,7 +27,7 @@ from typing import TYPE_CHECKING
 from ...actors.message import Command
 from ..protocol.client_frames import BEFORE_ALL, Position
 from .blocking_client import BlockingClient
-from .cluster_client import ClusterClient, reason_of
+from .cluster_client import ClusterClient
 from .codec import Call, Event, EventFilter, Reply, call
 from .errors import (
     ActorFailed,
@@ -56,6 +57,7 @@ from .errors import (
     WindowExceeded,
     WrongCluster,
 )
+from .failover import reason_of
 from .history import Recording
 from .session import why
 from .subscriptions import Subscription

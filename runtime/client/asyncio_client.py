@@ -29,13 +29,13 @@ from ...actors.message import Command
 from ...actors.schema.routes import Key
 from ..protocol import client_frames as frames
 from ..protocol.client_frames import BEFORE_ALL, Position
+from . import failover
 from .asyncio_connection import Connection, set_outcome
-from .cluster_client import ClusterClient, reason_of
-from .codec import ATTEMPT_S, FATAL_ERRORS, NOT_READY_MAX, Call, Event, EventFilter, M, call
+from .cluster_client import ClusterClient
+from .codec import ATTEMPT_S, Call, Event, EventFilter, M, call
 from .errors import ClientClosed, ClientError, NotApplied, Unknown, WrongCluster
 from .history import Recording
 from .reconnect import Address
-from .session import DRAINING, NOT_LEADER, why
 from .subscriptions import Subscription
 from .window_queue import WindowQueue
 
@@ -391,7 +391,7 @@ class Client(ClusterClient):
     def _drop(self) -> None:
         link, self._link = self._link, None
         if link is not None:
-            link.leave("an exception interrupted the client")
+            link.leave(failover.TryNext("an exception interrupted the client"))
         self.session.disconnected()
 
     def _start(self) -> None:
@@ -418,21 +418,20 @@ class Client(ClusterClient):
                 await asyncio.sleep(pause_s)
             link = Connection(self)
             try:
-                why = await self._converse(link, address)
-            except TimeoutError:
-                link.timed_out = True
-                why = "no answer in time"
+                await self._converse(link, address)
             except (OSError, UnicodeError) as error:
-                why = reason_of(error)
+                link.leave(failover.on_exception(error))
             finally:
                 self._link = None
                 link.close()
                 if self.session.connected_now:
                     self.session.disconnected()
-            self._left(link, why)
+            self._depart(link.departure or failover.CLOSED, now_s())
+        self._opened.set()
+        self._wake_room()
 
-    async def _converse(self, link: Connection, address: Address) -> str:
-        """Use one connection until it ends. Returns why it did."""
+    async def _converse(self, link: Connection, address: Address) -> None:
+        """Use one connection until it ends."""
         self._liveness.several = self._addresses.several
         loop = asyncio.get_running_loop()
         async with asyncio.timeout(ATTEMPT_S if self._addresses.several else self.connect_s):
@@ -451,28 +450,11 @@ class Client(ClusterClient):
                 listening=len(self.session.subscriptions) > 0,
             )
             if why:
-                link.timed_out = True
-                return why
+                link.leave(failover.TryNext(why, timed_out=True))
+                return
             if ping and link.transport is not None and link.writable:
                 link.transport.write(frames.ping(0))
             await asyncio.wait({link.lost}, timeout=look_s)
-        return link.lost.result()
-
-    def _left(self, link: Connection, why: str) -> None:
-        """Note what the end of the connection says about its address."""
-        if link.banned:
-            self._addresses.ban(why)
-            if self._addresses.none_left and self.session.dead is None:
-                self.session.expire(
-                    WrongCluster(f"No replica to talk to: {self._addresses.report()}")
-                )
-                self._opened.set()
-                self._wake_room()
-        elif link.hint is not None:
-            self._addresses.redirected(link.hint)
-        else:
-            now_s = asyncio.get_running_loop().time()
-            self._addresses.failed(why, now_s, timed_out=link.timed_out)
 
     def _received(self, link: Connection, received: "list[frames.Frame]") -> None:
         self._begin_step()
@@ -482,22 +464,18 @@ class Client(ClusterClient):
             if isinstance(frame, frames.Welcome) and not session.connected_now:
                 self._welcomed(link, frame)
             elif isinstance(frame, frames.Error):
-                link.reason = frame.text
-                if frame.code in FATAL_ERRORS:
-                    link.banned = True
-                    link.close()
+                link.leave(failover.on_error(frame))
             elif session.connected_now:
                 session.receive(frame)
         if session.replies != replies:
             self._addresses.served()
             self._liveness.several = self._addresses.several
             self._liveness.answered()
+            link.retries = 0
         if session.opened or session.dead is not None:
             self._opened.set()
         if session.refusal is not None:
             self._refused(link, session.refusal)
-        else:
-            link.refusals = 0
         self._wake_room()
         self._in_step = False
         self._flush_soon()
@@ -506,21 +484,19 @@ class Client(ClusterClient):
         try:
             self.session.connected(welcome)
         except WrongCluster as error:
-            link.banned = True
-            link.leave(str(error))
+            link.leave(failover.Ban(str(error)))
         set_outcome(link.greeted, None)
 
     def _refused(self, link: Connection, refusal: frames.Refused) -> None:
         """Go to the leader or to another replica, or ask this one again after a pause."""
-        several = self._addresses.several
-        if refusal.reason == NOT_LEADER and (several or refusal.hint):
-            link.hint = refusal.hint
-            link.leave(why(refusal))
-        elif several and (refusal.reason == DRAINING or link.refusals >= NOT_READY_MAX):
-            link.leave(why(refusal))
+        decision = failover.on_rejection(
+            refusal, has_alternatives=self._addresses.several, retries=link.retries
+        )
+        if not isinstance(decision, failover.Retry):
+            link.leave(decision)
         elif not self._retrying:
             self._retrying = True
-            link.refusals += 1
+            link.retries += 1
             pause_s = self._addresses.pause_s()
             asyncio.get_running_loop().call_later(pause_s, self._retry)
 

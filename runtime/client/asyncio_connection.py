@@ -5,6 +5,7 @@ import asyncio
 from typing import TYPE_CHECKING, Any, cast
 
 from ..protocol import client_frames as frames
+from .failover import Departure, on_exception
 
 if TYPE_CHECKING:
     from .asyncio_client import Client
@@ -18,14 +19,11 @@ class Connection(asyncio.Protocol):
         self.decoder = frames.Decoder()
         self.transport: asyncio.Transport | None = None
         self.writable = True
-        self.lost: asyncio.Future[str] = asyncio.get_running_loop().create_future()
+        self.lost: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self.greeted: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self.reason = "the connection was closed"
-        self.hint: str | None = None
-        """Set if the replica is not the leader: the leader's address, or empty if it knows none."""
-        self.timed_out = False
-        self.banned = False
-        self.refusals = 0
+        self.departure: Departure | None = None
+        """Why the connection ends; the first cause takes precedence."""
+        self.retries = 0
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         # Other event loops, such as uvloop's, have transports that inherit nothing of asyncio's.
@@ -36,12 +34,14 @@ class Connection(asyncio.Protocol):
         try:
             received = self.decoder.receive(data)
         except frames.ProtocolError as error:
-            self.leave(str(error))
+            self.leave(on_exception(error))
             return
         self.client._received(self, received)  # pyright: ignore[reportPrivateUsage]
 
     def connection_lost(self, exc: Exception | None) -> None:
-        set_outcome(self.lost, str(exc) if exc else self.reason)
+        if self.departure is None and exc is not None:
+            self.departure = on_exception(exc)
+        set_outcome(self.lost, None)
         set_outcome(self.greeted, None)
 
     def pause_writing(self) -> None:
@@ -51,9 +51,9 @@ class Connection(asyncio.Protocol):
         self.writable = True
         self.client._flush_soon()  # pyright: ignore[reportPrivateUsage]
 
-    def leave(self, reason: str) -> None:
+    def leave(self, departure: Departure) -> None:
         """Close the connection for this reason."""
-        self.reason = reason
+        self.departure = self.departure or departure
         self.close()
 
     def close(self) -> None:

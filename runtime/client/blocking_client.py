@@ -31,12 +31,12 @@ from ...actors.message import Command
 from ...actors.schema.routes import Key
 from ..protocol import client_frames as frames
 from ..protocol.client_frames import BEFORE_ALL, Position
-from .cluster_client import ClusterClient, reason_of
-from .codec import ATTEMPT_S, FATAL_ERRORS, NOT_READY_MAX, Call, Event, EventFilter, M, call
+from . import failover
+from .cluster_client import ClusterClient
+from .codec import ATTEMPT_S, Call, Event, EventFilter, M, call
 from .errors import ClientClosed, ClientError, NotApplied, Unknown, WrongCluster
 from .history import Recording
-from .reconnect import Banned, Left, Redirected
-from .session import DRAINING, NOT_LEADER, Session, why
+from .session import Session
 from .subscriptions import Subscription
 
 Reply = TypeVar("Reply")
@@ -47,6 +47,13 @@ UNRESOLVED_MAX = 4096
 TURN_S = 0.05
 HANDOVER_S = 0.0001
 """How long a thread that waits for events has the client for itself, and leaves it to others."""
+
+
+class _Leave(Exception):
+    """Raised to give up the connection."""
+
+    def __init__(self, departure: failover.Departure) -> None:
+        self.departure = departure
 
 
 @define(eq=False)
@@ -86,7 +93,7 @@ class BlockingClient(ClusterClient):
     _greet_by_s: float | None = field(default=None, init=False)
     """When the gateway must have sent its greeting; None once it has."""
     _unsent: bytes = field(default=b"", init=False)
-    _refusals: int = field(default=0, init=False)
+    _retries: int = field(default=0, init=False)
     _lock: AbstractContextManager[Any] = field(factory=RLock, init=False)
     _in_step: bool = field(default=False, init=False)
     _process: int = field(factory=os.getpid, init=False)
@@ -466,12 +473,17 @@ class BlockingClient(ClusterClient):
             if self.session.refusal is not None:
                 self._refused(self.session.refusal, deadline)
             self._exchange(deadline - time.monotonic())
-        except (OSError, UnicodeError) as error:
+        except _Leave as leave:
             self._drop()
-            # An attempt that the deadline cut short says less than the one before it.
-            is_cut = isinstance(error, TimeoutError) and time.monotonic() >= deadline
-            current = self._addresses.current
-            self._left(error, self._addresses.why.get(current, "") if is_cut and current else "")
+            self._depart(leave.departure, time.monotonic())
+        except (OSError, UnicodeError, frames.ProtocolError) as error:
+            self._drop()
+            departure, current = failover.on_exception(error), self._addresses.current
+            if departure.timed_out and time.monotonic() >= deadline and current:
+                # An attempt that the deadline cut short says less than the one before it.
+                reason = self._addresses.why.get(current, departure.reason)
+                departure = failover.TryNext(reason, timed_out=True)
+            self._depart(departure, time.monotonic())
         self._pumped_s = time.monotonic()
         self._in_step = False
         return True
@@ -493,7 +505,7 @@ class BlockingClient(ClusterClient):
         self._poll.register(self._socket, select.POLLIN)
         self._decoder = frames.Decoder()
         self._unsent = frames.hello(self.session.cluster_id, self.token)
-        self._refusals = 0
+        self._retries = 0
         now_s = time.monotonic()
         self._greet_by_s = now_s + attempt_s
         self._liveness.several = self._addresses.several
@@ -519,17 +531,17 @@ class BlockingClient(ClusterClient):
                     self._receive(self._socket)  # `poll` does not see what TLS holds.
 
     def _look(self) -> float:
-        """How long to wait for data. Raises Left if the replica has been silent for too long."""
+        """How long to wait for data. Raises _Leave if the replica has been silent for too long."""
         now_s = time.monotonic()
         if self._greet_by_s is not None:
             if now_s >= self._greet_by_s:
-                raise Left("no answer in time", timed_out=True)
+                raise _Leave(failover.NO_GREETING)
             return self._greet_by_s - now_s
         why, ping, look_s = self._liveness.look(
             now_s, waiting=self.session.is_waiting, listening=len(self.session.subscriptions) > 0
         )
         if why:
-            raise Left(why, timed_out=True)
+            raise _Leave(failover.TryNext(why, timed_out=True))
         if ping and not self._unsent:
             self._unsent = frames.ping(0)
             return 0.0
@@ -543,55 +555,34 @@ class BlockingClient(ClusterClient):
             return  # A record of TLS is not whole yet.
         self._liveness.heard(time.monotonic())
         if not data:
-            raise Left("the connection was closed")
-        try:
-            received = self._decoder.receive(data)
-        except frames.ProtocolError as error:
-            raise Left(str(error)) from error
-        for frame in received:
+            raise _Leave(failover.CLOSED)
+        for frame in self._decoder.receive(data):
             if isinstance(frame, frames.Welcome) and not session.connected_now:
                 self._greet_by_s = None
                 try:
                     session.connected(frame)
                 except WrongCluster as error:
-                    raise Banned(str(error)) from error
+                    raise _Leave(failover.Ban(str(error))) from error
             elif isinstance(frame, frames.Error):
-                raise (Banned if frame.code in FATAL_ERRORS else Left)(frame.text)
+                raise _Leave(failover.on_error(frame))
             elif session.connected_now:
                 session.receive(frame)
         if session.replies != replies:
             self._addresses.served()
             self._liveness.several = self._addresses.several
             self._liveness.answered()
-            self._refusals = 0
+            self._retries = 0
 
     def _refused(self, refusal: frames.Refused, deadline: float) -> None:
         """Go to the leader or to another replica, or ask this one again after a pause."""
-        several = self._addresses.several
-        if refusal.reason == NOT_LEADER and (several or refusal.hint):
-            raise Redirected(why(refusal), refusal.hint)
-        if several and (refusal.reason == DRAINING or self._refusals >= NOT_READY_MAX):
-            raise Left(why(refusal))
-        self._refusals += 1
+        decision = failover.on_rejection(
+            refusal, has_alternatives=self._addresses.several, retries=self._retries
+        )
+        if not isinstance(decision, failover.Retry):
+            raise _Leave(decision)
+        self._retries += 1
         time.sleep(max(0.0, min(self._addresses.pause_s(), deadline - time.monotonic())))
         self.session.retry()
-
-    def _left(self, error: OSError | UnicodeError, reason: str = "") -> None:
-        """Note what the end of the connection says about its address."""
-        reason = reason or reason_of(error)
-        if isinstance(error, Redirected):
-            self._addresses.redirected(error.hint)
-        elif isinstance(error, Banned):
-            self._addresses.ban(reason)
-            if self._addresses.none_left:
-                self.session.expire(
-                    WrongCluster(f"No replica to talk to: {self._addresses.report()}")
-                )
-        else:
-            timed_out = isinstance(error, TimeoutError) or (
-                isinstance(error, Left) and error.timed_out
-            )
-            self._addresses.failed(reason, time.monotonic(), timed_out=timed_out)
 
     def _drop(self) -> None:
         if self._socket is not None:

@@ -4,7 +4,6 @@ errors of a call.
 asyncio_client.py and blocking_client.py add the sockets, the time and the waiting.
 """
 
-import errno
 import ssl
 from collections.abc import Iterable
 from pathlib import Path
@@ -19,7 +18,8 @@ from ..protocol.client_frames import CALLER_BYTES_MAX
 from . import reconnect as addresses
 from .codec import CONNECT_S, DEADLINE_S, call
 from .credentials import Credentials
-from .errors import ClientError, Disconnected, DiskFull, TimedOut, Unknown
+from .errors import ClientError, Disconnected, DiskFull, TimedOut, Unknown, WrongCluster
+from .failover import Departure, depart
 from .history import Recorder
 from .liveness import PATIENCE_S, Liveness
 from .reconnect import Address, Addresses
@@ -104,6 +104,12 @@ class ClusterClient:
         """Of a resumed session: the last request of the earlier process that was applied."""
         return self.session.resumption.applied if self.session.resumption else 0
 
+    def _depart(self, departure: Departure, now_s: float) -> None:
+        """The connection has ended. If no address is left to try, so has the session."""
+        depart(self._addresses, departure, now_s)
+        if self._addresses.none_left and self.session.dead is None:
+            self.session.expire(WrongCluster(f"No replica to talk to: {self._addresses.report()}"))
+
     # Recording
 
     def _begin_recording(self) -> None:
@@ -142,20 +148,3 @@ class ClusterClient:
         if key is None or command is None:
             raise ValueError("the command says which reply it was promised: give it and its key")
         return call(key, command).result(reply)
-
-
-def reason_of(error: OSError | UnicodeError) -> str:
-    """Why there is no connection, or none any more, with the remedy where there is one."""
-    text = str(error)
-    if isinstance(error, UnicodeError):  # A part of the name is empty, or too long.
-        return "this is no host's name; correct the address"
-    # asyncio makes one error of several addresses' errors, and it has no number.
-    if error.errno == errno.ECONNREFUSED or f"[Errno {errno.ECONNREFUSED}]" in text:
-        return (
-            "connection refused: nothing listens there; start the replica, or correct the address"
-        )
-    if isinstance(error, ssl.SSLCertVerificationError):
-        return f"its certificate is not accepted: {error.verify_message.rstrip('.')}"
-    if isinstance(error, ssl.SSLError):
-        return "it does not speak TLS; leave the authority out, or start it with certificates"
-    return error.strerror or text

@@ -37,12 +37,6 @@ CONNECT_S = 5.0
 ATTEMPT_S = 1.0
 """How long one address may take to greet, when there are others."""
 
-NOT_READY_MAX = 3
-"""How often a replica is asked again that is not ready, before another one is."""
-
-FATAL_ERRORS = {2, 3}
-"""Codes of ERROR after which connecting again cannot help: wrong version, wrong cluster."""
-
 
 @frozen
 class Event(Generic[M_co]):

@@ -59,26 +59,6 @@ class _Cold:
     next_s: float
 
 
-class Left(OSError):
-    """The connection is to be given up, or could not be made."""
-
-    def __init__(self, reason: str, *, timed_out: bool = False) -> None:
-        super().__init__(reason)
-        self.timed_out = timed_out
-
-
-class Redirected(Left):
-    """The replica is not the leader. `hint`: the leader's address; empty if it knows none."""
-
-    def __init__(self, reason: str, hint: str) -> None:
-        super().__init__(reason)
-        self.hint = hint
-
-
-class Banned(Left):
-    """This address can never serve, so it is not tried again."""
-
-
 @define(eq=False)
 class Addresses:
     """The addresses of one cluster."""

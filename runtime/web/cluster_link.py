@@ -12,17 +12,13 @@ from typing import Protocol, cast
 from attrs import define, field
 
 from ...actors.protocol.slot_layout import HEADER, SlotType
-from ..client.cluster_client import reason_of
+from ..client import failover
 from ..client.codec import ATTEMPT_S, CONNECT_S
 from ..client.credentials import Credentials
 from ..client.liveness import Liveness
 from ..client.reconnect import Address, Addresses
-from ..client.session import DRAINING, NOT_LEADER, why
 from ..errors import OperatorError
 from ..protocol import client_frames as frames
-
-WRONG_VERSION = 2
-"""The code of an ERROR after which this address can never serve."""
 
 OUTPUT_BYTES_MAX = 1024 * 1024
 """Queued for the leader, before browsers are read no further."""
@@ -55,10 +51,11 @@ class _Connection(asyncio.Protocol):
         self.link = link
         self.transport: asyncio.Transport | None = None
         self.kept = b""
-        self.why = "the connection was closed"
-        self.hint: str | None = None
-        """Set if the replica does not lead: who does, or an empty text."""
-        self.timed_out = self.banned = False
+        self.departure: failover.Departure | None = None
+        """Why the connection ends; the first cause takes precedence."""
+        self.retries = 0
+        self.retry_at_s = 0.0
+        """Rejections before this time belong to the last retry, however many browsers get one."""
         self.greeted: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self.ended = asyncio.Event()
 
@@ -74,7 +71,7 @@ class _Connection(asyncio.Protocol):
         while len(data) - at >= HEADER.size:
             length, kind, _ = HEADER.unpack_from(data, at)
             if not HEADER.size <= length <= frames.FRAME_BYTES_MAX:
-                self.leave("it is no replica of leftfold")
+                self.leave(failover.TryNext("it is no replica of leftfold"))
                 return
             if len(data) - at < length:
                 break
@@ -85,8 +82,8 @@ class _Connection(asyncio.Protocol):
             self.link.received(self, found)
 
     def connection_lost(self, exc: Exception | None) -> None:
-        if exc is not None:
-            self.why = reason_of(exc) if isinstance(exc, OSError) else str(exc)
+        if self.departure is None and exc is not None:
+            self.departure = failover.on_exception(exc)
         self.ended.set()
         if not self.greeted.done():
             self.greeted.set_result(None)
@@ -97,9 +94,9 @@ class _Connection(asyncio.Protocol):
     def resume_writing(self) -> None:
         self.link.listener.cluster_writable(True)
 
-    def leave(self, reason: str) -> None:
+    def leave(self, departure: failover.Departure) -> None:
         """Close the connection for this reason."""
-        self.why = reason
+        self.departure = self.departure or departure
         if self.transport is not None:
             self.transport.abort()
 
@@ -141,21 +138,17 @@ class ClusterLink:
             address, pause_s = self.addresses.next(loop.time())
             await asyncio.sleep(pause_s)
             connection = _Connection(self)
-            reason = ""
             try:
-                reason = await self._use(connection, address)
-            except TimeoutError:
-                connection.timed_out, reason = True, "no answer in time"
+                await self._use(connection, address)
             except (OSError, UnicodeError) as error:
-                reason = reason_of(error)
+                connection.leave(failover.on_exception(error))
             finally:
-                if connection.transport is not None:
-                    connection.transport.abort()
-                self._left(connection, reason)
+                connection.leave(failover.CLOSED)
+                self._left(connection)
         raise OperatorError(f"No replica to talk to: {self.why}.")
 
-    async def _use(self, connection: _Connection, address: Address) -> str:
-        """Use one connection until it ends. Returns why it did."""
+    async def _use(self, connection: _Connection, address: Address) -> None:
+        """Use one connection until it ends."""
         loop = asyncio.get_running_loop()
         several = self.addresses.several
         async with asyncio.timeout(ATTEMPT_S if several else CONNECT_S):
@@ -172,8 +165,8 @@ class ClusterLink:
                 loop.time(), waiting=self._waiting, listening=True
             )
             if reason:
-                connection.timed_out = True
-                return reason
+                connection.leave(failover.TryNext(reason, timed_out=True))
+                return
             if ping and connection.transport is not None:
                 connection.transport.write(frames.ping(0))
             try:
@@ -181,22 +174,16 @@ class ClusterLink:
                     await connection.ended.wait()
             except TimeoutError:
                 pass
-        return connection.why
 
-    def _left(self, connection: _Connection, reason: str) -> None:
+    def _left(self, connection: _Connection) -> None:
         """Note what the end of the connection says about its address."""
         was_connected = self._connection is connection
         self._connection = None
-        if connection.banned:
-            self.addresses.ban(reason)
-        elif connection.hint is not None:
-            self.addresses.redirected(connection.hint)
-        else:
-            now_s = asyncio.get_running_loop().time()
-            self.addresses.failed(reason, now_s, timed_out=connection.timed_out)
+        departure = connection.departure or failover.CLOSED
+        failover.depart(self.addresses, departure, asyncio.get_running_loop().time())
         self.why = self.addresses.report()
         if was_connected:
-            self.listener.cluster_lost(reason)
+            self.listener.cluster_lost(departure.reason)
 
     def received(self, connection: _Connection, found: list[tuple[int, bytes]]) -> None:
         """Take frames of a connection, and hand on those that are the listener's."""
@@ -207,8 +194,7 @@ class ClusterLink:
                 case SlotType.WELCOME | SlotType.ERROR:
                     (decoded,) = frames.Decoder().receive(frame)
                     if isinstance(decoded, frames.Error):
-                        connection.why = decoded.text
-                        connection.banned = decoded.code == WRONG_VERSION
+                        connection.leave(failover.on_error(decoded))
                     elif isinstance(decoded, frames.Welcome) and self._connection is None:
                         self._connection = connection
                         connection.greeted.set_result(None)
@@ -220,7 +206,7 @@ class ClusterLink:
                     pass
                 case _:
                     if kind in (SlotType.REPLY, SlotType.ANSWER):
-                        self._waiting = False
+                        self._waiting, connection.retries = False, 0
                         self._liveness.answered()
                         self.addresses.served()
                     handed_on.append((kind, frame))
@@ -228,14 +214,18 @@ class ClusterLink:
             self.listener.cluster_sent(handed_on)
 
     def _leave_refusing(self, connection: _Connection, frame: bytes) -> bool:
-        """Leave a replica that does not lead, or stops; whoever asked hears of the next
-        connection."""
+        """Leave the replica if the failover rule says so; the listener then hears of the next
+        connection. Otherwise whoever sent the request retries it."""
         (refused,) = frames.Decoder().receive(frame)
         assert isinstance(refused, frames.Refused)
-        several = self.addresses.several
-        if refused.reason == NOT_LEADER and (several or refused.hint):
-            connection.hint = refused.hint
-        elif not (refused.reason == DRAINING and several):
-            return False
-        connection.leave(why(refused))
-        return True
+        decision = failover.on_rejection(
+            refused, has_alternatives=self.addresses.several, retries=connection.retries
+        )
+        if not isinstance(decision, failover.Retry):
+            connection.leave(decision)
+            return True
+        now_s = asyncio.get_running_loop().time()
+        if now_s >= connection.retry_at_s:
+            connection.retries += 1
+            connection.retry_at_s = now_s + self.addresses.pause_s()
+        return False

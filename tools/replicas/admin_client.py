@@ -17,9 +17,9 @@ from attrs import define, field
 from ...actors.message import Command
 from ...actors.protocol.slot_layout import COMMAND, SlotType, Status
 from ...actors.protocol.system_requests import NO_KEY, SYSTEM
-from ...runtime.client.cluster_client import reason_of
 from ...runtime.client.codec import Reply, call
 from ...runtime.client.credentials import AUTHORITY_VARIABLE, Credentials
+from ...runtime.client.failover import reason_of
 from ...runtime.errors import OperatorError
 from ...runtime.protocol import client_frames as frames
 from ...runtime.protocol.slots import CONTROL

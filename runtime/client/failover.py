@@ -1,0 +1,118 @@
+"""What a client does when a replica rejects a request or a connection ends. No I/O.
+
+The asyncio client, the blocking client and the web server all follow this one rule, and only
+perform the I/O for it:
+
+    not the leader          go to the leader that it names, or else to the next address
+    draining                go to the next address
+    not ready, disk full    retry after a pause; after RETRIES_MAX retries, go to the next address
+    another version or      never try this address again
+    another cluster
+
+A client with a single address stays and retries, unless the replica names a leader. reconnect.py
+chooses the next address and the pauses.
+"""
+
+import errno
+import ssl
+from typing import TypeAlias
+
+from attrs import frozen
+
+from ..protocol import client_frames as frames
+from .reconnect import Addresses
+from .session import DRAINING, NOT_LEADER, why
+
+RETRIES_MAX = 3
+"""How often a replica that is not ready is retried before the client tries another one."""
+
+FATAL_ERRORS = {2, 3}
+"""Codes of ERROR after which reconnecting cannot help: wrong version, wrong cluster."""
+
+
+@frozen
+class Retry:
+    """Stay connected, and send the rejected requests again after a pause."""
+
+
+@frozen
+class Redirect:
+    """Disconnect and go to the leader. `hint` is its address, or empty if that is unknown."""
+
+    reason: str
+    hint: str
+
+
+@frozen
+class TryNext:
+    """Disconnect and try the next address. One that timed out is avoided for a while."""
+
+    reason: str
+    timed_out: bool = False
+
+
+@frozen
+class Ban:
+    """Disconnect and never try this address again."""
+
+    reason: str
+
+
+Departure: TypeAlias = Redirect | TryNext | Ban
+
+CLOSED = TryNext("the connection was closed")
+NO_GREETING = TryNext("no answer in time", timed_out=True)
+
+
+def on_rejection(
+    frame: frames.Refused, *, has_alternatives: bool, retries: int
+) -> Redirect | TryNext | Retry:
+    """Decide where to send a request that the replica did not accept.
+
+    `retries` is the number of retries on this connection since the replica last answered.
+    """
+    if frame.reason == NOT_LEADER and (has_alternatives or frame.hint):
+        return Redirect(why(frame), frame.hint)
+    if has_alternatives and (frame.reason == DRAINING or retries >= RETRIES_MAX):
+        return TryNext(why(frame))
+    return Retry()
+
+
+def on_error(frame: frames.Error) -> TryNext | Ban:
+    """Decide what to do about a gateway that closes the connection with this error."""
+    return Ban(frame.text) if frame.code in FATAL_ERRORS else TryNext(frame.text)
+
+
+def on_exception(error: Exception) -> TryNext:
+    """Decide what to do about a connection that failed, or could not be made."""
+    if isinstance(error, TimeoutError):
+        return NO_GREETING
+    return TryNext(reason_of(error) if isinstance(error, OSError | UnicodeError) else str(error))
+
+
+def depart(addresses: Addresses, departure: Departure, now_s: float) -> None:
+    """Record why the client left the current address, which determines the next one."""
+    match departure:
+        case Redirect(hint=hint):
+            addresses.redirected(hint)
+        case TryNext(reason, timed_out):
+            addresses.failed(reason, now_s, timed_out=timed_out)
+        case Ban(reason):
+            addresses.ban(reason)
+
+
+def reason_of(error: OSError | UnicodeError) -> str:
+    """Why there is no connection, or none any more, with the remedy where there is one."""
+    text = str(error)
+    if isinstance(error, UnicodeError):  # A part of the name is empty, or too long.
+        return "this is no host's name; correct the address"
+    # asyncio makes one error of several addresses' errors, and it has no number.
+    if error.errno == errno.ECONNREFUSED or f"[Errno {errno.ECONNREFUSED}]" in text:
+        return (
+            "connection refused: nothing listens there; start the replica, or correct the address"
+        )
+    if isinstance(error, ssl.SSLCertVerificationError):
+        return f"its certificate is not accepted: {error.verify_message.rstrip('.')}"
+    if isinstance(error, ssl.SSLError):
+        return "it does not speak TLS; leave the authority out, or start it with certificates"
+    return error.strerror or text

@@ -1,0 +1,57 @@
+"""The web server's link follows the same failover rule as the clients."""
+
+import asyncio
+
+from scripted_replicas import ScriptedCluster
+
+from leftfold.actors.ledger import app
+from leftfold.actors.protocol.slot_layout import SlotType
+from leftfold.runtime.client.credentials import Credentials
+from leftfold.runtime.client.reconnect import Addresses
+from leftfold.runtime.client.session import NOT_READY
+from leftfold.runtime.protocol import client_frames as frames
+from leftfold.runtime.web.cluster_link import ClusterLink
+
+
+class Browser:
+    """Opens a session, and retries when that is rejected."""
+
+    def __init__(self, cluster: ScriptedCluster) -> None:
+        addresses = Addresses([replica.address for replica in cluster.replicas])
+        self.link = ClusterLink(addresses, Credentials(), self)
+        self.lost: list[str] = []
+        self.opened = asyncio.Event()
+
+    def open(self) -> None:
+        self.link.send(frames.open_session(b"s" * 16))
+
+    def cluster_connected(self, welcome: frames.Welcome) -> None:
+        self.open()
+
+    def cluster_lost(self, why: str) -> None:
+        self.lost.append(why)
+
+    def cluster_sent(self, received: list[tuple[int, bytes]]) -> None:
+        for kind, _ in received:
+            if kind == SlotType.REFUSED:
+                asyncio.get_running_loop().call_later(0.005, self.open)
+            else:
+                self.opened.set()
+
+    def cluster_writable(self, writable: bool) -> None:
+        pass
+
+
+def test_the_link_leaves_a_replica_that_stays_not_ready() -> None:
+    async def run() -> None:
+        browser = Browser(cluster)
+        running = asyncio.create_task(browser.link.run())
+        await asyncio.wait_for(browser.opened.wait(), 30)
+        assert "the replica is not ready" in browser.lost
+        running.cancel()
+
+    with ScriptedCluster(app, 2) as cluster:
+        starting, cluster.leader = cluster.replicas
+        starting.refuses = (NOT_READY, "")
+        asyncio.run(run())
+        assert len(starting.asked) > 3, "it is retried first"
