@@ -292,7 +292,7 @@ def test_the_benchmark_of_recovery_times_works(
 ) -> None:
     """It runs at a fiftieth of its size; the test does not judge the times."""
     monkeypatch.setenv("LEFTFOLD_FIGURES", str(tmp_path))
-    assert bench_recovery.main(["--commands", "20000"]) == 0
+    bench_recovery.main(["--commands", "20000"])
     shown = capsys.readouterr().out
     record: dict[str, Any] = msgspec.json.decode((tmp_path / "recovery.json").read_bytes())
     assert record["commands"] == 20_000

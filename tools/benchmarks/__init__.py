@@ -23,7 +23,7 @@ rivals/    the systems that are measured beside leftfold
 measure/   measurements that several programs share, and report.py: options and output
 
 To write one: `run(...)` measures and returns plain values, `show(found)` prints them as a table,
-and `main()` joins the two with command_line() and print_report() of measure/report.py. Measure what
+and `main = program(run, show)` derives the flags from run's parameters (measure/report.py). Measure what
 is compared in the same run, in turns, and name what is not installed. No threshold decides: people
 judge the figures, which stand in docs/benchmarks.md with their command. A test runs each program in
 a short form.

@@ -15,7 +15,7 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 from statistics import median
-from typing import Any
+from typing import Annotated, Any
 
 from rich.table import Table
 
@@ -25,7 +25,7 @@ from ..replicas.child_process import Child
 from ..replicas.snapshot_request import take_snapshot
 from ..terminal.console import stdout_console
 from .load import frames_load as load
-from .measure.report import command_line, machine, print_report
+from .measure.report import Directory, Flag, machine, program
 from .replica import LEDGER_APP
 from .rivals.redis_server import LOOPBACK
 
@@ -34,16 +34,16 @@ SESSIONS = 8
 
 
 def run(
-    sizes: Sequence[int],
-    commands: int,
-    runs: int,
-    beside: Path | None = None,
-    directory: Path | None = None,
+    sizes: Annotated[Sequence[int], Flag("numbers of accounts", "--accounts")] = SIZES,
+    commands: int = 2_000_000,
+    runs: int = 3,
+    beside: Annotated[Path | None, Flag("an unpacked release to compare with")] = None,
+    directory: Directory = None,
 ) -> dict[str, Any]:
     """For each number of accounts, the figures of each run."""
     releases: dict[str, dict[str, str]] = {"this": {}}
     if beside is not None:
-        releases["other"] = {"PYTHONPATH": str(beside)}
+        releases["other"] = {"PYTHONPATH": str(beside.absolute())}
     rows: list[dict[str, Any]] = []
     for accounts in sizes:
         print(f"Measuring {accounts:,} accounts.", file=sys.stderr)
@@ -99,17 +99,7 @@ def show(found: dict[str, Any]) -> None:
     stdout_console().print(table)
 
 
-def main() -> None:
-    """Measure and print."""
-    parser = command_line(__doc__)
-    parser.add_argument("--accounts", type=int, nargs="+", default=SIZES)
-    parser.add_argument("--commands", type=int, default=2_000_000)
-    parser.add_argument("--runs", type=int, default=3)
-    parser.add_argument("--beside", type=lambda path: Path(path).absolute())
-    given = parser.parse_args()
-    found = run(given.accounts, given.commands, given.runs, given.beside)
-    print_report(found, show, as_json=given.json)
-
+main = program(run, show)
 
 if __name__ == "__main__":
     main()

@@ -37,7 +37,7 @@ from ..metrics.sample import cpu_of
 from ..replicas.child_process import Child
 from ..replicas.web_beside import web_sidecar
 from .measure.memory_use import pss_bytes
-from .measure.report import command_line, machine, print_report
+from .measure.report import machine, program
 
 EXCHANGE = "leftfold.actors.exchange:app"
 ALL, TWO = "ALL", "TWO"
@@ -173,17 +173,7 @@ def show(found: dict[str, Any]) -> None:
     )
 
 
-def main() -> None:
-    """Measure and print."""
-    sizes = Sizes()
-    parser = command_line(__doc__)
-    parser.add_argument("--browsers", type=int, default=sizes.browsers)
-    parser.add_argument("--clicks", type=int, default=sizes.clicks)
-    parser.add_argument("--events", type=int, default=sizes.events)
-    given = parser.parse_args()
-    found = run(Sizes(given.browsers, given.clicks, given.events))
-    print_report(found, show, as_json=given.json)
-
+main = program(run, show)
 
 if __name__ == "__main__":
     main()

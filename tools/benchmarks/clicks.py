@@ -21,7 +21,7 @@ import subprocess
 import tempfile
 from collections.abc import Generator
 from pathlib import Path
-from typing import Any
+from typing import Annotated, Any
 
 from attrs import frozen
 from rich.table import Table
@@ -30,7 +30,7 @@ from ...runtime.errors import OperatorError
 from ..replicas.child_process import Child, ending_with_parent
 from ..replicas.web_beside import web_sidecar
 from ..terminal.console import stdout_console
-from .measure.report import command_line, machine, print_report
+from .measure.report import Flag, machine, program
 
 APP = "leftfold.tools.benchmarks.load.click_room:app"
 PLAYERS = Path(__file__).parent / "load/click_players.js"
@@ -106,8 +106,15 @@ def _measure(node: Node, system: str, players: int, clicks: int) -> dict[str, fl
     }
 
 
-def run(npm: Path, players: int, clicks: int, runs: int) -> dict[str, Any]:
+def run(
+    npm: Annotated[Path, Flag("where node_modules is")] = Path(),
+    players: int = 5_000,
+    clicks: int = 1_000,
+    runs: int = 3,
+) -> dict[str, Any]:
     """The figures of each run by system, and why a system was not measured."""
+    if players < 2 or min(clicks, runs) < 1:
+        raise OperatorError("Give at least two players, one click and one run.")
     node = Node(shutil.which("node") or "", npm.absolute() / "node_modules")
     absent: dict[str, str] = {}
     for system, packages in PACKAGES.items():
@@ -135,18 +142,7 @@ def show(found: dict[str, Any]) -> None:
         console.print(f"not measured: {system}: {remedy}")
 
 
-def main() -> None:
-    """Measure and print."""
-    parser = command_line(__doc__)
-    parser.add_argument("--npm", type=Path, default=Path(), help="where node_modules is")
-    parser.add_argument("--players", type=int, default=5_000)
-    parser.add_argument("--clicks", type=int, default=1_000)
-    parser.add_argument("--runs", type=int, default=3)
-    given = parser.parse_args()
-    if given.players < 2 or min(given.clicks, given.runs) < 1:
-        parser.error("give at least two players, one click and one run")
-    print_report(run(given.npm, given.players, given.clicks, given.runs), show, as_json=given.json)
-
+main = program(run, show)
 
 if __name__ == "__main__":
     main()

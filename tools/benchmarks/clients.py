@@ -16,14 +16,14 @@ import tempfile
 from collections.abc import Sequence
 from pathlib import Path
 from statistics import median
-from typing import Any
+from typing import Annotated, Any
 
 from rich.table import Table
 
 from ...runtime.errors import OperatorError
 from ..terminal.console import stdout_console
 from ..terminal.progress_bar import progress
-from .measure.report import command_line, machine, print_report
+from .measure.report import Directory, Flag, machine, program
 from .measure.slow_disk import slower_syncs
 from .redis import servers
 from .replica import sync_alone
@@ -36,11 +36,12 @@ WARM_UP_S, WARM_UP_RUNS = 0.2, 4
 
 
 def run(
-    seconds: float,
-    runs: int,
-    directory: Path | None = None,
+    seconds: float = 1.5,
+    runs: int = 3,
+    directory: Directory = None,
+    slower_ms: Annotated[float, Flag("added to each sync of both")] = 0,
+    *,
     loads: Sequence[tuple[int, int]] = LOADS,
-    slower_ms: float = 0,
 ) -> dict[str, Any]:
     """For each load, the rates of each run."""
     if lacking := missing():
@@ -106,18 +107,7 @@ def show(found: dict[str, Any]) -> None:
         stdout_console().print(f"Both servers waited {found['slower_ms']:g} ms longer for each.")
 
 
-def main() -> None:
-    """Measure and print."""
-    parser = command_line(__doc__)
-    parser.add_argument("--seconds", type=float, default=1.5)
-    parser.add_argument("--runs", type=int, default=3)
-    parser.add_argument("--dir", type=Path, help="on which disk")
-    parser.add_argument("--slower-ms", type=float, default=0, help="added to each sync of both")
-    given = parser.parse_args()
-    print_report(
-        run(given.seconds, given.runs, given.dir, LOADS, given.slower_ms), show, as_json=given.json
-    )
-
+main = program(run, show)
 
 if __name__ == "__main__":
     main()

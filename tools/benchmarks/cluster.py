@@ -21,7 +21,6 @@ Systems that are not installed are named. No threshold decides.
 import asyncio
 import multiprocessing
 import os
-import platform
 import signal
 import statistics
 import tempfile
@@ -30,7 +29,7 @@ import time
 from collections.abc import Callable, Generator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any
+from typing import Annotated, Any
 
 from attrs import define, field, frozen
 from rich.console import Console
@@ -46,7 +45,7 @@ from ..replicas.local_cluster import Layout, Members, figures, leader_of
 from ..replicas.local_cluster import kill as kill_replica
 from .load import frames_load as load
 from .load.open_loop import OpenLoop
-from .measure.report import command_line, print_report
+from .measure.report import Directory, Flag, machine, program
 from .replica import sync_alone
 from .rivals import etcd
 from .rivals import pysyncobj as syncobj
@@ -75,13 +74,14 @@ SPAWN = multiprocessing.get_context("spawn")
 class Sizes:
     """How much of each part to do."""
 
-    commands: int
-    """Pipelined."""
-    singles: int
-    """One at a time."""
-    kills: int
-    calm_s: float
-    away: int
+    commands: Annotated[int, Flag("pipelined, in each run")] = 500_000
+    singles: Annotated[int, Flag("one at a time, in each run")] = 5_000
+    kills: int = 30
+    calm_s: Annotated[float, Flag("seconds", "--calm")] = 600.0
+    away: Annotated[int, Flag("commands that a replica misses")] = 1_000_000
+
+
+FULL = Sizes()
 
 
 @define(eq=False)
@@ -464,7 +464,12 @@ MEASURE: dict[str, Callable[[Path, Sizes], dict[str, Any]]] = {
 }
 
 
-def run(parts: Sequence[str], runs: int, sizes: Sizes, place: Path | None = None) -> dict[str, Any]:
+def run(
+    parts: Annotated[Sequence[str], Flag("only these", "--part", PARTS)] = PARTS,
+    runs: int = 3,
+    sizes: Sizes = FULL,
+    place: Directory = None,
+) -> dict[str, Any]:
     """Measure the parts: latency, throughput and restart several times, the others once."""
     absent = [
         name
@@ -472,11 +477,7 @@ def run(parts: Sequence[str], runs: int, sizes: Sizes, place: Path | None = None
         if not present
     ]
     found: dict[str, Any] = {
-        "machine": {
-            "cores": os.cpu_count(),
-            "kernel": platform.release(),
-            "python": platform.python_version(),
-        },
+        "machine": machine(),
         "load_before": os.getloadavg(),
         "absent": absent,
     }
@@ -526,21 +527,7 @@ def _say(value: Any) -> str:
     return f"{value:,.1f}" if isinstance(value, float) else str(value)
 
 
-def main() -> None:
-    """Measure and print."""
-    parser = command_line(__doc__)
-    parser.add_argument("--part", action="append", choices=PARTS, help="only this; may be repeated")
-    parser.add_argument("--runs", type=int, default=3)
-    parser.add_argument("--commands", type=int, default=500_000, help="pipelined, each run")
-    parser.add_argument("--singles", type=int, default=5_000, help="one at a time, each run")
-    parser.add_argument("--kills", type=int, default=30)
-    parser.add_argument("--calm", type=float, default=600.0, metavar="SECONDS")
-    parser.add_argument("--away", type=int, default=1_000_000, help="commands that are missed")
-    parser.add_argument("--dir", type=Path, help="where to put all directories: on which disk")
-    given = parser.parse_args()
-    sizes = Sizes(given.commands, given.singles, given.kills, given.calm, given.away)
-    print_report(run(given.part or PARTS, given.runs, sizes, given.dir), show, as_json=given.json)
-
+main = program(run, show)
 
 if __name__ == "__main__":
     main()

@@ -19,7 +19,6 @@ import resource
 import secrets
 import select
 import socket
-import sys
 import tempfile
 import time
 from collections.abc import Sequence
@@ -39,7 +38,7 @@ from ..terminal.progress_bar import progress
 from .load import frames_load as load
 from .load.closed_loop import run_closed_loop
 from .measure.memory_use import pss_bytes
-from .measure.report import command_line, print_report
+from .measure.report import Directory, program
 from .replica import LEDGER_APP
 from .rivals.redis_server import LOOPBACK
 
@@ -165,7 +164,7 @@ def memory(directory: Path) -> dict[str, int]:
     return {name: pss_bytes(pid) for name, pid in pids.items()}
 
 
-def run(sizes: Sizes, directory: Path | None = None) -> dict[str, Any]:
+def run(sizes: Sizes, directory: Directory = None) -> dict[str, Any]:
     """All figures. Raises OperatorError if a client was not served."""
     idle = sizes.connections - sizes.active
     assert idle > 0 and sizes.sessions > sizes.active, "there are more than the active ones"
@@ -243,23 +242,7 @@ def show(found: dict[str, Any]) -> None:
     )
 
 
-def main() -> None:
-    """Measure and print."""
-    sizes = Sizes()
-    parser = command_line(__doc__)
-    parser.add_argument("--connections", type=int, default=sizes.connections)
-    parser.add_argument("--sessions", type=int, default=sizes.sessions)
-    parser.add_argument("--active", type=int, default=sizes.active)
-    parser.add_argument("--commands", type=int, default=sizes.commands)
-    parser.add_argument("--dir", type=Path, help="on which disk")
-    given = parser.parse_args()
-    sizes = Sizes(given.connections, given.sessions, given.active, given.commands)
-    try:
-        found = run(sizes, given.dir)
-    except OperatorError as error:
-        sys.exit(str(error))
-    print_report(found, show, as_json=given.json)
-
+main = program(run, show)
 
 if __name__ == "__main__":
     main()

@@ -12,13 +12,12 @@ clients and replica share the cores.
 import asyncio
 import contextlib
 import os
-import platform
 import statistics
 import tempfile
 import time
 from collections.abc import Callable, Generator, Sequence
 from pathlib import Path
-from typing import Any
+from typing import Annotated, Any
 
 from attrs import define
 from rich.console import Console
@@ -32,7 +31,7 @@ from ..history.log_reader import open_history
 from ..orders import send_orders as traffic
 from ..orders.order_flow import generate, read_pitch, to_command
 from ..replicas.child_process import Child
-from .measure.report import command_line, print_report
+from .measure.report import Flag, machine, program
 from .replica import EXCHANGE_APP
 
 TICKS_PER_S = os.sysconf("SC_CLK_TCK")
@@ -156,8 +155,14 @@ def processor_s(pid: int) -> float:
     return (int(fields[11]) + int(fields[12])) / TICKS_PER_S
 
 
-def run(orders: Sequence[traffic.Order], runs: int) -> dict[str, Any]:
+def run(
+    file: Annotated[Path | None, Flag("a PITCH file of real orders")] = None,
+    count: Annotated[int, Flag("how many to generate without a file", "--orders")] = 20_000,
+    runs: int = 3,
+) -> dict[str, Any]:
     """Medians over the runs."""
+    flow = read_pitch(file) if file else generate(SEED, count)
+    orders = [to_command(action) for action in flow]
     found = [measure(orders) for _ in range(runs)]
     names = found[0][0]
     handlers = {
@@ -171,11 +176,7 @@ def run(orders: Sequence[traffic.Order], runs: int) -> dict[str, Any]:
         if spent.calls
     }
     return {
-        "machine": {
-            "cores": os.cpu_count(),
-            "kernel": platform.release(),
-            "python": platform.python_version(),
-        },
+        "machine": machine(),
         "median": {
             name: statistics.median(figures[name] for figures, _ in found) for name in names
         },
@@ -201,18 +202,7 @@ def show(found: dict[str, Any]) -> None:
     Console().print(table)
 
 
-def main() -> None:
-    """Measure and print."""
-    parser = command_line(__doc__)
-    parser.add_argument("--file", type=Path, help="a PITCH file of real orders")
-    parser.add_argument(
-        "--orders", type=int, default=20_000, help="how many to generate without it"
-    )
-    parser.add_argument("--runs", type=int, default=3)
-    given = parser.parse_args()
-    flow = read_pitch(given.file) if given.file else generate(SEED, given.orders)
-    print_report(run([to_command(action) for action in flow], given.runs), show, as_json=given.json)
-
+main = program(run, show)
 
 if __name__ == "__main__":
     main()

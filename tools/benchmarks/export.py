@@ -31,7 +31,7 @@ from ...runtime.streams.jetstream import POSITION, TIME, JetStream
 from ...runtime.streams.records import EventRecords, MessageReader, Record, position_text
 from ..replicas.child_process import Child, ending_with_parent
 from ..replicas.local_cluster import free_ports
-from .measure.report import command_line, print_report
+from .measure.report import program
 from .replica import LEDGER_APP
 from .rivals import nats_server
 
@@ -50,7 +50,7 @@ class RecordingStream(JetStream):
         return await super().append(records, after)
 
 
-def run(events: int, runs: int) -> dict[str, Any]:
+def run(events: int = 100_000, runs: int = 3) -> dict[str, Any]:
     """Messages a second, of each run."""
     with tempfile.TemporaryDirectory(prefix="leftfold-bench-") as place:
         (port,) = free_ports("127.0.0.1", 1)
@@ -139,14 +139,7 @@ def show(found: dict[str, Any]) -> None:
     print(f"exporter / bare: {median(ours / bare for ours, bare in pairs):.2f}")
 
 
-def main() -> None:
-    """Measure and print."""
-    parser = command_line(__doc__)
-    parser.add_argument("--events", type=int, default=100_000)
-    parser.add_argument("--runs", type=int, default=3)
-    given = parser.parse_args()
-    print_report(run(given.events, given.runs), show, as_json=given.json)
-
+main = program(run, show)
 
 if __name__ == "__main__":
     main()

@@ -18,7 +18,7 @@ from ...actors.machine.machine import Machine, Outputs
 from ...actors.protocol.slot_layout import EntryKind
 from ...actors.testing import Folded
 from ..terminal.console import stdout_console
-from .measure.report import command_line, machine, print_report
+from .measure.report import machine, program
 
 KEY = "main"
 PLAYERS = (10, 100, SNAKES_MAX - WILD)
@@ -57,8 +57,9 @@ def _measure(players: int, ticks: int) -> dict[str, float]:
     }
 
 
-def run(ticks: int) -> dict[str, Any]:
+def run(ticks: int = 3_000) -> dict[str, Any]:
     """The figures for arenas with few players, with many, and full ones."""
+    ticks = max(1, ticks)
     return machine() | {"ticks": ticks, "arenas": [_measure(count, ticks) for count in PLAYERS]}
 
 
@@ -70,13 +71,7 @@ def show(found: dict[str, Any]) -> None:
     stdout_console().print(table)
 
 
-def main() -> None:
-    """Measure and print."""
-    parser = command_line(__doc__)
-    parser.add_argument("--ticks", type=int, default=3_000)
-    given = parser.parse_args()
-    print_report(run(max(1, given.ticks)), show, as_json=given.json)
-
+main = program(run, show)
 
 if __name__ == "__main__":
     main()

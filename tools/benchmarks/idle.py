@@ -10,7 +10,7 @@ threshold decides.
 import tempfile
 import time
 from pathlib import Path
-from typing import Any
+from typing import Annotated, Any
 
 from rich.console import Console
 from rich.table import Table
@@ -19,7 +19,7 @@ from ...runtime.replica.topology import PROCESSES
 from ..metrics.sample import Window, take_reading
 from ..replicas.child_process import Child
 from .measure.memory_use import pss_bytes
-from .measure.report import command_line, print_report
+from .measure.report import Flag, program
 from .replica import LEDGER_APP
 
 SETTLE_S = 3.0
@@ -27,7 +27,11 @@ CALM_PERCENT = 20.0
 SETTLE_S_MAX = 60.0
 
 
-def run(seconds: float, app: str = LEDGER_APP, settle_s: float = SETTLE_S) -> dict[str, Any]:
+def run(
+    seconds: float = 10.0,
+    app: str = LEDGER_APP,
+    settle_s: Annotated[float, Flag(name="--settle")] = SETTLE_S,
+) -> dict[str, Any]:
     """Start a replica, leave it alone, and take two readings."""
     with tempfile.TemporaryDirectory(prefix="leftfold-bench-") as place:
         child = Child(app, Path(place) / "replica")
@@ -82,15 +86,7 @@ def show(found: dict[str, Any]) -> None:
     console.print(f"over {found['seconds']} s")
 
 
-def main() -> None:
-    """Measure and print."""
-    parser = command_line(__doc__)
-    parser.add_argument("--seconds", type=float, default=10.0)
-    parser.add_argument("--settle", type=float, default=SETTLE_S)
-    parser.add_argument("--app", default=LEDGER_APP)
-    given = parser.parse_args()
-    print_report(run(given.seconds, given.app, given.settle), show, as_json=given.json)
-
+main = program(run, show)
 
 if __name__ == "__main__":
     main()

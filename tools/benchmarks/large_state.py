@@ -15,7 +15,6 @@ replica is new, in a temporary directory (`--dir`: on which disk), and shares th
 clients. No threshold decides; the load average is printed beside the figures.
 """
 
-import argparse
 import json
 import multiprocessing
 import os
@@ -23,10 +22,10 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Generator
+from collections.abc import Callable, Generator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any
+from typing import Annotated, Any
 
 from attrs import asdict
 from rich.console import Console
@@ -41,7 +40,7 @@ from ..terminal.progress_bar import progress
 from .load import frames_load as load
 from .load.open_loop import OpenLoop
 from .measure.memory_use import footprint
-from .measure.report import command_line, machine, print_report
+from .measure.report import Directory, Flag, machine, program
 
 APP = "leftfold.actors.ledger:app"
 BLOCK = 1_000_000
@@ -213,40 +212,46 @@ def _watch(directory: Path, with_snapshot: bool, after_s: float, connection: Any
     connection.send({"pss_bytes_max": most, "snapshot_s": taken_s - asked_s})
 
 
-def run(arguments: argparse.Namespace) -> Figures:
+PARTS = ("log", "snapshot", "service")
+
+
+def run(
+    commands: int = 10_000_000,
+    accounts: int = 1_000_000,
+    tail: int = 100_000,
+    seconds: int = 60,
+    wanted: Annotated[Sequence[str], Flag("only these", "--part", PARTS)] = PARTS,
+    directory: Directory = None,
+) -> Figures:
     """Measure all parts that are wanted."""
     found: Figures = {
         "machine": machine(),
         "load_average_before": os.getloadavg()[0],
-        "accounts": arguments.accounts,
+        "accounts": accounts,
     }
     parts: list[tuple[str, str, Callable[[Path], Figures]]] = []
-    if "log" in arguments.part:
-        parts.append(("log", "", lambda place: from_the_log(place, arguments.commands)))
+    if "log" in wanted:
+        parts.append(("log", "", lambda place: from_the_log(place, commands)))
     for shape in SHAPES:
-        if "snapshot" in arguments.part:
+        if "snapshot" in wanted:
             parts.append(
                 (
                     "snapshot",
                     shape.name,
-                    lambda place, shape=shape: from_a_snapshot(
-                        place, shape, arguments.accounts, arguments.tail
-                    ),
+                    lambda place, shape=shape: from_a_snapshot(place, shape, accounts, tail),
                 )
             )
-        if "service" in arguments.part:
+        if "service" in wanted:
             parts.append(
                 (
                     "service",
                     shape.name,
-                    lambda place, shape=shape: in_service(
-                        place, shape, arguments.accounts, arguments.seconds
-                    ),
+                    lambda place, shape=shape: in_service(place, shape, accounts, seconds),
                 )
             )
     for part, shape, measure in parts:
         print(f"{part} {shape}".strip(), file=sys.stderr, flush=True)
-        with tempfile.TemporaryDirectory(dir=arguments.dir) as place:
+        with tempfile.TemporaryDirectory(dir=directory) as place:
             figures = measure(Path(place))
         found.setdefault(part, {}).update({shape: figures} if shape else figures)
     found["load_average_after"] = os.getloadavg()[0]
@@ -291,19 +296,7 @@ def _show_shapes(console: Console, title: str, shapes: Figures) -> None:
     console.print(table)
 
 
-def main() -> None:
-    """Measure and print."""
-    parser = command_line(__doc__)
-    parser.add_argument("--commands", type=int, default=10_000_000)
-    parser.add_argument("--accounts", type=int, default=1_000_000)
-    parser.add_argument("--tail", type=int, default=100_000)
-    parser.add_argument("--seconds", type=int, default=60)
-    parser.add_argument("--part", action="append", choices=("log", "snapshot", "service"))
-    parser.add_argument("--dir", type=Path, help="where to put the replicas' directories")
-    given = parser.parse_args()
-    given.part = given.part or ["log", "snapshot", "service"]
-    print_report(run(given), show, as_json=given.json)
-
+main = program(run, show)
 
 if __name__ == "__main__":
     main()

@@ -35,7 +35,7 @@ from ...actors.protocol.rules import CALLS_CHECKED
 from ...actors.protocol.slot_layout import COMMAND, EntryKind, SlotType, padded
 from ...actors.schema.routes import encode_body
 from ...actors.table import Table as StateTable
-from .measure.report import command_line, machine, print_report
+from .measure.report import machine, program
 
 SESSIONS = 8
 UNANSWERED_MAX = 1_024
@@ -182,7 +182,7 @@ def timed(call: Callable[[], None]) -> float:
         gc.enable()
 
 
-def run(commands: int, runs: int, accounts: int) -> dict[str, Any]:
+def run(commands: int = 200_000, runs: int = 5, accounts: int = 1_000) -> dict[str, Any]:
     """All figures."""
     work = work_of(commands, accounts)
     measured: dict[str, list[float]] = {}
@@ -250,16 +250,6 @@ def show(found: dict[str, Any]) -> None:
     console.print(f"checking what handlers call takes {found['checked_by_unchecked'] - 1:+.1%}")
 
 
-def main() -> None:
-    """Measure and print."""
-    parser = command_line(__doc__)
-    parser.add_argument("--commands", type=int, default=200_000)
-    parser.add_argument("--runs", type=int, default=5)
-    parser.add_argument("--accounts", type=int, default=1_000)
-    given = parser.parse_args()
-    print_report(run(given.commands, given.runs, given.accounts), show, as_json=given.json)
-
-
 def _ignore(ordinal: int) -> None:
     """A watch that does nothing."""
 
@@ -271,6 +261,8 @@ def _session(number: int) -> bytes:
 def _account(number: int) -> str:
     return f"account {number}"
 
+
+main = program(run, show)
 
 if __name__ == "__main__":
     main()

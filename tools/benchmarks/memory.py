@@ -29,7 +29,7 @@ from ..replicas.child_process import Child
 from .load.connection import connect_socket
 from .load.frames_load import account, opening_cents
 from .measure.memory_use import resident_bytes
-from .measure.report import command_line, print_report
+from .measure.report import program
 from .redis import CACHE_APP
 from .rivals.redis_server import LOOPBACK, Server, command, missing, synced_server
 
@@ -76,7 +76,7 @@ ITEMS = {
 }
 
 
-def run(count: int) -> dict[str, Any]:
+def run(count: int = 1_000_000) -> dict[str, Any]:
     """Bytes for each item; Redis's are None if it is not installed."""
     with ProcessPoolExecutor(
         1, multiprocessing.get_context("spawn"), max_tasks_per_child=1
@@ -160,13 +160,7 @@ def show(found: dict[str, Any]) -> None:
         print(f"{name:24}{sizes['leftfold']:5.0f} bytes; Redis {redis}")
 
 
-def main() -> None:
-    """Measure and print."""
-    parser = command_line(__doc__)
-    parser.add_argument("--count", type=int, default=1_000_000)
-    given = parser.parse_args()
-    print_report(run(given.count), show, as_json=given.json)
-
+main = program(run, show)
 
 if __name__ == "__main__":
     main()

@@ -23,7 +23,7 @@ from ...runtime.replica.topology import PROCESSES
 from ..metrics.sample import take_reading
 from ..replicas.child_process import Child
 from .load import frames_load as load
-from .measure.report import command_line, print_report
+from .measure.report import Directory, program
 from .replica import LEDGER_APP
 
 WARM_UP = 200
@@ -60,7 +60,9 @@ def measure(profile: str, place: Path, commands: int, singles: int) -> Figures:
     }
 
 
-def run(commands: int, singles: int, runs: int, place: Path | None) -> dict[str, Any]:
+def run(
+    commands: int = 300_000, singles: int = 3_000, runs: int = 3, place: Directory = None
+) -> dict[str, Any]:
     """By profile: the median of the runs for each figure, and the single values."""
     cores = len(os.sched_getaffinity(0))
     profiles = [name for name in PROFILES if name != DEDICATED or cores >= len(PROCESSES)]
@@ -88,18 +90,7 @@ def show(found: dict[str, Any]) -> None:
     console.print(f"medians of {found['runs']} runs on {found['cores']} cores")
 
 
-def main() -> None:
-    """Measure and print."""
-    parser = command_line(__doc__)
-    parser.add_argument("--commands", type=int, default=300_000)
-    parser.add_argument("--singles", type=int, default=3_000)
-    parser.add_argument("--runs", type=int, default=3)
-    parser.add_argument("--dir", type=Path, default=None)
-    given = parser.parse_args()
-    print_report(
-        run(given.commands, given.singles, given.runs, given.dir), show, as_json=given.json
-    )
-
+main = program(run, show)
 
 if __name__ == "__main__":
     main()

@@ -37,7 +37,7 @@ from ..replicas.child_process import Child
 from ..terminal.progress_bar import progress
 from .load import frames_load as load
 from .measure.recording_cost import cost_of_a_figure_ns, figures_of_a_command
-from .measure.report import command_line, print_report
+from .measure.report import Directory, program
 
 APP = "leftfold.actors.ledger:app"
 LOOPBACK = "127.0.0.1"
@@ -123,7 +123,7 @@ def _cpu_ns(directory: Path) -> int:
     return sum(reading.cpu_ns[name] for name in PROCESSES)
 
 
-def run(pairs: int, commands: int, directory: Path | None = None) -> dict[str, Any]:
+def run(pairs: int = 40, commands: int = 60_000, directory: Directory = None) -> dict[str, Any]:
     """Measure all pairs and summarize them."""
     found: list[tuple[Figures, Figures]] = []
     with (
@@ -243,15 +243,7 @@ def show(found: dict[str, Any]) -> None:
     console.print(f"{parts['figures']} figures for a command, at most {parts['figure_ns']} ns each")
 
 
-def main() -> None:
-    """Measure and print."""
-    parser = command_line(__doc__)
-    parser.add_argument("--pairs", type=int, default=40)
-    parser.add_argument("--commands", type=int, default=60_000)
-    parser.add_argument("--dir", type=Path, help="where to put the replicas' directories")
-    given = parser.parse_args()
-    print_report(run(given.pairs, given.commands, given.dir), show, as_json=given.json)
-
+main = program(run, show)
 
 if __name__ == "__main__":
     main()

@@ -22,7 +22,7 @@ from ...actors.testing import SESSION, Folded
 from ...runtime.protocol import client_frames
 from .load.frames_load import account, opening_cents
 from .measure.memory_use import resident_bytes
-from .measure.report import command_line, print_report
+from .measure.report import program
 
 ENTRY_COMMANDS = 20_000
 HOT_ACCOUNTS = 1_000
@@ -109,7 +109,7 @@ def _timed(work: Callable[[], object]) -> float:
     return time.thread_time() - began_s
 
 
-def run(count: int, runs: int) -> dict[str, Any]:
+def run(count: int = 1_000_000, runs: int = 7) -> dict[str, Any]:
     """Each figure, for both."""
     benches = {kind.__name__: Bench(Folded(_app(kind), strict=False)) for kind in (dict, Table)}
     found: dict[str, dict[str, float]] = {"record_bytes": {}}
@@ -139,15 +139,8 @@ def show(found: dict[str, Any]) -> None:
         print(f"{figure:16}{both['dict']:8.3g}{both['Table']:8.3g}")
 
 
-def main() -> None:
-    """Measure and print."""
-    parser = command_line(__doc__)
-    parser.add_argument("--count", type=int, default=1_000_000)
-    parser.add_argument("--runs", type=int, default=7)
-    given = parser.parse_args()
-    gc.disable()  # As in the logic process.
-    print_report(run(given.count, given.runs), show, as_json=given.json)
-
+main = program(run, show)
 
 if __name__ == "__main__":
+    gc.disable()  # As in the logic process.
     main()

@@ -9,17 +9,16 @@ another one is started at once, as a service manager would. No threshold decides
 LEFTFOLD_FIGURES names a directory, the figures are also written to recovery.json there.
 """
 
-import argparse
 import contextlib
 import json
 import os
 import signal
 import socket
-import sys
 import tempfile
 import time
-from collections.abc import Generator, Sequence
+from collections.abc import Generator
 from pathlib import Path
+from typing import Annotated, Any
 
 from rich.console import Console
 from rich.table import Table
@@ -31,6 +30,7 @@ from ...runtime.protocol import client_frames as frames
 from ...runtime.replica.topology import PROCESSES
 from ...runtime.supervisor.supervisor import read_status
 from ..replicas.child_process import Child
+from .measure.report import Flag, program
 
 APP = "leftfold.actors.ledger:app"
 WINDOW = 2048
@@ -128,27 +128,25 @@ def measure(directory: Path, commands: int) -> dict[str, float]:
     return seconds
 
 
-def show(seconds: dict[str, float], commands: int) -> None:
+def run(commands: Annotated[int, Flag("how long the log is")] = 1_000_000) -> dict[str, Any]:
+    """Seconds from each process's death to the first answer."""
+    with tempfile.TemporaryDirectory() as place:
+        found = {"commands": commands, "seconds": measure(Path(place) / "replica", commands)}
+    if folder := os.environ.get("LEFTFOLD_FIGURES"):
+        Path(folder, "recovery.json").write_text(json.dumps(found, indent=2) + "\n")
+    return found
+
+
+def show(found: dict[str, Any]) -> None:
     """Print the table."""
-    table = Table("killed", "to the first answer", title=f"{commands:,} commands in the log")
-    for victim, duration in seconds.items():
+    title = f"{found['commands']:,} commands in the log"
+    table = Table("killed", "to the first answer", title=title)
+    for victim, duration in found["seconds"].items():
         table.add_row(victim, f"{duration:.2f} s")
     Console().print(table)
 
 
-def main(arguments: Sequence[str] | None = None) -> int:
-    """Measure and print."""
-    parser = argparse.ArgumentParser(prog="python -m leftfold.tools.benchmarks.recovery")
-    parser.add_argument("--commands", type=int, default=1_000_000, help="how long the log is")
-    commands: int = parser.parse_args(arguments).commands
-    with tempfile.TemporaryDirectory() as place:
-        seconds = measure(Path(place) / "replica", commands)
-    show(seconds, commands)
-    if figures := os.environ.get("LEFTFOLD_FIGURES"):
-        record = {"commands": commands, "seconds": seconds}
-        Path(figures, "recovery.json").write_text(json.dumps(record, indent=2) + "\n")
-    return 0
-
+main = program(run, show)
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

@@ -21,7 +21,6 @@ Clients and servers share the machine's cores.
 import contextlib
 import os
 import statistics
-import sys
 import tempfile
 from collections.abc import Callable, Generator
 from pathlib import Path
@@ -38,7 +37,7 @@ from ..terminal.progress_bar import progress
 from .load import frames_load as load
 from .load.closed_loop import run_closed_loop
 from .load.resp_load import connect_resp
-from .measure.report import command_line, machine, print_report
+from .measure.report import Directory, machine, program
 from .replica import LEDGER_APP, python_client, sync_alone
 from .rivals.redis_server import LOOPBACK, Benchmark, benchmark, missing, synced_server
 
@@ -155,7 +154,7 @@ def _of_resp(name: str, port: int, sizes: Sizes) -> Figures:
     }
 
 
-def run(sizes: Sizes, runs: int, directory: Path | None = None) -> dict[str, Any]:
+def run(sizes: Sizes, runs: int = 5, directory: Directory = None) -> dict[str, Any]:
     """All figures of all runs. Raises OperatorError if Redis is not installed."""
     if sentence := missing():
         raise OperatorError(f"{sentence}.")
@@ -209,22 +208,7 @@ def _whole(value: float) -> str:
     return f"{value:,.0f}"
 
 
-def main() -> None:
-    """Measure and print."""
-    parser = command_line(__doc__)
-    parser.add_argument("--commands", type=int, default=2_000_000)
-    parser.add_argument("--singles", type=int, default=100_000)
-    parser.add_argument("--clients", type=int, default=CLIENTS)
-    parser.add_argument("--runs", type=int, default=5)
-    parser.add_argument("--dir", type=Path, help="on which disk")
-    given = parser.parse_args()
-    sizes = Sizes(given.commands, given.singles, given.clients)
-    try:
-        found = run(sizes, given.runs, given.dir)
-    except OperatorError as error:
-        sys.exit(str(error))
-    print_report(found, show, as_json=given.json)
-
+main = program(run, show)
 
 if __name__ == "__main__":
     main()

@@ -19,7 +19,7 @@ import tempfile
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any
+from typing import Annotated, Any
 
 from rich.console import Console
 from rich.table import Table
@@ -31,7 +31,7 @@ from ..orders import send_orders as traffic
 from ..orders.order_flow import read_pitch, to_command
 from ..replicas.child_process import Child
 from .load import frames_load as load
-from .measure.report import command_line, machine, print_report
+from .measure.report import Directory, Flag, machine, program
 
 LEDGER_APP = "leftfold.actors.ledger:app"
 EXCHANGE_APP = "leftfold.actors.exchange:app"
@@ -118,7 +118,12 @@ def sync_alone(place: Path) -> Figures:
     }
 
 
-def run(commands: int, runs: int, file: Path | None, place: Path | None) -> dict[str, Any]:
+def run(
+    commands: int = 1_000_000,
+    runs: int = 3,
+    file: Annotated[Path | None, Flag("a PITCH file of real orders")] = None,
+    place: Directory = None,
+) -> dict[str, Any]:
     """All figures: the median of the runs for each, and the single values."""
     measured: dict[str, list[float]] = {}
     for _ in range(runs):
@@ -177,16 +182,7 @@ def show(found: dict[str, Any]) -> None:
     Console().print(table)
 
 
-def main() -> None:
-    """Measure and print."""
-    parser = command_line(__doc__)
-    parser.add_argument("--commands", type=int, default=1_000_000)
-    parser.add_argument("--runs", type=int, default=3)
-    parser.add_argument("--file", type=Path, help="a PITCH file of real orders")
-    parser.add_argument("--dir", type=Path, help="where to put the replicas' directories")
-    given = parser.parse_args()
-    print_report(run(given.commands, given.runs, given.file, given.dir), show, as_json=given.json)
-
+main = program(run, show)
 
 if __name__ == "__main__":
     main()

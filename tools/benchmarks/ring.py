@@ -18,8 +18,6 @@ In the same runs: C processes through a ring, and the Disruptor between Java thr
 tools/benchmarks/measure/ring_latency.py.
 """
 
-import argparse
-import json
 import multiprocessing
 import os
 import statistics
@@ -45,6 +43,7 @@ from ...shm import (
 )
 from ..terminal.console import stdout_console
 from ..terminal.progress_bar import Advance
+from .measure.report import program
 from .rivals import iceoryx, ring_native
 
 MESSAGE = struct.Struct("<IHHQ16x")
@@ -289,9 +288,10 @@ def systems() -> dict[str, tuple[Callable[[int], float], int]]:
 
 
 def run(
-    messages: int,
-    runs: int,
+    messages: int = MESSAGES,
+    runs: int = 3,
     native_messages: int = NATIVE_MESSAGES,
+    *,
     done: Advance = lambda at: None,
 ) -> dict[str, Any]:
     """Measure every system `runs` times: messages per second, and how much faster the ring is.
@@ -356,20 +356,7 @@ def show(found: dict[str, Any]) -> None:
         console.print(f"not measured: {name}: {reason}")
 
 
-def main() -> None:
-    """Run from the command line."""
-    parser = argparse.ArgumentParser(description=(__doc__ or "").partition("\n\n")[0])
-    parser.add_argument("--messages", type=int, default=MESSAGES)
-    parser.add_argument("--native-messages", type=int, default=NATIVE_MESSAGES)
-    parser.add_argument("--runs", type=int, default=3)
-    parser.add_argument("--json", action="store_true", help="print the figures as JSON")
-    arguments = parser.parse_args()
-    found = run(arguments.messages, arguments.runs, arguments.native_messages)
-    if arguments.json:
-        print(json.dumps(found, indent=2))
-    else:
-        show(found)
-
+main = program(run, show)
 
 if __name__ == "__main__":
     main()

@@ -21,7 +21,7 @@ import time
 from collections.abc import Callable, Iterator
 from functools import partial
 from random import Random
-from typing import Any
+from typing import Annotated, Any
 
 from attrs import asdict
 from rich.console import Console
@@ -33,7 +33,7 @@ from ...actors.machine.machine import Machine
 from ...actors.table import Table as StateTable
 from ...runtime.protocol.snapshot_file import Encoder
 from .measure.fork_cost import HEADER, MIB, measure_fork
-from .measure.report import command_line, machine, print_report
+from .measure.report import Flag, machine, program
 from .measure.snapshot_pauses import KINDS, Keyed, measure_pauses
 from .rivals.redis_bgsave import RedisAbsent, measure_bgsave
 
@@ -121,7 +121,11 @@ def file_bytes(chunks: list[bytes], level: int) -> int:
     return size + len(encoder.end())
 
 
-def run(count: int, runs: int, with_forks: bool) -> dict[str, Any]:
+def run(
+    count: Annotated[int, Flag(name="--accounts")] = 1_000_000,
+    runs: int = 3,
+    with_forks: Annotated[bool, Flag("measure forked children as well", "--fork")] = False,
+) -> dict[str, Any]:
     """All figures, by shape."""
     shapes: dict[str, Any] = {}
     redis = "measured"
@@ -213,15 +217,7 @@ def _shown(name: str, value: float) -> str:
     return f"{value:.2f} s" if name.endswith("_s") else f"{value / MIB:.1f} MiB"
 
 
-def main() -> None:
-    """Measure and print."""
-    parser = command_line(__doc__)
-    parser.add_argument("--accounts", type=int, default=1_000_000)
-    parser.add_argument("--runs", type=int, default=3)
-    parser.add_argument("--fork", action="store_true", help="measure forked children as well")
-    given = parser.parse_args()
-    print_report(run(given.accounts, given.runs, given.fork), show, as_json=given.json)
-
+main = program(run, show)
 
 if __name__ == "__main__":
     main()

@@ -17,7 +17,7 @@ from typing import Any
 from ...actors.ledger import Deposit
 from ...runtime.client import BlockingClient
 from ..replicas.child_process import Child
-from .measure.report import command_line, machine, print_report
+from .measure.report import machine, program
 from .replica import LEDGER_APP
 
 
@@ -35,7 +35,7 @@ def measure(port: int, clients: int, threads: int, commands: int) -> float:
         return threads * commands / (time.perf_counter() - began_s)
 
 
-def run(threads: int, commands: int, runs: int) -> dict[str, Any]:
+def run(threads: int = 8, commands: int = 500, runs: int = 5) -> dict[str, Any]:
     """The rates of each run."""
     rates: dict[str, list[float]] = {"shared": [], "own": []}
     with tempfile.TemporaryDirectory(prefix="leftfold-bench-") as place:
@@ -58,15 +58,7 @@ def show(found: dict[str, Any]) -> None:
     )
 
 
-def main() -> None:
-    """Measure and print."""
-    parser = command_line(__doc__)
-    parser.add_argument("--threads", type=int, default=8)
-    parser.add_argument("--commands", type=int, default=500)
-    parser.add_argument("--runs", type=int, default=5)
-    given = parser.parse_args()
-    print_report(run(given.threads, given.commands, given.runs), show, as_json=given.json)
-
+main = program(run, show)
 
 if __name__ == "__main__":
     main()

@@ -119,7 +119,7 @@ def ring(
         Print the figures as JSON.
     """
     with progress("throughput", runs, "runs") as done:
-        found = bench_ring.run(messages, runs, native_messages, done)
+        found = bench_ring.run(messages, runs, native_messages, done=done)
     systems = ring_latency.systems()
     curves: list[Curve] = []
     with progress("latency", len(systems), "systems") as done:

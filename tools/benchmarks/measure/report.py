@@ -1,22 +1,96 @@
-"""What all benchmarks share: their options, and the output as a table or, with --json, as an
-object.
-"""
+"""What all benchmarks share: a command line derived from `run`, and output as a table or as JSON."""
 
 import argparse
+import inspect
 import json
 import os
 import platform
-from collections.abc import Callable
-from typing import Any
+import sys
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Annotated, Any, get_args, get_origin
+
+import attrs
+
+from ....runtime.errors import OperatorError
+
+Show = Callable[[dict[str, Any]], None]
 
 
-def command_line(text: str | None) -> argparse.ArgumentParser:
-    """A parser with --json, described by the first paragraph of this text, which is the program's
-    docstring.
+@attrs.frozen
+class Flag:
+    """Describes a parameter's flag, as in `Annotated[int, Flag("how many")]`."""
+
+    help: str = ""
+    name: str = ""
+    """Default: the parameter's name, with dashes."""
+    choices: Sequence[str] | None = None
+
+
+Directory = Annotated[Path | None, Flag("a directory on the disk to measure", "--dir")]
+
+
+def program(run: Callable[..., dict[str, Any]], show: Show) -> Callable[..., None]:
+    """Make a benchmark's `main`, which calls `run` and prints the result with `show` or as JSON.
+
+    Each parameter of `run` that is not keyword-only becomes a flag with its type and default. A
+    parameter whose type is an attrs class becomes one flag per field.
     """
-    parser = argparse.ArgumentParser(description=(text or "").partition("\n\n")[0])
-    parser.add_argument("--json", action="store_true", help="print the figures as a JSON object")
+
+    def main(arguments: Sequence[str] | None = None) -> None:
+        parser = command_line(run.__globals__["__doc__"])
+        call = _add_flags(parser, run)
+        options = parser.parse_args(arguments)
+        try:
+            result = call(options)
+        except OperatorError as error:
+            sys.exit(str(error))
+        print_report(result, show, as_json=options.json)
+
+    return main
+
+
+def command_line(docstring: str | None) -> argparse.ArgumentParser:
+    """A parser with --json, described by the first paragraph of the program's docstring."""
+    parser = argparse.ArgumentParser(description=(docstring or "").partition("\n\n")[0])
+    parser.add_argument("--json", action="store_true", help="print the results as a JSON object")
     return parser
+
+
+def _add_flags(
+    parser: argparse.ArgumentParser, function: Callable[..., Any]
+) -> Callable[[argparse.Namespace], Any]:
+    """Add the function's flags. Returns what calls the function with their parsed values."""
+    nested: dict[str, Callable[[argparse.Namespace], Any]] = {}
+    plain: list[str] = []
+    for name, parameter in inspect.signature(function).parameters.items():
+        if attrs.has(parameter.annotation):
+            nested[name] = _add_flags(parser, parameter.annotation)
+        elif parameter.kind is not parameter.KEYWORD_ONLY:
+            _add_flag(parser, parameter)
+            plain.append(name)
+    return lambda options: function(
+        **{name: getattr(options, name) for name in plain if hasattr(options, name)},
+        **{name: build(options) for name, build in nested.items()},
+    )
+
+
+def _add_flag(parser: argparse.ArgumentParser, parameter: inspect.Parameter) -> None:
+    kind, flag = parameter.annotation, Flag()
+    if get_origin(kind) is Annotated:
+        kind, flag = get_args(kind)
+    name = flag.name or f"--{parameter.name.replace('_', '-')}"
+    # An absent flag is left out of the call, so the default is the signature's alone.
+    how: dict[str, Any] = {"dest": parameter.name, "default": argparse.SUPPRESS}
+    if kind is bool:
+        how["action"] = "store_true"
+    else:
+        how |= {"type": (*get_args(kind), kind)[0], "choices": flag.choices}
+        how["metavar"] = None if flag.choices else name.removeprefix("--").upper()
+    if get_origin(kind) is Sequence:
+        how |= {"nargs": "+", "action": "extend"}
+    default = f"(default: {parameter.default})" if parameter.default else ""
+    parser.add_argument(name, help=f"{flag.help} {default}", **how)
 
 
 def machine() -> dict[str, Any]:
@@ -29,9 +103,7 @@ def machine() -> dict[str, Any]:
     }
 
 
-def print_report(
-    found: dict[str, Any], show: Callable[[dict[str, Any]], None], *, as_json: bool
-) -> None:
+def print_report(found: dict[str, Any], show: Show, *, as_json: bool) -> None:
     """Print the figures, by `show` or as JSON."""
     if as_json:
         print(json.dumps(found))
