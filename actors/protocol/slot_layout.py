@@ -35,6 +35,8 @@ class SlotType(IntEnum):
     REFUSED = 22
     ERROR = 23
     PONG = 24
+    # Between the processes of a replica. runtime/protocol/slots.h defines these and the later ones;
+    # they are here only because `leftfold.actors.testing` has released them. Add none.
     ENTRY = 32
     HARD_STATE = 33
     PERSISTED = 34
@@ -54,7 +56,8 @@ class SlotType(IntEnum):
     DISCARD = 48
     BUILD = 49
     CONTROL = 50
-    ROOM = 51
+    DISK_SPACE = 51
+    ROOM = DISK_SPACE
     SNAPSHOT_BEGUN = 52
     SNAPSHOT_ENDED = 53
     PEERS = 54

@@ -32,6 +32,7 @@ from typing import Any
 from attrs import define, field
 
 from ...actors.protocol.slot_layout import COMMAND, SlotType, Status
+from .._native import lib
 from ..protocol import client_frames as frames
 from ..protocol.client_frames import END_OF_INDEX, KEY_BYTES_MAX, Position
 from .errors import BadRequest, DiskFull, OutOfOrder, SessionExpired, WrongCluster, failure
@@ -40,7 +41,8 @@ from .request import Request, Settle
 from .session_resume import PROBE, Resumption
 from .subscriptions import Subscription, Subscriptions
 
-NOT_LEADER, NOT_READY, DISK_FULL, DRAINING = 1, 2, 3, 4
+NOT_LEADER, NOT_READY = lib.REFUSED_NOT_LEADER, lib.REFUSED_NOT_READY
+DISK_FULL, DRAINING = lib.REFUSED_DISK_FULL, lib.REFUSED_DRAINING
 """Reasons of REFUSED."""
 
 WHY = {

@@ -71,6 +71,14 @@ enum wire_type {
     WIRE_SETTLED = 69
 };
 
+/* Why a request is refused: the low byte of a REFUSED slot's tag. */
+enum refusal_reason {
+    REFUSED_NOT_LEADER = 1,
+    REFUSED_NOT_READY = 2,
+    REFUSED_DISK_FULL = 3,
+    REFUSED_DRAINING = 4
+};
+
 /* The kinds of log entries; EntryKind in actors/protocol/slot_layout.py says what each does to the state. */
 enum entry_kind {
     ENTRY_COMMANDS = 0,

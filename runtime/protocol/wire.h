@@ -102,7 +102,7 @@ struct wire_refusal {
     uint64_t refused_bytes_max;
     const uint8_t *text;       /* in: the hint, UTF-8, at most 1024 bytes */
     uint64_t text_bytes;
-    uint64_t reason;           /* in: 1 not leader, 2 not ready, 3 disk full, 4 draining */
+    uint64_t reason;           /* in: an enum refusal_reason */
     uint64_t consumed_bytes;   /* out */
     uint64_t refused_bytes;
     uint64_t refused_count;

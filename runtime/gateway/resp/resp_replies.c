@@ -13,7 +13,6 @@ enum {
     STATUS_WINDOW = 8,
     STATUS_NO_SUCH_ACTOR = 10
 };
-enum { REFUSED_NOT_LEADER = 1, REFUSED_NOT_READY = 2, REFUSED_DISK_FULL = 3, REFUSED_STOPPING = 4 };
 
 /* Remove the first commands from the part. */
 static void drop(struct resp_part *part, uint64_t commands)
@@ -74,13 +73,13 @@ static void refuse_part(struct gateway *gateway, struct connection *connection,
         [REFUSED_NOT_LEADER] = "READONLY this replica does not lead; the leader is",
         [REFUSED_NOT_READY] = "LOADING",
         [REFUSED_DISK_FULL] = "MISCONF",
-        [REFUSED_STOPPING] = "ERR this replica is stopping",
+        [REFUSED_DRAINING] = "ERR this replica is stopping",
     };
     struct resp_client *client = connection->client;
     uint16_t reason = wire_u16(slot + 6) & 0xff;
     const uint8_t *why = slot + WIRE_REFUSED_BYTES;
     uint32_t length = wire_length(slot) - WIRE_REFUSED_BYTES;
-    client->close_after_reply |= reason == REFUSED_STOPPING;
+    client->close_after_reply |= reason == REFUSED_DRAINING;
     if (part->kind == RESP_STATUS) {
         resp_answer_status(gateway, connection, part, reason == REFUSED_DISK_FULL, why, length, NULL,
                            0);
@@ -93,7 +92,7 @@ static void refuse_part(struct gateway *gateway, struct connection *connection,
     if (reason == REFUSED_NOT_READY && length == 0)
         why = (const uint8_t *)"this replica is not ready", length = 25;
     resp_fail_part(gateway, connection, part,
-                   reason <= REFUSED_STOPPING && CODES[reason] ? CODES[reason] : "ERR refused", why,
+                   reason <= REFUSED_DRAINING && CODES[reason] ? CODES[reason] : "ERR refused", why,
                    length);
 }
 

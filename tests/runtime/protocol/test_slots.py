@@ -2,7 +2,8 @@
 
 import pytest
 
-from leftfold.actors.protocol.slot_layout import SlotType
+from leftfold.actors.protocol.slot_layout import EntryKind, SlotType
+from leftfold.runtime._native import ffi
 from leftfold.runtime.logic.process import pieces
 from leftfold.runtime.protocol import slots
 
@@ -147,10 +148,17 @@ def test_who_the_peers_are_and_how_their_links_stand_read_back_as_written() -> N
         )
 
 
-def test_each_type_has_one_number_in_every_list() -> None:
-    """The list that actors and clients see and the one here agree."""
-    named = {name: value for name, value in vars(slots).items() if name in SlotType.__members__}
+def _enum(name: str, prefix: str) -> dict[str, int]:
+    members = ffi.typeof(f"enum {name}").relements
+    return {member.removeprefix(prefix): value for member, value in members.items()}
 
-    assert len(named) > 20
-    assert {name: SlotType[name].value for name in named} == named
-    assert len(set(SlotType)) == len(SlotType.__members__)
+
+def test_python_and_c_agree_on_slot_types_and_entry_kinds() -> None:
+    """actors/ cannot import runtime/, so it repeats what clients and the machine need."""
+    types, kinds = _enum("wire_type", "WIRE_"), _enum("entry_kind", "ENTRY_")
+    client_types = {name: value for name, value in types.items() if value < types["ENTRY"]}
+
+    assert {one.name: one.value for one in SlotType if one < SlotType.ENTRY} == client_types
+    assert {one.name: one.value for one in SlotType}.items() <= types.items()
+    assert len(set(types.values())) == len(types)
+    assert {one.name: one.value for one in EntryKind} == kinds
