@@ -27,7 +27,10 @@ def codec_for(cls: type) -> _native.MessageCodec | None:
     """The codec for the messages of this class; None: msgspec must read and write them."""
     if cls is NoneType or not is_bare(cls):
         return None
-    hints = get_type_hints(cls, include_extras=True)
+    return _codec(cls, get_type_hints(cls, include_extras=True))
+
+
+def _codec(cls: type, hints: dict[str, Any]) -> _native.MessageCodec | None:
     holds = {field.name: _described(field, hints[field.name]) for field in attrs.fields(cls)}
     if not 0 < len(holds) <= FIELDS_MAX or not all(holds.values()):
         return None
@@ -47,7 +50,8 @@ def row_codec(cls: type) -> _native.MessageCodec | None:
     try:
         hints = get_type_hints(cls, include_extras=True)
         is_flat = all(kinds_of(hints[field.name]) for field in attrs.fields(cls))
-        return codec_for(cls) if is_flat and not hasattr(cls, "__del__") else None
+        is_row = is_flat and is_bare(cls) and not hasattr(cls, "__del__")
+        return _codec(cls, hints) if is_row else None
     except Exception:  # noqa: BLE001 (such as a type that is not defined yet; rows are optional)
         return None
 
