@@ -18,7 +18,7 @@ from collections.abc import Iterable
 from attrs import define, field
 
 from ..errors import OperatorError
-from ..replica.host_address import address_text
+from ..replica.host_address import address_text, parse_address
 
 Address = tuple[str, int]
 
@@ -35,20 +35,10 @@ ADDRESSES_MAX = 64
 def parse(addresses: "str | Iterable[str | Address]") -> tuple[Address, ...]:
     """`"127.0.0.1:7700,127.0.0.2:7700"`, or a list of such addresses or of (host, port)."""
     listed = addresses.split(",") if isinstance(addresses, str) else list(addresses)
-    found = tuple(dict.fromkeys(_parse_one(one) for one in listed))
+    found = tuple(dict.fromkeys(parse_address(one) for one in listed))
     if not found or len(found) > ADDRESSES_MAX:
         raise OperatorError(f"A client needs from 1 to {ADDRESSES_MAX} addresses; give host:port.")
     return found
-
-
-def _parse_one(text: "str | Address") -> Address:
-    host, _, port = (
-        text.strip().rpartition(":") if isinstance(text, str) else (text[0], "", str(text[1]))
-    )
-    host = host.removeprefix("[").removesuffix("]")
-    if not host or not port.isdecimal() or not 0 < int(port) < 65536:
-        raise OperatorError(f"{text!r} is no address: write host:port, as in 127.0.0.1:7700.")
-    return host, int(port)
 
 
 @define
@@ -138,7 +128,7 @@ class Addresses:
         self.why[address] = f"not the leader{'; it names ' + hint if hint else ''}"
         self._go_on(address)
         try:
-            hinted = _parse_one(hint) if hint else None
+            hinted = parse_address(hint) if hint else None
         except OperatorError:
             hinted = None
         if hinted is not None and hinted != address and hinted not in self._banned:

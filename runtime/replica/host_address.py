@@ -17,15 +17,33 @@ NAME = re.compile(
 """A host name. Its last part is no number, so a mistyped IP address is none."""
 
 
+def parse_address(address: str | tuple[str, int]) -> tuple[str, int]:
+    """Return the host and the port to connect to. Raises OperatorError."""
+    host, port = _split(address if isinstance(address, str) else f"{address[0]}:{address[1]}")
+    if not host or not port:
+        raise OperatorError(
+            f"{address!r} is not a valid address: write host:port, as in 127.0.0.1:7700."
+        )
+    return host, port
+
+
 def host_and_port(address: str) -> tuple[str, int]:
-    """Return the host and the port of an address. Raises OperatorError."""
-    host, port = host_of(address), address.rpartition(":")[2]
-    valid = is_numeric(host) or NAME.fullmatch(host) is not None
-    if not valid or not port.isdecimal() or not 0 <= int(port) <= 65535:
+    """Like `parse_address`, for an address that a replica listens on: the host must be an IP address
+    or a DNS name, and the port may be 0.
+    """
+    host, port = _split(address)
+    if port is None or not (is_numeric(host) or NAME.fullmatch(host)):
         raise OperatorError(
             f"{address!r} is no address of a replica: write a host and a port, as in 10.0.0.2:7800 or bank-2:7800."
         )
-    return host, int(port)
+    return host, port
+
+
+def _split(address: str) -> tuple[str, int | None]:
+    """Return the host without brackets, and the port if it is valid."""
+    host, _, port = address.strip().rpartition(":")
+    is_port = port.isdecimal() and int(port) <= 65535
+    return host.removeprefix("[").removesuffix("]"), int(port) if is_port else None
 
 
 def is_numeric(host: str) -> bool:

@@ -8,9 +8,8 @@ from cyclopts import Parameter
 from ...runtime.client.credentials import Credentials
 from ...runtime.errors import OperatorError
 from ...runtime.replica.config import ReplicaConfig
-from ...runtime.replica.host_address import host_and_port
+from ...runtime.replica.host_address import host_and_port, parse_address
 from ...runtime.replica.identity import IDENTITY_NAME
-from ..replicas.admin_client import parse_address
 from ..replicas.find_leader import find_leader
 from ..replicas.replica_tokens import read_tokens
 from ..terminal.option_ranges import Pid, Port, ReplicaId

@@ -17,7 +17,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
-from attrs import define, field, frozen
+from attrs import Factory, define, field, frozen
 from cyclopts import Parameter
 
 from ...runtime.errors import OperatorError
@@ -40,11 +40,10 @@ from ..replicas.status_file import DEFAULT_DIRECTORY
 from ..terminal.background_output import BackgroundOutput
 from ..terminal.log_lines import ERROR, INFO, NOTICE, WARNING, LogLines, time_text
 from ..terminal.option_ranges import DAY_S, Pid, Port, ReplicaId, Seconds, between
+from ..terminal.progress_bar import Bar
 from .run_membership import found_cluster, is_member, join_cluster, parse_members
 
 if TYPE_CHECKING:
-    from rich.progress import Progress, TaskID
-
     from ..replicas.sidecar import Sidecar
     from ..terminal.console import PlainConsole
 
@@ -380,8 +379,7 @@ class Display:
     stdout: LogLines = field(factory=lambda: LogLines.to(sys.stdout))
     at_s: float = field(default=0.0, init=False)
     """The time of the event that is shown."""
-    progress: "Progress | None" = field(default=None, init=False)
-    task: "TaskID | None" = field(default=None, init=False)
+    bar: Bar = field(default=Factory(lambda self: Bar(self.errors), takes_self=True), init=False)
     shown: str = field(default="", init=False)
     """What the progress bar shows the progress of."""
     recovery_began_s: float | None = field(default=None, init=False)
@@ -401,7 +399,7 @@ class Display:
         if event in PROGRESS:
             self._progress(event, facts)
             return
-        self.end_progress()
+        self.bar.remove()
         match event:
             case "starting":
                 self.recovery_began_s = None
@@ -441,12 +439,6 @@ class Display:
                 self._say(f"leftfold: {facts['error']}", ERROR)
             case _:
                 self._say(f"{event} {json_module.dumps(facts, default=str)}")
-
-    def end_progress(self) -> None:
-        """Take the progress bar away."""
-        if self.progress is not None:
-            self.progress.stop()
-            self.progress = None
 
     def _say(self, sentence: str, level: int = INFO) -> None:
         if self.errors is None or not self.errors.is_terminal:
@@ -514,19 +506,7 @@ class Display:
                 self.last_plain_s, self.shown = now_s, event
                 self._say(kind.sentence(done, of, rate, left_s))
             return
-        if self.progress is None or self.shown != event:
-            from rich.progress import BarColumn, Progress, TextColumn
-
-            self.end_progress()
+        if self.shown != event:
             self.shown = event
-            self.progress = Progress(
-                TextColumn("{task.fields[sentence]}"),
-                BarColumn(),
-                console=self.errors,
-                transient=True,
-            )
-            self.task = self.progress.add_task(kind.word, total=of or None, sentence="")
-            self.progress.start()
-        assert self.task is not None
-        sentence = kind.sentence(done, of, rate, left_s)
-        self.progress.update(self.task, completed=done, total=of or None, sentence=sentence)
+            self.bar.remove()
+        self.bar.show(kind.sentence(done, of, rate, left_s), done, of)

@@ -110,7 +110,7 @@ def join_cluster(
     which members serve clients. Raises OperatorError."""
     # A client, which other starts do not need.
     from ...runtime.client.credentials import Credentials
-    from ..replicas.admin_client import parse_address
+    from ...runtime.replica.host_address import parse_address
     from ..replicas.find_leader import ask, find_leader
     from .members import wait_settled
 

@@ -12,7 +12,8 @@ import msgspec
 from cyclopts import Parameter
 
 from ...runtime.errors import OperatorError
-from ..replicas.admin_client import AdminClient, address_of, parse_address
+from ...runtime.replica.host_address import parse_address
+from ..replicas.admin_client import AdminClient, address_of
 from ..replicas.snapshot_request import take_snapshot
 from ..replicas.status_file import DEFAULT_DIRECTORY
 

@@ -22,13 +22,14 @@ from ...actors.schema.routes import ActorType, Key, encode_key
 from ...runtime.errors import OperatorError
 from ...runtime.logic.load_app import load_app
 from ...runtime.protocol import client_frames as frames
+from ...runtime.replica.host_address import parse_address
 from ...runtime.replica.identity import load_identity
 from ..history.builds import builds_of
 from ..history.decoding import Line
 from ..history.fold import check_index, fold, restart_in_environment_of
 from ..history.log_position import parse_position
 from ..history.log_reader import open_history
-from ..replicas.admin_client import Address, AdminClient, address_of, parse_address
+from ..replicas.admin_client import Address, AdminClient, address_of
 from ..replicas.status_file import DEFAULT_DIRECTORY
 
 KEYS_COMPARED_MAX = 100_000

@@ -23,10 +23,11 @@ from ...runtime.gateway.tls_renewal import announcement
 from ...runtime.logic.quarantine_reports import sentences
 from ...runtime.protocol.slots import CONTROL_MEMBERS, CONTROL_STATUS
 from ...runtime.replica.config import KIB, MIB, TransportLimits
+from ...runtime.replica.host_address import parse_address
 from ...runtime.replica.topology import RINGS
 from ...runtime.supervisor.supervisor import read_status
 from ...shm import HistogramSnapshot
-from ..replicas.admin_client import AdminClient, address_of, parse_address
+from ..replicas.admin_client import AdminClient, address_of
 from ..replicas.health import health_of
 from ..replicas.status_file import DEFAULT_DIRECTORY, FINAL_STATES, Sample, is_leftfold, take_sample
 from ..replicas.system_client import overview_facts, overview_lines

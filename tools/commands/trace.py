@@ -21,13 +21,13 @@ from ...actors.protocol.slot_layout import COMMAND, EntryKind, SlotType
 from ...runtime.errors import OperatorError
 from ...runtime.metrics.entry_times import FOLLOWED, took_ns, words_name_of
 from ...runtime.protocol.slots import EntryHeader, slots_of
-from ...shm import Counters, ShmError
 from ..history.decoding import Line, decoders_of, lines_of
 from ..history.fold_worker import commands
 from ..history.log_reader import History, open_history
 from ..history.outputs import command_text, output_text
 from ..metrics.hops import Trails, by_duration, hops_of, read_trails, waterfall
 from ..metrics.tables import format_ns
+from ..replicas.status_file import read_counters
 from ..terminal.console import stdout_console
 from ..terminal.option_ranges import REQUEST_MAX, between
 
@@ -161,10 +161,10 @@ def find(
 
 def timings(directory: Path, index: int) -> dict[str, int]:
     """How long the entry took since it was sequenced, if the replica's figures still say so."""
-    try:
-        words = Counters.read(directory / "counters")["consensus"].words
-    except (OSError, ShmError, KeyError):
+    consensus = read_counters(directory).get("consensus")
+    if consensus is None:
         return {}
+    words = consensus.words
     found = {
         name.removesuffix("_ns"): took_ns(words[words_name_of(name)], index)
         for name in FOLLOWED

@@ -117,11 +117,6 @@ def new_machine(
     return machine
 
 
-def entries_to(history: History, index: int, ordinal: int | None) -> Iterator[Entry]:
-    """The entries up to a position; the last one is cut behind the ordinal."""
-    return entries_between(history, 1, index, ordinal)
-
-
 def entries_between(
     history: History, first: int, index: int, ordinal: int | None = None
 ) -> Iterator[Entry]:

@@ -16,8 +16,8 @@ from ...runtime.metrics.recording import DOORBELL
 from ...runtime.replica.config import TransportLimits
 from ...runtime.replica.topology import CONSENSUS, GATEWAY, JOURNAL, LOGIC, PROCESSES, RINGS
 from ...runtime.supervisor.supervisor import read_status
-from ...shm import Counters, HistogramSnapshot, ShmError, Snapshot
-from ..replicas.status_file import FINAL_STATES, is_leftfold
+from ...shm import HistogramSnapshot, Snapshot
+from ..replicas.status_file import FINAL_STATES, is_leftfold, read_counters
 
 PERCENTS = (("p50", 50.0), ("p90", 90.0), ("p99", 99.0), ("p999", 99.9))
 NO_FIGURES = HistogramSnapshot(0, 0, 0, ())
@@ -90,10 +90,7 @@ class Reading:
 def take_reading(directory: Path) -> Reading:
     """Read everything now. Raises OperatorError if there is no replica."""
     status = read_status(directory)
-    try:
-        roles = Counters.read(directory / "counters")
-    except (OSError, ShmError):
-        roles = {}
+    roles = read_counters(directory)
     cpu_ns = {
         name: spent for name, pid in status["pids"].items() if (spent := cpu_of(pid)) is not None
     }

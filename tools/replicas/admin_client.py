@@ -39,14 +39,6 @@ REFUSALS = {
 Address = tuple[str, int]
 
 
-def parse_address(text: str) -> Address:
-    """The address HOST:PORT. Raises OperatorError."""
-    host, colon, port = text.rpartition(":")
-    if not colon or not host or not port.isdecimal() or not 0 < int(port) < 1 << 16:
-        raise OperatorError(f"{text!r} is not an address: write HOST:PORT, as in 127.0.0.1:7700.")
-    return host.strip("[]"), int(port)
-
-
 def address_of(directory: Path) -> Address | None:
     """Where the replica of a directory serves clients now; None if it does not run."""
     try:

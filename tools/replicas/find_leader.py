@@ -8,7 +8,8 @@ from typing import Any
 from ...runtime.client.credentials import Credentials
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.slots import CONTROL_MEMBERS
-from .admin_client import Address, AdminClient, parse_address
+from ...runtime.replica.host_address import parse_address
+from .admin_client import Address, AdminClient
 from .local_cluster import Layout
 
 LEADER_S = 10.0
@@ -30,19 +31,6 @@ def ask(
     with AdminClient(where, ANSWER_S, credentials or Credentials.from_environment()) as client:
         found: dict[str, Any] = json.loads(client.control(control, json.dumps(body).encode()).body)
     return found
-
-
-def members_of(where: list[Address]) -> dict[str, Any]:
-    """What the first replica that answers says about the members. Raises OperatorError if none
-    does.
-    """
-    failure = OperatorError("No address of a replica was given: use --address.")
-    for address in where:
-        try:
-            return ask(address, CONTROL_MEMBERS)
-        except OperatorError as error:
-            failure = error
-    raise failure
 
 
 def find_leader(

@@ -33,9 +33,8 @@ from ...runtime.gateway.listeners import require_address
 from ...runtime.replica.host_address import host_and_port
 from ...runtime.replica.identity import member_identity, open_identity
 from ...runtime.supervisor.supervisor import read_status
-from ...shm import Counters, ShmError
 from .replica_tokens import environment_without_token
-from .status_file import is_leftfold
+from .status_file import is_leftfold, read_counters
 
 DEFAULT_DIRECTORY = Path("leftfold-cluster")
 CLUSTER_NAME = "cluster.json"
@@ -215,10 +214,8 @@ def _runs(pid: int) -> bool:
 
 def figures(place: Place) -> dict[str, int]:
     """The counters of a replica's consensus process; empty if there are none."""
-    try:
-        return dict(Counters.read(place.directory / "counters")["consensus"].counters)
-    except (OSError, ShmError, KeyError):
-        return {}
+    consensus = read_counters(place.directory).get("consensus")
+    return dict(consensus.counters) if consensus else {}
 
 
 def leader_of(layout: Layout) -> int:

@@ -26,13 +26,17 @@ class Sample:
     roles: dict[str, Snapshot]
 
 
-def take_sample(directory: Path) -> Sample:
-    """Read the counters; they are empty if no process has written any yet."""
-    at_s = time.monotonic()
+def read_counters(directory: Path) -> dict[str, Snapshot]:
+    """The metrics of a replica, by process; empty if no process has written any yet."""
     try:
-        return Sample(at_s, Counters.read(directory / "counters"))
+        return Counters.read(directory / "counters")
     except (OSError, ShmError):
-        return Sample(at_s, {})
+        return {}
+
+
+def take_sample(directory: Path) -> Sample:
+    """The metrics, with the time at which they were read."""
+    return Sample(time.monotonic(), read_counters(directory))
 
 
 def is_leftfold(pid: int) -> bool:

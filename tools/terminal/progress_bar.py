@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 from attrs import define, field
 
 if TYPE_CHECKING:
+    from rich.console import Console
     from rich.progress import Progress
 
 QUIET_S = 1.0
@@ -31,7 +32,37 @@ def progress(what: str, total: int, unit: str) -> Generator[Advance]:
     try:
         yield shown.advance
     finally:
-        shown.end()
+        shown.bar.remove()
+
+
+@define
+class Bar:
+    """A message and a bar on the terminal's last line. Imports rich only when it is first shown."""
+
+    console: "Console | None" = None
+    """Default: a console for stderr."""
+    _progress: "Progress | None" = field(default=None, init=False)
+
+    def show(self, message: str, done: int, total: int) -> None:
+        """Draw or update it. A total of 0 means unknown."""
+        if self._progress is None:
+            from rich.progress import BarColumn, Progress, TextColumn
+
+            from .console import PlainConsole
+
+            columns = TextColumn("{task.description}", markup=False), BarColumn()
+            console = self.console or PlainConsole(stderr=True)
+            self._progress = Progress(*columns, console=console, transient=True)
+            self._progress.add_task(message, total=total or None)
+            self._progress.start()
+        (task,) = self._progress.task_ids
+        self._progress.update(task, description=message, completed=done, total=total or None)
+
+    def remove(self) -> None:
+        """Take it off the screen."""
+        if self._progress is not None:
+            self._progress.stop()
+            self._progress = None
 
 
 @define
@@ -43,7 +74,7 @@ class ProgressBar:
     unit: str
     began_s: float = field(factory=lambda: time.monotonic(), init=False)
     next_s: float = field(init=False)
-    bar: "Progress | None" = field(default=None, init=False)
+    bar: Bar = field(factory=Bar, init=False)
 
     def __attrs_post_init__(self) -> None:
         plain = not sys.stderr.isatty()
@@ -59,30 +90,13 @@ class ProgressBar:
         said = f"{format_count(done)}{total} {self.unit}"
         if rate >= 1:
             said += f", {format_count(rate)} {self.unit}/s"
+        left = f", {max(0, self.total - done) / rate:.0f} s left" if rate and self.total else ""
         if not sys.stderr.isatty():
-            left = f", {max(0, self.total - done) / rate:.0f} s left" if rate and self.total else ""
             print(f"{self.what}: {said}{left}", file=sys.stderr, flush=True)
             self.next_s = now_s + PLAIN_EVERY_S
             return
-        if self.bar is None:
-            from rich.progress import BarColumn, Progress, TextColumn, TimeRemainingColumn
-
-            from .console import PlainConsole
-
-            columns = (
-                *(TextColumn(self.what), BarColumn(), TextColumn("{task.fields[said]}")),
-                TimeRemainingColumn(compact=True),
-            )
-            self.bar = Progress(*columns, console=PlainConsole(stderr=True), transient=True)
-            self.bar.add_task("", total=self.total or None, said=said)
-            self.bar.start()
-        self.bar.update(self.bar.task_ids[0], completed=done, said=said)
+        self.bar.show(f"{self.what}: {said}{left}", done, self.total)
         self.next_s = now_s + 0.1
-
-    def end(self) -> None:
-        """Remove the bar."""
-        if self.bar is not None:
-            self.bar.stop()
 
 
 def format_count(figure: float) -> str:

@@ -18,9 +18,10 @@ from written_log import WrittenLog, environment_for
 from leftfold.actors import App, Command, Context, actor, handler, message
 from leftfold.actors.ledger import Deposit, app
 from leftfold.runtime.errors import OperatorError
+from leftfold.runtime.replica.host_address import parse_address
 from leftfold.tools.commands.state import actor_named, parse_key
 from leftfold.tools.history.log_reader import open_history
-from leftfold.tools.replicas.admin_client import AdminClient, parse_address
+from leftfold.tools.replicas.admin_client import AdminClient
 
 LEDGER = "leftfold.actors.ledger:app"
 
@@ -122,7 +123,7 @@ def test_the_beginning_may_be_gone_where_a_snapshot_is(log: WrittenLog) -> None:
         (("Ledger", "main", "--at", "zero"), "is not a position in the log"),
         (("Ledger", "main", "--at", "3.99"), "holds no command 99"),
         (("Ledger", "main", "--at", "3", "--address", "127.0.0.1:1"), "--at needs the log"),
-        (("Ledger", "main", "--address", "nowhere"), "write HOST:PORT"),
+        (("Ledger", "main", "--address", "nowhere"), "write host:port"),
     ],
 )
 def test_what_is_not_there_is_one_sentence(
@@ -248,5 +249,5 @@ def test_addresses_are_read_as_they_are_written() -> None:
     assert parse_address("127.0.0.1:7700") == ("127.0.0.1", 7700)
     assert parse_address("[::1]:7700") == ("::1", 7700)
     for wrong in ("7700", ":7700", "host:", "host:0", "host:99999", "host:x"):
-        with pytest.raises(OperatorError, match="write HOST:PORT"):
+        with pytest.raises(OperatorError, match="write host:port"):
             parse_address(wrong)

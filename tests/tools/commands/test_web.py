@@ -20,7 +20,7 @@ EXCHANGE = "leftfold.actors.exchange:app"
         ([EXCHANGE, "--tls-key", "a.key", "--tls-certificate", "a.pem"], "are no certificate with"),
         ([EXCHANGE, "--origin", "play.example"], "write scheme, host and port"),
         ([EXCHANGE, "--static", "nowhere"], "There is no directory nowhere"),
-        ([EXCHANGE, "--connect", "here"], "'here' is no address: write host:port"),
+        ([EXCHANGE, "--connect", "here"], "'here' is not a valid address: write host:port"),
         ([EXCHANGE, "--caller", "guestbook:nobody"], "names no function: write module:function"),
         ([EXCHANGE, "--caller", "nowhere:who"], "There is no module nowhere"),
     ],
