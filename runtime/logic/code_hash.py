@@ -50,7 +50,7 @@ SHIPPED = {
 }
 """The apps that come with leftfold. The number must be raised when an app's answers or state
 change, even by a byte; 1 means that they are as in c87f290. With the first change the modules of
-c87f290 go into first_parts.json.xz."""
+c87f290 go into first_parts.json.xz: see first_release/rebuild.py."""
 LIBRARIES = {f"{OWN}.actors.cache": "lupa"}
 """Libraries that decide answers of these apps. Their releases count too, and whether they are there."""
 INSTALLED = frozenset(("site-packages", "dist-packages"))

@@ -1,11 +1,14 @@
 """The hash of an app's sources is the one that releases up to c87f290 compute."""
 
+import shutil
 from pathlib import Path
 
 import pytest
 from app_sources import LOOSE, PACKAGE, write
 from imported_modules import imports_undone
+from paths import TESTS
 
+from leftfold.runtime.logic.first_release import rebuild
 from leftfold.runtime.logic.first_release.first_build import first_name, imports
 from leftfold.runtime.logic.load_app import load_app
 
@@ -42,3 +45,15 @@ def test_the_hash_is_the_one_that_c87f290_gives(
 def test_imports_are_found_in_whatever_form(source: str, found: list[str]) -> None:
     assert set(found) <= set(imports("top.sub.module", source.encode()))
     assert set(found) <= set(imports("top.sub.__init__", source.encode()))
+
+
+def test_the_archives_hold_the_code_of_the_first_release(tmp_path: Path) -> None:
+    release = TESTS / "released/c87f290/leftfold.tar.xz"
+    for archive in rebuild.HERE.glob("*.xz"):
+        shutil.copy(archive, tmp_path)
+    assert rebuild.rebuild(release, tmp_path) == []
+
+    actors = tmp_path / "first_actors.json.xz"
+    actors.unlink()
+    assert rebuild.rebuild(release, tmp_path) == [actors.name]
+    assert rebuild.rebuild(release, tmp_path) == []
