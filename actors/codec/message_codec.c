@@ -268,16 +268,6 @@ int codec_check(const struct message_codec *codec, PyObject *actor)
 
 /* The class */
 
-size_t slot_offset(PyTypeObject *type, const char *name)
-{
-    const PyMemberDef *member = PyType_GetSlot(type, Py_tp_members);
-    for (; member && member->name; member++)
-        if (member->type == T_OBJECT_EX && strcmp(member->name, name) == 0)
-            return (size_t)member->offset;
-    PyErr_Format(PyExc_ValueError, "there is no slot %s", name);
-    return 0;
-}
-
 static int add_field(struct message_codec *codec, PyObject *pair)
 {
     const char *name;

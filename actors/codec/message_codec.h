@@ -46,9 +46,6 @@ static inline unsigned int kind_of(PyObject *value)
                                      : 0;
 }
 
-/* Where a class keeps the value of a field; 0 with ValueError: it has no such slot. */
-size_t slot_offset(PyTypeObject *type, const char *name);
-
 extern PyTypeObject *message_codec_type;
 extern PyType_Spec message_codec_spec;
 

@@ -7,6 +7,7 @@
  * The stable ABI can read these places and cannot write them. So this file relies on how two of CPython's objects
  * begin, and compares what it finds there with what the ABI says, before it writes.
  */
+#include "handler_calls.h"
 #include "type_object.h"
 
 struct function_object {

@@ -1,5 +1,5 @@
 """The functions of `math` whose last bit depends on the processor and the C library, computed in
-integers. Handlers get these in their place (machine/handler_calls.py).
+integers. Handlers get these in their place (handler_calls.py).
 
 A number is held as an integer, in units of 2 ** -bits, with so many bits that the result is the
 nearest float unless it lies almost exactly between two. Then too it is the same everywhere. The

@@ -11,7 +11,7 @@
  */
 #include <time.h>
 
-#include "module.h"
+#include "objects.h"
 
 enum { MESSAGE, CALLS, TIMED, TIMED_NS, ROW_WORDS };
 enum { FIRST_TIMED = 32, DISTANCES = 64 };

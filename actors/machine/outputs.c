@@ -2,7 +2,7 @@
  *
  * The memory is used again for the next entry, unless one entry put out so much that it is better given back.
  */
-#include "module.h"
+#include "objects.h"
 
 enum { KEPT_BYTES = 4 << 20 };
 

@@ -3,7 +3,7 @@
  * Dropping an event raises the floor. `put_event` writes an event to the outputs and keeps it here in one step, for
  * actors/machine/execution.c and for Python.
  */
-#include "module.h"
+#include "objects.h"
 
 #define NO_HOLD UINT64_MAX
 enum { MARK_BYTES = 16 * 1024 };

@@ -5,7 +5,7 @@
  */
 #include <sys/random.h>
 
-#include "module.h"
+#include "objects.h"
 
 static struct sessions_object *as_sessions(PyObject *self) { return (struct sessions_object *)self; }
 

@@ -1,5 +1,7 @@
 /* Converts slots and session ids between Python objects and C memory, and checks those that come from Python. */
-#include "module.h"
+#include "conversions.h"
+
+#include <structmember.h>
 
 const uint8_t *bytes_of(PyObject *object, Py_ssize_t *length)
 {
@@ -92,4 +94,14 @@ PyObject *pack_arguments(PyObject *first, PyObject *const *arguments, Py_ssize_t
         if (PyDict_SetItem(*new_named, PyTuple_GetItem(names, at), arguments[count + at]) < 0)
             Py_CLEAR(new_arguments);
     return new_arguments;
+}
+
+size_t slot_offset(PyTypeObject *type, const char *name)
+{
+    const PyMemberDef *member = PyType_GetSlot(type, Py_tp_members);
+    for (; member && member->name; member++)
+        if (member->type == T_OBJECT_EX && strcmp(member->name, name) == 0)
+            return (size_t)member->offset;
+    PyErr_Format(PyExc_ValueError, "there is no slot %s", name);
+    return 0;
 }

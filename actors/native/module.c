@@ -43,7 +43,7 @@ static PyMethodDef functions[] = {
     {NULL, NULL, 0, NULL},
 };
 
-static struct PyModuleDef definition = {
+static struct PyModuleDef native_module = {
     PyModuleDef_HEAD_INIT,
     .m_name = "leftfold.actors._native",
     .m_doc = "What a command costs besides its handler.",
@@ -62,7 +62,7 @@ PyMODINIT_FUNC PyInit__native(void)
 {
     if (!hash_table_seed())
         return PyErr_SetFromErrno(PyExc_OSError);
-    PyObject *module = PyModule_Create(&definition);
+    PyObject *module = PyModule_Create(&native_module);
     if (module && add_type(module, &slots_spec, &slots_type) && add_type(module, &sessions_spec, &sessions_type) &&
         add_type(module, &retained_events_spec, &retained_events_type) &&
         add_type(module, &table_spec, &table_type) && add_type(module, &table_iterator_spec, &table_iterator_type) &&

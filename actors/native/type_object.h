@@ -3,7 +3,7 @@
  * Whoever writes one of them first compares what it finds here with what the ABI says.
  */
 #pragma once
-#include "module.h"
+#include "conversions.h"
 
 struct number_methods {
     void *before[5];

@@ -1,6 +1,6 @@
 /* The C of `Table` (__init__.py), for the parts of the machine that look into one. */
 #pragma once
-#include "module.h"
+#include "objects.h"
 #include "hash_table.h"
 
 /* An integer key is its 8 bytes; one that has more is its hexadecimal text. */

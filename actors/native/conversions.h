@@ -1,0 +1,41 @@
+/* Helpers around CPython's API. They depend on no other file of the extension module. */
+#pragma once
+#define PY_SSIZE_T_CLEAN
+#include <Python.h>
+
+#include "sessions.h"
+
+/* Python 3.11 has this function, and 3.12 has taken it into the stable ABI as it was. */
+PyAPI_FUNC(PyObject *) PyObject_Vectorcall(PyObject *, PyObject *const *, size_t, PyObject *);
+
+/* As memcmp, without a call: for names and keys, which are short. */
+static inline int are_equal(const uint8_t *one, const uint8_t *other, size_t length)
+{
+    if (length < 4)
+        return !length || (one[0] == other[0] && one[length / 2] == other[length / 2] && one[length - 1] == other[length - 1]);
+    for (size_t at = 0; at + 4 < length; at += 4)
+        if (memcmp(one + at, other + at, 4) != 0)
+            return 0;
+    return memcmp(one + length - 4, other + length - 4, 4) == 0;
+}
+
+/* The bytes of a `bytes`; NULL with TypeError if it is none. */
+const uint8_t *bytes_of(PyObject *object, Py_ssize_t *length);
+/* The same of a session's id; ValueError if its length is not an id's. */
+const uint8_t *id_of(PyObject *object);
+PyObject *bytes_from(const uint8_t *bytes, size_t length);
+/* The bytes of a padded slot whose head has at least `head_bytes`; NULL with ValueError if it is none. */
+const uint8_t *slot_of(PyObject *object, size_t head_bytes, size_t *length);
+/* Append one padded slot. */
+int fifo_append(struct fifo *fifo, const uint8_t *slot, size_t length);
+/* The slots of a fifo as a list of bytes. */
+PyObject *fifo_list(const struct fifo *fifo);
+/* The arguments of a vectorcall as a tuple, behind `first` if that is given, and a dict if there are names. The caller
+ * releases `*new_named` also after a failure. */
+PyObject *pack_arguments(PyObject *first, PyObject *const *arguments, Py_ssize_t count, PyObject *names,
+                         PyObject **new_named);
+/* An instance with zeros for its fields. */
+void *new_instance(PyTypeObject *type);
+void end_instance(PyObject *self);
+/* Where a class keeps the value of a field; 0 with ValueError: it has no such slot. */
+size_t slot_offset(PyTypeObject *type, const char *name);

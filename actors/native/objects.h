@@ -1,0 +1,83 @@
+/* The objects and functions that the C files of leftfold.actors._native share; module.c lists the files.
+ *
+ * References are borrowed, unless a name begins with `new_`. After a failure a Python exception is set. Functions that
+ * return int return 0 then, unless Python itself calls them.
+ */
+#pragma once
+#include "conversions.h"
+#include "handler_calls.h"
+
+struct slots {
+    PyObject_HEAD
+    struct fifo run;
+};
+
+struct sessions_object {
+    PyObject_HEAD
+    struct sessions table;
+    uint64_t sessions_max;
+    int64_t timeout_ns;
+};
+
+struct handler_times {
+    PyObject_HEAD
+    Py_buffer words;
+    size_t rows;     /* 0: nothing is counted */
+    uint32_t until;  /* calls until one is timed again */
+    uint32_t chance;
+    int mode;        /* in which handlers are called: see call_in_mode */
+    struct handler_thread thread; /* while the commands of an entry run */
+};
+
+struct retained_events {
+    PyObject_HEAD
+    struct fifo kept;
+    uint64_t kept_max, kept_bytes_max;
+    uint64_t floor_index; /* of the newest event that is no longer kept */
+    uint32_t floor_ordinal, floor_number;
+    /* Offsets count the bytes of all events that were ever kept here, so they stay true when the oldest go. */
+    uint64_t first_offset;
+    uint64_t hold_offset; /* of the first event behind the hold; NO_HOLD without one */
+    struct fifo marks;    /* an index: the offset of one event in each MARK_BYTES */
+    uint64_t next_mark_offset;
+};
+
+/* Each is defined next to its spec. module.c sets them, once in a process, and no file depends on module.c. */
+extern PyTypeObject *slots_type, *sessions_type, *retained_events_type, *command_loop_type, *handler_times_type,
+    *message_type;
+extern PyType_Spec slots_spec, sessions_spec, retained_events_spec, command_loop_spec, handler_times_spec, message_spec;
+
+/* outputs.c */
+
+void clear_outputs(struct slots *slots);
+
+/* nested_values.c */
+
+int add_nested_values(PyObject *module);
+
+/* handler_times.c */
+
+/* Call a handler, and count it in this row; a new reference, or NULL with what it raised. */
+PyObject *call_handler(struct handler_times *handlers, size_t row, PyObject *call, PyObject *instance,
+                       PyObject *message, PyObject *context);
+/* Whether there is this row. */
+int has_handler_row(const struct handler_times *handlers, size_t row);
+
+/* message_base.c */
+
+/* An instance whose fields are not set. */
+PyObject *empty_message(PyTypeObject *type);
+/* As Py_DECREF, for an object that may be a message. */
+void release_message(PyObject *message);
+/* (class, the names of its fields in order): a call of the class with all fields by position sets them in C. */
+PyObject *set_by_position(PyObject *module, PyObject *arguments);
+PyObject *convert_instances(PyObject *module, PyObject *arguments);
+PyObject *plain_sets(PyObject *module, PyObject *const *arguments, Py_ssize_t count);
+PyObject *keys_before(PyObject *module, PyObject *arguments);
+
+/* retained_events.c */
+
+/* One event goes out, and is kept. What `event` says of its length and type is set here. */
+int put_event(struct slots *slots, struct retained_events *events, struct event *event, const uint8_t *key,
+              const uint8_t *body, size_t body_length);
+PyObject *put_event_from_python(PyObject *module, PyObject *arguments);
