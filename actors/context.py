@@ -28,7 +28,7 @@ from .machine_state.state import State
 from .message import message_id
 from .post import CLUSTER_NAME, CLUSTER_NAME_RULE, KEY_TYPES, EncodedCommand, Post, hold_name
 from .protocol.failure import Undecodable
-from .protocol.rules import Rules
+from .protocol.rules import FIRST, Rules
 from .schema.routes import ActorType, Key, Route, decode_key, encode_body, encode_key
 
 INT64_MAX = (1 << 63) - 1
@@ -74,6 +74,15 @@ Output = Send | Emit | SetTimer | CancelTimer | Post
 Mode = Literal["handler", "query"]
 
 
+def _by_rule(rule: str, active: object, before: object) -> Any:
+    """The default of a field of `Context` that depends on one of its `Rules`."""
+
+    def default(context: Any) -> object:
+        return active if getattr(context._rules, rule) else before
+
+    return attrs.Factory(default, takes_self=True)
+
+
 @define(eq=False, on_setattr=setters.NO_OP)
 class Context:
     """What a handler is given. The fields that begin with _ belong to the machine."""
@@ -85,7 +94,7 @@ class Context:
     # The three words of the machine's position; the second is the ordinal.
     _position: memoryview
     # A context that a handler shows is part of its reply, so newer fields are left out of its repr.
-    _rules: Rules = attrs.field(repr=False)
+    _rules: Rules = attrs.field(default=Rules(FIRST), alias="rules", kw_only=True, repr=False)
     # Log time in nanoseconds since 1970, the same for all commands of an entry.
     time_ns: int = 0
     _index: int = 0
@@ -96,9 +105,23 @@ class Context:
     _outputs: list[Output] = attrs.field(factory=list[Output])
     _rng: Random | None = None
     _rng_position: tuple[int, int] = (-1, -1)
+    # The constructor is released: its arguments keep their order, and new ones go last.
+    _no_timers_left: type[LimitExceeded] = attrs.field(
+        default=_by_rule("timers_refused", NoTimersLeft, LimitExceeded), repr=False
+    )
+    _no_holds_left: type[LimitExceeded] = attrs.field(
+        default=_by_rule("shared_limits_refused", NoHoldsLeft, LimitExceeded), repr=False
+    )
     # Whether what runs may go beyond the limits on timers and holds (machine/shared_limits.py).
-    _has_reserve: bool = attrs.field(init=False, repr=False)
-    _encode_body: Callable[[object], bytes] = attrs.field(init=False, repr=False)
+    _has_reserve: bool = attrs.field(
+        default=_by_rule("shared_limits_refused", True, False), repr=False
+    )
+    _encode_body: Callable[[object], bytes] = attrs.field(
+        default=_by_rule("any_integer", encode_body, encode_64_bits), repr=False
+    )
+    _own_timer_ids: bool = attrs.field(
+        default=_by_rule("timer_ids_per_command", True, False), repr=False
+    )
     # Who sent the query.
     _asking: str = attrs.field(default="", repr=False)
     # What runs, if it is no client's command: a timer, a result or an imported message.
@@ -107,10 +130,6 @@ class Context:
     # no key.
     _starts: Counter[object] = attrs.field(factory=Counter[object], repr=False)
     _starts_position: tuple[int, int] = attrs.field(default=(-1, -1), repr=False)
-
-    def __attrs_post_init__(self) -> None:
-        self._has_reserve = self._rules.shared_limits_refused
-        self._encode_body = encode_body if self._rules.any_integer else encode_64_bits
 
     @property
     def position(self) -> tuple[int, int]:
@@ -260,8 +279,7 @@ class Context:
             raise ContextMisuse(f"a key is str, int or bytes, not {type(key).__name__}")
         if not self._state.streams.has_room_for(hold_name(cluster), with_reserve=self._has_reserve):
             # The name of the class is in the reply.
-            error = NoHoldsLeft if self._rules.shared_limits_refused else LimitExceeded
-            raise error(f"at most {HOLDS_MAX} exporters and other clusters")
+            raise self._no_holds_left(f"at most {HOLDS_MAX} exporters and other clusters")
         encoded = EncodedCommand(
             cast(Any, type(key).__name__),
             self._check_key(encode_key(type(key), key)),
@@ -290,10 +308,9 @@ class Context:
     def _put_timer(self, deadline_ns: int, route: Route, message_id: int, message: object) -> int:
         timers = self._state.timers
         if len(timers.by_id) >= self._limits.timers_max * (2 if self._has_reserve else 1):
-            error = NoTimersLeft if self._rules.timers_refused else LimitExceeded
-            raise error(f"more than {self._limits.timers_max} timers")
+            raise self._no_timers_left(f"more than {self._limits.timers_max} timers")
         body = self._encode(message)
-        id = timers.reserve(self.position if self._rules.timer_ids_per_command else None)
+        id = timers.reserve(self.position if self._own_timer_ids else None)
         self._put(SetTimer(id, deadline_ns, route.actor.id, self._key, message_id, body))
         return id
 

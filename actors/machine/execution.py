@@ -99,7 +99,7 @@ class Executor:
         self._position = position
         self._slots = slots
         self._watch = watch
-        self.context = Context(app, state, limits, seed, position, rules)
+        self.context = Context(app, state, limits, seed, position, rules=rules)
         self.outputs: list[Output] = self.context._outputs
         self.quarantined = state.quarantined
         self.encode = self.context._encode_body

@@ -56,8 +56,7 @@ class SlotType(IntEnum):
     DISCARD = 48
     BUILD = 49
     CONTROL = 50
-    DISK_SPACE = 51
-    ROOM = DISK_SPACE
+    ROOM = DISK_SPACE = 51
     SNAPSHOT_BEGUN = 52
     SNAPSHOT_ENDED = 53
     PEERS = 54

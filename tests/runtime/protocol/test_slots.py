@@ -159,6 +159,6 @@ def test_python_and_c_agree_on_slot_types_and_entry_kinds() -> None:
     client_types = {name: value for name, value in types.items() if value < types["ENTRY"]}
 
     assert {one.name: one.value for one in SlotType if one < SlotType.ENTRY} == client_types
-    assert {one.name: one.value for one in SlotType}.items() <= types.items()
+    assert SlotType.__members__.items() - types.items() == {("ROOM", types["DISK_SPACE"])}
     assert len(set(types.values())) == len(types)
     assert {one.name: one.value for one in EntryKind} == kinds
