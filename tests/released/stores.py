@@ -1,15 +1,18 @@
-"""What users of a release had stored, and how to read it: four apps, each of them killed, stopped, and as a backup.
+"""The data that users of a release stored, and how to read it: five apps, killed, stopped and backed up.
 
-    python tests/released/stores.py tests/released/VERSION
+To record a release, install its wheel into an environment, and run with that environment's Python:
 
-has the leftfold of this working copy store the same, with the answers to read there, and puts its public surface and its code
-beside it: for a release, whose users must be able to go on with every later one. The tests here try all that lies here.
+    python tests/released/stores.py tests/released/COMMIT
+
+That writes the data, the expected answers, the public surface and the code. The tests in this folder
+pick up every recorded release.
 """
 
 import contextlib
-import importlib
 import json
 import lzma
+import shutil
+import subprocess
 import sys
 import tarfile
 import tempfile
@@ -25,9 +28,11 @@ if __name__ == "__main__":
     sys.path.append(str(HERE.with_name("support")))
 
 import app as pieces
+import depot_store
 from replica import RunningReplica, replica
 from surface import surface
 
+import leftfold
 from leftfold.actors import exchange, ledger, tickets
 from leftfold.runtime.blocking_client import BlockingClient
 from leftfold.runtime.errors import LeftfoldError
@@ -35,7 +40,6 @@ from leftfold.tools.commands.backup import backup
 from leftfold.tools.commands.restore import restore
 
 Answers = dict[str, Any]
-PACKAGES = ("actors", "raft", "runtime", "shm", "tools")
 ENDS = ("killed", "stopped", "backup")
 KEYS = [f"piece {number} é" for number in range(7)]
 
@@ -163,16 +167,23 @@ def store(release: Path) -> None:
                 if end != "backup":
                     with tarfile.open(archive, "w:xz") as tar:
                         tar.add(directory, "data")
-    with tarfile.open(release / "leftfold.tar.xz", "w:xz") as tar:
-        for name in PACKAGES:
-            files = Path(importlib.import_module(f"leftfold.{name}").__file__ or "").parent
-            tar.add(files, f"leftfold/{name}", filter=_code)
+    for end in ("killed", "stopped"):
+        answers[f"depot-{end}"] = depot_store.store(release, end)
+    _store_code(release / "leftfold.tar.xz")
     (release / "expected.json").write_text(json.dumps(answers, ensure_ascii=False))
     (release / "surface.json").write_text(json.dumps(surface(), sort_keys=True, indent=0))
 
 
-def _code(file: tarfile.TarInfo) -> tarfile.TarInfo | None:
-    return None if Path(file.name).name in ("__pycache__", "typing") else file
+def _store_code(archive: Path) -> None:
+    """Archive the installed package, without what running it does not need."""
+    installed = Path(leftfold.__file__).parent
+    assert (installed / "actors").is_dir(), "install the release from its wheel"
+    unneeded = shutil.ignore_patterns("__pycache__", "*.c", "*.h", "*.pyi")
+    with tempfile.TemporaryDirectory() as scratch:
+        copy = shutil.copytree(installed, Path(scratch) / "leftfold", ignore=unneeded)
+        subprocess.run(["strip", "--strip-unneeded", *copy.rglob("*.so")], check=True)
+        with tarfile.open(archive, "w:xz") as tar:
+            tar.add(copy, "leftfold")
 
 
 if __name__ == "__main__":

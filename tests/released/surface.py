@@ -10,15 +10,17 @@ import io
 import re
 from collections.abc import Iterator
 from contextlib import redirect_stdout
+from functools import cache
 from typing import Any
 
 from leftfold.tools.cli import call
 
 MODULES = (
     *("actors", "actors.testing", "actors.exchange", "actors.ledger", "actors.tickets"),
+    *("", "actors.game", "actors.webhook", "actors.float_functions"),
     *("actors.cache", "runtime.client", "runtime.blocking_client", "runtime.errors"),
 )
-"""All that a user may import, below `leftfold`."""
+"""All that a user may import, below `leftfold`; "" is the package itself."""
 BY_PLACE = ("POSITIONAL_ONLY", "POSITIONAL_OR_KEYWORD")
 OPTION = re.compile(r"(?<![\w-])--[a-z][a-z0-9-]+")
 COMMAND = re.compile(r"^│ ([a-z]+) +", re.MULTILINE)
@@ -26,13 +28,14 @@ COMMAND = re.compile(r"^│ ([a-z]+) +", re.MULTILINE)
 Parameters = list[list[Any]] | None
 
 
+@cache
 def surface() -> dict[str, Any]:
     """The public interface of this leftfold."""
     return {"modules": {name: dict(_names(name)) for name in MODULES}, "commands": _commands()}
 
 
 def _names(module: str) -> Iterator[tuple[str, dict[str, Any]]]:
-    loaded = importlib.import_module(f"leftfold.{module}")
+    loaded = importlib.import_module(f"leftfold.{module}".rstrip("."))
     listed = getattr(loaded, "__all__", None)
     for name in listed or [name for name in vars(loaded) if not name.startswith("_")]:
         value = getattr(loaded, name)
@@ -78,13 +81,14 @@ def missing(before: dict[str, Any], now: dict[str, Any]) -> Iterator[str]:
     """What was in `before` and is missing or incompatible in `now`."""
     for module, names in before["modules"].items():
         for name, its in names.items():
+            path = f"leftfold.{module}.{name}".replace("..", ".")
             found = now["modules"].get(module, {}).get(name)
             if found is None:
-                yield f"leftfold.{module}.{name} is gone"
+                yield f"{path} is gone"
                 continue
-            yield from _changed(f"leftfold.{module}.{name}", its["parameters"], found["parameters"])
+            yield from _changed(path, its["parameters"], found["parameters"])
             for member, taken in its.get("members", {}).items():
-                where = f"leftfold.{module}.{name}.{member}"
+                where = f"{path}.{member}"
                 if member in found.get("members", {}):
                     yield from _changed(where, taken, found["members"][member])
                 else:

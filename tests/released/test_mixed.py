@@ -14,6 +14,7 @@ from cluster import Cluster
 from replica import DEADLINE_S, RunningReplica, wait_until
 from stores import HERE, RELEASES
 
+from leftfold.actors.protocol.rules import NEWEST
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.protocol.slots import CONTROL_SNAPSHOT, CONTROL_STATUS
 
@@ -197,8 +198,10 @@ def test_three_replicas_of_a_release_are_brought_to_this_leftfold_by_plain_resta
             assert "being written already" in str(refused)
         work.go_on()
     wait_until(
-        lambda: all(running.control(id, CONTROL_STATUS)["rules"] for id in running.founders),
-        "the log names the build",
+        lambda: all(
+            running.control(id, CONTROL_STATUS)["rules"] == NEWEST for id in running.founders
+        ),
+        "the cluster reaches the newest version",
     )
     work.go_on()
     work.check()

@@ -1,0 +1,45 @@
+"""Effects, retention holds, Tables and builds that a release stored carry on under this one."""
+
+import json
+import subprocess
+from pathlib import Path
+
+import depot
+import pytest
+from depot_store import PARCELS, command, import_and_export, serving, stock
+from replica import DEADLINE_S, wait_until
+from stores import HERE, unpack
+
+from leftfold import BlockingClient, Quarantined
+from leftfold.tools.cli import call
+
+RELEASES = sorted(found.parent.name for found in HERE.glob("*/depot-killed.tar.xz"))
+
+
+@pytest.mark.parametrize("end", ["stopped", pytest.param("killed", marks=pytest.mark.campaign)])
+@pytest.mark.parametrize("release", RELEASES)
+def test_the_depot_carries_on(release: str, end: str, tmp_path: Path, capsys) -> None:
+    expected = json.loads((HERE / release / "expected.json").read_text())[f"depot-{end}"]
+    assert expected["parcels"] == PARCELS and expected["senders"] == ["ann", "bob"]
+    directory = tmp_path / "replica"
+    unpack(HERE / release, "depot", end, directory)
+
+    with serving(directory, 2) as running, BlockingClient("127.0.0.1", running.port) as client:
+        assert stock(client) == expected
+        with pytest.raises(Quarantined, match="the conveyor is jammed"):
+            client.ask("south", depot.Receive(1))
+
+        assert call(["streams", f"--connect=127.0.0.1:{running.port}", "--json"]) == 0
+        assert "shipped.jsonl" in capsys.readouterr().out, "the exporter's hold"
+        import_and_export(directory, running.port)
+        assert stock(client) == expected, "the order is not imported again"
+        events = (directory / "shipped.jsonl").read_text().splitlines()
+        cents = [json.loads(event)["fields"]["cents"] for event in events]
+        assert (len(cents), sum(cents)) == (len(expected["unlabeled"]), expected["cents"])
+
+        with subprocess.Popen(command("work", running.port), cwd=HERE) as worker:
+            try:
+                wait_until(lambda: not stock(client)["unlabeled"], "effects run with their keys")
+            finally:
+                worker.terminate()
+                worker.wait(DEADLINE_S)
