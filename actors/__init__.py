@@ -7,6 +7,7 @@ Context    time, ids, sends, events and timers        @on_timer  a method that a
 Rejected   refuses a command with a reason            @state     a class for a part of an actor's state
 Fields, @upcast  read what an older version of a class wrote
 @effect, Effect, Retry, GaveUp, @on_result, @runs  what is done outside (effect.py, webhook.py)
+@audience  the callers who may receive an actor's events
 setting    a value of [app] in leftfold.toml (settings.py)
 unchecked  lets measurements read the clock within a handler
 Table      a dict for large state (table/)
@@ -38,6 +39,7 @@ from .effect import Cancelled, Effect, GaveUp, Retry, effect, runs
 from .errors import ActorsError, DefinitionError, Rejected, TargetQuarantined
 from .message import Command, message
 from .post import Returned
+from .private_events import audience
 from .settings import setting
 from .table import Table
 from .versions import Fields, upcast
@@ -58,6 +60,7 @@ __all__ = [
     "Table",
     "TargetQuarantined",
     "actor",
+    "audience",
     "effect",
     "handler",
     "message",

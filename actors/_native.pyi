@@ -56,6 +56,7 @@ class RetainedEvents:
         actor_type: int,
         key: bytes,
         bytes_max: int,
+        caller: bytes | None = None,
         /,
     ) -> tuple[bytes, int, bool]: ...
 

@@ -9,7 +9,7 @@ There is one context for each machine, and it is set anew for each handler. Do n
 """
 
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from hashlib import blake2b
 from random import Random
 from typing import Any, Literal, cast
@@ -27,6 +27,7 @@ from .machine_state.pending_effects import EFFECT, NEVER_NS, PendingEffect
 from .machine_state.state import State
 from .message import message_id
 from .post import CLUSTER_NAME, CLUSTER_NAME_RULE, KEY_TYPES, EncodedCommand, Post, hold_name
+from .private_events import AUDIENCE_BYTES_MAX, encode_audience
 from .protocol.failure import Undecodable
 from .protocol.rules import FIRST, Rules
 from .schema.routes import ActorType, Key, Route, decode_key, encode_body, encode_key
@@ -50,6 +51,14 @@ Emit = tuple[int, bytes, int, bytes]
 
 
 @define(on_setattr=setters.NO_OP)
+class EmitTo:
+    """An event that only the callers of its audience receive (private_events.py)."""
+
+    event: Emit
+    audience: bytes
+
+
+@define(on_setattr=setters.NO_OP)
 class SetTimer:
     """A timer to be kept."""
 
@@ -70,7 +79,7 @@ class CancelTimer:
     key: bytes
 
 
-Output = Send | Emit | SetTimer | CancelTimer | Post
+Output = Send | Emit | EmitTo | SetTimer | CancelTimer | Post
 Mode = Literal["handler", "query"]
 
 
@@ -183,8 +192,11 @@ class Context:
             raise TargetQuarantined(f"{route.actor.name} {key!r} is quarantined: {quarantine}")
         self._put(Send(route, encoded, self._encode(message), self._depth + 1))
 
-    def emit(self, event: object) -> None:
-        """Send an event to the clients that subscribe to this actor."""
+    def emit(self, event: object, *, to: Iterable[str | None] | None = None) -> None:
+        """Send an event to the clients that subscribe to this actor.
+
+        With `to`, or if the actor has an @audience method, only the named callers receive it.
+        """
         if self._mode == "query":
             self._check_handler("emit")
         actor = self._actor
@@ -198,7 +210,24 @@ class Context:
         if len(body) > limits.message_bytes_max or len(outputs) >= limits.outputs_per_command_max:
             self._check_size(event, body)
             self._check_room()
-        outputs.append((actor.id, self._key, id, body))
+        if to is None and actor.audience is None:
+            outputs.append((actor.id, self._key, id, body))
+        else:
+            self._emit_to(event, (actor.id, self._key, id, body), to)
+
+    def _emit_to(self, event: object, output: Emit, to: Iterable[str | None] | None) -> None:
+        actor = self._actor
+        assert actor is not None
+        if not self._rules.private_events:
+            # What older releases answer. The event must not go out as a public one.
+            raise TypeError("Context.emit() got an unexpected keyword argument 'to'")
+        if to is None and actor.audience is not None:
+            to = actor.audience(self._state.actors[actor.id][self._key], self)
+        audience = encode_audience(to)
+        if len(audience) > AUDIENCE_BYTES_MAX:
+            raise LimitExceeded(f"an audience has at most {AUDIENCE_BYTES_MAX} bytes")
+        self._check_size(event, output[3] + audience)
+        self._put(EmitTo(output, audience))
 
     def set_timer(
         self, message: object, *, at_ns: int | None = None, after_ns: int | None = None

@@ -28,6 +28,7 @@ from .machine_state.pending_effects import PendingEffect, decode_effect
 from .machine_state.state import Quarantine
 from .message import Command, message_version
 from .post import POST, Post, decode_post
+from .private_events import decode_audience
 from .protocol import system_requests as requests
 from .protocol.build_record import BuildRecord
 from .protocol.rules import NEWEST
@@ -41,6 +42,7 @@ from .protocol.slot_layout import (
     SlotType,
     Status,
     padded,
+    parse_event,
 )
 from .schema.routes import Key, encode_body, encode_key, reply_types
 
@@ -68,6 +70,8 @@ class Event:
     actor: type
     key: Key
     message: Any
+    to: tuple[str, ...] | None = None
+    """The callers who may receive it; None if it is public."""
 
 
 @define
@@ -248,14 +252,10 @@ class Folded:
         raise CommandFailed(Status(status), body.decode() + line)
 
     def _event(self, slot: bytes) -> Event:
-        length, _, tag, index, ordinal, number, actor_type, key_length, version, time_ns = (
-            EVENT.unpack_from(slot)
-        )
-        body_at = EVENT.size + key_length
-        key = self.app.decode_key(actor_type, slot[EVENT.size : body_at])
-        message = self.app.decode(tag, slot[body_at:length], version)
-        cls = self.app.actor_types[actor_type].cls
-        return Event((index, ordinal, number), time_ns, cls, key, message)
+        position, time_ns, actor_type, key, tag, version, body, audience = parse_event(slot)
+        message = self.app.decode(tag, body, version)
+        cls, to = self.app.actor_types[actor_type].cls, decode_audience(audience)
+        return Event(position, time_ns, cls, self.app.decode_key(actor_type, key), message, to)
 
 
 def carry(clusters: dict[str, Folded]) -> None:

@@ -28,7 +28,7 @@ import attrs
 from .. import _native
 from ..app import App
 from ..codec.message_codec import codec_for
-from ..context import CancelTimer, Context, Output, Send, SetTimer
+from ..context import CancelTimer, Context, EmitTo, Output, Send, SetTimer
 from ..determinism import handler_calls
 from ..errors import NoHoldsLeft, NoTimersLeft, Rejected, StrictViolation
 from ..limits import HOLDS_MAX, Limits
@@ -46,7 +46,7 @@ from ..protocol.failure import (
     encoded_text,
 )
 from ..protocol.rules import Rules
-from ..protocol.slot_layout import Status
+from ..protocol.slot_layout import AUDIENCE_SHIFT, Status
 from ..protocol.system_requests import SYSTEM
 from ..schema.default_values import DefaultValue
 from ..schema.routes import ActorType, Route, decode_key, encode_body
@@ -401,6 +401,9 @@ class Executor:
             if type(output) is tuple:
                 number += 1
                 self._emit(*output, number)
+            elif type(output) is EmitTo:
+                number += 1
+                self._emit(*output.event, number, output.audience)
             elif type(output) is SetTimer:
                 self._state.timers.set(
                     Timer(
@@ -455,11 +458,14 @@ class Executor:
         if type(result) not in target.replies:
             raise WrongReply(f"returned {type(result).__name__}, which it does not promise")
 
-    def _emit(self, actor_type: int, key: bytes, id: int, body: bytes, number: int) -> None:
+    def _emit(
+        self, actor_type: int, key: bytes, id: int, body: bytes, number: int, audience: bytes = b""
+    ) -> None:
         if self._strict and id != POST:
             strict_mode.check_decodes(self._app, id, body)
         position = (self.context._index, self._position[1], number)
-        version = self._app.versions.get(id, 0)
+        version = self._app.versions.get(id, 0) | len(audience) << AUDIENCE_SHIFT
+        body += audience
         time_ns, kept = self.context.time_ns, self._state.events.kept
         _native.put_event(self._slots, kept, position, actor_type, key, id, version, time_ns, body)
 

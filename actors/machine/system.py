@@ -63,7 +63,8 @@ def inner_command(id: int, version: int | None, body: bytes) -> EncodedCommand |
 
 
 def _read_events(state: State, request: requests.ReadEvents) -> requests.Events:
-    return requests.Events(state.events.read(request.after, OUTSIDE_BYTES_MAX), state.events.floor)
+    run = state.events.read(request.after, OUTSIDE_BYTES_MAX, private=request.private)
+    return requests.Events(run, state.events.floor)
 
 
 def _keep_hold(state: State, request: requests.KeepHold) -> requests.HoldPosition:

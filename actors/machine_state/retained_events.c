@@ -123,7 +123,8 @@ PyObject *put_event_from_python(PyObject *module, PyObject *arguments)
         .number = number,
         .actor_type = actor_type,
         .key_length = (uint16_t)key_length,
-        .version = version,
+        .version = (uint16_t)version,
+        .audience_length = (uint16_t)(version >> 16),
         .time_ns = time_ns,
     };
     if (!put_event((struct slots *)slots, as_events(events), &event, (const uint8_t *)key, (const uint8_t *)body,
@@ -140,7 +141,7 @@ static PyObject *events_keep(PyObject *self, PyObject *object)
         return NULL;
     struct event event;
     memcpy(&event, slot, sizeof event);
-    if (event.type != TYPE_EVENT || EVENT_BYTES + (size_t)event.key_length > event.length) {
+    if (event.type != TYPE_EVENT || EVENT_BYTES + (size_t)event.key_length + event.audience_length > event.length) {
         PyErr_SetString(PyExc_ValueError, "these bytes are not an event");
         return NULL;
     }
@@ -160,11 +161,17 @@ struct wanted {
     unsigned int actor_type; /* 0: of any */
     const char *key;         /* of length 0: any */
     Py_ssize_t key_length;
+    const char *caller; /* between two separators, as in an audience; NULL: every private event is wanted */
+    Py_ssize_t caller_length;
 };
 
 static int is_wanted(const struct wanted *wanted, const struct event *event, const uint8_t *key)
 {
     if (wanted->actor_type && event->actor_type != wanted->actor_type)
+        return 0;
+    const uint8_t *audience = key - EVENT_BYTES + event->length - event->audience_length;
+    if (event->audience_length && wanted->caller &&
+        !memmem(audience, event->audience_length, wanted->caller, (size_t)wanted->caller_length))
         return 0;
     return !wanted->key_length ||
            (event->key_length == wanted->key_length && memcmp(key, wanted->key, event->key_length) == 0);
@@ -206,9 +213,9 @@ static PyObject *events_after(PyObject *self, PyObject *arguments)
     const struct fifo *kept = &as_events(self)->kept;
     unsigned long long bytes_max;
     struct position after;
-    struct wanted wanted;
-    if (!PyArg_ParseTuple(arguments, "KIIIy#K", &after.index, &after.ordinal, &after.number, &wanted.actor_type,
-                          &wanted.key, &wanted.key_length, &bytes_max))
+    struct wanted wanted = {0};
+    if (!PyArg_ParseTuple(arguments, "KIIIy#K|z#", &after.index, &after.ordinal, &after.number, &wanted.actor_type,
+                          &wanted.key, &wanted.key_length, &bytes_max, &wanted.caller, &wanted.caller_length))
         return NULL;
     struct fifo run = {0};
     int partial = 0;
@@ -308,8 +315,8 @@ static PyMethodDef methods[] = {
     {"hold", events_hold, METH_O, "Keep all events behind this position, which has passed; None: no longer."},
     {"bytes_after", events_bytes_after, METH_O, "The size of the kept events behind a position."},
     {"after", events_after, METH_VARARGS,
-     "(index, ordinal, number, actor type or 0, key or b'', bytes_max): the kept events behind that position that "
-     "match, as a run of at most bytes_max, one at least; how many; whether any were left out."},
+     "(index, ordinal, number, actor type or 0, key or b'', bytes_max, caller or None): the kept events after that "
+     "position that match, as a run of at most bytes_max, one at least; how many; whether any were left out."},
     {NULL, NULL, 0, NULL},
 };
 

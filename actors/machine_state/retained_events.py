@@ -4,17 +4,20 @@ An event has the position (index, ordinal, number); `number` counts from 1 withi
 subscriber that comes back, to any replica, goes on behind the last event that it saw. The last
 100,000 events are kept, up to 16 MiB (actors/limits.py). `floor` is the position of the newest
 event that is gone: who asks for events behind an earlier position is told that some are lost. The
-gateway knows which connection gets an event.
+gateway knows which connection gets a new event. A private one goes only to its audience, and to
+those who ask for all of them (private_events.py).
 
 While an exporter has a hold (streams.py), all events behind it are kept, and 16 MiB before it: from
 these a sink is filled again that has lost its end.
 """
 
 from .. import _native
+from ..private_events import SEPARATOR
 from ..protocol.slot_layout import (
     EVENT,
     EVENTS_LOST,
     SUBSCRIBE,
+    SUBSCRIBE_ALL_PRIVATE,
     SUBSCRIBE_FROM_NOW,
     SUBSCRIBED,
     SlotType,
@@ -66,9 +69,9 @@ class RetainedEvents:
         """Every kept event, oldest first."""
         return self.kept.all()
 
-    def read(self, after: Position, bytes_max: int) -> bytes:
+    def read(self, after: Position, bytes_max: int, *, private: bool = True) -> bytes:
         """The next events behind a position: as many as fit, and one at least if there is one."""
-        return self.kept.after(*after, 0, b"", bytes_max)[0]
+        return self.kept.after(*after, 0, b"", bytes_max, None if private else SEPARATOR * 2)[0]
 
     def answer(self, slot: bytes, index: int) -> bytes:
         """The run that answers SUBSCRIBE: EVENTS_LOST if some are gone, SUBSCRIBED, the events."""
@@ -76,11 +79,13 @@ class RetainedEvents:
             SUBSCRIBE.unpack_from(slot)
         )
         key = slot[SUBSCRIBE.size : min(length, SUBSCRIBE.size + key_length)]
+        caller = SEPARATOR + slot[SUBSCRIBE.size + key_length : length] + SEPARATOR
+        wanted = None if flags & SUBSCRIBE_ALL_PRIVATE else caller
         after = (after_index, ordinal, number)
         from_now = bool(flags & SUBSCRIBE_FROM_NOW)
         run, count, partial = b"", 0, False
         if not from_now:
-            run, count, partial = self.kept.after(*after, actor, key, ANSWER_BYTES_MAX)
+            run, count, partial = self.kept.after(*after, actor, key, ANSWER_BYTES_MAX, wanted)
         head = SUBSCRIBED.pack(
             SUBSCRIBED.size, SUBSCRIBED_TYPE, partial, session, request, index, len(run), count
         )

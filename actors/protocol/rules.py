@@ -72,6 +72,8 @@ class Rules:
     Before, its state was lost."""
     effects_cancelled = Rule(6)
     """A handler can cancel an effect by its key. Before, `cancel_timer` ignored such a key."""
+    private_events = Rule(6)
+    """An event may be addressed to callers (private_events.py). Before, every subscriber received it."""
 
 
 def __getattr__(name: str) -> int:

@@ -52,7 +52,8 @@ struct event {
     uint64_t index;
     uint32_t ordinal, number;
     uint16_t actor_type, key_length;
-    uint32_t version; /* of the event's message */
+    uint16_t version;         /* of the event's message */
+    uint16_t audience_length; /* of what follows the body; 0: the event is public */
     int64_t time_ns;
 };
 

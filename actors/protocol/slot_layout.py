@@ -7,7 +7,7 @@ statuses, entry kinds and layouts from this file, so the numbers agree everywher
 
 from enum import IntEnum
 from struct import Struct
-from typing import Final
+from typing import Final, NamedTuple
 
 HANDLER_WORDS: Final = 4
 """Words in a handler's row of metrics: message id, calls, those until the last timed one, their
@@ -105,9 +105,10 @@ COMMAND: Final = Struct("<IHH16sQIHH")
 # ANSWER is the same.
 REPLY: Final = Struct("<IHH16sQQIHH")
 # header, index, ordinal, number, actor type, key length, message version, time_ns; then key, body.
+# A private event ends with its audience, whose length is in the upper half of the version.
 EVENT: Final = Struct("<IHHQIIHHIq")
 # header, session, request, after index, after ordinal, after number, actor type, key length,
-# flags; then the key.
+# flags; then the key, and the caller if there is one.
 SUBSCRIBE: Final = Struct("<IHH16sQQIIHHI")
 # header, session, request, stream index, bytes of the run that follows, count of its slots.
 SUBSCRIBED: Final = Struct("<IHH16sQQII")
@@ -119,6 +120,9 @@ SKIP_BODY: Final = Struct("<QII")
 LAST_REQUEST: Final = Struct("<Q")
 
 SUBSCRIBE_FROM_NOW: Final = 1
+SUBSCRIBE_ALL_PRIVATE: Final = 2
+"""The subscriber wants every private event, not only those addressed to its caller."""
+AUDIENCE_SHIFT: Final = 16
 
 # A QUERY has this in place of `unanswered`, plus the length of the caller, who follows the body.
 CALLER_FOLLOWS: Final = 1 << 31
@@ -128,6 +132,34 @@ PADDINGS: Final = tuple(bytes(-length & 7) for length in range(8))
 
 assert COMMAND.size == 40 and REPLY.size == 48 and EVENT.size == 40
 assert SUBSCRIBE.size == 56 and SUBSCRIBED.size == 48 and EVENTS_LOST.size == 48
+
+
+class RawEvent(NamedTuple):
+    """An event as the cluster keeps it."""
+
+    position: tuple[int, int, int]
+    time_ns: int
+    actor_type: int
+    key: bytes
+    message_id: int
+    version: int
+    body: bytes
+    audience: bytes = b""
+    """As private_events.py encodes it; empty for a public event."""
+
+
+def parse_event(run: bytes, at: int = 0) -> RawEvent:
+    """The EVENT slot at this offset. Raises ValueError if its parts do not fit its length."""
+    length, _, id, index, ordinal, number, actor_type, key_bytes, version, time_ns = (
+        EVENT.unpack_from(run, at)
+    )
+    audience_bytes, version = divmod(version, 1 << AUDIENCE_SHIFT)
+    key_at, end = at + EVENT.size, at + length
+    body_at, audience_at = key_at + key_bytes, end - audience_bytes
+    if body_at > audience_at:
+        raise ValueError("these bytes are not an event")
+    key, body, audience = run[key_at:body_at], run[body_at:audience_at], run[audience_at:end]
+    return RawEvent((index, ordinal, number), time_ns, actor_type, key, id, version, body, audience)
 
 
 def padded(slot: bytes) -> bytes:

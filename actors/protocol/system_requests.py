@@ -153,6 +153,8 @@ class ReadEvents(Command[Events]):
     """A query: the next events behind a position."""
 
     after: Position
+    private: bool = False
+    """Include private events. Exporters of older releases do not ask: they cannot decode them."""
 
 
 @system_message()

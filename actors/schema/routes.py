@@ -17,6 +17,7 @@ from ..codec import integers
 from ..effect import Effect
 from ..errors import DefinitionError, UnreadableVersion
 from ..message import Command, message_id
+from ..private_events import DefaultAudience, default_audience
 from ..versions import Versions
 
 Key = str | int | bytes
@@ -60,6 +61,11 @@ class ActorType:
     decode: Decode
     versions: Versions
     _decode_many: Callable[[bytes], list[Any]]
+    audience: DefaultAudience | None = attrs.field(
+        default=attrs.Factory(lambda self: default_audience(self.cls), takes_self=True),
+        init=False,
+        repr=False,
+    )
 
     def decode_states(self, version: int, payload: bytes | memoryview) -> list[Any]:
         """The actors in a msgpack array of states; an older version is lifted, a newer refused."""

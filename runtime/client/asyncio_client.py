@@ -318,6 +318,7 @@ class Client(ClusterClient):
         actor: type | None = None,
         key: Key | None = None,
         after: Position | None = BEFORE_ALL,
+        all_private: bool = False,
     ) -> AsyncGenerator[Event[Any], None]: ...
     @overload
     def subscribe(
@@ -327,6 +328,7 @@ class Client(ClusterClient):
         actor: type | None = None,
         key: Key | None = None,
         after: Position | None = BEFORE_ALL,
+        all_private: bool = False,
     ) -> AsyncGenerator[Event[M], None]: ...
     def subscribe(
         self,
@@ -335,6 +337,7 @@ class Client(ClusterClient):
         actor: type | None = None,
         key: Key | None = None,
         after: Position | None = BEFORE_ALL,
+        all_private: bool = False,
     ) -> AsyncGenerator[Event[Any], None]:
         """Iterate over events, from behind a position on; None: from this call on, so that the
         events of all that this client asks for later are among them.
@@ -342,11 +345,16 @@ class Client(ClusterClient):
         `message`: only events of this class, or of these; type checkers then know the class of
         `event.message`. Every event comes once and in order, also after a reconnect. Raises
         EventsLost if the cluster no longer keeps what was asked for.
+
+        Private events come if they are addressed to this client's caller. `all_private` asks for
+        all of them, as a service does that acts for every user.
         """
         self._check_loop()
         wanted = EventFilter.of(actor, key, message)
         came = asyncio.Event()
-        subscription = self.session.subscribe(wanted.actor_type, wanted.key, after, came.set)
+        subscription = self.session.subscribe(
+            wanted.actor_type, wanted.key, after, came.set, all_private=all_private
+        )
         self._flush_soon()
         events = self._events(wanted, subscription, came)
         with contextlib.suppress(StopIteration):

@@ -281,6 +281,7 @@ class BlockingClient(ClusterClient):
         actor: type | None = None,
         key: Key | None = None,
         after: Position | None = BEFORE_ALL,
+        all_private: bool = False,
         silence_s: float | None = None,
     ) -> Generator[Event[Any], None, None]: ...
     @overload
@@ -291,6 +292,7 @@ class BlockingClient(ClusterClient):
         actor: type | None = None,
         key: Key | None = None,
         after: Position | None = BEFORE_ALL,
+        all_private: bool = False,
         silence_s: float | None = None,
     ) -> Generator[Event[M], None, None]: ...
     def events(
@@ -300,6 +302,7 @@ class BlockingClient(ClusterClient):
         actor: type | None = None,
         key: Key | None = None,
         after: Position | None = BEFORE_ALL,
+        all_private: bool = False,
         silence_s: float | None = None,
     ) -> Generator[Event[Any], None, None]:
         """Iterate over the events after a position; None: from this call on. End after a silence.
@@ -309,7 +312,7 @@ class BlockingClient(ClusterClient):
         with self._one_thread():
             wanted = EventFilter.of(actor, key, message)
             subscription = self.session.subscribe(
-                wanted.actor_type, wanted.key, after, lambda: None
+                wanted.actor_type, wanted.key, after, lambda: None, all_private=all_private
             )
             events = self._events(wanted, subscription, silence_s)
             next(events)

@@ -203,11 +203,19 @@ class Session:
         self._queries.pop(number, None)
 
     def subscribe(
-        self, actor_type: int, key: bytes, after: Position | None, wake: Callable[[], Any]
+        self,
+        actor_type: int,
+        key: bytes,
+        after: Position | None,
+        wake: Callable[[], Any],
+        *,
+        all_private: bool = False,
     ) -> Subscription:
         """Start a stream of events."""
         self._check_alive()
-        return self.subscriptions.subscribe(actor_type, key, after, wake)
+        return self.subscriptions.subscribe(
+            actor_type, key, after, wake, caller=self.caller, all_private=all_private
+        )
 
     # Connecting
 

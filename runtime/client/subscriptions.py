@@ -17,6 +17,7 @@ from typing import Any
 
 from attrs import define, field
 
+from ...actors.private_events import may_receive
 from ..protocol import client_frames as frames
 from ..protocol.client_frames import BEFORE_ALL, END_OF_INDEX, Position
 from .errors import EventsLost
@@ -38,12 +39,15 @@ class Subscription:
     """There are more events, to be asked for when the queue is empty."""
     events: "deque[frames.EventFrame]" = field(factory=deque["frames.EventFrame"])
     error: Exception | None = None
+    caller: bytes = b""
+    all_private: bool = False
 
     def wants(self, event: frames.EventFrame) -> bool:
         """Whether the filter takes it and it is not queued already."""
         return (
             (not self.actor_type or self.actor_type == event.actor_type)
             and (not self.key or self.key == event.key)
+            and (self.all_private or may_receive(event.audience, self.caller))
             and event.position > (self.position or BEFORE_ALL)
         )
 
@@ -70,10 +74,19 @@ class Subscriptions:
         return len(self._by_number)
 
     def subscribe(
-        self, actor_type: int, key: bytes, after: Position | None, wake: Callable[[], Any]
+        self,
+        actor_type: int,
+        key: bytes,
+        after: Position | None,
+        wake: Callable[[], Any],
+        *,
+        caller: bytes = b"",
+        all_private: bool = False,
     ) -> Subscription:
         """Start a stream of events."""
-        subscription = Subscription(actor_type, key, after, wake)
+        subscription = Subscription(
+            actor_type, key, after, wake, caller=caller, all_private=all_private
+        )
         self._ask(subscription)
         if after is None:
             self.starting.add(subscription.number)
@@ -182,6 +195,8 @@ class Subscriptions:
                 subscription.position,
                 subscription.actor_type,
                 subscription.key,
+                caller=subscription.caller,
+                all_private=subscription.all_private,
             )
         )
 

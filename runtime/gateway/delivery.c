@@ -76,13 +76,13 @@ static int deliver_event(struct gateway *gateway, const uint8_t *slot, uint64_t 
             connection->protocol->deliver(gateway, connection, slot);
         return 0;
     }
-    uint16_t key_bytes = wire_u16(slot + 26);
-    if (wire_length(slot) < WIRE_EVENT_BYTES || key_bytes > wire_length(slot) - WIRE_EVENT_BYTES)
+    /* The key and the audience must fit. */
+    if (wire_length(slot) < WIRE_EVENT_BYTES ||
+        (uint32_t)wire_u16(slot + 26) + wire_u16(slot + 30) > wire_length(slot) - WIRE_EVENT_BYTES)
         return -1;
     struct fan fan = {gateway, slot};
     gateway->event_serial++;
-    subscriptions_match(&gateway->subscriptions, wire_u16(slot + 24), slot + WIRE_EVENT_BYTES,
-                        key_bytes, fan_to, &fan);
+    subscriptions_match(&gateway->subscriptions, slot, fan_to, &fan);
     return 0;
 }
 

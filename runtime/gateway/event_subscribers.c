@@ -1,9 +1,12 @@
 /* event_subscribers: see event_subscribers.h. */
+#ifndef _GNU_SOURCE
+#define _GNU_SOURCE /* memmem */
+#endif
 #include "event_subscribers.h"
 #include "wire.h"
 #include <stdlib.h>
 
-enum { BUCKETS_MAX = 1 << 16 };
+enum { BUCKETS_MAX = 1 << 16, CALLER_BYTES_MAX = 1024, ALL_PRIVATE = 2, SEPARATOR = 0xff };
 
 int subscriptions_create(struct subscriptions *set, uint32_t connections, uint32_t count_max,
                          uint64_t seed)
@@ -61,7 +64,10 @@ int subscriptions_add(struct subscriptions *set, uint32_t connection, const uint
     if (set->count == set->count_max)
         return -1;
     uint16_t key_bytes = wire_u16(frame + 50);
-    struct subscription *one = malloc(sizeof *one + key_bytes);
+    uint32_t caller_bytes = wire_length(frame) - WIRE_SUBSCRIBE_BYTES - key_bytes;
+    if (caller_bytes > CALLER_BYTES_MAX)
+        caller_bytes = 0; /* no session can have it */
+    struct subscription *one = malloc(sizeof *one + key_bytes + caller_bytes + 2);
     if (!one)
         return -1;
     one->request = request;
@@ -71,6 +77,11 @@ int subscriptions_add(struct subscriptions *set, uint32_t connection, const uint
     one->live = 0;
     memcpy(one->session, session, 16);
     memcpy(one->key, frame + WIRE_SUBSCRIBE_BYTES, key_bytes);
+    one->all_private = (wire_u32(frame + 52) & ALL_PRIVATE) != 0;
+    one->caller_bytes = (uint16_t)(caller_bytes + 2);
+    uint8_t *caller = one->key + key_bytes;
+    caller[0] = caller[caller_bytes + 1] = SEPARATOR;
+    memcpy(caller + 1, frame + WIRE_SUBSCRIBE_BYTES + key_bytes, caller_bytes);
     struct subscription **bucket = bucket_of(set, one->actor, one->key, key_bytes);
     one->chain = *bucket;
     *bucket = one;
@@ -116,25 +127,35 @@ void subscriptions_drop(struct subscriptions *set, uint32_t connection)
         subscriptions_remove(set, set->first[connection]);
 }
 
-static void match_filter(const struct subscriptions *set, uint16_t actor, const uint8_t *key,
+static int may_receive(const struct subscription *one, const uint8_t *event)
+{
+    uint16_t audience_bytes = wire_u16(event + 30);
+    return !audience_bytes || one->all_private ||
+           memmem(event + wire_length(event) - audience_bytes, audience_bytes,
+                  one->key + one->key_bytes, one->caller_bytes);
+}
+
+static void match_filter(const struct subscriptions *set, const uint8_t *event, uint16_t actor,
                          uint16_t key_bytes, subscription_found *found, void *context)
 {
+    const uint8_t *key = event + WIRE_EVENT_BYTES;
     struct subscription *one = *bucket_of(set, actor, key, key_bytes);
     for (; one; one = one->chain)
         if (one->live && one->actor == actor && one->key_bytes == key_bytes &&
-            memcmp(one->key, key, key_bytes) == 0)
+            memcmp(one->key, key, key_bytes) == 0 && may_receive(one, event))
             found(context, one->connection);
 }
 
-void subscriptions_match(const struct subscriptions *set, uint16_t actor, const uint8_t *key,
-                         uint16_t key_bytes, subscription_found *found, void *context)
+void subscriptions_match(const struct subscriptions *set, const uint8_t *event,
+                         subscription_found *found, void *context)
 {
     if (set->live == 0)
         return;
-    match_filter(set, 0, key, 0, found, context);
-    match_filter(set, actor, key, 0, found, context);
+    uint16_t actor = wire_u16(event + 24), key_bytes = wire_u16(event + 26);
+    match_filter(set, event, 0, 0, found, context);
+    match_filter(set, event, actor, 0, found, context);
     if (key_bytes) {
-        match_filter(set, 0, key, key_bytes, found, context);
-        match_filter(set, actor, key, key_bytes, found, context);
+        match_filter(set, event, 0, key_bytes, found, context);
+        match_filter(set, event, actor, key_bytes, found, context);
     }
 }

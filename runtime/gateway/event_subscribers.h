@@ -3,7 +3,8 @@
  * A subscription belongs to a connection, and is named by its session and request. It is added by
  * SUBSCRIBE, and gets events from the logic process's SUBSCRIBED on (`live`). Its filter has an
  * actor type id (0: all) and a key (empty: all). So an event can match four filters at most, and
- * each is found by one hash look-up, however many subscriptions there are.
+ * each is found by one hash look-up, however many subscriptions there are. A private event matches only
+ * if its audience names the subscription's caller, or if the subscription asks for all of them.
  *
  * A replica accepts no subscriptions while it replays its log. When it takes over a snapshot, it
  * closes the connections that have subscriptions. In both cases there are events that it does not
@@ -20,9 +21,11 @@ struct subscription {
     uint32_t connection;
     uint16_t actor;
     uint16_t key_bytes;
+    uint16_t caller_bytes;       /* with its two separators (actors/private_events.py) */
     uint8_t session[16];
     uint8_t live;
-    uint8_t key[];
+    uint8_t all_private;
+    uint8_t key[];               /* then the caller */
 };
 
 struct subscriptions {
@@ -49,8 +52,8 @@ struct subscription *subscriptions_find(const struct subscriptions *set, uint32_
 void subscriptions_start(struct subscriptions *set, struct subscription *subscription);
 void subscriptions_remove(struct subscriptions *set, struct subscription *subscription);
 void subscriptions_drop(struct subscriptions *set, uint32_t connection);
-/* Call `found` for every live subscription that matches the event, so perhaps several times for one
+/* Call `found` for every live subscription that matches an EVENT slot, so perhaps several times for one
  * connection. `found` must not remove subscriptions. */
-void subscriptions_match(const struct subscriptions *set, uint16_t actor, const uint8_t *key,
-                         uint16_t key_bytes, subscription_found *found, void *context);
+void subscriptions_match(const struct subscriptions *set, const uint8_t *event,
+                         subscription_found *found, void *context);
 #endif

@@ -19,10 +19,12 @@ from ...actors.protocol.slot_layout import (
     LAST_REQUEST,
     REPLY,
     SUBSCRIBE,
+    SUBSCRIBE_ALL_PRIVATE,
     SUBSCRIBE_FROM_NOW,
     SUBSCRIBED,
     SlotType,
     Status,
+    parse_event,
 )
 from ..errors import LeftfoldError
 
@@ -120,6 +122,8 @@ class EventFrame:
     key: bytes
     body: bytes
     version: int = 0
+    audience: bytes = b""
+    """Who may receive it (actors/private_events.py); empty for a public event."""
 
 
 @define
@@ -229,7 +233,7 @@ def _decode(kind: int, tag: int, frame: bytes) -> Frame:
             body = frame[REPLY.size :]
             return make(tag, session, request, index, ordinal, status, body, version)
         case SlotType.EVENT:
-            return _event(tag, frame)
+            return _event(frame)
         case SlotType.WELCOME:
             return Welcome(tag, *WELCOME.unpack_from(frame)[3:])
         case SlotType.SUBSCRIBED:
@@ -261,16 +265,9 @@ FIXED_BYTES: dict[int, int] = {
 }
 
 
-def _event(tag: int, frame: bytes) -> EventFrame:
-    _, _, _, index, ordinal, number, actor_type, key_length, version, time_ns = EVENT.unpack_from(
-        frame
-    )
-    body_at = EVENT.size + key_length
-    if body_at > len(frame):
-        raise ValueError
-    key = frame[EVENT.size : body_at]
-    position = (index, ordinal, number)
-    return EventFrame(tag, position, actor_type, time_ns, key, frame[body_at:], version)
+def _event(frame: bytes) -> EventFrame:
+    position, time_ns, actor_type, key, id, version, body, audience = parse_event(frame)
+    return EventFrame(id, position, actor_type, time_ns, key, body, version, audience)
 
 
 def hello(cluster_id: bytes = ANY_CLUSTER, token: str = "") -> bytes:
@@ -327,16 +324,25 @@ def query(
 
 
 def subscribe(
-    session: bytes, number: int, after: Position | None, actor_type: int = 0, key: bytes = b""
+    session: bytes,
+    number: int,
+    after: Position | None,
+    actor_type: int = 0,
+    key: bytes = b"",
+    *,
+    caller: bytes = b"",
+    all_private: bool = False,
 ) -> bytes:
     """Subscribe to events after a position, or to new ones only (None).
 
-    Actor type 0 stands for all types, and an empty key for all keys.
+    Actor type 0 stands for all types, and an empty key for all keys. Private events come if they
+    are addressed to `caller`, or all of them with `all_private`.
     """
     flags = SUBSCRIBE_FROM_NOW if after is None else 0
+    flags |= SUBSCRIBE_ALL_PRIVATE if all_private else 0
     return (
         SUBSCRIBE.pack(
-            SUBSCRIBE.size + len(key),
+            SUBSCRIBE.size + len(key) + len(caller),
             SlotType.SUBSCRIBE,
             0,
             session,
@@ -347,6 +353,7 @@ def subscribe(
             flags,
         )
         + key
+        + caller
     )
 
 

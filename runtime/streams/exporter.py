@@ -73,7 +73,7 @@ class Exporter:
 
     async def _write_batch(self) -> bool:
         """Whether there were events."""
-        found = await self.cluster.query(ReadEvents(self.position))
+        found = await self.cluster.query(ReadEvents(self.position, private=True))
         if found.floor > self.position:
             raise SinkMoved if not _is_same(await self.sink.end(), self._end) else await self._gap()
         records: list[Record] = []
@@ -120,7 +120,9 @@ class Exporter:
                 )
             return self.after
         index, ordinal, number = end.position
-        found = await self.cluster.query(ReadEvents((index, ordinal, max(0, number - 1))))
+        found = await self.cluster.query(
+            ReadEvents((index, ordinal, max(0, number - 1)), private=True)
+        )
         event = next(events_of(found.run), None)
         is_ours = event and event.position == end.position and end.time_ns in (0, event.time_ns)
         if found.floor < end.position and not is_ours:

@@ -24,8 +24,9 @@ from ...actors.machine.inspection import plain
 from ...actors.machine_state.retained_events import Position
 from ...actors.machine_state.streams import SinkEnd
 from ...actors.post import POST, EncodedCommand, Post, decode_post
+from ...actors.private_events import decode_audience
 from ...actors.protocol.failure import describe_error, shortened
-from ...actors.protocol.slot_layout import EVENT
+from ...actors.protocol.slot_layout import HEADER, RawEvent, parse_event
 from ...actors.schema.routes import Key, Route, encode_body, encode_key
 from ..client.codec import Event
 from ..errors import OperatorError
@@ -49,29 +50,12 @@ def parse_position(text: str) -> Position:
     return index, ordinal, number
 
 
-class RawEvent(NamedTuple):
-    """An event as the cluster keeps it."""
-
-    position: Position
-    time_ns: int
-    actor_type: int
-    key: bytes
-    message_id: int
-    version: int
-    body: bytes
-
-
 def events_of(run: bytes) -> Iterator[RawEvent]:
     """The events in a run of slots."""
     at = 0
     while at < len(run):
-        length, _, id, index, ordinal, number, actor, key_bytes, version, time_ns = (
-            EVENT.unpack_from(run, at)
-        )
-        key_at = at + EVENT.size
-        key, body = run[key_at : key_at + key_bytes], run[key_at + key_bytes : at + length]
-        yield RawEvent((index, ordinal, number), time_ns, actor, key, id, version, body)
-        at += (length + 7) & ~7
+        yield parse_event(run, at)
+        at += (HEADER.unpack_from(run, at)[0] + 7) & ~7
 
 
 class Record(NamedTuple):
@@ -121,7 +105,7 @@ class EventRecords:
             ) from error
 
     def _record(self, event: RawEvent) -> Record | None:
-        position, time_ns, actor_type, encoded_key, id, version, body = event
+        position, time_ns, actor_type, encoded_key, id, version, body, audience = event
         app, payload = self.app, None
         key = app.decode_key(actor_type, encoded_key)
         if self.format is None:
@@ -147,6 +131,7 @@ class EventRecords:
                 "key": key,
                 "message": name,
                 "fields": msgspec.Raw(value),
+                **({"to": decode_audience(audience)} if audience else {}),
             }
         )
         return Record(

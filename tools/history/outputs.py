@@ -4,8 +4,9 @@ import msgspec
 
 from ...actors import App
 from ...actors.post import POST, decode_post
+from ...actors.private_events import decode_audience
 from ...actors.protocol.plain_text import one_line
-from ...actors.protocol.slot_layout import EVENT, REPLY, EntryKind, SlotType, Status
+from ...actors.protocol.slot_layout import EVENT, REPLY, EntryKind, SlotType, Status, parse_event
 from ...runtime.protocol.slots import EntryHeader, slots_of
 from .decoding import Line
 
@@ -55,18 +56,22 @@ def answer(app: App, tag: int, status: Status, content: bytes, version: int | No
 
 
 def _event(slot: memoryview, app: App) -> Line:
-    _, _, tag, _, _, number, actor_type, key_bytes, version, _ = EVENT.unpack_from(slot)
-    body_at = EVENT.size + key_bytes
+    (_, _, number), _, actor_type, encoded_key, tag, version, body, audience = parse_event(
+        bytes(slot)
+    )
     if tag == POST:
-        fields = msgspec.to_builtins(decode_post(slot[body_at:]))
+        fields = msgspec.to_builtins(decode_post(body))
         return {"event": "Post", "number": number, "actor": "leftfold", "key": "", "fields": fields}
-    key = app.decode_key(actor_type, bytes(slot[EVENT.size : body_at]))
-    return {
+    key = app.decode_key(actor_type, encoded_key)
+    line: Line = {
         "event": app.messages[tag].__name__,
         "number": number,
         "actor": app.actor_types[actor_type].name,
         "key": key.hex() if isinstance(key, bytes) else key,
-    } | _fields(app, tag, bytes(slot[body_at:]), version)
+    }
+    if audience:
+        line["to"] = decode_audience(audience)
+    return line | _fields(app, tag, body, version)
 
 
 def _fields(app: App, tag: int, content: bytes, version: int | None) -> Line:

@@ -1,0 +1,158 @@
+"""Events with an audience: what is stored, and who is given it."""
+
+import socket
+from typing import Any
+
+import pytest
+from gateway_thread import Fold, RunningGateway
+from whispers import Diary, Note, Room, Said, Say, app
+
+from leftfold import BlockingClient, DefinitionError, Folded, audience
+from leftfold.actors.errors import ContextMisuse
+from leftfold.actors.machine.machine import Machine
+from leftfold.actors.private_events import decode_audience, default_audience, encode_audience
+from leftfold.actors.protocol.build_record import BuildRecord
+from leftfold.actors.protocol.rules import NEWEST
+from leftfold.actors.protocol.slot_layout import EntryKind
+from leftfold.actors.protocol.system_requests import ReadEvents
+from leftfold.actors.testing import CommandFailed, slots_of
+from leftfold.runtime.protocol import client_frames as frames
+from leftfold.runtime.streams.records import EventRecords, events_of
+
+SAID = [
+    ("hall", Say("public")),
+    ("hall", Say("for ann", ["ann"])),
+    ("hall", Say("for both", ["bob", "ann"])),
+    ("hall", Say("for nobody", [])),
+    ("ann", Note("ann's diary")),
+    ("hall", Say("end")),
+]
+SEEN = {
+    "": ["public", "end"],
+    "an": ["public", "end"],
+    "ann": ["public", "for ann", "for both", "ann's diary", "end"],
+    "bob": ["public", "for both", "end"],
+}
+
+
+def folded() -> Folded:
+    fold = Folded(app)
+    for key, command in SAID:
+        fold.ask(key, command)
+    return fold
+
+
+def backend() -> Fold:
+    fold = Fold(app)
+    fold.machine.name_build(BuildRecord("", NEWEST))
+    return fold
+
+
+def retained(machine: Machine, *subscription: Any, **options: Any) -> list[str]:
+    run = machine.subscribe(frames.subscribe(b"s" * 16, 1, (0, 0, 0), *subscription, **options))
+    events = events_of(b"".join(slots_of(run)[1:]))
+    return [app.decode(event.message_id, event.body).text for event in events]
+
+
+def test_a_test_sees_the_audience_of_each_event() -> None:
+    fold = folded()
+
+    assert [event.to for event in fold.events] == [
+        None,
+        ("ann",),
+        ("ann", "bob"),
+        (),
+        ("ann",),
+        None,
+    ]
+    fold.check_replay()
+
+
+@pytest.mark.parametrize("caller", SEEN)
+def test_retained_events_keep_their_audience_in_a_snapshot(caller: str) -> None:
+    original = folded().machine
+    machine = Machine.restore(app, original.limits, original.seed, list(original.snapshot()))
+
+    assert retained(machine, caller=caller.encode()) == SEEN[caller]
+    assert retained(machine, 2, b"ann", caller=caller.encode()) == ["ann's diary"] * (
+        caller == "ann"
+    )
+    assert len(retained(machine, all_private=True)) == len(SAID)
+
+
+@pytest.mark.parametrize("caller", SEEN)
+def test_the_gateway_sends_a_new_event_to_its_audience_only(caller: str) -> None:
+    with (
+        RunningGateway(backend()) as gateway,
+        BlockingClient("127.0.0.1", gateway.port) as speaker,
+        socket.create_connection(("127.0.0.1", gateway.port), 30) as listener,
+    ):
+        decoder, received = frames.Decoder(), list[frames.Frame]()
+        subscribe = frames.subscribe(b"s" * 16, 1, None, caller=caller.encode())
+        listener.sendall(frames.hello() + subscribe)
+        while len(received) < 2:
+            received += decoder.receive(listener.recv(4096))
+        speaker.ask_many(SAID)
+        texts: list[str] = []
+        while "end" not in texts:
+            for event in decoder.receive(listener.recv(4096)):
+                assert isinstance(event, frames.EventFrame)
+                texts.append(app.decode(event.message_id, event.body).text)
+
+    assert texts == SEEN[caller]
+
+
+def test_each_subscription_of_a_client_gets_what_it_asked_for() -> None:
+    with (
+        RunningGateway(backend()) as gateway,
+        BlockingClient("127.0.0.1", gateway.port, caller="bob") as client,
+    ):
+        own = client.events(message=Said, actor=Room, after=None, silence_s=30)
+        every = client.events(message=Said, actor=Diary, after=None, all_private=True, silence_s=30)
+        diaries = client.events(message=Said, after=None, silence_s=30)
+        client.ask_many(SAID)
+
+        assert [next(own).message.text for _ in SEEN["bob"]] == SEEN["bob"]
+        assert [next(diaries).message.text for _ in SEEN["bob"]] == SEEN["bob"]
+        assert next(every).message.text == "ann's diary"
+
+
+def test_an_exporter_gets_private_events_if_it_asks_for_them() -> None:
+    fold = folded()
+    run = fold.ask_system(ReadEvents((0, 0, 0), private=True)).run
+    records = [EventRecords(app)(event) for event in events_of(run)]
+
+    assert len(records) == len(SAID)
+    assert records[2] is not None
+    assert records[2].line.endswith(b'"fields":{"text":"for both"},"to":["ann","bob"]}')
+    assert len([*events_of(fold.ask_system(ReadEvents((0, 0, 0))).run)]) == 2
+
+
+def test_an_older_cluster_version_never_publishes_a_private_event() -> None:
+    fold = Folded(app)
+    fold.apply(EntryKind.UPGRADE, BuildRecord("", 5).encode())
+
+    with pytest.raises(CommandFailed, match="unexpected keyword argument 'to'"):
+        fold.ask("hall", Say("secret", ["ann"]))
+    assert fold.events == []
+
+
+def test_an_audience_is_sorted_and_leaves_out_anonymous_clients() -> None:
+    assert decode_audience(encode_audience({"bob", None, "", "änn"})) == ("bob", "änn")
+    for wrong in ("ann", [7], None):
+        with pytest.raises(ContextMisuse):
+            encode_audience(wrong)
+
+
+def test_a_class_has_one_audience() -> None:
+    class Twice:
+        @audience
+        def one(self) -> list[str]:
+            return []
+
+        @audience
+        def two(self) -> list[str]:
+            return []
+
+    with pytest.raises(DefinitionError, match="one and two are marked @audience"):
+        default_audience(Twice)
