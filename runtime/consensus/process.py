@@ -674,4 +674,7 @@ class Consensus:
             return self.serve_from is not None and self.applied_index >= self.serve_from
         following = self.raft.leader_id and self.raft.role is Role.FOLLOWER
         behind = self.raft.is_damaged or self.applied_index < self.raft.commit
-        return bool(following) and not behind
+        # A follower's commit index ends at its own log's end, so a new member with an empty log would
+        # seem up to date. It is once it has the entry that added it, and all that came before.
+        is_added = not self.identity.joining or self.raft.id in self.raft.membership.members
+        return bool(following) and is_added and not behind

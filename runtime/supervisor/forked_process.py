@@ -21,6 +21,21 @@ from ..errors import OperatorError
 
 TEMPLATE = "leftfold.runtime.supervisor.template"
 VARIABLE = "LEFTFOLD_PROCESSES"
+SYS_PIDFD_OPEN = 434
+"""The same on x86_64 and aarch64."""
+
+
+def pidfd_open(pid: int) -> int:
+    """`os.pidfd_open`. A Python that was built with old kernel headers lacks it, as conda-forge's do."""
+    if hasattr(os, "pidfd_open"):
+        return os.pidfd_open(pid)
+    import ctypes
+
+    words = map(ctypes.c_long, (SYS_PIDFD_OPEN, pid, 0))
+    descriptor = ctypes.CDLL(None, use_errno=True).syscall(*words)
+    if descriptor < 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+    return descriptor
 
 
 @define(eq=False)
@@ -41,7 +56,7 @@ class ForkedProcess:
     def wait(self, timeout: float | None = None) -> int:
         """Wait for the end, and return the exit code. Raises subprocess.TimeoutExpired."""
         if self.poll() is None and timeout is not None:
-            ended = os.pidfd_open(self.pid)
+            ended = pidfd_open(self.pid)
             try:
                 if not select.select([ended], [], [], timeout)[0]:
                     raise subprocess.TimeoutExpired(f"process {self.pid}", timeout)

@@ -55,3 +55,15 @@ def test_members_with_new_addresses_are_taken_back_and_told_to_the_others(tmp_pa
         assert (
             f"Replica {away} was removed from the cluster: remove its directory" in removed.output()
         )
+
+
+def test_a_joining_member_is_ready_only_when_it_has_caught_up(tmp_path: Path) -> None:
+    with cluster(tmp_path) as running:
+        with BlockingClient.connect(running.addresses, deadline_s=DEADLINE_S) as client:
+            client.ask_many([("k" * 1_000, Add(1))] * 5_000)
+        leader = running.leader()
+        committed = running.members(leader)["commit"]
+
+        new = running.replicas[running.join(leader)]
+
+        assert new.wait_for("ready")["index"] > committed

@@ -8,7 +8,7 @@ import time
 import pytest
 
 from leftfold.runtime.errors import OperatorError
-from leftfold.runtime.supervisor.forked_process import ForkedProcess, fork_processes
+from leftfold.runtime.supervisor.forked_process import ForkedProcess, fork_processes, pidfd_open
 
 
 def test_a_python_that_cannot_start_is_one_sentence() -> None:
@@ -28,3 +28,10 @@ def test_a_process_is_waited_for_and_signalled_as_by_popen() -> None:
     process.kill()
     assert process.wait(60) == process.poll() == -signal.SIGKILL
     process.kill()  # It has ended: no other process with this id gets the signal.
+
+
+def test_a_python_without_pidfd_open_uses_the_system_call(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delattr(os, "pidfd_open", raising=False)
+    test_a_process_is_waited_for_and_signalled_as_by_popen()
+    with pytest.raises(OSError, match="Invalid argument"):
+        pidfd_open(-1)
