@@ -146,6 +146,11 @@ class Lib:
     WIRE_STOPPING: Final[int]
     WIRE_OUT_OF_MEMORY: Final[int]
     WIRE_BAD_TOKEN: Final[int]
+    WIRE_FORBIDDEN: Final[int]
+    RIGHT_COMMANDS: Final[int]
+    RIGHT_CALLERS: Final[int]
+    RIGHT_WORK: Final[int]
+    RIGHT_OPERATE: Final[int]
     WIRE_TOKEN_BYTES_MAX: Final[int]
     RESP_BUILTIN: Final[int]
     RESP_CACHE: Final[int]
@@ -228,6 +233,7 @@ class Lib:
         self, gateway: CData, run: bytes | CData, length: int, now_ns: int, /
     ) -> int: ...
     def gateway_adopt(self, gateway: CData, fd: int, now_ns: int, /) -> int: ...
+    def gateway_set_tokens(self, gateway: CData, limits: CData, /) -> None: ...
     def gateway_expire(self, gateway: CData, now_ns: int, /) -> None: ...
     def gateway_stop(self, gateway: CData, now_ns: int, /) -> None: ...
     def gateway_output(self, gateway: CData, number: int, length: CData, /) -> CData: ...

@@ -5,10 +5,12 @@ changes nothing. Holds and keys are here; effects.py and imports.py have the res
 """
 
 from collections.abc import Callable
+from functools import cache
 from typing import Any
 
+import attrs
 import msgspec
-from attrs import evolve
+from attrs import evolve, fields, frozen
 
 from ..app import App
 from ..errors import Rejected
@@ -30,15 +32,24 @@ DECODERS: dict[int, Callable[[bytes], Any]] = {
 }
 
 
+@frozen
+class Refusal:
+    """The answer to a request that exists only to be refused."""
+
+    status: Status
+    body: bytes
+
+
 def answer(
     app: App, state: State, executor: Executor, number: int, body: bytes, *, is_query: bool = False
 ) -> Answer:
     """Carry out the request with this number."""
     found = (QUERIES if is_query else COMMANDS).get(requests.REQUESTS.get(number, object))
-    if found is None:
+    version = executor.context._rules.version  # pyright: ignore[reportPrivateUsage]
+    if found is None or version < requests.FIRST_VERSIONS.get(number, 0):
         return Status.UNKNOWN_MESSAGE, 0, b"there is no system request %d" % number
     try:
-        request = DECODERS[number](body)
+        request = _decoder(number, version)(body)
     except (msgspec.MsgspecError, ValueError, RecursionError):
         return Status.BAD_REQUEST, 0, b"system request %d does not decode" % number
     owner, method = found
@@ -46,7 +57,21 @@ def answer(
         reply = method(state if owner is None else owner(app, state, executor), request)
     except Rejected as rejected:
         return Status.REJECTED, 0, shortened(rejected.reason).encode()
+    if isinstance(reply, Refusal):
+        return reply.status, 0, reply.body
     return Status.OK, SYSTEM, encode_body(reply)
+
+
+@cache
+def _decoder(number: int, version: int) -> Callable[[bytes], Any]:
+    """Decodes a request without the fields that this cluster version does not know."""
+    cls: Any = requests.REQUESTS[number]
+    known = [field for field in fields(cls) if field.metadata.get("since", 0) <= version]
+    if len(known) == len(fields(cls)):
+        return DECODERS[number]
+    older = {one.name: attrs.field(type=one.type, default=one.default) for one in known}
+    decode = msgspec.msgpack.Decoder(attrs.make_class(cls.__name__, older)).decode
+    return lambda body: cls(**attrs.asdict(decode(body), recurse=False))
 
 
 def inner_command(id: int, version: int | None, body: bytes) -> EncodedCommand | None:
@@ -106,6 +131,14 @@ def _overview(state: State, _: requests.ReadOverview) -> requests.Overview:
     )
 
 
+def _deny(_: State, request: requests.Denied) -> Refusal:
+    return Refusal(Status.FORBIDDEN, shortened(request.reason).encode())
+
+
+def _fence(_: State, request: requests.Fence) -> Refusal:
+    return Refusal(Status.UNKNOWN_MESSAGE, request.memo[:OUTSIDE_BYTES_MAX])
+
+
 class Keys:
     """Tells clients that lack an actor's class whether their keys fit."""
 
@@ -140,6 +173,8 @@ COMMANDS: Methods = {
     requests.ImportMessage: (Imports, Imports.take),
     requests.NameCluster: (Imports, Imports.name_cluster),
     requests.ForgetSource: (Imports, Imports.forget),
+    requests.Denied: (None, _deny),
+    requests.Fence: (None, _fence),
 }
 QUERIES: Methods = {
     requests.ReadyEffects: (Effects, Effects.ready),

@@ -94,6 +94,7 @@ class Status(IntEnum):
     REPLY_TOO_LARGE = 12
     SKIPPED = 13
     TOO_MANY_ACTORS = 14
+    FORBIDDEN = 15
 
 
 # length, type, tag

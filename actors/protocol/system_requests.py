@@ -3,10 +3,13 @@
 They travel as ordinary commands and queries, so both clients can send them. Their message id is 0,
 which no application has, and the place of the version holds the number of the request, from 1 on.
 Their key is empty. machine/system.py carries them out.
+
+A request or a field that is new in a cluster version is marked with `since`. Under older versions the
+machine answers as the releases of that version do: it does not know the request, and ignores the field.
 """
 
 from collections.abc import Callable
-from typing import Annotated, Any, TypeVar, dataclass_transform
+from typing import Annotated, Any, Literal, TypeVar, dataclass_transform
 
 import attrs
 from msgspec import Meta
@@ -24,6 +27,12 @@ SYSTEM = 0
 NO_KEY = b""
 REQUESTS: dict[int, type] = {}
 """By number."""
+FIRST_VERSIONS: dict[int, int] = {}
+"""By number: the cluster version that introduced a request, unless it is one of the first."""
+Role = Literal["read", "worker", "operator"]
+ROLES: dict[int, Role] = {}
+"""By number: the role that a token needs for a request (runtime/gateway/tokens.py). For those that
+are not listed, a query needs `read` and a command `operator`."""
 
 Uint32 = Annotated[int, Meta(ge=0, lt=1 << 32)]
 Count = Annotated[int, Meta(ge=0, le=NEVER_NS)]
@@ -31,8 +40,10 @@ Position = tuple[Count, Uint32, Uint32]
 StreamPosition = Annotated[str, Meta(pattern=r"^[0-9-]{0,48}\Z")]
 
 
-@dataclass_transform(frozen_default=True)
-def system_message(number: int = 0) -> Callable[[C], C]:
+@dataclass_transform(frozen_default=True, field_specifiers=(attrs.field,))
+def system_message(
+    number: int = 0, *, since: int = 0, role: Role | None = None
+) -> Callable[[C], C]:
     """Make the class a request with this number, or a reply. A number is in logs for ever."""
 
     def decorate(cls: C) -> C:
@@ -40,9 +51,18 @@ def system_message(number: int = 0) -> Callable[[C], C]:
         made.__message_id__ = SYSTEM
         if number:
             assert REQUESTS.setdefault(number, made) is made
+        if since:
+            FIRST_VERSIONS[number] = since
+        if role is not None:
+            ROLES[number] = role
         return made
 
     return decorate
+
+
+def added(*, since: int, default: Any) -> Any:
+    """A field of a command that older cluster versions ignore."""
+    return attrs.field(default=default, metadata={"since": since})
 
 
 @system_message()
@@ -60,7 +80,7 @@ class Keys:
     keys: list[str]
 
 
-@system_message(1)
+@system_message(1, role="worker")
 class ReadyEffects(Command[Keys]):
     """A query: effects of these classes that wait for a worker."""
 
@@ -73,14 +93,14 @@ class Lease:
     effect: PendingEffect | None
 
 
-@system_message(2)
+@system_message(2, role="worker")
 class LeaseEffect(Command[Lease]):
     """Begin an attempt, unless another worker was faster."""
 
     key: str
 
 
-@system_message(3)
+@system_message(3, role="worker")
 class FinishEffect(Command[Done]):
     """Give an effect its result. The first one counts, whoever has the lease."""
 
@@ -88,7 +108,7 @@ class FinishEffect(Command[Done]):
     outcome: Outcome
 
 
-@system_message(4)
+@system_message(4, role="worker")
 class FailEffect(Command[Done]):
     """End an attempt without a result."""
 
@@ -148,7 +168,7 @@ class Events:
     """The newest event that is no longer kept."""
 
 
-@system_message(8)
+@system_message(8, role="worker")
 class ReadEvents(Command[Events]):
     """A query: the next events behind a position."""
 
@@ -163,7 +183,7 @@ class HoldPosition:
     """None if there is a gap, and nothing has changed."""
 
 
-@system_message(9)
+@system_message(9, role="worker")
 class KeepHold(Command[HoldPosition]):
     """Make a hold, or move it."""
 
@@ -184,7 +204,7 @@ class ReleaseHold(Command[Done]):
 # Import
 
 
-@system_message(11)
+@system_message(11, role="worker")
 class ImportMessage(Command[Done]):
     """Take a message of a stream, if `previous` is the last one that was taken. It holds a command,
     or a post with the name of the cluster that it comes from, or the reason why it is neither."""
@@ -211,14 +231,14 @@ class SourceState:
     """Of the build in force."""
 
 
-@system_message(13)
+@system_message(13, role="worker")
 class ReadSource(Command[SourceState]):
     """A query: how far a stream was imported."""
 
     name: str
 
 
-@system_message(15)
+@system_message(15, role="worker")
 class NameCluster(Command[Done]):
     """Say by which name others post to this cluster. Another name than before takes `rename`."""
 
@@ -253,3 +273,19 @@ class CheckKey(Command[Done]):
 
     message_id: int
     key_type: str
+
+
+@system_message(40, since=6, role="read")
+class Denied(Command[Done]):
+    """What a gateway puts in the place of a command that its client's token does not permit. It uses
+    up the request number, and is answered with FORBIDDEN."""
+
+    reason: str
+
+
+@system_message(41, since=6, role="read")
+class Fence(Command[Done]):
+    """Uses up a request number like a command that no actor takes, and its reply is `memo`: so the
+    session keeps that for the next process that resumes it (runtime/client/session_resume.py)."""
+
+    memo: bytes

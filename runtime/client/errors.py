@@ -190,6 +190,10 @@ class ReplyTooLarge(RequestRefused):
         return f"{self.reason}, which is too many to send: ask for it in pages"
 
 
+class Forbidden(RequestRefused):
+    """The role of the client's token does not permit this request."""
+
+
 class Skipped(RequestRefused):
     """An operator had this command skipped."""
 
@@ -215,6 +219,7 @@ FAILURES: dict[int, type[RequestFailed]] = {
     Status.REPLY_TOO_LARGE: ReplyTooLarge,
     Status.SKIPPED: Skipped,
     Status.TOO_MANY_ACTORS: TooManyActors,
+    Status.FORBIDDEN: Forbidden,
 }
 
 
@@ -228,6 +233,7 @@ NEVER_APPLIED = (
     TooManySessions,
     TooManyActors,
     NoSuchActor,
+    Forbidden,
     Skipped,
     NotApplied,
     DiskFull,

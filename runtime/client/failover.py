@@ -26,8 +26,8 @@ from .session import DRAINING, NOT_LEADER, why
 RETRIES_MAX = 3
 """How often a replica that is not ready is retried before the client tries another one."""
 
-FATAL_ERRORS = {2, 3}
-"""Codes of ERROR after which reconnecting cannot help: wrong version, wrong cluster."""
+FATAL_ERRORS = {2, 3, 17}
+"""Codes of ERROR after which reconnecting cannot help: wrong version, wrong cluster, forbidden."""
 
 
 @frozen

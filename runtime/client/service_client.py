@@ -20,7 +20,7 @@ from ..errors import OperatorError
 from ..protocol.client_frames import ANY_CLUSTER
 from .asyncio_client import Client
 from .credentials import Credentials
-from .errors import BadRequest, ClientError, NoSuchActor, UnknownMessage, WrongCluster
+from .errors import BadRequest, ClientError, Forbidden, NoSuchActor, UnknownMessage, WrongCluster
 
 Reply = TypeVar("Reply")
 Report = Callable[[str, str], None]
@@ -124,6 +124,10 @@ class ServiceClient:
                 raise OperatorError(
                     f"The cluster does not understand this leftfold ({error}): restart all its "
                     "replicas with this release first."
+                ) from None
+            except Forbidden as error:
+                raise OperatorError(
+                    f"The cluster refuses: {error}. Set LEFTFOLD_TOKEN to one with the role worker."
                 ) from None
             except ClientError as error:
                 if client is self._client:

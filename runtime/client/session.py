@@ -444,8 +444,10 @@ class Session:
         self.last_request += self.window
 
     def _ask_ourselves(self, numbers: range) -> None:
+        assert self.resumption is not None
         for number in numbers:
-            request = Request(number, NO_MESSAGE, b"", b"", self._recalled, raw=True)
+            body, version = self.resumption.content(number, self.window)
+            request = Request(number, NO_MESSAGE, b"", body, self._recalled, version, raw=True)
             self._commands[number] = request
             self._unsent.append(number)
 

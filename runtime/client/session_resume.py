@@ -16,16 +16,21 @@ any other request:
    requests were applied, and the numbers behind it are free.
 
 A process that resumed the session may have been killed too. Its fence is then part of what is
-recalled, and known by the same answers.
+recalled, and known by the same answers. That fence has pushed the earlier replies out of the session,
+so its first and its last request carry a memo of them, which the cluster keeps as their reply.
 
 If the earlier process had several commands in flight, a later one may have been applied without an
 earlier one. Two processes must not use one session at the same time. session.py carries out the
 steps.
 """
 
+import msgspec
 from attrs import define, field
 
+from ...actors.message import message_version
 from ...actors.protocol.slot_layout import Status
+from ...actors.protocol.system_requests import Fence
+from ...actors.schema.routes import encode_body
 from ..protocol import client_frames as frames
 from .errors import AnswerForgotten, NotApplied
 
@@ -35,6 +40,12 @@ PROBE = 0xFFFF_FFFF_FFFF_FFFF
 FENCED = {Status.UNKNOWN_MESSAGE, Status.BAD_REQUEST}
 """The answers to a fence, of this process or of an earlier one. A real request that was answered so
 has changed nothing either."""
+
+MEMO_START = b"\0memo"
+MEMO_BYTES_MAX = 12 << 10
+"""Room for the most recent replies; older ones are forgotten."""
+MEMO_RUNS_MAX = 64
+_decode_memo = msgspec.msgpack.Decoder(tuple[list[frames.Reply], list[tuple[int, int]]]).decode
 
 
 @define(eq=False)
@@ -67,8 +78,31 @@ class Resumption:
         self.fenced = max(self.fenced, number)
         if reply.status in FENCED:
             self._barred.add(number)
+            if reply.body.startswith(MEMO_START):
+                replies, runs = _decode_memo(reply.body.removeprefix(MEMO_START))
+                self._replies.update((earlier.request, earlier) for earlier in replies)
+                for first, last in runs:
+                    self._barred.update(range(first, last + 1))
         elif reply.status != Status.ANSWER_FORGOTTEN:
             self._replies[number] = reply
+
+    def content(self, number: int, window: int) -> tuple[bytes, int]:
+        """The body and version of a recall or a fence. Of the two that carry the memo, the first
+        takes effect in the step that drops the replies, and the last if the earlier process has
+        taken the first one's number."""
+        if number not in (self.last + 1, self.last + window):
+            return b"", 0
+        replies: list[frames.Reply] = []
+        room = MEMO_BYTES_MAX
+        for _, reply in sorted(self._replies.items(), reverse=True):
+            if (size := len(encode_body(reply))) <= room:
+                replies.append(reply)
+                room -= size
+        firsts = sorted(one for one in self._barred if one - 1 not in self._barred)
+        lasts = sorted(one for one in self._barred if one + 1 not in self._barred)
+        runs = [*zip(firsts, lasts, strict=True)][-MEMO_RUNS_MAX:]
+        memo = MEMO_START + encode_body((replies, runs))
+        return encode_body(Fence(memo)), message_version(Fence)
 
     def outcome(self, number: int) -> frames.Reply:
         """The reply that an earlier request had. Raises NotApplied if it was not applied, and never

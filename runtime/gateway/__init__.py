@@ -7,6 +7,8 @@ sockets.c             epoll, accept, recv and send for them
 delivery.c            gives answers and events to the connections that they are for
 client_protocol.h     what a protocol for clients must implement
 frame_connection.c    leftfold's own protocol
+authorization.c       whether the role of a client's token permits a request
+tokens.py             gives it the tokens, reloads their file, and reports for the audit log
 resp/                 Redis's protocol
 session_routes.c      finds the connection that a session's answers go to
 event_subscribers.c   finds the connections that have subscribed to an event

@@ -22,6 +22,7 @@ static const char *const REASONS[] = {
     [WIRE_OUT_OF_MEMORY] = "this replica is out of memory",
     [WIRE_BAD_TOKEN] = "this replica wants a token that it knows",
     [WIRE_NO_ANSWER] = "the replica has not answered in time; whether it will is not known",
+    [WIRE_FORBIDDEN] = "the token's role does not permit this subscription: it needs the role gateway",
 };
 
 static const uint64_t SAMPLE_LOST_NS = UINT64_C(10000000000);
@@ -374,21 +375,6 @@ void gateway_expire(struct gateway *gateway, uint64_t now_ns)
 }
 
 /* --- input */
-
-/* Compares in constant time, so that the time does not tell how much of a token is right. */
-int gateway_has_token(const struct gateway *gateway, const uint8_t *given, uint32_t length)
-{
-    const struct gateway_limits *limits = &gateway->limits;
-    int known = 0;
-    for (uint32_t at = 0; at < limits->tokens_count; at++) {
-        const struct client_token *token = &limits->tokens[at];
-        uint32_t differs = token->length ^ length;
-        for (uint32_t byte = 0; byte < length; byte++)
-            differs |= (uint32_t)(token->bytes[byte] ^ given[byte]);
-        known |= differs == 0;
-    }
-    return known;
-}
 
 void connection_start_sample(struct gateway *gateway, struct connection *connection,
                              const uint8_t *frame)

@@ -32,7 +32,25 @@
 
 struct gateway;
 
-struct client_token { uint32_t length; uint8_t bytes[64]; };
+/* What a request may need, besides a known token (authorization.h). tokens.py has the roles. */
+enum right { RIGHT_COMMANDS = 1, RIGHT_CALLERS = 2, RIGHT_WORK = 4, RIGHT_OPERATE = 8 };
+
+struct client_token {
+    uint32_t length;
+    uint8_t bytes[64];
+    uint32_t lacks;             /* the rights that its role does not have */
+    uint32_t reason_length, denial_length;
+    uint8_t reason[160];        /* the text of a refusal */
+    uint8_t denial[176];        /* the same as the body of the system request `Denied` */
+};
+
+/* An operator's request, or any request that was refused. */
+struct audited_request {
+    uint32_t token;             /* its index in gateway_limits */
+    uint32_t permitted;
+    uint32_t length;
+    uint8_t frame[320];         /* as much of it as fits */
+};
 
 struct gateway_limits {
     uint32_t connections_max;
@@ -47,7 +65,9 @@ struct gateway_limits {
     uint8_t welcome[40];        /* the WELCOME frame */
     uint64_t seed[2];           /* random seeds of the hash tables */
     uint32_t tokens_count;      /* 0: no token is needed; else a client must send one of these */
-    struct client_token tokens[8];
+    struct client_token tokens[72];
+    uint8_t system_command_needs[256], system_query_needs[256];  /* rights, by request number */
+    uint16_t denial_number;     /* of the system request `Denied` */
 };
 
 /* The state of the gateway, for its caller to read between calls. */
@@ -83,6 +103,9 @@ struct gateway_report {
      * at a time. The caller takes them out by setting `samples` to 0. */
     uint64_t samples;
     uint64_t sample_ns[1024];
+    /* For the audit log; the caller takes them out by setting both counts to 0. */
+    uint64_t audited, unaudited;
+    struct audited_request audit[512];
 };
 
 struct gateway *gateway_new(const struct gateway_limits *limits);
@@ -113,6 +136,12 @@ void gateway_stop(struct gateway *gateway, uint64_t now_ns);
 const uint8_t *gateway_output(struct gateway *gateway, uint32_t number, uint64_t *length);
 void gateway_sent(struct gateway *gateway, uint32_t number, uint64_t length);
 int gateway_state(struct gateway *gateway, uint32_t number);
+
+/* authorization.c */
+
+/* Replace the tokens with those of `limits`, of which there must be one at least. Open connections
+ * get the new role of their token, or are closed if it is gone. */
+void gateway_set_tokens(struct gateway *gateway, const struct gateway_limits *limits);
 
 /* sockets.c */
 
@@ -160,6 +189,7 @@ struct connection {
     uint8_t in_ready, in_dirty;          /* whether it is in the queue `ready` or `dirty` */
     uint8_t stalled;                     /* the first slot of its leftover had no room */
     uint8_t forget, shut;
+    uint8_t token;                       /* 1 + the index of the token that it has shown, or 0 */
     uint32_t leftover_bytes;
     uint8_t *leftover;                   /* received bytes that the protocol has not taken yet */
     uint8_t *output;
@@ -202,7 +232,6 @@ struct destination { uint8_t *at; uint64_t room, bytes; };
 
 /* Add a protocol, which gateway_free frees. Returns its number, or -1: there are too many. */
 int gateway_add_protocol(struct gateway *gateway, const struct client_protocol *protocol);
-int gateway_has_token(const struct gateway *gateway, const uint8_t *given, uint32_t length);
 /* Close the session of a client that has disconnected: send CLOSE when the ring has room. Returns
  * 0, or -1: too many are waiting. */
 int gateway_close_session(struct gateway *gateway, const uint8_t *session);

@@ -1,6 +1,6 @@
 /* frame_connection: see frame_connection.h. */
 #include "frame_connection.h"
-#include "connections.h"
+#include "authorization.h"
 
 static int greet(struct gateway *gateway, struct connection *connection, const uint8_t *frame)
 {
@@ -14,8 +14,9 @@ static int greet(struct gateway *gateway, struct connection *connection, const u
         return WIRE_WRONG_VERSION;
     if (memcmp(frame + 8, zeros, 16) != 0 && memcmp(frame + 8, cluster, 16) != 0)
         return WIRE_WRONG_CLUSTER;
-    if (gateway->limits.tokens_count && !gateway_has_token(gateway, frame + WIRE_HELLO_BYTES,
-                                                           wire_length(frame) - WIRE_HELLO_BYTES))
+    connection->token = (uint8_t)token_find(&gateway->limits, frame + WIRE_HELLO_BYTES,
+                                            wire_length(frame) - WIRE_HELLO_BYTES);
+    if (gateway->limits.tokens_count && !connection->token)
         return WIRE_BAD_TOKEN;
     connection->state = CONNECTION_OPEN;
     connection_send(gateway, connection, gateway->limits.welcome, WIRE_WELCOME_BYTES);
@@ -60,6 +61,20 @@ static int forward(struct gateway *gateway, struct connection *connection, const
     return WIRE_FINE;
 }
 
+/* As `forward`, if the role of the client's token permits it. Returns -1 if there is no room for
+ * the slot that takes the place of a forbidden command. */
+static int forward_permitted(struct gateway *gateway, struct connection *connection,
+                             const uint8_t *frame, struct destination *to)
+{
+    uint8_t denial[DENIAL_BYTES_MAX];
+    enum verdict verdict = authorize(gateway, connection, frame, denial);
+    if (verdict == VERDICT_ANSWERED)
+        return WIRE_FINE;
+    if (verdict == VERDICT_REPLACED && wire_padded(wire_length(denial)) > to->room - to->bytes)
+        return -1;
+    return forward(gateway, connection, verdict == VERDICT_REPLACED ? denial : frame, to);
+}
+
 /* Process one complete, valid frame. Returns a wire_error, or -1 if there is no room for its
  * slot. */
 static int take_frame(struct gateway *gateway, struct connection *connection, const uint8_t *frame,
@@ -74,6 +89,8 @@ static int take_frame(struct gateway *gateway, struct connection *connection, co
         unsubscribe(gateway, (uint32_t)(connection - gateway->connections), frame);
     else if (wire_padded(wire_length(frame)) > to->room - to->bytes)
         return -1;
+    else if (connection->token)
+        return forward_permitted(gateway, connection, frame, to);
     else
         return forward(gateway, connection, frame, to);
     return WIRE_FINE;
@@ -98,7 +115,7 @@ static uint64_t take(struct gateway *gateway, struct connection *connection, uin
         at += wire_length(start + at);
         gateway->report.frames_in++;
         if (connection->state != CONNECTION_OPEN)
-            return at; /* The client did not read its PONGs, and was closed as a slow reader. */
+            return at; /* It was closed as a slow reader, or for a forbidden subscription. */
     }
     gateway->report.sessions = gateway->routes.count;
     gateway->report.subscriptions = gateway->subscriptions.count;

@@ -27,7 +27,7 @@ from functools import partial
 from struct import Struct
 from typing import TYPE_CHECKING, NoReturn, Protocol
 
-from attrs import define, field, frozen
+from attrs import Factory, define, field, frozen
 
 from ...shm import Consumer, Counters, Histogram, Producer, Waiter
 from .._native import ffi, lib
@@ -37,8 +37,10 @@ from ..replica.clock import Clock
 from ..replica.config import GatewayLimits, require_tokens
 from ..replica.placement import LITTLE_BYTES
 from ..replica.shm_functions import SHM_TABLE
+from ..replica.token_file import unnamed
 from .python_sockets import PythonSockets
 from .tls_clients import TlsClients
+from .tokens import Tokens, write_tokens
 
 if TYPE_CHECKING:
     from .._native import CData
@@ -107,6 +109,10 @@ class Gateway:
     descriptors: PythonSockets = field(factory=PythonSockets)
     protocols: tuple[tuple[socket.socket, ClientProtocol], ...] = ()
     """The listening sockets of the other protocols."""
+    tokens: Tokens = field(
+        default=Factory(lambda self: Tokens(unnamed(self.identity.tokens)), takes_self=True)
+    )
+    """Those of the identity, and those of a file."""
     _listeners: dict[int, socket.socket] = field(init=False)
     """The listening sockets by the number of their protocol."""
     _tls_clients: TlsClients | None = field(init=False, default=None)
@@ -122,7 +128,9 @@ class Gateway:
     def __attrs_post_init__(self) -> None:
         slot = (self.limits.frame_bytes_max + 7) & ~7
         assert slot <= self.ingress.slot_bytes_max, "ingress must take the largest frame"
-        native = lib.gateway_new(_native_limits(self.limits, self.identity))
+        limits = _native_limits(self.limits, self.identity)
+        write_tokens(limits, self.tokens.active)
+        native = lib.gateway_new(limits)
         if native == ffi.NULL:
             raise MemoryError("no memory for the gateway's tables")
         self._native = ffi.gc(native, lib.gateway_free)
@@ -322,6 +330,7 @@ class Gateway:
     def _tick(self, now_ns: int) -> None:
         self._tick_ns = now_ns + TICK_NS
         lib.gateway_expire(self._native, now_ns)
+        self.tokens.poll(self._native, now_ns)
         if self.certificates is not None and self.certificates.look(now_ns):
             self._use_new(self.certificates)
         if self.counters is not None:
@@ -370,6 +379,7 @@ class Gateway:
         now_ns = self.clock()
         deadline_ns = now_ns + self.limits.flush_ns
         lib.gateway_stop(self._native, now_ns)
+        self.tokens.report_audited(self._native)
         if self.peers is not None:
             self.peers.stop_forwarding()
         while self._report.closing and now_ns < deadline_ns:
@@ -409,8 +419,4 @@ def _native_limits(limits: GatewayLimits, identity: Identity) -> "CData":
     )
     ffi.memmove(converted.welcome, welcome, len(welcome))
     ffi.memmove(converted.seed, os.urandom(16), 16)
-    converted.tokens_count = len(identity.tokens)
-    for place, token in zip(converted.tokens, identity.tokens, strict=False):
-        place.length = len(token.encode())
-        place.bytes = token.encode()
     return converted

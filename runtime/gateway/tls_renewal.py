@@ -12,12 +12,12 @@ same checks as theirs.
 import ssl
 from collections.abc import Callable
 from datetime import UTC, datetime
-from pathlib import Path
 
 from attrs import define, field, frozen
 
 from ..errors import OperatorError
 from ..replica.clock import Clock
+from ..replica.durable_files import file_stamp
 from .tls import PeerContexts, StreamBroken, TlsFiles, TlsStream, client_context, peer_contexts
 
 LOOK_NS = 1_000_000_000
@@ -122,15 +122,6 @@ class Certificates:
         return tuple(
             map(file_stamp, (self.files.certificate, self.files.key, self.files.authority))
         )
-
-
-def file_stamp(path: Path) -> tuple[int, int, int]:
-    """What differs once a file was written or replaced."""
-    try:
-        found = path.stat()
-    except OSError:
-        return 0, 0, 0
-    return found.st_ino, found.st_size, found.st_mtime_ns
 
 
 def announcement(end_s: int, now_s: float) -> str:

@@ -36,7 +36,8 @@ enum wire_error {
     WIRE_STOPPING = 13,
     WIRE_OUT_OF_MEMORY = 14,
     WIRE_BAD_TOKEN = 15,
-    WIRE_NO_ANSWER = 16        /* to RESP clients only */
+    WIRE_NO_ANSWER = 16,       /* to RESP clients only */
+    WIRE_FORBIDDEN = 17
 };
 
 enum {

@@ -3,6 +3,7 @@
 config.py           the options of a start, and the limits of rings, frames and connections
 settings_file.py    reads leftfold.toml
 start_options.py    keeps the options of a member's last start
+token_file.py       reads the file of tokens and their roles
 topology.py         the table of the processes and of the rings between them
 shared_memory.py    creates and maps the rings
 duty_cycle.py       the main loop of consensus, journal and logic

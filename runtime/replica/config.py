@@ -16,6 +16,7 @@ from attrs import field, frozen
 from ..errors import OperatorError
 from ..protocol.client_frames import KEY_BYTES_MAX, TOKEN_BYTES_MAX
 from .host_address import host_and_port
+from .token_file import Token, secret_for, unnamed
 
 KIB = 1024
 MIB = 1024 * KIB
@@ -209,9 +210,11 @@ class ReplicaConfig:
     tls_key: str = ""
     tls_authority: str = ""
     tokens: tuple[str, ...] = ()
-    """Each client must send one of these. If there are none, every client is accepted."""
+    """Each client must send one of these, which have every right, or one of `file_tokens`. If there
+    are none of either, every client is accepted."""
     token_file: str = ""
-    """The file that they came from; empty if they came from elsewhere."""
+    file_tokens: tuple[Token, ...] = ()
+    """What that file held at the start."""
     insecure: bool = False
     """Allow addresses that other machines can reach without TLS. The operator must set this."""
     raft_trace: str = ""
@@ -250,6 +253,10 @@ class ReplicaConfig:
                 f"{self.heartbeat_ms} ms: a single late one would depose the leader."
             )
 
+    def token_for(self, role: str) -> str:
+        """The secret with which this replica acts as a client in this role."""
+        return secret_for(role, (*unnamed(self.tokens), *self.file_tokens))
+
     def to_json(self) -> str:
         """Encode for a child process."""
         return json.dumps(attrs.asdict(self), default=str)
@@ -260,6 +267,7 @@ class ReplicaConfig:
         fields: dict[str, Any] = json.loads(text)
         fields["limits"] = TransportLimits(**fields["limits"])
         fields["tokens"] = tuple(fields["tokens"])
+        fields["file_tokens"] = tuple(Token(**token) for token in fields["file_tokens"])
         fields["members"] = {int(id): address for id, address in fields["members"].items()}
         fields["skip"] = tuple((index, ordinal) for index, ordinal in fields["skip"])
         return cls(**fields)
@@ -270,5 +278,5 @@ def require_tokens(tokens: tuple[str, ...]) -> None:
     sizes = [len(token.encode()) for token in tokens]
     if len(sizes) > TOKENS_MAX or not all(0 < size <= TOKEN_BYTES_MAX for size in sizes):
         raise OperatorError(
-            f"At most {TOKENS_MAX} tokens can be valid at a time, each of 1 to {TOKEN_BYTES_MAX} bytes."
+            f"At most {TOKENS_MAX} tokens can be given without a file, each of 1 to {TOKEN_BYTES_MAX} bytes."
         )

@@ -57,3 +57,12 @@ def _write_synced(path: Path, content: bytes) -> None:
     except OSError:
         path.unlink()
         raise
+
+
+def file_stamp(path: Path) -> tuple[int, int, int]:
+    """What differs once a file was written or replaced."""
+    try:
+        found = path.stat()
+    except OSError:
+        return 0, 0, 0
+    return found.st_ino, found.st_size, found.st_mtime_ns

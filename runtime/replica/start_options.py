@@ -67,7 +67,7 @@ def save(config: ReplicaConfig) -> None:
         tls_authority=_absolute(config.tls_authority),
         insecure=config.insecure or None,
         token_file=_absolute(config.token_file),
-        had_tokens=bool(config.tokens),
+        had_tokens=bool(config.tokens or config.file_tokens),
     )
     given = {name: value for name, value in attrs.asdict(options).items() if value is not None}
     path, content = config.directory / START_NAME, (json.dumps(given, indent=2) + "\n").encode()

@@ -130,6 +130,8 @@ def _run_gateway(context: ProcessContext) -> int:
     from ..gateway import process as gateway
     from ..gateway.listeners import listen, require_certificates
     from ..gateway.python_sockets import PythonSockets
+    from ..gateway.tokens import Tokens
+    from ..replica.token_file import unnamed
 
     config, identity = context.config, context.identity
     limits = Limits(**identity.limits)
@@ -168,6 +170,12 @@ def _run_gateway(context: ProcessContext) -> int:
         certificates=certificates,
         descriptors=descriptors,
         protocols=() if resp is None else (resp,),
+        tokens=Tokens(
+            unnamed(config.tokens),
+            config.file_tokens,
+            Path(config.token_file) if config.token_file else None,
+            context.report,
+        ),
     )
     signal.signal(signal.SIGTERM, lambda number, frame: process.drain())
     host, port = process.address

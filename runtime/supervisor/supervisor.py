@@ -47,7 +47,8 @@ from ..replica.running_command import RunningCommand
 from ..replica.shared_memory import SharedMemory, remove_leftovers
 from ..replica.topology import GATEWAY, JOURNAL, LOGIC, PROCESSES
 from . import crash_counter
-from .forked_process import ForkedProcess, fork_processes
+from .audit_log import write_audit
+from .forked_process import ForkedProcess, fork_processes, pidfd_open
 from .sd_notify import Notifier
 
 Observer = Callable[[str, dict[str, Any]], None]
@@ -272,7 +273,7 @@ class Supervisor:
             reading, output = own[name]
             os.set_blocking(reading, False)
             os.set_blocking(output, False)
-            child = Child(name, process, os.pidfd_open(process.pid), reading, output)
+            child = Child(name, process, pidfd_open(process.pid), reading, output)
             self.children[name] = child
             for descriptor in (child.pidfd, child.reports, child.output):
                 self.selector.register(descriptor, selectors.EVENT_READ, child)
@@ -452,6 +453,9 @@ class Supervisor:
                 self.observer("warning", {"sentence": sentence})
             case {"notice": sentence}:
                 self.observer("notice", {"sentence": sentence})
+            case {"audit": records}:
+                for level, sentence in write_audit(self.config.directory, records):
+                    self.observer(level, {"sentence": sentence})
             case {"fatal": sentence}:
                 if self.failure is None:
                     self.failure = sentence

@@ -41,6 +41,7 @@ GAP = b"event: gap\ndata: null\n\n"
 STATUSES: dict[int, HTTPStatus] = {
     Status.REJECTED: HTTPStatus.CONFLICT,
     Status.BAD_REQUEST: HTTPStatus.BAD_REQUEST,
+    Status.FORBIDDEN: HTTPStatus.FORBIDDEN,
     Status.NO_SUCH_ACTOR: HTTPStatus.NOT_FOUND,
     Status.UNKNOWN_MESSAGE: HTTPStatus.NOT_FOUND,
     Status.TOO_MANY_SESSIONS: HTTPStatus.SERVICE_UNAVAILABLE,

@@ -115,3 +115,18 @@ def test_histories_are_linearizable_while_processes_of_the_replica_are_killed(
         report = working.finish()
         report.check()
     print(f"{report.answered} answered, {report.unknown} unknown, gap {report.gap_s:.2f} s")
+
+
+def test_outcomes_are_resolved_after_several_resumptions(tmp_path: Path) -> None:
+    with replica(tmp_path / "r") as running:
+        to = f"127.0.0.1:{running.port}"
+        with BlockingClient.connect(to, keep=True) as client:
+            reply = client.ask("a", Add(7))
+            session, number = client.session_id, client.last_request
+        for _ in range(2):
+            with BlockingClient.connect(to, session=session, keep=True):
+                pass
+        with BlockingClient.connect(to, session=session) as client:
+            assert client.resolve(number, "a", Add(7)) == reply
+            # The next number was never used, so its command is applied now.
+            assert client.resolve(number + 1, "a", Add(1)).value == 8

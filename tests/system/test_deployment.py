@@ -201,6 +201,8 @@ def test_three_containers_as_their_files_describe_them(
     assert call(["deploy", platform, "bank:app", "--to", "deploy", "--json"]) == 0
     hosts, deploy = json.loads(capsys.readouterr().out)["hosts"], tmp_path / "deploy"
     describe = of_compose if platform == "compose" else of_kubernetes
+    for name in ("ca.pem", "token"):
+        (tmp_path / name).write_text((deploy / "certificates" / name).read_text())
 
     def start(number: int, *more: str) -> Machine:
         variables, files, volumes, user = describe(deploy, number)
@@ -217,12 +219,13 @@ def test_three_containers_as_their_files_describe_them(
             "run",
         ]
         files |= INSTALLATION | {"/app/bank.py": tmp_path / "bank.py"}
+        files |= {f"/client/{name}": tmp_path / name for name in ("ca.pem", "token")}
         return world.boot(hosts[number], files, volumes, command, user)
 
     python = f"cd /app; {sys.executable}"
     running = [start(number) for number in range(3)]
     wait_ready(*running)
-    assert move(running[0], python, 100, hosts[1], "/etc/leftfold") == 100
+    assert move(running[0], python, 100, hosts[1], "/client") == 100
 
     running[1].end()
     shutil.rmtree(describe(deploy, 1)[2]["/data"])
@@ -232,6 +235,6 @@ def test_three_containers_as_their_files_describe_them(
     assert [container.end(signal.SIGTERM) for container in running] == [0, 0, 0]
     running = [start(0), start(1, "LEFTFOLD_BACKUP_EVERY=5s"), start(2)]
     wait_ready(*running)
-    assert move(running[0], python, -30, hosts[1], "/etc/leftfold") == 70
+    assert move(running[0], python, -30, hosts[1], "/client") == 70
     running[1].wait_for("Backup up to entry")
     running[1].shell(f"until {sys.prefix}/bin/leftfold status /data/replica; do :; done")

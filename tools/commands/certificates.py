@@ -5,6 +5,7 @@ They are made by the openssl program. The certificates pass the strict checks th
 
     DIRECTORY/ca.pem, ca.key        the authority: its certificate, for everybody, and its secret key
     DIRECTORY/NAME.pem, NAME.key    the certificate of the replica NAME, and its key
+    DIRECTORY/replicas/NAME/        if it exists: copies of these two, for a container to mount
 
 An authority that is there is used again, so the same command renews certificates. Each file is
 replaced at once, and a running replica takes the new ones (runtime/gateway/tls_renewal.py).
@@ -13,6 +14,7 @@ replaced at once, and a running replica takes the new ones (runtime/gateway/tls_
 import json as json_module
 import os
 import secrets
+import shutil
 import subprocess
 import tempfile
 from pathlib import Path
@@ -23,6 +25,7 @@ from ...runtime.replica.host_address import NAME, is_numeric
 from ..terminal.option_ranges import between
 
 AUTHORITY_DAYS = 3650
+REPLICAS = "replicas"
 CONFIG = """
 [req]
 distinguished_name = subject
@@ -147,8 +150,12 @@ def _config(place: Path, subject: str, names: str) -> Path:
 
 
 def _move(place: Path, directory: Path, name: str) -> None:
-    (place / "key").replace(directory / f"{name}.key")
-    (place / "pem").replace(directory / f"{name}.pem")
+    for folder in filter(Path.is_dir, (directory, directory / REPLICAS / name)):
+        for kind in ("key", "pem"):
+            new, target = Path(shutil.copy(place / kind, place / "new")), folder / f"{name}.{kind}"
+            if target.exists() and os.geteuid() == 0:  # Whoever could read the old one still can.
+                os.chown(new, target.stat().st_uid, target.stat().st_gid)
+            new.replace(target)
 
 
 def _openssl(*words: str | Path) -> None:

@@ -1,6 +1,6 @@
 """`leftfold deploy`: the files for a new cluster under systemd, Compose or Kubernetes.
 
-It prints them, or writes them to a new folder together with certificates and a token. That folder
+It prints them, or writes them to a new folder together with certificates and tokens. That folder
 appears complete or not at all, and none is overwritten, since it holds a cluster's id and authority.
 Installing and starting is left to the operator (docs/operation.md, docs/containers.md).
 """
@@ -15,10 +15,12 @@ from pathlib import Path
 from typing import Literal
 
 from ...runtime.errors import OperatorError
+from ...runtime.replica.token_file import ROLES
 from ..deployment.files import IMAGE_USER, Deployment
 from ..replicas.temporary_directory import directory_beside
-from .certificates import certificates
+from .certificates import REPLICAS, certificates
 
+SECRETS = "*.key\n*.token\ntoken\ntokens\nenvironment\n"
 NEXT = {
     "systemd": "On each machine: its folder becomes /etc/{name}, owned by the user {name}; the application goes to "
     "/opt/{name}, with leftfold in /opt/{name}/venv; then install and start {name}.service.",
@@ -49,7 +51,7 @@ def deploy(
     app
         The app as module:attribute.
     to
-        Write the files to this new folder, with certificates and a token, instead of printing them.
+        Write the files to this new folder, with certificates and a token for each role, instead of printing them.
     name
         The name of the service. Default: that of the app's module.
     host
@@ -90,6 +92,7 @@ def deploy(
     else:
         print(f"Wrote to {to}: {', '.join(files)}.")
         print(f"Clients need ca.pem and token from {to}/certificates. Keep ca.key there secret.")
+        print("Operators, web servers, workers and readers each have a ROLE.token there.")
         print(NEXT[platform].format(name=name, to=to))
 
 
@@ -99,7 +102,7 @@ def _write(folder: Path, files: dict[str, str], hosts: tuple[str, ...], platform
     try:
         folder.parent.mkdir(parents=True, exist_ok=True)
         with directory_beside(folder, "writing") as made:
-            for path, text in (files | {".gitignore": "*.key\ntoken\nenvironment\n"}).items():
+            for path, text in (files | {".gitignore": SECRETS}).items():
                 (made / path).parent.mkdir(exist_ok=True)
                 (made / path).write_text(text, encoding="utf-8")
             _write_secrets(made, hosts, platform)
@@ -115,14 +118,30 @@ def _write_secrets(folder: Path, hosts: tuple[str, ...], platform: str) -> None:
     with contextlib.redirect_stdout(io.StringIO()):
         certificates(place, name=hosts)
     place.chmod(0o700)
-    (place / "token").touch(0o600)
-    (place / "token").write_text(f"{secrets.token_hex(24)}\n")
+    tokens = {role: secrets.token_hex(24) for role in ROLES}
+    for role, secret in tokens.items():
+        _write_secret(place / ("token" if role == "client" else f"{role}.token"), secret)
+    # A container sees a file that was replaced only if its folder is what is mounted.
+    listed = place / ("access/tokens" if platform == "compose" else "tokens")
+    listed.parent.mkdir(exist_ok=True)
+    lines = (f"name={role} role={role} token={secret}" for role, secret in tokens.items())
+    _write_secret(listed, "\n".join(["# The replicas reload this file when it changes.", *lines]))
     for host in hosts:
-        own = [place / name for name in ("ca.pem", "token", f"{host}.pem", f"{host}.key")]
+        own = [place / name for name in ("ca.pem", f"{host}.pem", f"{host}.key")]
         if platform == "systemd":
-            for path in own:
+            for path in (*own, listed, place / "token", place / "operator.token"):
                 shutil.copy(path, folder / host)
-        elif platform == "compose" and os.geteuid() == 0:
-            # Compose mounts files with their owners, and no replica runs as root.
-            for path in (*own, folder / "leftfold.toml"):
-                os.chown(path, IMAGE_USER, IMAGE_USER)
+        elif platform == "compose":
+            mounted = place / REPLICAS / host
+            mounted.mkdir(parents=True)
+            copies = [shutil.copy(path, mounted) for path in own]
+            if (
+                os.geteuid() == 0
+            ):  # Compose mounts files with their owners; no replica runs as root.
+                for path in (*copies, mounted, listed, listed.parent, folder / "leftfold.toml"):
+                    os.chown(path, IMAGE_USER, IMAGE_USER)
+
+
+def _write_secret(path: Path, text: str) -> None:
+    path.touch(0o600)
+    path.write_text(f"{text}\n")

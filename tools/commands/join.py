@@ -10,8 +10,9 @@ from ...runtime.errors import OperatorError
 from ...runtime.replica.config import ReplicaConfig
 from ...runtime.replica.host_address import host_and_port, parse_address
 from ...runtime.replica.identity import IDENTITY_NAME
+from ...runtime.replica.token_file import secret_for, unnamed
 from ..replicas.find_leader import find_leader
-from ..replicas.replica_tokens import read_tokens
+from ..replicas.replica_tokens import find_tokens
 from ..terminal.option_ranges import Pid, Port, ReplicaId
 from .run import run
 from .run_membership import join_cluster
@@ -64,7 +65,7 @@ def join(
         A secret that clients must present. May be repeated. Take --token-file or LEFTFOLD_TOKEN
         instead, where others use this machine.
     token_file
-        A file with these secrets, one on each line.
+        A file with one token on each line: name=NAME role=ROLE token=SECRET, or a secret alone.
     insecure_i_know
         Talk to other machines without certificates: anybody on the network can read and write.
     learner
@@ -81,9 +82,9 @@ def join(
             f"{directory} holds a replica already: start it with `leftfold run`, or name an empty directory."
         )
     own_host, _ = host_and_port(peer_address)
-    tokens, from_file = read_tokens(token, token_file)
+    tokens, file_tokens, from_file = find_tokens(token, token_file)
     authority = tls_authority or Credentials.from_environment().authority
-    credentials = Credentials(authority, tokens[0] if tokens else "")
+    credentials = Credentials(authority, secret_for("operator", (*unnamed(tokens), *file_tokens)))
     _, found = find_leader([parse_address(cluster)], credentials)
     config = ReplicaConfig(
         directory=directory,
@@ -96,6 +97,7 @@ def join(
         tls_authority=tls_authority,
         tokens=tokens,
         token_file=from_file,
+        file_tokens=file_tokens,
         insecure=insecure_i_know,
     )
     join_cluster(config, (cluster,), replace, learner=learner)

@@ -34,7 +34,7 @@ from ...runtime.supervisor.supervisor import Supervisor, read_status
 from ...shm import die_with_parent
 from ..history.log_position import parse_command
 from ..replicas.configured_app import configured_app
-from ..replicas.replica_tokens import read_tokens
+from ..replicas.replica_tokens import find_tokens
 from ..replicas.run_settings import misspelt_variables
 from ..replicas.status_file import DEFAULT_DIRECTORY
 from ..terminal.background_output import BackgroundOutput
@@ -195,7 +195,9 @@ def run(
         A secret that clients must present. Give it twice, old and new, while clients change it. Take
         --token-file or LEFTFOLD_TOKEN instead, where others use this machine.
     token_file
-        A file with these secrets, one on each line.
+        A file with one token on each line: name=NAME role=ROLE token=SECRET, or a secret alone, which
+        has every right. The roles are read, client, gateway, worker and operator. The file is reloaded
+        when it changes.
     insecure_i_know
         Talk to other machines without certificates: anybody on the network can read and write.
     web
@@ -232,7 +234,7 @@ def run(
 
         report_differences(directory, app, loaded, old_sources, json=json)
     before = StartOptions.load(directory)
-    tokens, from_file = read_tokens(token, token_file, before)
+    tokens, file_tokens, from_file = find_tokens(token, token_file, before)
     options = StartOptions(
         host=host,
         port=port,
@@ -273,6 +275,7 @@ def run(
         tls_authority=options.tls_authority or "",
         tokens=tokens,
         token_file=from_file,
+        file_tokens=file_tokens,
         insecure=bool(options.insecure),
     )
     backups: list[str] = []

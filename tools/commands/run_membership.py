@@ -118,7 +118,7 @@ def join_cluster(
     if not peer_address:
         raise OperatorError("--join needs --peer-address, where the others will find this replica.")
     authority = config.tls_authority or Credentials.from_environment().authority
-    credentials = Credentials(authority, config.tokens[0] if config.tokens else "")
+    credentials = Credentials(authority, config.token_for("operator"))
     leader, found = find_leader([parse_address(one) for one in through], credentials)
     if found["app"] != config.app:
         raise OperatorError(

@@ -1,6 +1,6 @@
 """The files of a deployment, filled in: for systemd, Compose or Kubernetes.
 
-All three start a replica by `leftfold run` with a leftfold.toml, with TLS and a token. Names are checked
+All three start a replica by `leftfold run` with a leftfold.toml, with TLS and tokens. Names are checked
 before they go into a file. Making the secrets, and writing, is left to tools/commands/deploy.py.
 """
 
@@ -82,7 +82,8 @@ class Deployment:
             services="".join(self._fill("compose-service.yaml", host=host) for host in self.hosts),
             volumes="\n".join(f"  {host}:" for host in self.hosts),
         )
-        return self._container("/backups") | {"compose.yaml": compose}
+        files = self._container("/backups", authority="tls/ca.pem", tokens="access/tokens")
+        return files | {"compose.yaml": compose}
 
     def kubernetes(self, namespace: str, image: str) -> dict[str, str]:
         """A StatefulSet with what it needs, for `kubectl apply -k`."""
@@ -101,7 +102,7 @@ class Deployment:
             "kustomization.yaml": self._fill("kustomization.yaml", namespace=namespace, keys=keys),
         }
 
-    def _container(self, backups: str) -> dict[str, str]:
+    def _container(self, backups: str, **paths: str) -> dict[str, str]:
         if self.backup.startswith("/"):
             raise OperatorError(
                 f"No volume is mounted at {self.backup}: give --backup s3://BUCKET/PREFIX, or leave it out for {backups}."
@@ -110,15 +111,20 @@ class Deployment:
             name: (HERE / name).read_text()
             for name in ("Containerfile", "Containerfile.dockerignore")
         }
-        return files | {"leftfold.toml": self._settings("/data/replica", backups, FROM_VARIABLES)}
+        settings = self._settings("/data/replica", backups, FROM_VARIABLES, **paths)
+        return files | {"leftfold.toml": settings}
 
-    def _settings(self, data: str, backups: str, own: str) -> str:
+    def _settings(
+        self, data: str, backups: str, own: str, authority: str = "ca.pem", tokens: str = "tokens"
+    ) -> str:
         members = [f"{id}={address_text((host, 7800))}" for id, host in enumerate(self.hosts, 1)]
         text = self._fill(
             "leftfold.toml",
             app=self.app,
             data=data,
             own=own,
+            authority=authority,
+            tokens=tokens,
             cluster=self.cluster,
             members=json.dumps(members),
             serving=json.dumps([address_text((host, 7700)) for host in self.hosts]),

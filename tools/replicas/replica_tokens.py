@@ -1,6 +1,6 @@
 """The tokens that a replica wants from its clients: where they come from, and who may see them.
 
-They are in a file, one on each line, or in LEFTFOLD_TOKEN, as for the commands that ask a replica. A
+They are in a file (runtime/replica/token_file.py), or in LEFTFOLD_TOKEN, as for the commands that ask a replica. A
 token on the command line works too, and is taken out of the list of processes at once.
 """
 
@@ -12,6 +12,7 @@ from pathlib import Path
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.client_frames import TOKEN_VARIABLE
 from ...runtime.replica.start_options import START_NAME, StartOptions
+from ...runtime.replica.token_file import Token, read_token_file
 
 HIDDEN = "..."
 
@@ -19,41 +20,38 @@ HIDDEN = "..."
 def read_tokens(
     given: Sequence[str], file: Path | None, before: StartOptions | None = None
 ) -> tuple[tuple[str, ...], str]:
-    """Return the tokens, and the name of the file that they came from, if any.
+    """As `find_tokens`, for those who know no roles: all secrets, and the name of the file."""
+    plain, from_file, name = find_tokens(given, file, before)
+    return (*plain, *(token.secret for token in from_file)), name
+
+
+def find_tokens(
+    given: Sequence[str], file: Path | None, before: StartOptions | None = None
+) -> tuple[tuple[str, ...], tuple[Token, ...], str]:
+    """Return the secrets that are in no file, the tokens of the file, and its name, if there is one.
 
     What is given counts, then the environment, then the file of the last start (`before`). Raises
     OperatorError.
     """
     if given or file is not None:
         _hide(given)
-        return (*given, *(_in_file(file) if file else ())), str(file or "")
+        return tuple(given), read_token_file(file) if file else (), str(file or "")
     if os.environ.get(TOKEN_VARIABLE):
-        return (os.environ[TOKEN_VARIABLE],), ""
+        return (os.environ[TOKEN_VARIABLE],), (), ""
     if before is not None and before.token_file:
-        return tuple(_in_file(Path(before.token_file))), before.token_file
+        return (), read_token_file(Path(before.token_file)), before.token_file
     if before is not None and before.had_tokens:
         raise OperatorError(
             f"At its last start this replica wanted a token from its clients, and tokens are not kept: set {TOKEN_VARIABLE}, "
             f"or give --token-file. To let every client connect, remove {START_NAME} from its directory, and give its "
             "addresses again."
         )
-    return (), ""
+    return (), (), ""
 
 
 def environment_without_token() -> dict[str, str]:
     """The environment for replicas on this machine whose clients have no token."""
     return {name: value for name, value in os.environ.items() if name != TOKEN_VARIABLE}
-
-
-def _in_file(file: Path) -> list[str]:
-    try:
-        found = [line.strip() for line in file.read_text().splitlines() if line.strip()]
-    except (OSError, UnicodeDecodeError) as error:
-        why = error.strerror if isinstance(error, OSError) else "it is no text"
-        raise OperatorError(f"Cannot read the tokens in {file}: {why}.") from None
-    if not found:
-        raise OperatorError(f"{file} has no token: write one on each line.")
-    return found
 
 
 def _hide(tokens: Sequence[str]) -> None:

@@ -32,6 +32,6 @@ def replica_web_sidecar(config: ReplicaConfig, address: str, port: int, report: 
     sidecar = web_sidecar(config.app, address, port, report)
     sidecar.environment = {
         AUTHORITY_VARIABLE: config.tls_authority,
-        TOKEN_VARIABLE: config.tokens[0] if config.tokens else "",
+        TOKEN_VARIABLE: config.token_for("gateway"),
     }
     return sidecar

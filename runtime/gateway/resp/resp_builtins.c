@@ -1,7 +1,7 @@
 /* resp_builtins: see resp_builtins.h. */
 #include "resp_builtins.h"
 #include "resp_clients.h"
-#include "connections.h"
+#include "authorization.h"
 #include <ctype.h>
 #include <fnmatch.h>
 #include <strings.h>
@@ -70,8 +70,9 @@ static int may_enter(struct gateway *gateway, struct resp_client *client,
                      struct text *answer)
 {
     int is_known = !user || (user->length == 7 && memcmp(user->at, "default", 7) == 0);
-    if (is_known && (!gateway->limits.tokens_count ||
-                     gateway_has_token(gateway, password->at, password->length))) {
+    int token = token_find(&gateway->limits, password->at, password->length);
+    if (is_known && (token || !gateway->limits.tokens_count)) {
+        client->connection->token = (uint8_t)token;
         client->authenticated = 1;
         return 1;
     }
@@ -248,6 +249,7 @@ static void reset(const struct gateway *gateway, struct resp_client *client, str
     resp_end_transaction(client);
     client->resp3 = client->name_bytes = 0;
     client->database = 0;
+    client->connection->token = 0;
     client->authenticated = gateway->limits.tokens_count == 0;
     text_print(answer, "+RESET\r\n");
 }

@@ -128,6 +128,7 @@ struct resp_part {
 
 struct resp_client {
     struct resp_server *server;
+    struct connection *connection;
     uint8_t session[16];
     uint64_t id;             /* the answer to CLIENT ID */
     uint64_t command_next, query_next;

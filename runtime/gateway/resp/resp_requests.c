@@ -1,6 +1,6 @@
 /* resp_requests: turns the clients' requests into slots for the replica. See resp_connection.h. */
 #include "resp_builtins.h"
-#include "connections.h"
+#include "authorization.h"
 #include <ctype.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -63,6 +63,7 @@ static int open_client(struct gateway *gateway, struct connection *connection)
     if (!client || getrandom(client->session, sizeof client->session, 0) != sizeof client->session)
         return WIRE_OUT_OF_MEMORY;
     client->server = (struct resp_server *)connection->protocol;
+    client->connection = connection;
     client->session[0] |= 1; /* A session id must not be zero. */
     client->id = ++client->server->clients_count;
     if (!client->server->begun_ns)
@@ -445,6 +446,9 @@ static enum taken take_one(struct gateway *gateway, struct resp_client *client, 
         wrong_arity(next_reply(client), request->words);
         return TAKEN;
     }
+    if ((command->kind == RESP_CACHE || command->kind == RESP_APP) && !command->reads &&
+        connection_lacks(gateway, client->connection) & RIGHT_COMMANDS)
+        return refuse(client, "NOPERM the token has the role read, and this command may write");
     if (client->multi && !frames_transaction(command))
         return add_queued(client, command);
     if (command->kind == RESP_BUILTIN && command->builtin == BUILTIN_SELECT && turn->cache)

@@ -273,6 +273,15 @@ def test_older_rules_answer_a_system_request_as_they_did():
         lease(fold, key)
 
 
+def test_older_rules_do_not_know_newer_requests():
+    fold = Folded(app)
+    with pytest.raises(CommandFailed, match="FORBIDDEN: no"):
+        fold.ask_system(requests.Denied("no"))
+    fold.apply(EntryKind.UPGRADE, BuildRecord("", 5).encode())
+    with pytest.raises(CommandFailed, match="UNKNOWN_MESSAGE: there is no system request 40"):
+        fold.ask_system(requests.Denied("no"))
+
+
 def test_damaged_requests_are_answered():
     (fold, key), chance, statuses = started(), random.Random(1), set()
     good = [

@@ -17,6 +17,7 @@ pytestmark = pytest.mark.campaign
 SOURCES = c_sources(
     "wire",
     "connections",
+    "authorization",
     "frame_connection",
     "delivery",
     "sockets",

@@ -8,7 +8,9 @@ import sys
 from pathlib import Path
 
 import pytest
+import yaml
 
+from leftfold.runtime.replica.token_file import read_token_file
 from leftfold.tools.cli import call, cli
 
 
@@ -58,10 +60,31 @@ def test_a_machine_gets_its_own_secrets_and_nothing_is_overwritten() -> None:
     assert call(command) == 1
 
     assert Path("d/a/token").read_text() == token
-    assert sorted(os.listdir("d/a")) == ["a.key", "a.pem", "ca.pem", "leftfold.toml", "token"]
-    assert {Path("d/a", name).stat().st_mode & 0o777 for name in ("a.key", "token")} == {0o600}
+    secrets = {"a.key", "operator.token", "token", "tokens"}
+    assert set(os.listdir("d/a")) == {"a.pem", "ca.pem", "leftfold.toml", *secrets}
+    assert {Path("d/a", name).stat().st_mode & 0o777 for name in secrets} == {0o600}
+    roles = {one.secret: one.role for one in read_token_file(Path("d/a/tokens"))}
+    assert roles.pop(token.strip()) == "client" and len(roles) == 4
+    assert all(
+        Path(f"d/certificates/{roles[one]}.token").read_text() == f"{one}\n" for one in roles
+    )
     options = cli.parse_args(["run", "--config", "d/a/leftfold.toml"])[1].arguments
     assert (options["host"], options["member"]) == ("::", ("1=a:7800", "2=[fd00::2]:7800"))
+
+
+def test_renewed_certificates_are_in_the_folder_that_a_container_mounts() -> None:
+    assert call(["deploy", "compose", "bank:app", "--to", "d"]) == 0
+    volumes = yaml.safe_load(Path("d/compose.yaml").read_text())["services"]["bank-1"]["volumes"]
+    (folder,) = [Path("d", one.split(":")[0]) for one in volumes if ":/etc/leftfold/tls:" in one]
+    key, before = folder / "bank-1.key", (folder / "bank-1.key").stat()
+    old, mounted = key.read_text(), folder.stat()
+
+    assert call(["certificates", "d/certificates", "--name", "bank-1"]) == 0
+
+    assert old != key.read_text() == Path("d/certificates/bank-1.key").read_text()
+    assert (key.stat().st_uid, key.stat().st_mode) == (before.st_uid, before.st_mode)
+    assert os.path.samestat(mounted, folder.stat())
+    assert sorted(os.listdir(folder)) == ["bank-1.key", "bank-1.pem", "ca.pem"]
 
 
 @pytest.mark.parametrize(

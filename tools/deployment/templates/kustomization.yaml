@@ -14,5 +14,5 @@ secretGenerator:
   - name: "@name"
     files:
       - certificates/ca.pem
-      - certificates/token
+      - certificates/tokens
 @keys

@@ -1,0 +1,147 @@
+/* authorization: see authorization.h. */
+#include "authorization.h"
+
+/* Offsets and values of actors/protocol/slot_layout.py and of slots.py. */
+enum {
+    TAG_AT = 6,
+    ASKS_AT = 32,
+    KEY_LENGTH_AT = 36,
+    VERSION_AT = 38,
+    STATUS_AT = 44,
+    SUBSCRIBE_KEY_LENGTH_AT = 50,
+    SUBSCRIBE_FLAGS_AT = 52,
+    FLAG_FROM_NOW = 1,
+    STATUS_FORBIDDEN = 15,
+    CONTROL_MEMBERS = 3,
+    CONTROL_STATUS = 4
+};
+static const uint32_t CALLER_FOLLOWS = UINT32_C(1) << 31;
+
+/* Compares in constant time, so that the time does not tell how much of a token is right. */
+int token_find(const struct gateway_limits *limits, const uint8_t *given, uint32_t length)
+{
+    int found = 0;
+    if (length > sizeof limits->tokens->bytes)
+        return 0;
+    for (uint32_t at = 0; at < limits->tokens_count; at++) {
+        const struct client_token *token = &limits->tokens[at];
+        uint32_t differs = token->length ^ length;
+        for (uint32_t byte = 0; byte < length; byte++)
+            differs |= (uint32_t)(token->bytes[byte] ^ given[byte]);
+        found = differs ? found : (int)at + 1;
+    }
+    return found;
+}
+
+void gateway_set_tokens(struct gateway *gateway, const struct gateway_limits *limits)
+{
+    for (uint32_t number = 0; number < gateway->used; number++) {
+        struct connection *connection = &gateway->connections[number];
+        if (connection->state != CONNECTION_OPEN || !connection->token)
+            continue;
+        const struct client_token *shown = &gateway->limits.tokens[connection->token - 1];
+        connection->token = (uint8_t)token_find(limits, shown->bytes, shown->length);
+        if (!connection->token)
+            connection_fail(gateway, connection, WIRE_BAD_TOKEN);
+    }
+    gateway->limits.tokens_count = limits->tokens_count;
+    memcpy(gateway->limits.tokens, limits->tokens, sizeof limits->tokens);
+}
+
+/* Whether an operator's request only asks for the status or the list of members. Any body but the
+ * empty object might name a change. */
+static int only_looks(const uint8_t *frame)
+{
+    uint16_t operation = wire_u16(frame + TAG_AT);
+    uint32_t body_at = WIRE_COMMAND_BYTES + (uint32_t)wire_u16(frame + KEY_LENGTH_AT);
+    uint32_t body_bytes = wire_length(frame) - body_at;
+    int is_empty = body_bytes == 0 || (body_bytes == 2 && memcmp(frame + body_at, "{}", 2) == 0);
+    return operation == CONTROL_STATUS || (operation == CONTROL_MEMBERS && is_empty);
+}
+
+static uint32_t system_needs(const uint8_t needs[256], const uint8_t *frame)
+{
+    uint16_t number = wire_u16(frame + VERSION_AT);
+    return number < 256 ? needs[number] : RIGHT_OPERATE;
+}
+
+static uint32_t needs_of(const struct gateway_limits *limits, const uint8_t *frame)
+{
+    uint16_t message_id = wire_u16(frame + TAG_AT);
+    switch (wire_type(frame)) {
+    case WIRE_COMMAND:
+        return message_id ? RIGHT_COMMANDS : system_needs(limits->system_command_needs, frame);
+    case WIRE_QUERY:
+        return (wire_u32(frame + ASKS_AT) > CALLER_FOLLOWS ? RIGHT_CALLERS : 0) |
+               (message_id ? 0 : system_needs(limits->system_query_needs, frame));
+    case WIRE_OPEN: /* Its key is the caller. */
+        return wire_u16(frame + KEY_LENGTH_AT) ? RIGHT_CALLERS : 0;
+    case WIRE_CLOSE:
+        return 0;
+    case WIRE_SUBSCRIBE: { /* A caller follows the key; the other flags ask for private events. */
+        uint32_t key_bytes = wire_u16(frame + SUBSCRIBE_KEY_LENGTH_AT);
+        int names_caller = wire_length(frame) > WIRE_SUBSCRIBE_BYTES + key_bytes;
+        return names_caller || wire_u32(frame + SUBSCRIBE_FLAGS_AT) > FLAG_FROM_NOW ? RIGHT_CALLERS
+                                                                                    : 0;
+    }
+    case WIRE_CONTROL:
+        return only_looks(frame) ? 0 : RIGHT_OPERATE;
+    default:
+        return RIGHT_OPERATE;
+    }
+}
+
+/* Refusals get a small part of the room, so that a flood of them cannot hide what an operator did. */
+static void audit(struct gateway_report *report, const struct connection *connection,
+                  const uint8_t *frame, int permitted)
+{
+    uint64_t room = sizeof report->audit / sizeof *report->audit;
+    if (report->audited >= (permitted ? room : room / 32)) {
+        report->unaudited++;
+        return;
+    }
+    struct audited_request *noted = &report->audit[report->audited++];
+    noted->token = connection->token - 1u;
+    noted->permitted = (uint32_t)permitted;
+    noted->length = wire_length(frame);
+    if (noted->length > sizeof noted->frame)
+        noted->length = sizeof noted->frame;
+    memcpy(noted->frame, frame, noted->length);
+}
+
+static void answer(struct gateway *gateway, struct connection *connection, const uint8_t *frame,
+                   const struct client_token *token)
+{
+    uint8_t reply[WIRE_REPLY_BYTES + sizeof token->reason] = {0};
+    uint32_t length = WIRE_REPLY_BYTES + token->reason_length;
+    wire_header(reply, length, wire_type(frame) == WIRE_OPEN ? WIRE_REPLY : WIRE_ANSWER, 0);
+    memcpy(reply + WIRE_SESSION_OFFSET, frame + WIRE_SESSION_OFFSET, ASKS_AT - WIRE_SESSION_OFFSET);
+    reply[STATUS_AT] = STATUS_FORBIDDEN;
+    memcpy(reply + WIRE_REPLY_BYTES, token->reason, token->reason_length);
+    connection_send(gateway, connection, reply, length);
+}
+
+enum verdict authorize(struct gateway *gateway, struct connection *connection, const uint8_t *frame,
+                       uint8_t denial[DENIAL_BYTES_MAX])
+{
+    const struct client_token *token = &gateway->limits.tokens[connection->token - 1];
+    uint32_t needs = needs_of(&gateway->limits, frame);
+    int permitted = !(needs & token->lacks);
+    if (!permitted || needs & RIGHT_OPERATE)
+        audit(&gateway->report, connection, frame, permitted);
+    if (permitted)
+        return VERDICT_PERMITTED;
+    if (wire_type(frame) == WIRE_COMMAND) {
+        memcpy(denial, frame, KEY_LENGTH_AT);
+        wire_header(denial, WIRE_COMMAND_BYTES + token->denial_length, WIRE_COMMAND, 0);
+        memset(denial + KEY_LENGTH_AT, 0, 2);
+        memcpy(denial + VERSION_AT, &gateway->limits.denial_number, 2);
+        memcpy(denial + WIRE_COMMAND_BYTES, token->denial, token->denial_length);
+        return VERDICT_REPLACED;
+    }
+    if (wire_type(frame) == WIRE_SUBSCRIBE)
+        connection_fail(gateway, connection, WIRE_FORBIDDEN);
+    else
+        answer(gateway, connection, frame, token);
+    return VERDICT_ANSWERED;
+}

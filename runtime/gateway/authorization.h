@@ -1,0 +1,29 @@
+/* authorization: which token a client has shown, and whether its role permits a request.
+ *
+ * Nothing that a role forbids reaches the replica. A command must still use up its request number,
+ * and one that is sent again must get the reply that it had, so the system request `Denied` goes in
+ * its place. Other requests are answered here. Operators' requests and refusals are noted in
+ * gateway_report for the audit log. A replica without tokens permits everything and notes nothing.
+ */
+#pragma once
+#include "connections.h"
+
+/* Returns 1 + the index of this token, or 0 if there is no such token. */
+int token_find(const struct gateway_limits *limits, const uint8_t *given, uint32_t length);
+
+static inline uint32_t connection_lacks(const struct gateway *gateway,
+                                        const struct connection *connection)
+{
+    return connection->token ? gateway->limits.tokens[connection->token - 1].lacks : 0;
+}
+
+enum verdict {
+    VERDICT_PERMITTED,
+    VERDICT_ANSWERED,  /* the client has got the refusal, or the connection is closed */
+    VERDICT_REPLACED   /* the caller forwards `denial` instead */
+};
+enum { DENIAL_BYTES_MAX = WIRE_COMMAND_BYTES + sizeof((struct client_token *)0)->denial };
+
+/* Judge a complete, valid frame for the replica. The connection must have shown a token. */
+enum verdict authorize(struct gateway *gateway, struct connection *connection, const uint8_t *frame,
+                       uint8_t denial[DENIAL_BYTES_MAX]);

@@ -1,0 +1,153 @@
+"""Gives authorization.c the tokens and their rights, and reloads their file when it changes.
+
+A changed file takes effect within two seconds, on open connections too: they get the new role of their
+token, or are closed if it is gone. A file that cannot be used changes nothing, and is reported.
+What authorization.c has noted becomes records for the audit log, which the supervisor writes.
+"""
+
+import contextlib
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+from attrs import define, field
+
+from ...actors.message import message_version
+from ...actors.protocol import system_requests as requests
+from ...actors.protocol.slot_layout import COMMAND, SlotType
+from .._native import ffi, lib
+from ..errors import OperatorError
+from ..protocol import slots
+from ..replica.durable_files import file_stamp
+from ..replica.token_file import ROLES, Token, read_token_file
+
+if TYPE_CHECKING:
+    from .._native import CData
+
+POLL_NS = 500_000_000
+ALL_RIGHTS = lib.RIGHT_COMMANDS | lib.RIGHT_CALLERS | lib.RIGHT_WORK | lib.RIGHT_OPERATE
+RIGHTS = {
+    "read": 0,
+    "client": lib.RIGHT_COMMANDS,
+    "worker": lib.RIGHT_COMMANDS | lib.RIGHT_WORK,
+    "gateway": lib.RIGHT_COMMANDS | lib.RIGHT_CALLERS,
+    "operator": ALL_RIGHTS,
+}
+NEEDS = {"read": 0, "worker": lib.RIGHT_WORK, "operator": lib.RIGHT_OPERATE}
+"""The right that a system request needs, by the role that its class names."""
+CONTROLS = {
+    value: name.removeprefix("CONTROL_").lower()
+    for name, value in vars(slots).items()
+    if name.startswith("CONTROL_")
+}
+
+
+def write_tokens(limits: "CData", tokens: Sequence[Token]) -> None:
+    """Fill in the part of a `struct gateway_limits` that authorization.c reads."""
+    limits.tokens_count = len(tokens)
+    for index, token in enumerate(tokens):
+        native, secret = limits.tokens[index], token.secret.encode()
+        reason = (
+            f"the token {token.name} has the role {token.role}, which may only {ROLES[token.role]}"
+        )
+        denial = msgspec.msgpack.encode(requests.Denied(reason))
+        native.length, native.bytes = len(secret), secret
+        native.lacks = ALL_RIGHTS & ~RIGHTS[token.role]
+        native.reason_length, native.reason = len(reason), reason.encode()
+        native.denial_length, native.denial = len(denial), denial
+    limits.denial_number = message_version(requests.Denied)
+    for number in range(1, len(limits.system_command_needs)):
+        limits.system_command_needs[number] = NEEDS[requests.ROLES.get(number, "operator")]
+        limits.system_query_needs[number] = NEEDS[requests.ROLES.get(number, "read")]
+    # As a command, number 0 does nothing. As a query it shows an actor's fields, whoever the caller is.
+    limits.system_query_needs[0] = lib.RIGHT_OPERATE
+
+
+@define(eq=False)
+class Tokens:
+    """The tokens of a running gateway."""
+
+    given: tuple[Token, ...]
+    """Those that are not in the file."""
+    from_file: tuple[Token, ...] = ()
+    path: Path | None = None
+    report: Callable[[dict[str, Any]], None] = lambda _: None
+    _loaded: tuple[int, int, int] | None = field(default=None, init=False)
+    _polled: tuple[int, int, int] | None = field(default=None, init=False)
+    _poll_ns: int = field(default=0, init=False)
+
+    def __attrs_post_init__(self) -> None:
+        if self.path is not None and not self.path.is_file():
+            self.path = None  # A pipe, which the start has read to its end.
+        if self.path is not None:
+            # The file may have changed since the replica's start, if this process was restarted.
+            self._reload(self.path)
+
+    @property
+    def active(self) -> tuple[Token, ...]:
+        """Of two with the same secret the later one counts, which is that of the file."""
+        return *self.given, *self.from_file
+
+    def poll(self, gateway: "CData", now_ns: int) -> None:
+        """Report the audited requests, and reload a changed file. Call it several times a second."""
+        self.report_audited(gateway)
+        if self.path is None or now_ns < self._poll_ns:
+            return
+        self._poll_ns = now_ns + POLL_NS
+        before, self._polled = self._polled, file_stamp(self.path)
+        # A file that is still being written might end in the middle of a secret.
+        if before == self._polled != self._loaded and self._reload(self.path):
+            limits = ffi.new("struct gateway_limits *")
+            write_tokens(limits, self.active)
+            lib.gateway_set_tokens(gateway, limits)
+            names = ", ".join(f"{token.name} ({token.role})" for token in self.from_file)
+            self.report({"notice": f"Reloaded the tokens in {self.path}: {names}."})
+
+    def _reload(self, path: Path) -> bool:
+        """Returns whether the tokens have changed."""
+        self._loaded, before = file_stamp(path), self.from_file
+        try:
+            self.from_file = read_token_file(path)
+        except OperatorError as error:
+            self.report({"warning": f"{error} The previous tokens stay valid."})
+        return self.from_file != before
+
+    def report_audited(self, gateway: "CData") -> None:
+        """Take out what authorization.c has noted."""
+        noted = lib.gateway_report(gateway)
+        records: list[dict[str, Any]] = []
+        for index in range(noted.audited):
+            request = noted.audit[index]
+            token, frame = (
+                self.active[int(request.token)],
+                ffi.buffer(request.frame, request.length),
+            )
+            who = {"token": token.name, "role": token.role, "permitted": bool(request.permitted)}
+            records.append(who | {"request": describe(bytes(frame))})
+        if noted.unaudited:
+            records.append({"unrecorded": noted.unaudited})
+        noted.audited = noted.unaudited = 0
+        if records:
+            self.report({"audit": records})
+
+
+def describe(frame: bytes) -> str:
+    """What a request asks for, from its first bytes. The fields of an app's messages are left out."""
+    _, kind, tag, _, _, _, key_bytes, number = COMMAND.unpack_from(frame)
+    if kind == SlotType.OPEN:
+        return "open a session for a caller"
+    if kind == SlotType.SUBSCRIBE:
+        return "subscribe to private events"
+    key, body = frame[COMMAND.size :][:key_bytes], frame[COMMAND.size + key_bytes :]
+    if kind == slots.CONTROL:
+        return f"{CONTROLS.get(tag, tag)} {body.decode(errors='replace')}".removesuffix(" {}")
+    if tag != requests.SYSTEM:
+        return f"command {tag}" if kind == SlotType.COMMAND else f"query {tag} for a caller"
+    if not number:
+        return f"inspect {body.decode(errors='replace')} {key.decode(errors='replace')}"
+    cls = requests.REQUESTS.get(number)
+    if cls is not None and number not in requests.ROLES:
+        with contextlib.suppress(msgspec.MsgspecError, ValueError):  # It is cut off, or malformed.
+            return repr(msgspec.msgpack.decode(body, type=cls))
+    return f"system request {number}" if cls is None else cls.__name__

@@ -1,0 +1,98 @@
+"""The file of a replica's tokens, and their roles.
+
+    # A comment
+    name=shop role=client token=SECRET
+    SECRET
+
+A line that holds only a secret has every right, as it had before there were roles. No error message
+quotes the file, since any part of a malformed line may be a secret.
+"""
+
+import codecs
+import re
+from collections.abc import Iterable
+from pathlib import Path
+
+from attrs import field, frozen
+
+from ..errors import OperatorError
+from ..protocol.client_frames import TOKEN_BYTES_MAX
+
+FILE_TOKENS_MAX = 64
+ROLES = {
+    "operator": "do everything",
+    "gateway": "query, subscribe, send commands and name callers",
+    "worker": "query, subscribe, send commands, run effects, export and import",
+    "client": "query, subscribe and send commands",
+    "read": "query and subscribe",
+}
+"""What each role may do, the most powerful first."""
+NAME = re.compile(r"[\w.@-]{1,32}", re.ASCII)
+HAS_FIELDS = re.compile(r"(^|\s)(name|role|token)\s*=\s*[^=\s]")
+COMMENT = re.compile(r"^\s*#.*|\s+#(\s.*|$)")
+
+
+@frozen
+class Token:
+    """A secret, and who may do what with it."""
+
+    secret: str = field(repr=False)
+    name: str
+    role: str = "operator"
+
+
+def read_token_file(path: Path) -> tuple[Token, ...]:
+    """The tokens in a file, of which there is one at least. Raises OperatorError."""
+    try:
+        data = path.read_bytes()
+        is_utf_16 = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+        lines = data.decode("utf-16" if is_utf_16 else "utf-8-sig").splitlines()
+    except (OSError, UnicodeDecodeError) as error:
+        why = error.strerror if isinstance(error, OSError) else "it is not UTF-8"
+        raise OperatorError(f"Cannot read the tokens in {path}: {why}.") from None
+    tokens: dict[str, Token] = {}
+    for number, line in enumerate(lines, 1):
+        if not (line := COMMENT.sub("", line).strip()):
+            continue
+        try:
+            token = _parse(line, number)
+            if tokens.setdefault(token.secret, token).role != token.role:
+                raise ValueError("an earlier line gives this secret another role")
+        except ValueError as error:
+            raise OperatorError(f"{path}, line {number}: {error}.") from None
+    if not tokens:
+        raise OperatorError(
+            f"{path} has no token: write one on each line. A line that begins with # is a comment."
+        )
+    if len(tokens) > FILE_TOKENS_MAX:
+        raise OperatorError(f"{path} has {len(tokens)} tokens, and {FILE_TOKENS_MAX} are allowed.")
+    return tuple(tokens.values())
+
+
+def _parse(line: str, number: int) -> Token:
+    token = Token(line, f"line-{number}")
+    if HAS_FIELDS.search(line):
+        words = line.split()
+        fields = {name: value for name, _, value in (word.partition("=") for word in words)}
+        if len(words) != 3 or fields.keys() != {"name", "role", "token"}:
+            raise ValueError("write name=NAME role=ROLE token=SECRET")
+        if fields["role"] not in ROLES:
+            raise ValueError(f"the role must be one of {', '.join(ROLES)}")
+        if not NAME.fullmatch(fields["name"]):
+            raise ValueError("a name has 1 to 32 letters, digits and _.@-")
+        token = Token(fields["token"], fields["name"], fields["role"])
+    if not 0 < len(token.secret.encode()) <= TOKEN_BYTES_MAX:
+        raise ValueError(f"a token has 1 to {TOKEN_BYTES_MAX} bytes")
+    return token
+
+
+def unnamed(secrets: Iterable[str]) -> tuple[Token, ...]:
+    """Tokens from the command line or the environment, which have every right."""
+    return tuple(Token(secret, f"token-{number}") for number, secret in enumerate(secrets, 1))
+
+
+def secret_for(role: str, tokens: Iterable[Token]) -> str:
+    """The secret with which a replica's own helpers act in this role; empty if there are no tokens.
+    Without a sufficient token it is any other, so that the refusal names the role."""
+    ranked = sorted(tokens, key=lambda token: (token.role != role, token.role != "operator"))
+    return ranked[0].secret if ranked else ""

@@ -1,0 +1,38 @@
+"""The audit log: which token made each operator's request that this replica received, and which
+requests were refused for their token's role. One JSON object on each line.
+
+The file is opened for each write, so it can be rotated. Refusals go to a file of their own, so that
+no client can push out what operators did.
+"""
+
+import json
+from collections.abc import Iterator
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any
+
+from ...actors.protocol.plain_text import one_line
+
+AUDIT_NAME, REFUSED_NAME = "audit.jsonl", "refused.jsonl"
+FILE_BYTES_MAX = 8 << 20
+"""A larger file gets the suffix .1, in place of the one that had it."""
+
+
+def write_audit(directory: Path, records: list[dict[str, Any]]) -> Iterator[tuple[str, str]]:
+    """Append the gateway's records. Yields the level and the text of lines for the output."""
+    time = datetime.now(UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
+    for name, permitted in ((AUDIT_NAME, True), (REFUSED_NAME, False)):
+        selected = [record for record in records if record.get("permitted", False) == permitted]
+        if not selected:
+            continue
+        path = directory / name
+        try:
+            if path.exists() and path.stat().st_size > FILE_BYTES_MAX:
+                path.replace(f"{path}.1")
+            with path.open("a") as file:
+                file.writelines(f"{json.dumps({'time': time} | record)}\n" for record in selected)
+        except OSError as error:
+            yield "warning", f"Cannot write {path}: {error.strerror}."
+    for record in records:
+        if record.get("permitted"):
+            yield "notice", f"Operator {record['token']} requests: {one_line(record['request'])}"

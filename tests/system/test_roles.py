@@ -1,0 +1,194 @@
+"""Each role is refused every request that it must not make; the tokens are reloaded and audited."""
+
+import json
+import socket
+
+import pytest
+import redis
+from replica import DEADLINE_S, replica, wait_until
+
+from leftfold import BlockingClient, ClientError, Forbidden
+from leftfold.actors.ledger import Balance, Held, PayIn
+from leftfold.actors.protocol import system_requests as requests
+from leftfold.actors.protocol.slot_layout import COMMAND, SUBSCRIBE, SlotType, Status
+from leftfold.runtime._native import lib
+from leftfold.runtime.client.credentials import Credentials
+from leftfold.runtime.errors import OperatorError
+from leftfold.runtime.protocol import client_frames as frames
+from leftfold.runtime.protocol import slots
+from leftfold.runtime.replica.token_file import ROLES, read_token_file
+from leftfold.tools.replicas.admin_client import AdminClient
+
+LEDGER = "leftfold.actors.ledger:app"
+SESSION = bytes(range(16))
+EVERYBODY, WRITERS = set(ROLES), set(ROLES) - {"read"}
+GATEWAYS, WORKERS, OPERATORS = {"gateway", "operator"}, {"worker", "operator"}, {"operator"}
+WORK = {1, 2, 3, 4, 8, 9, 11, 13, 15}
+"""The numbers of the system requests of workers, exporters and importers."""
+HARMLESS = {0, 40, 41}
+"""Those of the commands that only use up a request number."""
+
+
+def with_tokens(directory, app=LEDGER, **config):
+    file = directory / "tokens"
+    file.write_text("".join(f"name=my-{role} role={role} token={role}!\n" for role in ROLES))
+    tokens = {"token_file": str(file), "file_tokens": read_token_file(file)}
+    return replica(directory / "data", app, **tokens, **config)
+
+
+def control(operation, body=b"{}"):
+    return COMMAND.pack(40 + len(body), slots.CONTROL, operation, SESSION, 1, 0, 0, 0) + body
+
+
+def subscription(flags, caller=b""):
+    head = (SUBSCRIBE.size + len(caller), SlotType.SUBSCRIBE, 0, SESSION, 1, 0, 0, 0, 0, 0, flags)
+    return SUBSCRIBE.pack(*head) + caller
+
+
+class Connection:
+    """Sends single frames, and tells whether each was forbidden."""
+
+    def __init__(self, port, token):
+        self.socket = socket.create_connection(("127.0.0.1", port), DEADLINE_S)
+        self.decoder, self.received = frames.Decoder(), []
+        assert isinstance(self.ask(frames.hello(token=token)), frames.Welcome)
+
+    def ask(self, frame):
+        self.socket.sendall(frame)
+        while not self.received:
+            data = self.socket.recv(1 << 16)
+            assert data
+            self.received = self.decoder.receive(data)
+        return self.received.pop(0)
+
+    def is_forbidden(self, frame):
+        answer = self.ask(frame)
+        if isinstance(answer, frames.Error):
+            return answer.code == lib.WIRE_FORBIDDEN
+        assert getattr(answer, "status", None) not in (Status.OUT_OF_ORDER, Status.SESSION_EXPIRED)
+        return getattr(answer, "status", None) == Status.FORBIDDEN
+
+
+@pytest.fixture(scope="module")
+def port(tmp_path_factory):
+    with with_tokens(tmp_path_factory.mktemp("roles")) as running:
+        yield running.port
+
+
+@pytest.mark.parametrize("role", ROLES)
+def test_a_role_is_refused_exactly_what_it_must_not_do(port, role):
+    """The bodies are ones that change nothing where they are permitted."""
+    session, other = role.encode().ljust(16), role.encode().rjust(16)
+    cases = {
+        "open": (frames.open_session(session), EVERYBODY),
+        "open for a caller": (frames.open_session(other, b"ann"), GATEWAYS),
+        "command": (frames.command(1, session, 1, 1, b"a", b""), WRITERS),
+        "query": (frames.query(1, session, 1, b"a", b""), EVERYBODY),
+        "query for a caller": (frames.query(1, session, 1, b"a", b"", 0, b"ann"), GATEWAYS),
+        "inspect": (frames.query(0, session, 1, b"a", b"Account"), OPERATORS),
+        "status": (control(slots.CONTROL_STATUS), EVERYBODY),
+        "list members": (control(slots.CONTROL_MEMBERS), EVERYBODY),
+        "change members": (control(slots.CONTROL_MEMBERS, b'{"operation": "remove"}'), OPERATORS),
+        "transfer": (control(slots.CONTROL_TRANSFER), OPERATORS),
+        "upgrade": (control(slots.CONTROL_UPGRADE), OPERATORS),
+        "snapshot": (control(slots.CONTROL_SNAPSHOT), OPERATORS),
+        "unknown control": (control(99), OPERATORS),
+    }
+    for request, number in enumerate([0, *requests.REQUESTS, 255, 65_535], 2):
+        roles = WORKERS if number in WORK else EVERYBODY if number in HARMLESS else OPERATORS
+        frame = frames.command(0, session, request, 1, b"", b"", number)
+        cases[f"system command {number}"] = frame, roles
+        if 0 < number < 256:
+            frame = frames.query(0, session, 1, b"", b"", number)
+            cases[f"system query {number}"] = frame, WORKERS if number in WORK else EVERYBODY
+    cases["close"] = frames.close_session(session), EVERYBODY
+    subscriptions = {
+        "subscribe": (subscription(1), EVERYBODY),
+        "subscribe for a caller": (subscription(1, b"ann"), GATEWAYS),
+        "subscribe to all private events": (subscription(3), GATEWAYS),
+    }
+
+    refused = set()
+    for group in (cases, *({name: case} for name, case in subscriptions.items())):
+        connection = Connection(port, f"{role}!")
+        with connection.socket:
+            refused |= {
+                name for name, (frame, _) in group.items() if connection.is_forbidden(frame)
+            }
+
+    assert refused == {
+        name for name, (_, roles) in (cases | subscriptions).items() if role not in roles
+    }
+
+
+def test_clients_raise_forbidden_and_stay_usable(port):
+    with BlockingClient(port=port, token="client!") as client:
+        with pytest.raises(Forbidden, match="my-client has the role client") as refused:
+            client.ask(requests.NO_KEY, requests.ReleaseHold("export"))
+        assert refused.value.applied is False and client.ask("bob", PayIn(5)) == Balance(5)
+    with BlockingClient(port=port, token="read!") as client:
+        with pytest.raises(Forbidden, match="may only query and subscribe"):
+            client.ask("bob", PayIn(5))
+        assert client.query("bob", Held()) == Balance(5)
+    with pytest.raises(Forbidden), BlockingClient(port=port, token="client!", caller="ann"):
+        pass
+
+
+def test_a_reader_cannot_write_by_resp(tmp_path):
+    with with_tokens(tmp_path, "leftfold.actors.cache:app", resp_port=0) as running:
+        at = {"host": "127.0.0.1", "port": running.wait_for("ready")["resp_port"]}
+        with (
+            redis.Redis(**at, password="client!") as writer,
+            redis.Redis(**at, password="read!") as reader,
+        ):
+            writer.set("a", 1)
+            for words in (["SET", "a", 2], ["FLUSHALL"], ["EVAL", "return 1", 0]):
+                with pytest.raises(redis.exceptions.NoPermissionError):
+                    reader.execute_command(*words)
+            with pytest.raises(redis.RedisError):
+                reader.pipeline().incr("a").execute()
+            assert reader.get("a") == b"1"
+
+
+def test_a_changed_file_takes_effect_without_a_restart_and_operators_are_recorded(tmp_path):
+    def change(text, report):
+        (tmp_path / "tokens").write_text(text)
+        wait_until(lambda: report in running.output(), report)
+
+    def admin(token):
+        return AdminClient(("127.0.0.1", running.port), credentials=Credentials(None, token))
+
+    def records(name):
+        file = tmp_path / "data" / name
+        lines = file.read_text().split("\n")[:-1] if file.exists() else []
+        return [(record["token"], record["request"]) for record in map(json.loads, lines)]
+
+    with (
+        with_tokens(tmp_path) as running,
+        BlockingClient(port=running.port, token="client!") as demoted,
+        admin("worker!") as revoked,
+    ):
+        change("name=x role=boss token=client!\n", "line 1: the role must be one of")
+        assert demoted.ask("a", PayIn(1)) == Balance(1)
+        change("name=ann role=operator token=new!\nname=x role=read token=client!\n", "Reloaded")
+
+        with pytest.raises(Forbidden):
+            demoted.ask("a", PayIn(1))
+        with pytest.raises(OperatorError):
+            revoked.control(slots.CONTROL_STATUS)
+        with admin("new!") as ann, BlockingClient(port=running.port, token="new!") as client:
+            ann.control(slots.CONTROL_SNAPSHOT)
+            client.ask(requests.NO_KEY, requests.ReleaseHold("export"))
+        wait_until(lambda: len(records("audit.jsonl")) == 2, "both are recorded")
+        wait_until(lambda: "Operator ann requests: snapshot" in running.output(), "it is shown")
+        assert records("audit.jsonl") == [
+            ("ann", "snapshot"),
+            ("ann", "ReleaseHold(name='export')"),
+        ]
+        assert [name for name, _ in records("refused.jsonl")] == ["x"]
+
+        running.kill("gateway")
+        running.wait_for("ready", generation=2)
+        with pytest.raises(ClientError, match="token"):
+            BlockingClient(port=running.port, token="worker!", connect_s=0.5).__enter__()
+        assert "new!" not in running.output()
