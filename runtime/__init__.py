@@ -15,6 +15,7 @@ replica/     what the processes share: limits, rings, identity, shared memory
 protocol/    the bytes that they send each other, and that clients send
 
 Begin with the `process.py` of a folder. The processes import nothing of each other: they know each
-other by the slots in their rings. errors.py holds the errors for operators; start_time.py makes
-imports quicker; blocking_client.py and failures.py pass on names of client/, and clock.py of replica/.
+other by the slots in their rings. errors.py holds the errors for operators; redaction.py removes
+passwords from messages; start_time.py makes imports quicker;
+blocking_client.py and failures.py pass on names of client/, and clock.py of replica/.
 """

@@ -17,8 +17,9 @@ from attrs import define, field
 
 from ...runtime.errors import OperatorError
 from ...runtime.replica.identity import load_identity
+from ..replicas.backup_record import BackupRecord
 from ..replicas.health import health_of
-from .series import backups_among
+from .series import StoredBackup, backups_among
 from .stores import Store
 
 UNITS_S = {"s": 1, "m": 60, "h": 3_600, "d": 86_400}
@@ -48,11 +49,26 @@ class Schedule:
     directory: Path
     store: Store
     every_s: int
-    take: Callable[[], None]
+    take: Callable[[], int]
+    """Returns the last entry of the new backup."""
     warn: Callable[[str], None]
     _done: int | None = field(default=None, init=False)
     """The last period that is known to have a backup."""
+    _failed: int | None = field(default=None, init=False)
+    """The period of the last attempt, if it has failed."""
     _served_s: float | None = field(default=None, init=False)
+    _record: BackupRecord | None = field(default=None, init=False)
+
+    def start(self, now_s: float) -> None:
+        """Check the directory and the store now, not when a backup is due. Raises OperatorError."""
+        cluster = load_identity(self.directory).cluster_id.hex()
+        try:
+            stored = backups_among(self.store.sizes(), cluster)
+        except OperatorError as error:
+            self._note_failure(error, now_s)
+            raise
+        self._note_newest(stored, now_s)
+        self._save(now_s)
 
     def run(self) -> NoReturn:
         """Go on until the process is interrupted, whatever fails."""
@@ -64,6 +80,7 @@ class Schedule:
         try:
             self._take_if_due(now_s)
         except OperatorError as error:
+            self._note_failure(error, now_s)
             retry_s = min(RETRY_S, self.every_s / 4)
             self.warn(f"The backup failed, and is tried again in {retry_s:g} s. {error}")
             return retry_s
@@ -87,6 +104,39 @@ class Schedule:
         if now_s % self.every_s < turn * self.every_s / TURNS:
             return
         stored = backups_among(self.store.sizes(), identity.cluster_id.hex())
+        self._note_newest(stored, now_s)
+        record = self._record_at(now_s)
         if not any(one.taken.timestamp() // self.every_s == period for one in stored):
-            self.take()
+            record.last_s, record.last_entry = now_s, self.take()
+            self._failed = None
+        if self._failed != period:  # Another replica's backup does not hide this one's failure.
+            record.failures, record.error = 0, None
         self._done = period
+        self._save(now_s)
+
+    def _record_at(self, now_s: float) -> BackupRecord:
+        if self._record is None:
+            self._record = BackupRecord.load(self.directory) or BackupRecord(self.every_s, now_s)
+            self._record.every_s = self.every_s
+        return self._record
+
+    def _note_newest(self, stored: list[StoredBackup], now_s: float) -> None:
+        """A backup that a wrong clock has dated in the future must not look fresh forever."""
+        dated = [one for one in stored if one.taken.timestamp() < now_s + self.every_s]
+        record = self._record_at(now_s)
+        record.last_s = dated[-1].taken.timestamp() if dated else None
+        record.last_entry = dated[-1].last if dated else None
+
+    def _note_failure(self, error: OperatorError, now_s: float) -> None:
+        record = self._record_at(now_s)
+        record.failures, record.error = record.failures + 1, str(error)
+        self._failed = int(now_s // self.every_s)
+        self._save(now_s)
+
+    def _save(self, now_s: float) -> None:
+        try:
+            self._record_at(now_s).save(self.directory)
+        except OSError as error:
+            self.warn(
+                f"Status and metrics cannot show backups: {error.filename}: {error.strerror}."
+            )

@@ -3,7 +3,8 @@
     20261223T140000.125Z_from_20261223T125958.031Z_entry_1042_cluster_5d1c…e6a7_replica_2.tar
 
 The name says all that is needed to choose, so a series has no index that two writers could damage.
-Files with other names, and backups of other clusters, never expire. Nothing here does I/O.
+Files with other names, and backups of other clusters, never expire. Backups are ordered by
+their last entry, since a machine's clock may be wrong. Nothing here does I/O.
 """
 
 import re
@@ -24,7 +25,7 @@ PERIODS = {"": "%F %T.%f", "h": "%F %H", "d": "%F", "w": "%G %V", "mo": "%Y %m",
 """The units of --keep. Two times are in the same period if they are the same in its format."""
 
 
-@frozen(order=True)
+@frozen
 class StoredBackup:
     """One backup of a series. It restores to any moment from `begins` to `taken`."""
 
@@ -44,14 +45,19 @@ class StoredBackup:
 
 
 def backups_among(names: Iterable[str], cluster: str = "") -> list[StoredBackup]:
-    """The backups of the clusters whose ids begin so, the oldest first."""
+    """The backups of the clusters whose ids begin so: cluster by cluster, the oldest first."""
     found: list[StoredBackup] = []
     for name in names:
         if (parts := NAME.fullmatch(name)) and parts[4].startswith(cluster):
             with suppress(ValueError):
                 taken, begins = datetime.fromisoformat(parts[1]), datetime.fromisoformat(parts[2])
                 found.append(StoredBackup(taken, begins, int(parts[3]), parts[4], int(parts[5])))
-    return sorted(found)
+    first_taken = {one.cluster: one.taken for one in sorted(found, key=_log_order, reverse=True)}
+    return sorted(found, key=lambda one: (first_taken[one.cluster], one.cluster, _log_order(one)))
+
+
+def _log_order(backup: StoredBackup) -> tuple[int, datetime, int]:
+    return backup.last, backup.taken, backup.replica
 
 
 @frozen
@@ -79,8 +85,10 @@ class Retention:
         """Those backups of one cluster that no rule keeps."""
         kept = set[StoredBackup]() if self.rules else set(backups)
         for count, unit in self.rules:
-            newest = {one.taken.strftime(PERIODS[unit]): one for one in sorted(backups)}
-            kept.update(list(newest.values())[-count:])
+            newest: dict[str, StoredBackup] = {}
+            for one in sorted(backups, key=_log_order, reverse=True):
+                newest.setdefault(one.taken.strftime(PERIODS[unit]), one)
+            kept.update(list(newest.values())[:count])
         return [one for one in backups if one not in kept]
 
 
@@ -95,15 +103,15 @@ def choose(backups: Sequence[StoredBackup], moment: int | datetime | None) -> St
         return backups[-1]
     if isinstance(moment, int):
         return next((one for one in backups if one.last >= moment), backups[-1])
-    holding = [one for one in backups if one.begins <= moment <= one.taken]
-    before = [one for one in backups if one.taken < moment]
-    if not holding and not before:
+    # `begins` is log time, which no single wrong clock can spoil.
+    reaching = [one for one in backups if one.begins <= moment]
+    if not reaching:
         begins = local_text(min(one.begins for one in backups))
         raise OperatorError(
             f"No backup reaches back to {local_text(moment)}: name a time after {begins}."
         )
     # The later of two: a follower may not have had the entries of its last moments.
-    return holding[-1] if holding else before[-1]
+    return reaching[-1]
 
 
 def local_text(at: datetime) -> str:

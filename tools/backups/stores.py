@@ -18,6 +18,7 @@ from typing import Any, BinaryIO, Protocol
 from attrs import frozen
 
 from ...runtime.errors import OperatorError
+from ...runtime.redaction import redact
 from ...runtime.replica.durable_files import create_directory, sync_directory
 from ..replicas.temporary_directory import directory_beside
 
@@ -48,13 +49,18 @@ class Store(Protocol):
 def require_store(place: str) -> None:
     """Raise OperatorError if this can never be a store, without asking it."""
     if place.startswith(S3):
+        if redact(place) != place:
+            raise OperatorError(
+                "Write s3://BUCKET/PREFIX without keys: they belong in AWS_ACCESS_KEY_ID and "
+                "AWS_SECRET_ACCESS_KEY."
+            )
         if find_spec("boto3") is None:
             raise OperatorError(
                 "Backups in S3 need boto3, which is not installed: pip install boto3."
             )
     elif "://" in place or place in ("", "-") or place.endswith(".tar"):
         raise OperatorError(
-            f"{place!r} cannot hold a series of backups: name a folder, or s3://BUCKET/PREFIX."
+            f"{redact(place)!r} cannot hold a series of backups: name a folder, or s3://BUCKET/PREFIX."
         )
 
 
@@ -171,14 +177,28 @@ class Bucket:
             ValueError,
         )
         try:
-            with closing(boto3.Session().client("s3")) as client:
+            with closing(boto3.Session().client("s3", config=_s3_config())) as client:
                 yield client
         except failures as error:
-            why = " ".join(str(error).split()).rstrip(".")
+            why = redact(" ".join(str(error).split()).rstrip("."))
             raise OperatorError(
                 f"Cannot use {S3}{self.bucket}/{self.prefix}: {why}. Check the bucket's name, "
                 "AWS_ENDPOINT_URL, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY."
             ) from None
+
+
+def _s3_config() -> Any:
+    """From 1.36 on boto3 adds checksums that many services besides Amazon's refuse. `put` compares the
+    whole file anyway. A user's own variable takes precedence."""
+    config = import_module("botocore.config").Config
+    options = ("request_checksum_calculation", "response_checksum_validation")
+    return config(
+        **{
+            option: "when_required"
+            for option in options
+            if option in config.OPTION_DEFAULTS and f"AWS_{option.upper()}" not in os.environ
+        }
+    )
 
 
 def _compare(source: Path, copy: BinaryIO, place: str) -> None:

@@ -73,7 +73,7 @@ def backup(
     Parameters
     ----------
     directory
-        The replica's data directory; nothing is written to it.
+        The replica's data directory. Nothing is written to it, except backup.json with --every.
     target
         A directory that does not exist or is empty, a file that ends in .tar, or - for a tar on
         stdout. For a series: a folder, or s3://BUCKET/PREFIX.
@@ -136,9 +136,10 @@ def _series(
     """Add one backup to a series, or one in each period."""
     store = open_store(target)
 
-    def take() -> None:
+    def take() -> int:
         fields = {"event": "backup", "target": target} | add_backup(directory, store, retention)
         print(msgspec.json.encode(fields).decode() if json else describe_backup(fields), flush=True)
+        return int(fields["last"])
 
     def warn(sentence: str) -> None:
         print(f"leftfold: {sentence}", file=sys.stderr, flush=True)
@@ -148,9 +149,7 @@ def _series(
         return
     schedule = Schedule(directory, store, parse_period(every), take, warn)
     with contextlib.suppress(KeyboardInterrupt), sigterm_as_interrupt():
-        # A wrong name is told now, and not when the first backup is due.
-        load_identity(directory)
-        store.sizes()
+        schedule.start(time.time())
         schedule.run()
 
 

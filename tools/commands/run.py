@@ -33,6 +33,7 @@ from ...runtime.supervisor.sd_notify import Notifier
 from ...runtime.supervisor.supervisor import Supervisor, read_status
 from ...shm import die_with_parent
 from ..history.log_position import parse_command
+from ..replicas.backup_record import RECORD_NAME
 from ..replicas.configured_app import configured_app
 from ..replicas.replica_tokens import find_tokens
 from ..replicas.run_settings import misspelt_variables
@@ -283,6 +284,9 @@ def run(
         from ..backups.beside import backup_arguments
 
         backups = backup_arguments(directory, backup, backup_every, backup_keep)
+    else:
+        with contextlib.suppress(OSError):  # Backups that are no longer wanted are not overdue.
+            (directory / RECORD_NAME).unlink()
     if join and not is_member(directory):
         join_cluster(start, join, replace)
     if member and not cluster and not (directory / IDENTITY_NAME).exists():

@@ -28,6 +28,7 @@ from ...runtime.replica.topology import RINGS
 from ...runtime.supervisor.supervisor import read_status
 from ...shm import HistogramSnapshot
 from ..replicas.admin_client import AdminClient, address_of
+from ..replicas.backup_record import backup_lines, backup_status
 from ..replicas.health import health_of
 from ..replicas.status_file import DEFAULT_DIRECTORY, FINAL_STATES, Sample, is_leftfold, take_sample
 from ..replicas.system_client import overview_facts, overview_lines
@@ -122,6 +123,7 @@ def make_report(directory: Path, before: Sample, after: Sample) -> dict[str, Any
         "quarantined": record.get("quarantined"),
         **answers(directory),
         **_overview(directory),
+        "backup": backup_status(directory, time.time()),
         "certificate_end_s": _counter(after, "gateway", "certificate_end_s") or None,
         "processes": {name: {"pid": pid, "alive": alive[name]} for name, pid in pids.items()},
         "indices": {label: _counter(after, role, name) for role, name, label in INDICES},
@@ -266,6 +268,7 @@ def _headline(report: dict[str, Any]) -> Text:
     if indices:
         lines.append("indices: " + ", ".join(indices))
     lines.extend(overview_lines(report))
+    lines.extend(backup_lines(report["backup"]))
     if report["log"]:
         lines.append(_kept(report["log"]))
     if report["rates_per_s"]:

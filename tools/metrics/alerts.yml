@@ -37,6 +37,20 @@ groups:
         annotations:
           summary: "{{ $value }} actors of {{ $labels.instance }} refuse commands, because a handler failed."
           runbook: docs/operation.md#leftfoldactorsquarantined
+      - alert: LeftfoldBackupFailing
+        expr: leftfold_backup_failures > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The last {{ $value }} backups of {{ $labels.instance }} have failed."
+          runbook: docs/operation.md#leftfoldbackupfailing
+      - alert: LeftfoldBackupOverdue
+        expr: min by (job) (leftfold_backup_age_seconds / leftfold_backup_interval_seconds) > 2.5
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The cluster {{ $labels.job }} has had no good backup for {{ $value | humanize }} intervals."
+          runbook: docs/operation.md#leftfoldbackupoverdue
       - alert: LeftfoldDiskNearlyFull
         expr: leftfold_disk_free_bytes / leftfold_disk_size_bytes < 0.15
         for: 5m

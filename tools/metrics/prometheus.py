@@ -7,6 +7,7 @@ better, both are there: see `BESIDE`.
 """
 
 import shutil
+import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -18,6 +19,7 @@ from ...runtime.metrics.recording import DOORBELL
 from ...runtime.replica.config import TransportLimits
 from ...runtime.replica.topology import CONSENSUS, GATEWAY, JOURNAL, LOGIC, PROCESSES, RINGS
 from ...shm import HistogramSnapshot
+from ..replicas.backup_record import BackupRecord
 from ..replicas.health import LEADER
 from .handler_times import HandlerNames, handler_counts
 from .sample import Reading, take_reading
@@ -158,6 +160,7 @@ class Collector:
             cpu.add_metric([name], spent_ns / NS_PER_S)
         yield cpu
         yield from _state(reading)
+        yield from _backups(self.directory)
         yield from _counters(reading)
         yield from _rings(reading)
         yield from _doorbells(reading)
@@ -183,6 +186,24 @@ def _state(reading: Reading) -> "Iterator[Metric]":
     disk = shutil.disk_usage(reading.directory)
     yield GaugeMetricFamily("leftfold_disk_free_bytes", "Free space on the disk.", disk.free)
     yield GaugeMetricFamily("leftfold_disk_size_bytes", "Size of the disk.", disk.total)
+
+
+def _backups(directory: Path) -> "Iterator[Metric]":
+    """Nothing unless backups are scheduled."""
+    from prometheus_client.core import GaugeMetricFamily
+
+    if (record := BackupRecord.load(directory)) is not None:
+        yield GaugeMetricFamily(
+            "leftfold_backup_age_seconds",
+            "Age of the cluster's last good backup; of the schedule, if there is none.",
+            record.age_s(time.time()),
+        )
+        yield GaugeMetricFamily(
+            "leftfold_backup_interval_seconds", "How often a backup is due.", record.every_s
+        )
+        yield GaugeMetricFamily(
+            "leftfold_backup_failures", "Consecutive failed backup attempts.", record.failures
+        )
 
 
 def _counters(reading: Reading) -> "Iterator[Metric]":

@@ -3,6 +3,7 @@
 status_file.py        what a replica's directory says of its processes
 run_settings.py       the options of `leftfold run` from leftfold.toml and LEFTFOLD_*
 configured_app.py     imports an app with its settings, and finds those without effect
+backup_record.py      the last good backup and failed attempts, for status and metrics
 replica_tokens.py     where the tokens of a replica come from
 health.py             whether a replica serves and leads, also by HTTP
 admin_client.py       one connection for an operator's requests

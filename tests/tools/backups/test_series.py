@@ -6,6 +6,7 @@ import os
 import re
 import subprocess
 import sys
+import time
 import urllib.request
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
@@ -13,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from attrs import evolve
 from counters import first
 from replica import DEADLINE_S, RunningReplica, replica, wait_until
 
@@ -25,6 +27,8 @@ from leftfold.tools.cli import call
 from leftfold.tools.commands.backup import add_backup
 from leftfold.tools.history.digest_worker import digest_log
 from leftfold.tools.history.moment import parse_moment
+from leftfold.tools.metrics.prometheus import Collector
+from leftfold.tools.replicas.backup_record import backup_status
 from leftfold.tools.replicas.health import Health
 
 CLUSTER = "ab" * 16
@@ -60,6 +64,17 @@ def test_a_restore_takes_the_backup_that_holds_the_moment_or_the_one_before() ->
         choose([*series, at_hour(7, "cd" * 16)], None)
 
 
+@pytest.mark.parametrize("error", [9_000 * HOUR, -9_000 * HOUR])
+@pytest.mark.parametrize("wrong", range(3))
+def test_the_log_orders_backups_whatever_a_clock_said(wrong: int, error: timedelta) -> None:
+    series = [at_hour(hour) for hour in range(3)]
+    series[wrong] = evolve(series[wrong], taken=series[wrong].taken + error)
+
+    assert backups_among(sorted(one.name for one in series)) == series
+    assert choose(series, None) == choose(series, MONDAY + 5 * HOUR) == series[2]
+    assert Retention.parse("2h").expired(series) == series[:1]
+
+
 def test_a_time_of_day_is_the_last_one_that_has_passed() -> None:
     now = datetime.now(UTC).replace(microsecond=0)
 
@@ -79,10 +94,11 @@ def test_one_follower_takes_the_backup_and_the_leader_only_if_none_can(
     )
 
     def member(id: int) -> schedule.Schedule:
-        def take() -> None:
+        def take() -> int:
             if id in broken:
                 raise OperatorError("No room.")
             (tmp_path / StoredBackup(now, now, 1, CLUSTER, id).name).touch()
+            return 1
 
         identity = member_identity("a:b", id, bytes.fromhex(CLUSTER), {id: "a:1"}, limits={})
         open_identity(tmp_path / str(id), "a:b", identity)
@@ -90,15 +106,20 @@ def test_one_follower_takes_the_backup_and_the_leader_only_if_none_can(
             tmp_path / str(id), stores.Folder(tmp_path), 3600, take, warnings.append
         )
 
-    members = [member(id) for id in (1, 3, 2)]
+    members, states = [member(id) for id in (1, 3, 2)], []
     for change in (broken.clear, lambda: serving.remove(2), lambda: broken.add(3), broken.clear):
         change()
         for _ in range(60):
             for one in members:
                 one.look(now.timestamp())
             now += HOUR / 60
+        shown = backup_status(tmp_path / "3", now.timestamp())
+        states.append((bool(shown["failures"]), shown["age_s"] < 3_600, shown["overdue"]))
 
     assert [one.replica for one in backups_among(os.listdir(tmp_path))] == [2, 3, 1, 3]
+    assert [failing for failing, _, _ in states] == [False, False, True, False]
+    assert all(is_fresh and not overdue for _, is_fresh, overdue in states)
+    assert backup_status(tmp_path / "3", (now + 2 * HOUR).timestamp())["overdue"]
     assert any("No room." in line for line in warnings)
     assert any("cut off" in line for line in warnings)
 
@@ -112,6 +133,8 @@ def test_one_follower_takes_the_backup_and_the_leader_only_if_none_can(
         ("backup data b --every 1h", "not the directory of a replica"),
         ("backup data b.tar --keep 1", "cannot hold a series"),
         ("backup data ftp://b", "cannot hold a series"),
+        ("backup data s3://id:a/secret@b", "without keys"),
+        ("backup data ftp://ann:secret@b", "'ftp://...@b' cannot"),
         ("restore b.tar", "Name the new replica's directory"),
         ("run counters:first --backup b --backup-every often", "no time between backups"),
     ],
@@ -237,6 +260,40 @@ def test_a_backup_that_fails_its_check_displaces_none(
         add_backup(running.directory, store, Retention.parse("1"))
 
     assert os.listdir(folder) == [old]
+
+
+def test_status_and_metrics_show_failures_and_then_the_last_good_backup(
+    running: RunningReplica, folder: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def shown() -> tuple[str, dict[str, float]]:
+        call(["status", str(running.directory)])
+        metrics = Collector(running.directory).collect()
+        values = {one.name: one.samples[0].value for one in metrics if "backup" in one.name}
+        return capsys.readouterr().out, values
+
+    running.wait_for("ready")
+    Path(folder).write_text("no folder")
+    assert call(["backup", str(running.directory), folder, "--every", "1h"]) == 1
+    text, metrics = shown()
+    assert "backups: none yet" in text and "backups FAIL (attempts: 1): Cannot use" in text
+    assert metrics["leftfold_backup_failures"] == 1
+
+    Path(folder).unlink()
+    last_hour_s = (time.time() // 3_600 - 0.5) * 3_600
+    schedule.Schedule(running.directory, stores.open_store(folder), 3_600, lambda: 7, print).look(
+        last_hour_s
+    )
+    text, metrics = shown()
+    assert "min ago, up to entry 7" in text and "FAIL" not in text
+    assert metrics["leftfold_backup_failures"] == 0
+    assert 1_800 <= metrics["leftfold_backup_age_seconds"] < 7_200
+
+
+def test_s3_gets_no_checksum_that_only_amazon_knows(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("AWS_REQUEST_CHECKSUM_CALCULATION", raising=False)
+    assert stores._s3_config().request_checksum_calculation == "when_required"
+    monkeypatch.setenv("AWS_REQUEST_CHECKSUM_CALCULATION", "when_supported")
+    assert stores._s3_config().request_checksum_calculation is None
 
 
 def test_no_file_of_the_replica_stays_open_between_backups(

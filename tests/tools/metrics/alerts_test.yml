@@ -16,6 +16,9 @@ tests:
       - {series: 'leftfold_leads{job="idle", instance="4"}', values: "0x40"}
       - {series: 'leftfold_starts_total{job="bank", instance="3"}', values: "1 2 3 4 5 6 6x34"}
       - {series: 'leftfold_logic_quarantined{job="bank", instance="1"}', values: "2x40"}
+      - {series: 'leftfold_backup_failures{job="bank", instance="1"}', values: "3x40"}
+      - {series: 'leftfold_backup_age_seconds{job="bank", instance="1"}', values: "9500+30x40"}
+      - {series: 'leftfold_backup_interval_seconds{job="bank", instance="1"}', values: "3600x40"}
       - {series: 'leftfold_disk_free_bytes{job="bank", instance="1"}', values: "10x40"}
       - {series: 'leftfold_disk_size_bytes{job="bank", instance="1"}', values: "100x40"}
       - {series: 'leftfold_consensus_refused_total{job="bank", instance="1"}', values: "0+5x40"}
@@ -36,6 +39,8 @@ tests:
           - {labels: '{alertname="LeftfoldNotReady", job="bank", instance="3"}', value: 1}
           - {labels: '{alertname="LeftfoldNoLeader", job="idle"}', value: 1}
           - {labels: '{alertname="LeftfoldActorsQuarantined", job="bank", instance="1"}', value: 1}
+          - {labels: '{alertname="LeftfoldBackupFailing", job="bank", instance="1"}', value: 1}
+          - {labels: '{alertname="LeftfoldBackupOverdue", job="bank"}', value: 1}
           - {labels: '{alertname="LeftfoldDiskNearlyFull", job="bank", instance="1"}', value: 1}
           - {labels: '{alertname="LeftfoldCommandsRefused", job="bank", instance="1"}', value: 1}
           - {labels: '{alertname="LeftfoldDiskSlow", job="bank", instance="1"}', value: 1}

@@ -14,6 +14,7 @@ from leftfold.runtime.metrics.definitions import schema
 from leftfold.runtime.replica.topology import LOGIC, PROCESSES
 from leftfold.shm import Counters, Schema
 from leftfold.tools.metrics.prometheus import NS_BITS, Collector, buckets_of, help_of
+from leftfold.tools.replicas.backup_record import BackupRecord
 
 FILES = ROOT / "tools/metrics"
 ALERTS = (FILES / "alerts.yml").read_text()
@@ -31,6 +32,7 @@ def directory(tmp_path: Path) -> Path:
 
 
 def test_alerts_and_dashboard_ask_for_metrics_that_there_are(directory: Path) -> None:
+    BackupRecord(3_600, 0).save(directory)
     families = list(Collector(directory).collect())
     there = {family.name + end for family in families for end in SUFFIXES[family.type]}
     asked = [target["expr"] for panel in DASHBOARD["panels"] for target in panel["targets"]]
@@ -42,7 +44,9 @@ def test_alerts_and_dashboard_ask_for_metrics_that_there_are(directory: Path) ->
 
 def test_each_alert_has_its_heading_in_the_manual() -> None:
     names = re.findall(r"alert: (\w+)", ALERTS)
-    headings = re.findall(r"^### (\w+)$", (ROOT / "docs/operation.md").read_text(), re.MULTILINE)
+    headings = re.findall(
+        r"^### (Leftfold\w+)$", (ROOT / "docs/operation.md").read_text(), re.MULTILINE
+    )
 
     assert names == headings
     assert re.findall(r"runbook: docs/operation.md#(\w+)", ALERTS) == [

@@ -1,0 +1,14 @@
+"""Removes passwords from text that others have written, before it is printed or replicated."""
+
+import re
+
+USER_INFO = re.compile(r"(?<=://)[^\s/]*@|(?<=://)[^\s/:]*:(?!\d*[/,])[^\s]*@")
+"""The second form has a slash in its password, which is invalid and happens."""
+PARAMETER = re.compile(
+    r"((?:password|passwd|pwd|secret|token|api_?key|signature)=)('[^']*'|[^\s&'\"]+)", re.IGNORECASE
+)
+
+
+def redact(text: str) -> str:
+    """The text without the credentials in its URLs and connection strings."""
+    return USER_INFO.sub("...@", PARAMETER.sub(r"\1...", text))

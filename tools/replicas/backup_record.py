@@ -1,0 +1,79 @@
+"""How scheduled backups are doing, for `leftfold status` and the metrics.
+
+The schedule keeps this in a file in the replica's directory. The last good backup is the newest one of
+the cluster in the store, whichever replica took it. A schedule that has died writes nothing, so its last
+backup becomes overdue.
+"""
+
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+import msgspec
+from attrs import asdict, define
+
+RECORD_NAME = "backup.json"
+OVERDUE_PERIODS = 2.5
+"""Two backups in a row may be nearly two periods apart."""
+
+
+@define
+class BackupRecord:
+    """Times are seconds since 1970."""
+
+    every_s: int
+    since_s: float
+    """When backups were first scheduled."""
+    last_s: float | None = None
+    last_entry: int | None = None
+    failures: int = 0
+    """This replica's failed attempts since its last success, or its last period without a failure."""
+    error: str | None = None
+
+    @classmethod
+    def load(cls, directory: Path) -> "BackupRecord | None":
+        """None if no backups are scheduled."""
+        with suppress(OSError, msgspec.MsgspecError):
+            return msgspec.json.decode((directory / RECORD_NAME).read_bytes(), type=cls)
+        return None
+
+    def save(self, directory: Path) -> None:
+        """Replace the file. Raises OSError."""
+        new = directory / f"{RECORD_NAME}.new"
+        new.write_bytes(msgspec.json.encode(self))
+        new.replace(directory / RECORD_NAME)
+
+    def age_s(self, now_s: float) -> float:
+        """Of the last good backup; of the schedule if there is none."""
+        return max(0.0, now_s - (self.since_s if self.last_s is None else self.last_s))
+
+
+def backup_status(directory: Path, now_s: float) -> dict[str, Any] | None:
+    """For `leftfold status --json`."""
+    record = BackupRecord.load(directory)
+    if record is None:
+        return None
+    age_s = record.age_s(now_s)
+    overdue = age_s > OVERDUE_PERIODS * record.every_s
+    return asdict(record) | {"age_s": round(age_s), "overdue": overdue}
+
+
+def backup_lines(status: dict[str, Any] | None) -> Iterator[str]:
+    """For people."""
+    if status is None:
+        return
+    age_s = status["age_s"]
+    age = (
+        f"{age_s} s"
+        if age_s < 120
+        else f"{age_s // 60} min"
+        if age_s < 7_200
+        else f"{age_s // 3_600} h"
+    )
+    last = f"last {age} ago, up to entry {status['last_entry']}"
+    if status["last_s"] is None:
+        last = f"none yet, scheduled for {age}"
+    yield f"backups: {last}{'; OVERDUE' if status['overdue'] else ''}"
+    if status["failures"]:
+        yield f"backups FAIL (attempts: {status['failures']}): {status['error']}"
