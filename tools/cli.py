@@ -17,6 +17,7 @@ from cyclopts import (
     App,
     ArgumentCollection,
     CycloptsError,
+    Group,
     MissingArgumentError,
     Parameter,
     UnusedCliTokensError,
@@ -25,55 +26,66 @@ from cyclopts import (
 from ..actors.protocol.plain_text import several_lines
 from ..runtime.errors import OperatorError
 from .terminal.log_lines import ERROR, is_journal
+from .terminal.spellings import respell
 
 EXIT_OPERATOR = 1
 EXIT_USAGE = 2
 EXIT_INTERRUPTED = 130
 
-COMMANDS = (
-    ("run", "Run a replica of an app in the foreground, until Ctrl-C."),
-    ("config", "Check and show the settings of `leftfold run`, and where each comes from."),
-    ("deploy", "Print or write the files for a new cluster: systemd, Compose or Kubernetes."),
-    ("up", "Run a whole cluster of an app on this machine, with a live view."),
-    ("join", "Start a new replica, and add it to a running cluster."),
-    ("members", "List the members of a cluster; add, promote or remove one."),
-    ("upgrade", "Show which build of the app is in force; take it back, or check a new one."),
-    ("certificates", "Make certificates for the replicas of a cluster, or renew them."),
-    ("transfer", "Hand the leadership of a cluster to another replica."),
-    ("kill", "Kill a replica of a cluster on this machine, to see how the others go on."),
-    ("pause", "Stop a replica of a cluster on this machine for some seconds, then let it go on."),
-    ("dev", "Run a replica that restarts when its app is saved, and shows which answers changed."),
-    ("demo", "Send orders to an exchange, kill its leader, and check that no order was lost."),
-    ("web", "Serve an app to browsers, as a client of its cluster."),
-    ("types", "Write TypeScript's types of an app's messages for browsers."),
-    ("work", "Run the effects that an app's handlers start."),
-    ("effects", "List the effects that have no result yet; retry one, or give it up."),
-    ("export", "Write every event once to NATS, Redis, PostgreSQL or a file."),
-    ("import", "Make each message of a stream or a file one command."),
-    ("streams", "Show how far exports and imports are, and which messages were set aside."),
-    ("status", "Show what a replica is doing, or what it did last."),
-    ("stat", "Show all figures of a replica once: rates, percentiles, rings; also of a dead one."),
-    ("top", "Show a replica's figures live in the terminal, until q."),
-    ("profile", "Write an HTML page that shows where a running replica spends its time."),
-    ("metrics", "Serve a replica's figures to Prometheus, until Ctrl-C."),
-    ("log", "Print a replica's log as JSON lines; `log stat` shows what fills it."),
-    (
-        "trace",
-        "Show where one command is in the log, its way through the processes, and its reply.",
-    ),
-    ("replay", "Fold a replica's log to any position; show the state there, or debug the handler."),
-    ("state", "Print the state of one actor as JSON: now, or at any position of the log."),
-    ("diff", "Compare two positions of a log, two replicas, or two versions of an app."),
-    ("snapshot", "Have a running replica take a snapshot now, and wait until it is written."),
-    ("backup", "Copy a replica, running or not, to a directory or a tar."),
-    ("restore", "Make a new replica from a backup, as it was at any entry in it."),
-    ("schema", "Keep an app's schema in a file, and check what a change of the app would break."),
-    (
-        "bench",
-        "Measure leftfold on this machine in a minute, beside other systems that are installed.",
-    ),
-    ("doctor", "Check whether this machine can run a replica well."),
-)
+TASKS = {
+    "Develop": {
+        "demo": "Send orders to an exchange, kill its leader, and check that no order was lost.",
+        "dev": "Run a replica that restarts when its app is saved, and shows which answers changed.",
+        "up": "Run a whole cluster of an app on this machine, with a live view.",
+        "kill": "Kill a replica of a cluster on this machine, to see how the others go on.",
+        "pause": "Stop a replica of a cluster on this machine for some seconds, then let it go on.",
+        "schema": "Keep an app's schema in a file, and check what a change of the app would break.",
+        "types": "Write TypeScript's types of an app's messages for browsers.",
+    },
+    "Run": {
+        "run": "Run a replica of an app in the foreground, until Ctrl-C.",
+        "config": "Check and show the settings of `leftfold run`, and where each comes from.",
+        "deploy": "Print or write the files for a new cluster: systemd, Compose or Kubernetes.",
+        "certificates": "Make certificates for the replicas of a cluster, or renew them.",
+        "doctor": "Check whether this machine can run a replica well.",
+    },
+    "Cluster": {
+        "members": "List the members of a cluster; add, promote or remove one.",
+        "join": "Start a new replica, and add it to a running cluster.",
+        "transfer": "Hand the leadership of a cluster to another replica.",
+        "upgrade": "Show which build of the app is in force; take it back, or check a new one.",
+    },
+    "Monitor": {
+        "status": "Show what a replica is doing, or what it did last.",
+        "top": "Show a replica's figures live in the terminal, until q.",
+        "stat": "Show all figures of a replica once: rates, percentiles, rings; also of a dead one.",
+        "metrics": "Serve a replica's figures to Prometheus, until Ctrl-C.",
+        "profile": "Write an HTML page that shows where a running replica spends its time.",
+        "bench": "Measure leftfold on this machine in a minute, beside other systems that are installed.",
+    },
+    "Debug": {
+        "log": "Print a replica's log as JSON lines; `log stat` shows what fills it.",
+        "trace": "Show where one command is in the log, its way through the processes, and its reply.",
+        "replay": "Fold a replica's log to any position; show the state there, or debug the handler.",
+        "diff": "Compare two positions of a log, two replicas, or two versions of an app.",
+    },
+    "Data": {
+        "state": "Print the state of one actor as JSON: now, or at any position of the log.",
+        "snapshot": "Have a running replica take a snapshot now, and wait until it is written.",
+        "backup": "Copy a replica, running or not, to a directory or a tar.",
+        "restore": "Make a new replica from a backup, as it was at any entry in it.",
+    },
+    "Integrate": {
+        "web": "Serve an app to browsers, as a client of its cluster.",
+        "work": "Run the effects that an app's handlers start.",
+        "effects": "List the effects that have no result yet; retry one, or give it up.",
+        "export": "Write every event once to NATS, Redis, PostgreSQL or a file.",
+        "import": "Make each message of a stream or a file one command.",
+        "streams": "Show how far exports and imports are, and which messages were set aside.",
+    },
+}
+"""The commands with their summaries, in the groups and the order of `leftfold --help`."""
+COMMANDS = tuple(command for commands in TASKS.values() for command in commands.items())
 
 
 def _worth_showing(default: object) -> str | None:
@@ -102,7 +114,9 @@ def _settings(app: App, commands: tuple[str, ...], arguments: ArgumentCollection
 
 cli = App(
     name="leftfold",
-    help="Replicated domain actors: plain Python folded over a durable log.",
+    help="Replicated domain actors: plain Python folded over a durable log.\n\n"
+    "Wherever a command takes a data directory, `--dir DIR` names it. Wherever it talks to a "
+    "cluster, `--connect HOST:PORT,...` names the replicas.",
     version=_version,
     config=_settings,
     help_format="markdown",
@@ -120,16 +134,23 @@ EXIT_CODES = {
 GROUPS = {"bench": "benches", "log": "logs", "schema": "schemas"}
 """Commands that have subcommands: the name of the group in the command's file."""
 
-for _name, _help in COMMANDS:
-    _file = _file_of(_name)
-    cli.command(
-        f"leftfold.tools.commands.{_file}:{GROUPS.get(_name, _file)}",
-        name=_name,
-        help=_help,
-        # A group takes no such argument, not even None.
-        **({"help_epilogue": EXIT_CODES[_name]} if _name in EXIT_CODES else {}),
-    )
+for _rank, (_task, _commands) in enumerate(TASKS.items()):
+    _group = Group(_task, sort_key=_rank)
+    for _place, (_name, _help) in enumerate(_commands.items()):
+        _file = _file_of(_name)
+        cli.command(
+            f"leftfold.tools.commands.{_file}:{GROUPS.get(_name, _file)}",
+            name=_name,
+            help=_help,
+            group=_group,
+            sort_key=_place,
+            # A command with subcommands takes no such argument, not even None.
+            **({"help_epilogue": EXIT_CODES[_name]} if _name in EXIT_CODES else {}),
+        )
 cli.register_install_completion_command()  # pyright: ignore[reportUnknownMemberType]
+_options = Group("Options", sort_key=len(TASKS))
+for _name in ("--help", "--version", "--install-completion"):
+    cli[_name].group = _options
 
 
 def import_command(arguments: Sequence[str]) -> None:
@@ -151,7 +172,7 @@ def call(arguments: Sequence[str]) -> int:
 
 def _code_of(arguments: Sequence[str]) -> int:
     try:
-        outcome = cli(arguments, exit_on_error=False, print_error=False)
+        outcome = cli(respell(cli, arguments), exit_on_error=False, print_error=False)
     except CycloptsError as error:
         return _complain(_sentence(error), EXIT_USAGE)
     except OperatorError as error:

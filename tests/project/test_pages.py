@@ -35,6 +35,7 @@ from paths import ROOT
 from replica import DEADLINE_S, leavings, wait_until
 
 from leftfold.tools.cli import COMMANDS, call, cli
+from leftfold.tools.terminal.spellings import respell
 
 DOCS = sorted((ROOT / "docs").glob("*.md"))
 PAGES = [ROOT / "README.md", ROOT / "ARCHITECTURE.md", ROOT / "CONTRIBUTING.md", *DOCS]
@@ -202,7 +203,7 @@ def understood(command: str) -> None:
     """Check that there is such a command, with these options."""
     program, *arguments = shlex.split(command, comments=True)
     if program == "leftfold":
-        cli.parse_args(arguments, exit_on_error=False, print_error=False)
+        cli.parse_args(respell(cli, arguments), exit_on_error=False, print_error=False)
 
 
 @pytest.fixture

@@ -1,6 +1,7 @@
 """The command line: every way a command can end is one sentence and a code, never a traceback."""
 
 import os
+import re
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -16,6 +17,7 @@ from leftfold.tools import cli
 from leftfold.tools.cli import COMMANDS, call
 from leftfold.tools.commands import doctor
 from leftfold.tools.terminal.option_ranges import Range
+from leftfold.tools.terminal.spellings import respell
 
 
 def leftfold(*arguments: str, **options: object) -> subprocess.CompletedProcess[str]:
@@ -268,3 +270,46 @@ def test_completion_installs_for_the_shell_that_asks(tmp_path: Path) -> None:
 
 def test_the_version_is_the_packages() -> None:
     assert leftfold("--version").stdout.strip() == version("leftfold")
+
+
+def test_help_groups_the_commands_by_task(capsys: pytest.CaptureFixture[str]) -> None:
+    call(["--help"])
+
+    shown = capsys.readouterr().out
+    wanted = [word for task, commands in cli.TASKS.items() for word in (task, *commands)]
+    listed = re.findall(r"^(?:╭─|│) (\w+) ", shown, re.MULTILINE)
+    assert listed == [*wanted, "Options"]
+
+
+@pytest.mark.parametrize(
+    ("written", "released"),
+    [
+        ("status --json --dir d", "status d --json"),
+        ("top -d d", "top d"),
+        ("log stat --dir=d", "log stat d"),
+        ("log --dir stat", "log ./stat"),
+        ("status --dir=-d", "status ./-d"),
+        ("trace --dir d ab 7", "trace d ab 7"),
+        ("trace ab --dir d 7", "trace d ab 7"),
+        ("backup --dir d -- -", "backup d -"),
+        ("restore --dir d b.tar --json", "restore b.tar d --json"),
+        ("bench replica -d d", "bench replica --dir d"),
+        ("members --connect h:1,h:2", "members --address h:1,h:2"),
+        ("effects --address=h:1", "effects --connect h:1"),
+        ("import a:b --from f --address h:1", "import a:b --from f --connect h:1"),
+        ("join --connect h:1 -d d --peer-address h:2", "join h:1 -d d --peer-address h:2"),
+    ],
+)
+def test_directory_and_address_have_one_spelling_everywhere(written: str, released: str) -> None:
+    def parsed(words: list[str]) -> object:
+        command, bound, _ = cli.cli.parse_args(words, exit_on_error=False)
+        return command, bound.arguments
+
+    assert parsed(respell(cli.cli, written.split())) == parsed(released.split())
+
+
+@pytest.mark.parametrize(
+    "line", ["status --dir", "status a --dir b", "types a:b --dir d", "nothing --dir d"]
+)
+def test_a_directory_that_does_not_fit_is_a_usage_error(line: str) -> None:
+    assert call(line.split()) == cli.EXIT_USAGE

@@ -46,7 +46,7 @@ def join(
     Parameters
     ----------
     cluster
-        A member of the cluster, as HOST:PORT, where it serves clients.
+        A member of the cluster, as HOST:PORT, where it serves clients; or several, separated by commas.
     directory
         The new replica's data directory, empty or missing.
     peer_address
@@ -85,7 +85,7 @@ def join(
     tokens, file_tokens, from_file = find_tokens(token, token_file)
     authority = tls_authority or Credentials.from_environment().authority
     credentials = Credentials(authority, secret_for("operator", (*unnamed(tokens), *file_tokens)))
-    _, found = find_leader([parse_address(cluster)], credentials)
+    _, found = find_leader([*map(parse_address, cluster.split(","))], credentials)
     config = ReplicaConfig(
         directory=directory,
         app=found["app"],
@@ -100,7 +100,7 @@ def join(
         file_tokens=file_tokens,
         insecure=insecure_i_know,
     )
-    join_cluster(config, (cluster,), replace, learner=learner)
+    join_cluster(config, tuple(cluster.split(",")), replace, learner=learner)
     return run(
         found["app"],
         directory=directory,

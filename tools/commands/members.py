@@ -17,6 +17,7 @@ from ..replicas.find_leader import ask, candidates, find_leader
 from ..replicas.local_cluster import DEFAULT_DIRECTORY
 from ..terminal.console import stdout_console
 from ..terminal.option_ranges import Seconds
+from ..terminal.spellings import Connect
 
 POLL_S = 0.1
 
@@ -27,7 +28,7 @@ def members(
     /,
     *,
     directory: Annotated[Path, Parameter(name=["--dir", "-d"])] = DEFAULT_DIRECTORY,
-    address: str | None = None,
+    address: Connect = None,
     learner: bool = False,
     wait_s: Seconds = 60.0,
     json: bool = False,
@@ -46,7 +47,7 @@ def members(
     directory
         The cluster's directory, as `leftfold up` was given it.
     address
-        Ask the replica that serves clients at HOST:PORT instead.
+        Ask the replicas at these addresses instead: HOST:PORT, separated by commas.
     learner
         With add: the member copies the log without a vote, until it is promoted.
     wait_s

@@ -16,12 +16,13 @@ from ...runtime.replica.host_address import parse_address
 from ..replicas.admin_client import AdminClient, address_of
 from ..replicas.snapshot_request import take_snapshot
 from ..replicas.status_file import DEFAULT_DIRECTORY
+from ..terminal.spellings import Connect
 
 
 def snapshot(
     *,
     directory: Annotated[Path, Parameter(name=["--dir", "-d"])] = DEFAULT_DIRECTORY,
-    address: str | None = None,
+    address: Connect = None,
     json: bool = False,
 ) -> None:
     """Have a running replica take a snapshot now, and wait until it is written and checked.
@@ -35,11 +36,13 @@ def snapshot(
     json
         Print the outcome as one JSON object.
     """
+    if address and "," in address:
+        raise OperatorError("Each replica takes its own snapshots: give --connect one address.")
     asked = parse_address(address) if address else address_of(directory)
     if asked is None:
         raise OperatorError(
             f"No replica runs in {directory}: start it, or name another one with --dir or "
-            "--address."
+            "--connect."
         )
     with AdminClient(asked) as client:
         outcome = take_snapshot(client, None if address else directory)

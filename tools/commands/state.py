@@ -22,7 +22,6 @@ from ...actors.schema.routes import ActorType, Key, encode_key
 from ...runtime.errors import OperatorError
 from ...runtime.logic.load_app import load_app
 from ...runtime.protocol import client_frames as frames
-from ...runtime.replica.host_address import parse_address
 from ...runtime.replica.identity import load_identity
 from ..history.builds import builds_of
 from ..history.decoding import Line
@@ -30,7 +29,9 @@ from ..history.fold import check_index, fold, restart_in_environment_of
 from ..history.log_position import parse_position
 from ..history.log_reader import open_history
 from ..replicas.admin_client import Address, AdminClient, address_of
+from ..replicas.find_leader import candidates, find_leader
 from ..replicas.status_file import DEFAULT_DIRECTORY
+from ..terminal.spellings import Connect
 
 KEYS_COMPARED_MAX = 100_000
 
@@ -41,7 +42,7 @@ def state(
     /,
     *,
     directory: Annotated[Path, Parameter(name=["--dir", "-d"])] = DEFAULT_DIRECTORY,
-    address: str | None = None,
+    address: Connect = None,
     at: str | None = None,
     app: str | None = None,
 ) -> None:
@@ -57,7 +58,7 @@ def state(
         The replica's data directory. A running replica is asked for the state, unless --at is
         given; otherwise the log is folded.
     address
-        Ask the replica that serves clients at HOST:PORT instead.
+        Ask the replicas at these addresses instead: HOST:PORT, separated by commas.
     at
         Show the state after INDEX or INDEX.ORDINAL. Default: the end of the log.
     app
@@ -66,9 +67,13 @@ def state(
     """
     if address is not None and at is not None:
         raise OperatorError(
-            "--at needs the log of a directory: use --dir instead of --address, or leave out --at."
+            "--at needs the log of a directory: use --dir instead of --connect, or leave out --at."
         )
-    asked = parse_address(address) if address else address_of(directory) if at is None else None
+    if address:
+        listed = candidates(directory, address)
+        asked = listed[0] if len(listed) == 1 else find_leader(listed)[0]
+    else:
+        asked = address_of(directory) if at is None else None
     if asked is not None:
         found = _ask(asked, actor, key, _app_for_keys(app, address, directory))
     else:

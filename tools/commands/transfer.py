@@ -9,6 +9,7 @@ from ...runtime.protocol.slots import CONTROL_TRANSFER
 from ..replicas.find_leader import ask, candidates, find_leader
 from ..replicas.local_cluster import DEFAULT_DIRECTORY
 from ..terminal.option_ranges import REPLICA_ID_MAX, between
+from ..terminal.spellings import Connect
 
 
 def transfer(
@@ -16,7 +17,7 @@ def transfer(
     /,
     *,
     directory: Annotated[Path, Parameter(name=["--dir", "-d"])] = DEFAULT_DIRECTORY,
-    address: str | None = None,
+    address: Connect = None,
 ) -> int:
     """Hand the leadership to another replica; without an id, to the one whose log is the longest.
 
@@ -27,7 +28,7 @@ def transfer(
     directory
         The cluster's directory, as `leftfold up` was given it.
     address
-        Ask the replica that serves clients at HOST:PORT instead.
+        Ask the replicas at these addresses instead: HOST:PORT, separated by commas.
     """
     where = candidates(directory, address)
     leader, before = find_leader(where)

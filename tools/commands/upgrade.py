@@ -24,6 +24,7 @@ from ..replicas.admin_client import Address, address_of
 from ..replicas.find_leader import ask, candidates, find_leader
 from ..terminal.console import stdout_console
 from ..terminal.option_ranges import between
+from ..terminal.spellings import Connect
 from .diff import print_fields
 
 UNKNOWN = str(Build())
@@ -36,7 +37,7 @@ SHOWN_MAX = 40
 def upgrade(
     *,
     directory: Annotated[Path | None, Parameter(name=["--dir", "-d"])] = None,
-    address: str | None = None,
+    address: Connect = None,
     back: bool = False,
     now: bool = False,
     check: str | None = None,
@@ -52,7 +53,7 @@ def upgrade(
     directory
         The directory of a cluster or of a replica. Default: leftfold-cluster, or leftfold-data.
     address
-        Ask the replica that serves clients at HOST:PORT instead.
+        Ask the replicas at these addresses instead: HOST:PORT, separated by commas.
     back
         Put the build before the present one in force again. It stays until another build is rolled
         out, or until --now.
@@ -108,7 +109,7 @@ def _addresses(directory: Path, address: str | None) -> list[Address]:
     found = address_of(directory)
     if found is None:
         raise OperatorError(
-            f"The replica in {directory} does not run: start it, or ask another one with --address."
+            f"The replica in {directory} does not run: start it, or ask another one with --connect."
         )
     return [found]
 

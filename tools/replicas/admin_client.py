@@ -122,7 +122,7 @@ class AdminClient:
                     return answer
                 case frames.Refused() as refused:
                     why = REFUSALS.get(refused.reason, f"it refuses ({refused.reason})")
-                    hint = f"; ask the leader with --address {refused.hint}" if refused.hint else ""
+                    hint = f"; ask the leader with --connect {refused.hint}" if refused.hint else ""
                     raise OperatorError(f"The replica at {self._name} cannot answer: {why}{hint}.")
                 case frames.Error() as error:
                     raise OperatorError(

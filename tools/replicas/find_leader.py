@@ -18,10 +18,12 @@ ANSWER_S = 5.0
 
 
 def candidates(directory: Path, address: str | None) -> list[Address]:
-    """The addresses to try: the given one, or those of the replicas of the cluster in the
+    """The addresses to try: the given ones, or those of the replicas of the cluster in the
     directory.
     """
-    return [parse_address(address)] if address else Layout.load(directory).addresses
+    return (
+        [*map(parse_address, address.split(","))] if address else Layout.load(directory).addresses
+    )
 
 
 def ask(
