@@ -1,4 +1,4 @@
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from typing import Any, Self, TypeAlias
 
 from . import table
@@ -181,3 +181,80 @@ def put_event(
 ) -> None: ...
 
 table_sets = plain_sets
+
+# The clients' part; runtime/client/request.py and session.py document it.
+
+class Request:
+    number: int
+    message_id: int
+    version: int
+    key: bytes
+    body: bytes
+    key_type: str
+    is_query: bool
+    settle: Callable[[Any, Exception | None], Any]
+    in_flight: bool
+    raw: bool
+    filler: bool
+    exposed: bool
+    why: str
+    full: str
+    call: Any
+    recording: Any
+    settled: bool
+    reply: Any
+    loop: Any
+    deadline_s: float
+    overdue: bool
+    def __init__(
+        self,
+        message_id: int,
+        key: bytes,
+        body: bytes,
+        settle: Callable[[Any, Exception | None], Any] | None = None,
+        version: int = 0,
+        key_type: str = "",
+        is_query: bool = False,
+    ) -> None: ...
+    def __call__(self, reply: Any, error: Exception | None, /) -> None: ...
+    def __await__(self) -> Generator[Any]: ...
+    def outcome(self) -> Any: ...
+    def time_out(self) -> None: ...
+
+class SessionCore:
+    id: bytes
+    caller: bytes
+    dead: Exception | None
+    window: int
+    frame_bytes_max: int
+    opened: bool
+    connected_now: bool
+    last_request: int
+    answered: int
+    replies: int
+    woken: list[Request]
+    _key_bytes_max: int
+    _answered_index: int
+    _answered_ordinal: int
+    _in_flight: int
+    _early: set[int]
+    _returned: set[int]
+    _backlog: list[Request]
+    _commands: dict[int, Request]
+    _unsent: list[int]
+    _query_backlog: list[Request]
+    _queries: dict[int, Request]
+    _unsent_queries: list[int]
+    _last_query: int
+    def submit(self, request: Request, /) -> None: ...
+    def _admit(self) -> Request | None: ...
+    def _frame(self, is_query: bool, accepted: set[tuple[int, str]], /) -> bytes: ...
+    def _take(self, data: bytearray, at: int, events: list[Any], frame: type, /) -> int: ...
+
+def encode_request(
+    routes: dict[type, Any], key: object, message: object, is_query: bool, /
+) -> Request | None: ...
+def wake(requests: list[Request], limit: int, /) -> None: ...
+def read_events(
+    frames: Iterable[Any], frame: type, event: type, key: type, readers: dict[Any, Any], /
+) -> list[Any]: ...

@@ -15,6 +15,7 @@
  *   convert_instances  machine/build_change.c         actors for another build of the application
  *   keys_before     cache/dict_keys.c                 the keys of a dict from any place on
  *   plain_sets      cache/plain_sets.c                the cache's SETs without options
+ *   SessionCore     runtime/client/session.c          the clients' requests, replies and events; they share the codec
  *
  * Python (machine/execution.py) has the rare cases: an actor that is created, an error, a send, a timer, an older
  * version. So each rule has one place. Python can also run every command, and a test compares both paths over random
@@ -23,6 +24,7 @@
  * This is a plain extension module and not cffi, because it handles Python's objects. It uses the stable ABI of 3.11,
  * is made once in a process, and does not support subinterpreters.
  */
+#include "client_request.h"
 #include "message_codec.h"
 
 static PyMethodDef functions[] = {
@@ -63,7 +65,7 @@ PyMODINIT_FUNC PyInit__native(void)
     if (!hash_table_seed())
         return PyErr_SetFromErrno(PyExc_OSError);
     PyObject *module = PyModule_Create(&native_module);
-    if (module && add_type(module, &slots_spec, &slots_type) && add_type(module, &sessions_spec, &sessions_type) &&
+    if (module && add_client(module) && add_type(module, &slots_spec, &slots_type) && add_type(module, &sessions_spec, &sessions_type) &&
         add_type(module, &retained_events_spec, &retained_events_type) &&
         add_type(module, &table_spec, &table_type) && add_type(module, &table_iterator_spec, &table_iterator_type) &&
         add_type(module, &command_loop_spec, &command_loop_type) &&

@@ -12,9 +12,13 @@ enum {
     EVENT_BYTES = 40,
     SESSION_ID_BYTES = 16,
     TYPE_COMMAND = 3,
+    TYPE_QUERY = 5,
     TYPE_REPLY = 17,
+    TYPE_ANSWER = 18,
     TYPE_EVENT = 19,
 };
+
+#define CALLER_FOLLOWS 0x80000000u
 
 enum status {
     STATUS_OK = 0,

@@ -5,10 +5,13 @@ blocking_client.py      `BlockingClient`, without an event loop
 errors.py               what a call can raise
 
 asyncio_connection.py   one connection of `Client`
+asyncio_batch.py        `ask_many` of `Client`
+deadlines.py            the deadlines of its calls, on one timer
 cluster_client.py       what both clients have in common
 service_client.py       the client of workers, exporters and importers
 session.py              requests, their answers, and what to send again; no I/O
 request.py              one of these requests
+batch.py                the commands of one `ask_many`
 key_checks.py           asks the replica whether a key has the right type
 session_resume.py       how a process goes on with the session of an earlier one
 subscriptions.py        the events of a session's subscriptions
@@ -16,9 +19,11 @@ codec.py                messages to requests, replies to messages
 failover.py             what to do after a rejection or a disconnect; no I/O
 reconnect.py            which address to try next, and after what pause
 liveness.py             whether the replica still answers
-window_queue.py         calls that wait until the window has room
+window_queue.py         `WindowQueue`, which only remains because it was released
 credentials.py          the certificate authority and the token
 history.py              a record of all calls, for checkers of consistency
+
+session.c, request.c and subscriptions.c do the work that is needed for every message.
 """
 
 from importlib import import_module

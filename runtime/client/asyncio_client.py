@@ -5,7 +5,7 @@
 
 `ask` returns the reply that the command's class promises, or raises one of errors.py. Any number of
 tasks may ask at once. Requests are pipelined, up to the window that the cluster grants; beyond it,
-`ask` waits.
+`ask` waits. `ask_many` sends any number of commands from one task.
 
 When the connection breaks, or the replica falls silent or is not the leader, the client connects to
 the leader or to another address. It sends the unanswered requests again with their old numbers, so
@@ -19,49 +19,33 @@ what is sent, reconnect.py where the client connects, and liveness.py when it gi
 
 import asyncio
 import contextlib
-from collections.abc import AsyncGenerator, Awaitable
+from collections.abc import AsyncGenerator, AsyncIterable, Iterable
+from math import inf
 from types import TracebackType
 from typing import Any, Self, TypeVar, cast, overload
 
 from attrs import define, field
 
+from ...actors._native import wake
 from ...actors.message import Command
 from ...actors.schema.routes import Key
 from ..protocol import client_frames as frames
 from ..protocol.client_frames import BEFORE_ALL, Position
 from . import failover
-from .asyncio_connection import Connection, set_outcome
+from .asyncio_batch import Replies, outcomes_of
+from .asyncio_connection import Connection, set_done
 from .cluster_client import ClusterClient
-from .codec import ATTEMPT_S, Call, Event, EventFilter, M, call
-from .errors import ClientClosed, ClientError, NotApplied, Unknown, WrongCluster
-from .history import Recording
+from .codec import ATTEMPT_S, Event, EventFilter, M, position_of
+from .deadlines import Deadlines
+from .errors import ClientClosed, NotApplied, Unknown
 from .reconnect import Address
+from .request import Request
 from .subscriptions import Subscription
-from .window_queue import WindowQueue
 
 Reply = TypeVar("Reply")
-Outcome = tuple["frames.Reply | frames.Answer | None", Exception | None]
 
-OUTCOMES_KEPT_MAX = 4096
-
-
-@define(eq=False)
-class _Waiting:
-    """A call of `ask` or `query`, also after it was given up."""
-
-    client: "Client"
-    call: Call
-    future: "asyncio.Future[Any]"
-    is_query: bool = False
-    number: int = 0
-    recording: Recording | None = None
-    position: Position = BEFORE_ALL
-    """Of a query: where in the log its answer was true."""
-
-    def __call__(
-        self, reply: "frames.Reply | frames.Answer | None", error: Exception | None
-    ) -> None:
-        self.client._landed(self, reply, error)  # pyright: ignore[reportPrivateUsage]
+WAKE_CHUNK = 256
+"""Tasks that are resumed before their next requests are sent, so that the cluster works meanwhile."""
 
 
 @define(eq=False)
@@ -72,19 +56,15 @@ class Client(ClusterClient):
     _runner: "asyncio.Task[None] | None" = field(default=None, init=False)
     _loop: asyncio.AbstractEventLoop | None = field(default=None, init=False)
     _opened: asyncio.Event = field(factory=asyncio.Event, init=False)
-    _commands: WindowQueue = field(init=False)
-    _queries: WindowQueue = field(init=False)
+    _deadlines: Deadlines = field(init=False, repr=False)
     _closing: bool = field(default=False, init=False)
     _flushing: bool = field(default=False, init=False)
     _in_step: bool = field(default=False, init=False)
     _retrying: bool = field(default=False, init=False)
-    _outcomes: dict[int, Outcome] = field(factory=dict[int, Outcome], init=False)
-    _abandoned: dict[int, _Waiting] = field(factory=dict[int, _Waiting], init=False)
 
     def __attrs_post_init__(self) -> None:
         super().__attrs_post_init__()
-        self._commands = WindowQueue(self._command_room)
-        self._queries = WindowQueue(self._query_room)
+        self._deadlines = Deadlines(lambda: self.session.waiting())
 
     async def __aenter__(self) -> Self:
         self._begin_recording()
@@ -120,9 +100,10 @@ class Client(ClusterClient):
         self._closing = True
         link = self._link
         if link is not None and link.transport is not None:
-            if not self.keep and self.session.is_settled and not self._outcomes:
+            if not self.keep and self.session.is_settled and not self._unresolved:
                 link.transport.write(frames.close_session(self.session.id))
             link.transport.close()
+            link.writable = False
             await asyncio.wait({link.lost}, timeout=self.connect_s)
         if self._runner is not None:
             self._runner.cancel()
@@ -131,30 +112,18 @@ class Client(ClusterClient):
             self._runner = None
         if self.session.dead is None:
             self.session.expire(ClientClosed("the client was closed"))
-        self._wake_room()
+        self._deadlines.set(inf)
         # Calls that still wait record their end in the next turn of the event loop.
         await asyncio.sleep(0)
         self._stop_recording()
 
-    def _check_loop(self) -> None:
-        if self._loop is not None and self._loop is not asyncio.get_running_loop():
+    def _running_loop(self) -> asyncio.AbstractEventLoop:
+        loop = asyncio.get_running_loop()
+        if loop is not self._loop and self._loop is not None:
             raise RuntimeError(
                 "this client was opened in another event loop: open one client in each loop"
             )
-
-    def _command_room(self) -> int:
-        return 1 if self.session.dead is not None else self.session.room
-
-    def _query_room(self) -> int:
-        return 1 if self.session.dead is not None else self.session.query_room
-
-    def _wake_room(self) -> None:
-        """Let waiting calls go on: as many as have room, or all if the session is over, to fail."""
-        for turns in (self._commands, self._queries):
-            if self.session.dead is not None:
-                turns.end()
-            else:
-                turns.give()
+        return loop
 
     # Asking
 
@@ -162,65 +131,88 @@ class Client(ClusterClient):
         self, key: Key, command: Command[Reply], *, deadline_s: float | None = None
     ) -> Reply:
         """Have the actor with this key handle the command, once; return its reply."""
-        return await self._ask(self._waiting(key, command), deadline_s)
+        request = self._submit(key, command, False, deadline_s)
+        try:  # As `_wait`, without the cost of a second coroutine.
+            await request
+        except BaseException as error:
+            self._abandon(request, error)
+            raise
+        return self._outcome(request)
+
+    def ask_many(
+        self,
+        pairs: Iterable[tuple[Key, Command[Reply]]] | AsyncIterable[tuple[Key, Command[Reply]]],
+        *,
+        deadline_s: float | None = None,
+    ) -> Replies[Reply]:
+        """Send many commands, pipelined. The replies come in order; an exception is a failure.
+
+        `await client.ask_many(pairs)` returns a list, and the deadline applies to the whole call.
+        `async for reply in client.ask_many(pairs)` streams in constant memory, and the deadline
+        applies to each command.
+        """
+        limit_s = self.deadline_s if deadline_s is None else deadline_s
+
+        def start(per_command: bool) -> AsyncGenerator[list[Any], None]:
+            loop = self._running_loop()
+            end_s = loop.time() + limit_s
+
+            def watch(requests: list[Request]) -> None:
+                due_s = loop.time() + limit_s if per_command else end_s
+                for request in requests:
+                    request.loop, request.deadline_s = loop, due_s
+                self._watch(due_s)
+
+            return outcomes_of(self._batch(), pairs, watch)
+
+        return Replies(start)
 
     async def query(
         self, key: Key, query: Command[Reply], *, deadline_s: float | None = None
     ) -> Reply:
         """Have the actor answer from its state, which includes every command acknowledged
         before."""
-        return await self._ask(self._waiting(key, query, is_query=True), deadline_s)
+        return await self._wait(self._submit(key, query, True, deadline_s))
 
     async def query_with_position(
         self, key: Key, query: Command[Reply], *, deadline_s: float | None = None
     ) -> tuple[Reply, Position]:
         """The answer of `query`, and the position at which it was true: `subscribe(after=position)`
         gives every event that the answer does not know of."""
-        waiting = self._waiting(key, query, is_query=True)
-        return await self._ask(waiting, deadline_s), waiting.position
+        request = self._submit(key, query, True, deadline_s)
+        return await self._wait(request), position_of(request)
 
-    def _waiting(self, key: Key, message: Command[Any], *, is_query: bool = False) -> _Waiting:
-        self._check_loop()
-        future: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
-        waiting = _Waiting(self, call(key, message), future, is_query)
-        if self._recorder is not None:
-            waiting.recording = self._recorder.invoke(key, message)
-        return waiting
+    def _submit(
+        self, key: Key, message: Command[Any], is_query: bool, deadline_s: float | None
+    ) -> Request:
+        loop = self._running_loop()
+        request = self._request(key, message, is_query)
+        due_s = loop.time() + (self.deadline_s if deadline_s is None else deadline_s)
+        request.loop, request.deadline_s = loop, due_s
+        self.session.submit(request)
+        if due_s < self._deadlines.due_s or not self._flushing:
+            self._watch(due_s)
+        return request
 
-    async def _ask(self, waiting: _Waiting, deadline_s: float | None) -> Any:
-        session, encoded, future = self.session, waiting.call, waiting.future
-        is_query = waiting.is_query
-        turns, number_it = (
-            (self._queries, session.query) if is_query else (self._commands, session.command)
-        )
+    def _watch(self, due_s: float) -> None:
+        """Requests with this deadline were submitted."""
+        if due_s < self._deadlines.due_s:
+            self._deadlines.set(due_s)
+        self._flush_soon()
 
-        async def ask() -> Any:
-            await turns.take(future)
-            try:
-                self._begin_step()
-                waiting.number = number_it(
-                    encoded.message_id,
-                    encoded.key,
-                    encoded.body,
-                    waiting,
-                    encoded.version,
-                    encoded.key_type,
-                )
-                self._in_step = False
-            except Exception as error:
-                if isinstance(error, ClientError):  # Any other is a signal handler's.
-                    self._in_step = False
-                turns.give()  # The room that was taken is the next caller's.
-                raise
-            self._flush_soon()
-            return await future
-
+    async def _wait(self, request: Request) -> Any:
         try:
-            return await self._within(waiting, ask(), deadline_s)
-        finally:
-            if is_query and waiting.number:
-                session.forget_query(waiting.number)
-                turns.give()
+            await request
+        except BaseException as error:
+            self._abandon(request, error)
+            raise
+        return self._outcome(request)
+
+    def _abandon(self, request: Request, error: BaseException) -> None:
+        made_room = request.is_query and not request.settled
+        super()._abandon(request, error)
+        if made_room and not request.loop.is_closed():
+            request.loop.call_soon(self._flush_soon)
 
     async def resolve(
         self,
@@ -237,19 +229,15 @@ class Client(ClusterClient):
         the key and the command again: if the command was applied, its reply is returned; if not, it
         is applied now. Without them, NotApplied is raised.
         """
-        self._check_loop()
+        loop = self._running_loop()
         number = request.request if isinstance(request, Unknown) else request
-        waiting = self._abandoned.pop(number, None)
-        if waiting is None:
+        unresolved = self._unresolved.pop(number, None)
+        if unresolved is None:
             return await self._resolve_earlier(number, key, command, deadline_s)
-        waiting.future = asyncio.get_running_loop().create_future()
-
-        async def wait() -> Any:
-            if number in self._outcomes:
-                self._landed(waiting, *self._outcomes.pop(number))
-            return await waiting.future
-
-        return await self._within(waiting, wait(), deadline_s)
+        due_s = loop.time() + (self.deadline_s if deadline_s is None else deadline_s)
+        unresolved.overdue, unresolved.deadline_s = False, due_s
+        self._watch(due_s)
+        return await self._wait(unresolved)
 
     async def _resolve_earlier(
         self, number: int, key: Key | None, command: Command[Any] | None, deadline_s: float | None
@@ -260,54 +248,6 @@ class Client(ClusterClient):
             if key is None or command is None:
                 raise
         return await self.ask(key, command, deadline_s=deadline_s)
-
-    async def _within(
-        self, waiting: _Waiting, outcome: Awaitable[Any], deadline_s: float | None
-    ) -> Any:
-        """Wait for the outcome until the deadline, and record it. If there is none, keep the
-        request for `resolve`."""
-        limit_s = self.deadline_s if deadline_s is None else deadline_s
-        timer = asyncio.get_running_loop().call_later(limit_s, _time_out, waiting)
-        try:
-            reply = await outcome
-        except BaseException as error:
-            if waiting.recording is not None:
-                waiting.recording.ended(error)
-            raise
-        else:
-            if waiting.recording is not None:
-                waiting.recording.answered(reply)
-            return reply
-        finally:
-            timer.cancel()
-            if not waiting.is_query and self.session.waiting_for(waiting.number, waiting):
-                self.session.pin(waiting.number, waiting)
-                self._abandoned[waiting.number] = waiting
-
-    def _landed(
-        self,
-        waiting: _Waiting,
-        reply: "frames.Reply | frames.Answer | None",
-        error: Exception | None,
-    ) -> None:
-        """The outcome of a request: given to whoever waits for it, else kept for `resolve`."""
-        if not waiting.future.done():
-            result: Any = None
-            wrong = error
-            if reply is not None:
-                if isinstance(reply, frames.Answer):
-                    waiting.position = reply.position
-                try:
-                    result = waiting.call.decode(reply)
-                except Exception as unreadable:  # noqa: BLE001 (a validator may raise anything)
-                    wrong = unreadable
-            if set_outcome(waiting.future, result, wrong):
-                return
-        if self._abandoned.get(waiting.number) is waiting:
-            self._outcomes[waiting.number] = (reply, error)
-            if len(self._outcomes) > OUTCOMES_KEPT_MAX:
-                oldest = next(iter(self._outcomes))
-                del self._outcomes[oldest], self._abandoned[oldest]
 
     # Events
 
@@ -349,7 +289,7 @@ class Client(ClusterClient):
         Private events come if they are addressed to this client's caller. `all_private` asks for
         all of them, as a service does that acts for every user.
         """
-        self._check_loop()
+        self._running_loop()
         wanted = EventFilter.of(actor, key, message)
         came = asyncio.Event()
         subscription = self.session.subscribe(
@@ -368,21 +308,16 @@ class Client(ClusterClient):
             # Taken by `subscribe`, so that even a subscription that nobody reads is ended.
             yield cast(Any, None)
             while True:
-                event = self._next_event(subscription)
-                if event is None:
+                received = self.session.subscriptions.next_events(subscription)
+                if not received:
+                    self._flush_soon()  # It may have asked for more.
                     came.clear()
                     await came.wait()
-                elif wanted.wants(event):
-                    yield wanted.event(event)
+                for event in wanted.events(received):
+                    yield event
         finally:
             self.session.subscriptions.unsubscribe(subscription)
             self._flush_soon()
-
-    def _next_event(self, subscription: Subscription) -> "frames.EventFrame | None":
-        event = self.session.subscriptions.next_event(subscription)
-        if event is None:
-            self._flush_soon()  # it may have asked for more
-        return event
 
     # What an exception interrupted
 
@@ -436,7 +371,6 @@ class Client(ClusterClient):
                     self.session.disconnected()
             self._depart(link.departure or failover.CLOSED, now_s())
         self._opened.set()
-        self._wake_room()
 
     async def _converse(self, link: Connection, address: Address) -> None:
         """Use one connection until it ends."""
@@ -464,49 +398,25 @@ class Client(ClusterClient):
                 link.transport.write(frames.ping(0))
             await asyncio.wait({link.lost}, timeout=look_s)
 
-    def _received(self, link: Connection, received: "list[frames.Frame]") -> None:
+    def _received(self, connection: Connection, count: int) -> None:
         self._begin_step()
-        session, replies = self.session, self.session.replies
-        self._liveness.heard(asyncio.get_running_loop().time())
-        for frame in received:
-            if isinstance(frame, frames.Welcome) and not session.connected_now:
-                self._welcomed(link, frame)
-            elif isinstance(frame, frames.Error):
-                link.leave(failover.on_error(frame))
-            elif session.connected_now:
-                session.receive(frame)
-        if session.replies != replies:
-            self._addresses.served()
-            self._liveness.several = self._addresses.several
-            self._liveness.answered()
-            link.retries = 0
+        session, loop = self.session, asyncio.get_running_loop()
+        if connection.departure is None:
+            departure = self._take(connection.link, count, loop.time())
+            if departure is None and session.refusal is not None:
+                departure = self._rejected(connection.link, session.refusal)
+                if departure is None and not self._retrying:
+                    loop.call_later(self._addresses.pause_s(), self._retry)
+                    self._retrying = True
+                    connection.link.retries += 1
+            if departure is not None:
+                connection.leave(departure)
+        if session.connected_now and not connection.greeted.done():
+            set_done(connection.greeted)
         if session.opened or session.dead is not None:
             self._opened.set()
-        if session.refusal is not None:
-            self._refused(link, session.refusal)
-        self._wake_room()
         self._in_step = False
         self._flush_soon()
-
-    def _welcomed(self, link: Connection, welcome: frames.Welcome) -> None:
-        try:
-            self.session.connected(welcome)
-        except WrongCluster as error:
-            link.leave(failover.Ban(str(error)))
-        set_outcome(link.greeted, None)
-
-    def _refused(self, link: Connection, refusal: frames.Refused) -> None:
-        """Go to the leader or to another replica, or ask this one again after a pause."""
-        decision = failover.on_rejection(
-            refusal, has_alternatives=self._addresses.several, retries=link.retries
-        )
-        if not isinstance(decision, failover.Retry):
-            link.leave(decision)
-        elif not self._retrying:
-            self._retrying = True
-            link.retries += 1
-            pause_s = self._addresses.pause_s()
-            asyncio.get_running_loop().call_later(pause_s, self._retry)
 
     def _retry(self) -> None:
         self._retrying = False
@@ -522,22 +432,22 @@ class Client(ClusterClient):
             self._flushing = True
 
     def _flush(self) -> None:
-        self._begin_step()
-        link = self._link
-        if link is not None and link.transport is not None and link.writable:
-            data = self.session.outgoing()
-            if data:
-                link.transport.write(data)
-        self._in_step = self._flushing = False
+        """Resume the tasks whose replies have arrived, and send what is to be sent."""
+        woken = self.session.woken
+        while True:
+            wake(woken, WAKE_CHUNK)
+            self._begin_step()
+            link = self._link
+            if link is not None and link.transport is not None and link.writable:
+                data = self.session.outgoing()
+                if data:
+                    link.transport.write(data)
+            self._in_step = False
+            if not woken:
+                break
+        self._flushing = False
 
     def _flush_again(self) -> None:
         if self._flushing:  # An exception interrupted `_flush`.
-            self._flush()
-
-
-def _time_out(waiting: _Waiting) -> None:
-    if waiting.future.done():
-        return
-    client = waiting.client
-    overdue = client._overdue(waiting.number, waiting, is_query=waiting.is_query)  # pyright: ignore[reportPrivateUsage]
-    set_outcome(waiting.future, None, overdue)
+            self._flushing = False
+            self._flush_soon()

@@ -18,8 +18,7 @@ import select
 import socket
 import ssl
 import time
-from collections import deque
-from collections.abc import Callable, Generator, Iterable
+from collections.abc import Generator, Iterable
 from contextlib import AbstractContextManager
 from threading import RLock
 from types import TracebackType
@@ -32,18 +31,17 @@ from ...actors.schema.routes import Key
 from ..protocol import client_frames as frames
 from ..protocol.client_frames import BEFORE_ALL, Position
 from . import failover
-from .cluster_client import ClusterClient
-from .codec import ATTEMPT_S, Call, Event, EventFilter, M, call
-from .errors import ClientClosed, ClientError, NotApplied, Unknown, WrongCluster
-from .history import Recording
+from .batch import CHUNK
+from .cluster_client import ClusterClient, Link
+from .codec import ATTEMPT_S, Event, EventFilter, M, position_of
+from .errors import ClientClosed, NotApplied, Unknown
+from .request import Request
 from .session import Session
 from .subscriptions import Subscription
 
 Reply = TypeVar("Reply")
 
-RECEIVE_BYTES = 256 * 1024
 NOT_YET = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
-UNRESOLVED_MAX = 4096
 TURN_S = 0.05
 HANDOVER_S = 0.0001
 """How long a thread that waits for events has the client for itself, and leaves it to others."""
@@ -57,43 +55,15 @@ class _Leave(Exception):
 
 
 @define(eq=False)
-class _Asked:
-    """One request, and its outcome once there is one."""
-
-    call: Call | None
-    """None: it could not be encoded."""
-    is_query: bool = False
-    recording: Recording | None = None
-    number: int = 0
-    """-1 while it is given one."""
-    reply: "frames.Reply | frames.Answer | None" = None
-    error: Exception | None = None
-    done: bool = False
-
-    def __call__(
-        self, reply: "frames.Reply | frames.Answer | None", error: Exception | None
-    ) -> None:
-        self.reply, self.error, self.done = reply, error, True
-
-    def result(self) -> Any:
-        """The reply object, or the error raised."""
-        if self.error is not None:
-            raise self.error
-        assert self.reply is not None and self.call is not None
-        return self.call.decode(self.reply)
-
-
-@define(eq=False)
 class BlockingClient(ClusterClient):
     """One session with a cluster."""
 
     _socket: socket.socket | None = field(default=None, init=False)
     _poll: "select.poll | None" = field(default=None, init=False)
-    _decoder: frames.Decoder = field(factory=frames.Decoder, init=False)
+    _link: Link = field(factory=Link, init=False, repr=False)
     _greet_by_s: float | None = field(default=None, init=False)
     """When the gateway must have sent its greeting; None once it has."""
     _unsent: bytes = field(default=b"", init=False)
-    _retries: int = field(default=0, init=False)
     _lock: AbstractContextManager[Any] = field(factory=RLock, init=False)
     _in_step: bool = field(default=False, init=False)
     _process: int = field(factory=os.getpid, init=False)
@@ -101,11 +71,8 @@ class BlockingClient(ClusterClient):
     _child_locks: dict[int, Any] = field(factory=dict[int, Any], init=False)
     """The lock of a forked child, by its process id."""
     _pumped_s: float = field(default=0.0, init=False)
-    _unresolved: dict[int, _Asked] = field(factory=dict[int, _Asked], init=False)
-    _joining: deque[_Asked] = field(factory=deque[_Asked], init=False)
+    _waiting: set[Request] = field(factory=set[Request], init=False)
     """Requests of threads that wait for their turn. The thread that has it sends them as well."""
-    _waiting: set[_Asked] = field(factory=set[_Asked], init=False)
-    """All requests of threads that wait for their turn, also those that were sent."""
 
     def __enter__(self) -> Self:
         self._begin_recording()
@@ -153,7 +120,7 @@ class BlockingClient(ClusterClient):
 
     def ask(self, key: Key, command: Command[Reply], *, deadline_s: float | None = None) -> Reply:
         """Have the actor with this key handle the command, once; return its reply."""
-        return self._ask(key, command, deadline_s)
+        return self._ask(key, command, False, deadline_s)
 
     def ask_many(
         self,
@@ -165,21 +132,25 @@ class BlockingClient(ClusterClient):
         failure."""
         replies: list[Reply | Exception] = []
         with self._one_thread():
-            deadline = self._deadline(deadline_s)
-            asked = [self._send(key, command, deadline) for key, command in pairs]
-            for one in asked:
-                try:
-                    replies.append(self._outcome(one, deadline))
-                except Exception as error:
-                    if not one.done and not isinstance(error, ClientError):
-                        raise  # It is a signal handler's, and no outcome.
-                    replies.append(error)
+            deadline, unread = self._deadline(deadline_s), iter(pairs)
+            batch, has_more = self._batch(), True
+            try:
+                in_time = True
+                while has_more or batch.requests:
+                    if has_more:
+                        count = batch.room if in_time else CHUNK
+                        has_more = len(batch.add(unread, count)) == count
+                    if in_time and batch.requests and not batch.requests[0].settled:
+                        in_time = self._pump(deadline, wait=not (has_more and batch.room))
+                    replies += batch.take(overdue=not in_time)
+            finally:
+                batch.close()
         return replies
 
     def query(self, key: Key, query: Command[Reply], *, deadline_s: float | None = None) -> Reply:
         """Have the actor answer from its state, which includes every command acknowledged
         before."""
-        return self._ask(key, query, deadline_s, is_query=True)
+        return self._ask(key, query, True, deadline_s)
 
     def query_with_position(
         self, key: Key, query: Command[Reply], *, deadline_s: float | None = None
@@ -187,71 +158,31 @@ class BlockingClient(ClusterClient):
         """The answer of `query`, and the position at which it was true: `events(after=position)`
         gives every event that the answer does not know of."""
         with self._one_thread():
-            deadline = self._deadline(deadline_s)
-            asked = self._send(key, query, deadline, is_query=True)
-            reply = self._outcome(asked, deadline)
-        assert isinstance(asked.reply, frames.Answer)
-        return reply, asked.reply.position
+            request = self._request(key, query, True)
+            self.session.submit(request)
+            return self._wait(request, self._deadline(deadline_s)), position_of(request)
 
     def _ask(
-        self,
-        key: Key,
-        message: Command[Any],
-        deadline_s: float | None,
-        *,
-        is_query: bool = False,
+        self, key: Key, message: Command[Any], is_query: bool, deadline_s: float | None
     ) -> Any:
         lock, deadline = self._one_thread(), self._deadline(deadline_s)
-        # While another thread waits for its answer, that one may send this request too.
-        joined = self._join(key, message, is_query=is_query) if self._in_step else None
+        request = self._request(key, message, is_query)
         try:
+            # While another thread waits for its answer, that one may send this request too.
+            if joins := self._in_step:
+                self._waiting.add(request)
+                self.session.defer(request)
             with lock:
-                if joined is None:
-                    asked = self._send(key, message, deadline, is_query=is_query)
+                if joins:
+                    self._waiting.discard(request)
+                    self.session.admit()
                 else:
-                    asked = joined
-                    self._waiting.discard(asked)
-                    self._await_number(asked, deadline)
-                return self._outcome(asked, deadline)
+                    self.session.submit(request)
+                return self._wait(request, deadline)
         finally:
-            if joined is not None:
-                self._waiting.discard(joined)
             if self._waiting:
+                self._waiting.discard(request)
                 time.sleep(HANDOVER_S)  # Else this thread would have the lock again at once.
-
-    def _join(self, key: Key, message: Command[Any], *, is_query: bool) -> _Asked:
-        asked = _Asked(call(key, message), is_query)
-        if self._recorder is not None:
-            asked.recording = self._recorder.invoke(key, message)
-        self._waiting.add(asked)
-        self._joining.append(asked)
-        return asked
-
-    def _await_number(self, asked: _Asked, deadline: float) -> None:
-        """Wait until a request of `_joining` has its number. If it gets none, the error is its
-        outcome."""
-        try:
-            while asked.number <= 0 and not asked.done:
-                self._check_alive()
-                if not self._pump(deadline):
-                    asked.number = self.session.number_of(asked)
-                    if not asked.number:
-                        raise self._overdue(0, asked, is_query=asked.is_query)
-        except ClientError as error:
-            asked(None, error)
-
-    def _take_joining(self) -> None:
-        """Number the requests of other threads, as far as there is room."""
-        session, joining = self.session, self._joining
-        while joining and (session.query_room if joining[0].is_query else session.room) > 0:
-            asked = joining[0]
-            if not asked.done:
-                # An exception may have interrupted this when it was half done.
-                number = session.number_of(asked) if asked.number else 0
-                asked.number = number or -1
-                if not number:
-                    self._number(asked)
-            joining.popleft()
 
     def resolve(
         self,
@@ -264,9 +195,9 @@ class BlockingClient(ClusterClient):
         """Find out how a request ended that was left Unknown; see Client.resolve."""
         number = request.request if isinstance(request, Unknown) else request
         with self._one_thread():
-            asked = self._unresolved.pop(number, None)
-            if asked is not None:
-                return self._outcome(asked, self._deadline(deadline_s))
+            unresolved = self._unresolved.pop(number, None)
+            if unresolved is not None:
+                return self._wait(unresolved, self._deadline(deadline_s))
             try:
                 return self._resolved(number, key, command)
             except NotApplied:
@@ -328,21 +259,22 @@ class BlockingClient(ClusterClient):
         subscriptions = self.session.subscriptions
         try:
             yield cast(Any, None)  # Taken by `events`, so that even one that nobody reads is ended.
+            deadline = None
             while True:
-                deadline = time.monotonic() + (1e9 if silence_s is None else silence_s)
-                event = None
-                while event is None or not wanted.wants(event):
-                    with self._one_thread():
-                        event = subscriptions.next_event(subscription)
-                        if event is None:
-                            now_s = time.monotonic()
-                            if now_s >= deadline:
-                                return
-                            self._pump(min(deadline, now_s + TURN_S))
-                            event = subscriptions.next_event(subscription)
-                    if event is None:
-                        time.sleep(HANDOVER_S)
-                yield wanted.event(event)
+                deadline = deadline or time.monotonic() + (1e9 if silence_s is None else silence_s)
+                with self._one_thread():
+                    received = subscriptions.next_events(subscription)
+                    if not received:
+                        now_s = time.monotonic()
+                        if now_s >= deadline:
+                            return
+                        self._pump(min(deadline, now_s + TURN_S))
+                        received = subscriptions.next_events(subscription)
+                if not received:
+                    time.sleep(HANDOVER_S)
+                for event in wanted.events(received):
+                    yield event
+                    deadline = None
         finally:
             subscriptions.unsubscribe(subscription)
 
@@ -372,7 +304,6 @@ class BlockingClient(ClusterClient):
         self._drop()
         parents.expire(ClientClosed("the request was made by the parent process"))
         self._unresolved.clear()
-        self._joining.clear()
         self._waiting.clear()
         self.session = Session(cluster_id=parents.cluster_id, caller=parents.caller)
         if self._recorder is not None:
@@ -393,78 +324,26 @@ class BlockingClient(ClusterClient):
         if self.session.dead is not None:
             raise self.session.dead
 
-    def _send(
-        self, key: Key, message: Command[Any], deadline: float, *, is_query: bool = False
-    ) -> _Asked:
-        """Number the request once there is room. If it cannot be sent, the error is its outcome."""
-        asked = _Asked(None, is_query)
+    def _wait(self, request: Request, deadline: float) -> Any:
+        """Wait for the outcome of a request, and return the reply or raise the error."""
         try:
-            asked.call = call(key, message)
-        except Exception as error:  # noqa: BLE001 - raised where the outcome is asked for
-            asked(None, error)
-            return asked
-        if self._recorder is not None:
-            asked.recording = self._recorder.invoke(key, message)
-        session = self.session
-        try:
-            while (session.query_room if is_query else session.room) <= 0:
-                self._check_alive()
-                if not self._pump(deadline):
-                    raise self._overdue(0, asked, is_query=is_query)
-            self._number(asked)
-        except ClientError as error:
-            asked(None, error)
-        return asked
-
-    def _number(self, asked: _Asked) -> None:
-        """Queue a request, for which there is room. If it is refused, the error is its outcome."""
-        encoded, session = asked.call, self.session
-        assert encoded is not None
-        number_it: Callable[..., int] = session.query if asked.is_query else session.command
-        self._begin_step()
-        try:
-            id, key, body = encoded.message_id, encoded.key, encoded.body
-            asked.number = number_it(id, key, body, asked, encoded.version, encoded.key_type)
-        except ClientError as error:  # Any other is a signal handler's: _begin_step repairs that.
-            asked(None, error)
-        self._in_step = False
-
-    def _outcome(self, asked: _Asked, deadline: float) -> Any:
-        """Return the reply or raise the error, and record it."""
-        try:
-            self._await(asked, deadline)
-            reply = asked.result()
+            while not request.settled and self._pump(deadline):
+                pass
         except BaseException as error:
-            if asked.recording is not None:
-                asked.recording.ended(error)
+            self._abandon(request, error)
             raise
-        if asked.recording is not None:
-            asked.recording.answered(reply)
-        return reply
-
-    def _await(self, asked: _Asked, deadline: float) -> None:
-        try:
-            while not asked.done:
-                if not self._pump(deadline):
-                    raise self._overdue(asked.number, asked, is_query=asked.is_query)
-        finally:
-            if not asked.done and asked.is_query:
-                self.session.forget_query(asked.number)
-            elif not asked.done:
-                self.session.pin(asked.number, asked)
-                self._unresolved[asked.number] = asked
-                if len(self._unresolved) > UNRESOLVED_MAX:
-                    del self._unresolved[next(iter(self._unresolved))]
+        return self._outcome(request)
 
     # The connection
 
-    def _pump(self, deadline: float) -> bool:
-        """Send what is to be sent, and receive what comes. False when the time is over."""
+    def _pump(self, deadline: float, *, wait: bool = True) -> bool:
+        """Send what is to be sent, and receive what comes. False when the time is over.
+
+        Without `wait`, receive only what has arrived already.
+        """
         now_s = time.monotonic()
         if deadline <= now_s:
             return False
-        if self._joining:
-            self._take_joining()
         self._begin_step()
         if now_s - self._pumped_s > self.patience_s / 3:
             self._liveness.began(now_s)  # nobody looked: that is no silence of the gateway's
@@ -475,11 +354,11 @@ class BlockingClient(ClusterClient):
                     return False
             if self.session.refusal is not None:
                 self._refused(self.session.refusal, deadline)
-            self._exchange(deadline - time.monotonic())
+            self._exchange(deadline - time.monotonic() if wait else 0.0)
         except _Leave as leave:
             self._drop()
             self._depart(leave.departure, time.monotonic())
-        except (OSError, UnicodeError, frames.ProtocolError) as error:
+        except (OSError, UnicodeError) as error:
             self._drop()
             departure, current = failover.on_exception(error), self._addresses.current
             if departure.timed_out and time.monotonic() >= deadline and current:
@@ -506,9 +385,8 @@ class BlockingClient(ClusterClient):
         self._socket.setblocking(False)
         self._poll = select.poll()
         self._poll.register(self._socket, select.POLLIN)
-        self._decoder = frames.Decoder()
+        self._link = Link()
         self._unsent = frames.hello(self.session.cluster_id, self.token)
-        self._retries = 0
         now_s = time.monotonic()
         self._greet_by_s = now_s + attempt_s
         self._liveness.several = self._addresses.several
@@ -551,39 +429,21 @@ class BlockingClient(ClusterClient):
         return look_s
 
     def _receive(self, connected: socket.socket) -> None:
-        session, replies = self.session, self.session.replies
         try:
-            data = connected.recv(RECEIVE_BYTES)
+            count = connected.recv_into(self._link.buffer)
         except NOT_YET:
             return  # A record of TLS is not whole yet.
-        self._liveness.heard(time.monotonic())
-        if not data:
-            raise _Leave(failover.CLOSED)
-        for frame in self._decoder.receive(data):
-            if isinstance(frame, frames.Welcome) and not session.connected_now:
-                self._greet_by_s = None
-                try:
-                    session.connected(frame)
-                except WrongCluster as error:
-                    raise _Leave(failover.Ban(str(error))) from error
-            elif isinstance(frame, frames.Error):
-                raise _Leave(failover.on_error(frame))
-            elif session.connected_now:
-                session.receive(frame)
-        if session.replies != replies:
-            self._addresses.served()
-            self._liveness.several = self._addresses.several
-            self._liveness.answered()
-            self._retries = 0
+        departure = self._take(self._link, count, time.monotonic()) if count else failover.CLOSED
+        if departure is not None:
+            raise _Leave(departure)
+        if self.session.connected_now:
+            self._greet_by_s = None
 
     def _refused(self, refusal: frames.Refused, deadline: float) -> None:
         """Go to the leader or to another replica, or ask this one again after a pause."""
-        decision = failover.on_rejection(
-            refusal, has_alternatives=self._addresses.several, retries=self._retries
-        )
-        if not isinstance(decision, failover.Retry):
-            raise _Leave(decision)
-        self._retries += 1
+        if departure := self._rejected(self._link, refusal):
+            raise _Leave(departure)
+        self._link.retries += 1
         time.sleep(max(0.0, min(self._addresses.pause_s(), deadline - time.monotonic())))
         self.session.retry()
 

@@ -1,5 +1,5 @@
-"""What both clients have in common: a session with a cluster, the cluster's addresses, and the
-errors of a call.
+"""What both clients have in common: a session with a cluster, the cluster's addresses, what
+becomes of received bytes, and the outcome of a call.
 
 asyncio_client.py and blocking_client.py add the sockets, the time and the waiting.
 """
@@ -16,15 +16,32 @@ from ...actors.schema.routes import Key
 from ..protocol import client_frames as frames
 from ..protocol.client_frames import CALLER_BYTES_MAX
 from . import reconnect as addresses
-from .codec import CONNECT_S, DEADLINE_S, call
+from .batch import Batch
+from .codec import CONNECT_S, DEADLINE_S, Codec, call
 from .credentials import Credentials
 from .errors import ClientError, Disconnected, DiskFull, TimedOut, Unknown, WrongCluster
-from .failover import Departure, depart
+from .failover import Ban, Departure, Retry, depart, on_error, on_exception, on_rejection
 from .history import Recorder
 from .liveness import PATIENCE_S, Liveness
 from .reconnect import Address, Addresses
-from .session import DISK_FULL, Session, Settle, why
+from .request import Request
+from .session import DISK_FULL, Session, why
 from .session_resume import Resumption
+
+RECEIVE_BYTES = 64 * 1024
+UNRESOLVED_MAX = 4096
+"""How many commands a client remembers for `resolve`, in addition to a full window."""
+
+
+@define(eq=False)
+class Link:
+    """The state of one connection, apart from its socket."""
+
+    buffer: memoryview = field(factory=lambda: memoryview(bytearray(RECEIVE_BYTES)))
+    """Reused for every read: a new buffer of this size costs more than the read itself."""
+    decoder: frames.Decoder = field(factory=frames.Decoder)
+    retries: int = 0
+    has_served: bool = False
 
 
 @define(eq=False)
@@ -51,6 +68,9 @@ class ClusterClient:
     history: "Recorder | Path | str | None" = field(default=None, kw_only=True)
     """Where to record all calls (history.py)."""
     _recorder: Recorder | None = field(default=None, init=False)
+    _codec: Codec = field(factory=Codec, init=False, repr=False)
+    _unresolved: dict[int, Request] = field(factory=dict[int, Request], init=False, repr=False)
+    """Commands whose callers stopped waiting, by number."""
     _addresses: Addresses = field(init=False)
     _liveness: Liveness = field(init=False)
     _tls: ssl.SSLContext | None = field(init=False)
@@ -104,6 +124,39 @@ class ClusterClient:
         """Of a resumed session: the last request of the earlier process that was applied."""
         return self.session.resumption.applied if self.session.resumption else 0
 
+    # The connection
+
+    def _take(self, link: Link, count: int, now_s: float) -> Departure | None:
+        """Handle `count` bytes that were read into the link's buffer. Returns why to disconnect."""
+        session, replies = self.session, self.session.replies
+        self._liveness.heard(now_s)
+        try:
+            for frame in link.decoder.remaining(link.buffer[:count], session.take):
+                if isinstance(frame, frames.Welcome) and not session.connected_now:
+                    session.connected(frame)
+                elif isinstance(frame, frames.Error):
+                    return on_error(frame)
+                elif session.connected_now:
+                    session.receive(frame)
+        except frames.ProtocolError as error:
+            return on_exception(error)
+        except WrongCluster as error:
+            return Ban(str(error))
+        if session.replies != replies:
+            session.admit()
+            self._liveness.answered()
+            if link.retries or not link.has_served:
+                self._addresses.served()
+                self._liveness.several = self._addresses.several
+                link.retries, link.has_served = 0, True
+        return None
+
+    def _rejected(self, link: Link, refusal: frames.Refused) -> Departure | None:
+        """Why to disconnect after this rejection; None: retry after a pause."""
+        several = self._addresses.several
+        decision = on_rejection(refusal, has_alternatives=several, retries=link.retries)
+        return None if isinstance(decision, Retry) else decision
+
     def _depart(self, departure: Departure, now_s: float) -> None:
         """The connection has ended. If no address is left to try, so has the session."""
         depart(self._addresses, departure, now_s)
@@ -122,7 +175,45 @@ class ClusterClient:
         if self._recorder is not None and self._recorder is not self.history:
             self._recorder.close()
 
-    # What a call can end with instead of a reply
+    # A call and its outcome
+
+    def _request(self, key: Key, message: Command[Any], is_query: bool) -> Request:
+        request = self._codec.request(key, message, is_query)
+        if self._recorder is not None:
+            request.recording = self._recorder.invoke(key, message)
+        return request
+
+    def _batch(self) -> Batch:
+        return Batch(self.session, self._request, self._outcome, self._abandon)
+
+    def _outcome(self, request: Request) -> Any:
+        """The wait is over: return the reply or raise the error, and record it."""
+        try:
+            if not request.settled:
+                raise self._overdue(request)
+            reply = request.outcome()
+        except BaseException as error:
+            self._abandon(request, error)
+            raise
+        if request.recording is not None:
+            request.recording.answered(reply)
+        return reply
+
+    def _abandon(self, request: Request, error: BaseException) -> None:
+        """The call ends with this error. A command that may still be applied is kept for `resolve`."""
+        if request.recording is not None:
+            request.recording.ended(error)
+        if request.settled:
+            return
+        if request.number and not request.is_query:
+            self.session.pin(request.number, request)
+            self._unresolved[request.number] = request
+            if len(self._unresolved) > UNRESOLVED_MAX + self.session.window:
+                del self._unresolved[next(iter(self._unresolved))]
+            return
+        request(None, Disconnected("the request was withdrawn"))
+        self.session.forget_query(request.number)
+        self.session.admit()
 
     def _unopened(self) -> ClientError:
         """No session was opened in time."""
@@ -132,12 +223,12 @@ class ClusterClient:
         failure = DiskFull if refusal.reason == DISK_FULL else Disconnected
         return failure(f"No session was opened at {self._addresses.report()}: {why(refusal)}")
 
-    def _overdue(self, number: int, settle: Settle, *, is_query: bool) -> ClientError:
-        """A call's time is over; 0 is the number of a command that was never given one."""
-        if is_query:
+    def _overdue(self, request: Request) -> ClientError:
+        """The deadline of a call has passed."""
+        if request.is_query:
             return TimedOut("the query was not answered in time")
-        if number:
-            return Unknown(number, self.session.pin(number, settle))
+        if request.number:
+            return Unknown(request.number, request.why)
         return Disconnected("no room in the window came in time: the command was not sent")
 
     def _resolved(self, number: int, key: Key | None, command: Command[Any] | None) -> Any:

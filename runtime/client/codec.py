@@ -2,17 +2,22 @@
 
 A client needs no App. The command's class says which replies may come (`Command[Reply]`), and an
 actor class says which events it emits.
+
+This is the only place where the clients interpret messages. `call`, `Call.decode` and
+`EventFilter.event` define every case. A `Route` and its `Readers` let C repeat the common one.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator
 from functools import lru_cache
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeAlias, TypeVar
 
 import msgspec
-from attrs import frozen
+from attrs import define, evolve, field, frozen
 
+from ...actors import _native
 from ...actors.actor import declaration
 from ...actors.codec.integers import decoder
+from ...actors.codec.message_codec import codec_for
 from ...actors.errors import UnreadableVersion, UpcastFailed
 from ...actors.message import Command, keys_of, message_id, message_version, message_versions
 from ...actors.post import POST
@@ -20,7 +25,8 @@ from ...actors.protocol.system_requests import SYSTEM
 from ...actors.schema.routes import Key, encode_body, encode_key, reply_types
 from ..protocol import client_frames as frames
 from ..protocol.client_frames import Position
-from .errors import Unreadable, failure
+from .errors import Unreadable, failure_of
+from .request import Request
 
 if TYPE_CHECKING:
     # A plain `Event` is an `Event[Any]`. Python itself knows such defaults from 3.13 on.
@@ -36,6 +42,14 @@ DEADLINE_S = 30.0
 CONNECT_S = 5.0
 ATTEMPT_S = 1.0
 """How long one address may take to greet, when there are others."""
+
+ROUTES_MAX = 4096
+
+Reader: TypeAlias = "_native.MessageCodec | Callable[[bytes], Any]"
+Readers: TypeAlias = "dict[int | None, tuple[int, Reader] | None]"
+"""By message id: the version that C may decode, and what decodes it. A function returns
+NotImplemented to leave a body to Python. An entry of None decodes as None, and the key None stands
+for all other ids."""
 
 
 @frozen
@@ -69,8 +83,12 @@ class Call:
     def result(self, reply: "frames.Reply | frames.Answer") -> Any:
         """The reply object, or what the reply says went wrong, raised."""
         if reply.status:
-            raise failure(reply.status, reply.body, reply.index, reply.ordinal)
+            raise failure_of(reply)
         return self.decode(reply)
+
+    def outcome(self, reply: "frames.Reply | frames.Answer | bytes") -> Any:
+        """`result`, for a reply in either of the forms in which a request stores it."""
+        return self.result(frame_of(reply))
 
     def decode(self, reply: "frames.Reply | frames.Answer") -> Any:
         """The reply object."""
@@ -90,6 +108,62 @@ class Call:
                 ) from error
             error.applied = False
             raise
+
+
+def frame_of(reply: "frames.Reply | frames.Answer | bytes") -> "frames.Reply | frames.Answer":
+    """The frame of `Request.reply`."""
+    frame = frames.decode(reply) if isinstance(reply, bytes) else reply
+    assert isinstance(frame, frames.Reply | frames.Answer)
+    return frame
+
+
+def position_of(query: Request) -> Position:
+    """The position at which the answer to a query was true."""
+    answer = frame_of(query.reply)
+    assert isinstance(answer, frames.Answer)
+    return answer.position
+
+
+class Route(NamedTuple):
+    """How C encodes the messages of one class and decodes their replies (request.c)."""
+
+    key_class: type
+    message_id: int
+    version: int
+    key_type: str
+    codec: "_native.MessageCodec | None"
+    encode: Callable[[Any], bytes]
+    """Encodes what `codec` cannot."""
+    readers: Readers
+    call: Call
+    """Decodes what `readers` cannot."""
+
+
+@define(eq=False)
+class Codec:
+    """Turns the messages of one client into requests."""
+
+    routes: dict[type, Route] = field(factory=dict[type, Route])
+    """By message class, for those that were sent before. It is a cache, and may be cleared."""
+
+    def request(self, key: Key, message: Command[Any], is_query: bool) -> Request:
+        """Encode a message. Whatever is wrong with it is raised here, before it gets a number."""
+        request = _native.encode_request(self.routes, key, message, is_query)
+        return request or self._encode(key, message, is_query)
+
+    def _encode(self, key: Key, message: Command[Any], is_query: bool) -> Request:
+        """Encode any message in Python, and add a route for the next one of its class."""
+        encoded, cls = call(key, message), type(message)
+        id, version, key_type = encoded.message_id, encoded.version, encoded.key_type
+        request = Request(id, encoded.key, encoded.body, None, version, key_type, is_query)
+        request.call = encoded
+        if len(self.routes) >= ROUTES_MAX:
+            self.routes.clear()
+        readers, blank = _reply_readers(cls), evolve(encoded, key=b"", body=b"")
+        self.routes[cls] = Route(
+            type(key), id, version, key_type, _native_codec(cls), encode_body, readers, blank
+        )
+        return request
 
 
 def call(key: Key, message: Command[Any]) -> Call:
@@ -142,6 +216,39 @@ def _reply_decoders(message: type) -> dict[int, Any]:
     return found
 
 
+@lru_cache(maxsize=4096)
+def _reply_readers(message: type) -> Readers:
+    return {0: None, **_readers(reply_types(message))}
+
+
+def _readers(classes: Iterable[type]) -> Readers:
+    return {
+        id: (message_version(cls), _native_codec(cls) or _declining_decoder(cls))
+        for cls in classes
+        if (id := message_id(cls)) is not None
+    }
+
+
+@lru_cache(maxsize=4096)
+def _native_codec(cls: type) -> "_native.MessageCodec | None":
+    try:
+        return codec_for(cls)
+    except NameError:  # A field's type is not defined yet.
+        return None
+
+
+def _declining_decoder(cls: type) -> Callable[[bytes], Any]:
+    decode: Any = decoder(cls)
+
+    def decoded(body: bytes) -> Any:
+        try:
+            return decode(body)
+        except Exception:  # noqa: BLE001 (`_decoder` raises it again, in its place in the stream)
+            return NotImplemented
+
+    return decoded
+
+
 def _decoder(cls: type) -> Callable[[int, bytes], Any]:
     """Decodes what a version of the class wrote, lifted to the present one."""
     versions = message_versions(cls)
@@ -172,6 +279,7 @@ class EventFilter:
     decoders: dict[int, Any]
     decoded_only: bool = False
     """Whether it wants no messages but those that it can decode."""
+    readers: Readers = field(factory=dict[int | None, Any], kw_only=True, repr=False)
 
     @classmethod
     def of(
@@ -184,23 +292,36 @@ class EventFilter:
         messages = () if message is None else message if isinstance(message, tuple) else (message,)
         decoders: dict[int, Any] = {}
         declared = None if actor is None else declaration(actor)
-        for emitted in messages or (declared.emits if declared else ()):
+        classes = messages or (declared.emits if declared else ())
+        for emitted in classes:
             id = message_id(emitted)
             if id is None:
                 raise TypeError(f"{emitted!r} is not a message; decorate it with @message(id=...)")
             if declared and emitted not in declared.emits:
                 raise TypeError(f"{actor!r} does not emit {emitted.__qualname__}: see its `emits=`")
             decoders[id] = _decoder(emitted)
+        readers = _readers(classes)
+        if not messages:
+            readers |= {None: None, POST: (0, lambda _: NotImplemented)}
         if declared is None:
             if key is not None:
                 raise TypeError("whose key is it? Give the actor's class as well, with actor=")
-            return cls(0, b"", bytes, decoders, bool(messages))
+            return cls(0, b"", bytes, decoders, bool(messages), readers=readers)
         encoded = b"" if key is None else encode_key(declared.key, key)
-        return cls(declared.id, encoded, declared.key, decoders, bool(messages))
+        return cls(declared.id, encoded, declared.key, decoders, bool(messages), readers=readers)
 
     def wants(self, frame: "frames.EventFrame") -> bool:
         """Whether the event's message is one of those that the caller named. A post is none."""
         return frame.message_id in self.decoders if self.decoded_only else frame.message_id != POST
+
+    def events(self, received: Iterable[frames.EventFrame]) -> Iterator[Event[Any]]:
+        """The event objects of the frames that it wants."""
+        classes = (frames.EventFrame, Event, self.key_kind)
+        for item in _native.read_events(received, *classes, self.readers):
+            if type(item) is not frames.EventFrame:
+                yield item
+            elif self.wants(item):
+                yield self.event(item)
 
     def event(self, frame: "frames.EventFrame") -> Event[Any]:
         """The event object of a frame."""

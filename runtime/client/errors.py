@@ -28,7 +28,7 @@ catch the same thing.
 from ...actors.errors import Rejected
 from ...actors.protocol.slot_layout import Status
 from ..errors import LeftfoldError
-from ..protocol.client_frames import END_OF_INDEX, Position
+from ..protocol.client_frames import END_OF_INDEX, Answer, Position, Reply
 
 
 class ClientError(LeftfoldError):
@@ -253,3 +253,9 @@ def failure(status: int, body: bytes, index: int, ordinal: int) -> Exception:
     if status not in FAILURES:
         error.applied = None  # Only a later version of leftfold knows.
     return error
+
+
+def failure_of(reply: Reply | Answer) -> Exception:
+    """The exception for a frame whose status is not OK. A query follows all commands of its entry."""
+    ordinal = reply.ordinal if isinstance(reply, Reply) else END_OF_INDEX
+    return failure(reply.status, reply.body, reply.index, ordinal)

@@ -22,13 +22,8 @@ class KeyChecks:
 
     waiting: dict[int, Request] = field(factory=dict[int, Request])
     """The request that waits, if one does, by the number of the query."""
-    _accepted: set[tuple[int, str]] = field(factory=set[tuple[int, str]])
-
-    def accepts(self, request: Request) -> bool:
-        """Whether it may be sent. If so, that is final, since it may be in a log from then on."""
-        if (request.message_id, request.key_type) in self._accepted:
-            request.key_type = ""
-        return not request.key_type
+    accepted: set[tuple[int, str]] = field(factory=set[tuple[int, str]])
+    """The message ids and key types that the replica has confirmed; session.c looks them up."""
 
     def ask(self, request: Request, session: bytes, number: int) -> bytes:
         """The query about this request."""
@@ -40,5 +35,5 @@ class KeyChecks:
         """What is wrong with the request, by this answer."""
         if answer.status == Status.REJECTED:
             return BadRequest(frames.failure_text(answer.body))
-        self._accepted.add((request.message_id, request.key_type))
+        self.accepted.add((request.message_id, request.key_type))
         return None

@@ -1,10 +1,31 @@
-"""A request of a session, from when it is asked until it has an outcome. session.py sends it."""
+"""A request of a session, from the call until its outcome. session.py sends it.
+
+`Request` is implemented in request.c. Its fields:
+
+    number        0 while it waits for room in the window
+    message_id, version, key, body, is_query
+    key_type      the type of its key, as long as the replica has to confirm it (key_checks.py)
+    settle        is called with the outcome; by default the request itself, which stores it
+    in_flight     it was sent on the current connection, and has no answer yet
+    exposed       its number must not be reused: it may be in a log, or the caller knows it
+    raw           it is the session's own, and `settle` gets the reply whatever its status
+    filler        it only uses up a number, so that there is no gap
+    why, full     why it was last rejected, and the same if the cause was a full disk
+
+    settled       it has an outcome
+    reply         the reply, as a frame or as its bytes
+    call          decodes the reply in the cases that C does not handle (codec.py)
+    recording     its entry in the history, if one is recorded
+    loop, deadline_s, overdue
+                  for asyncio: `await request` returns once it is settled or overdue
+"""
 
 from typing import Any, Protocol
 
-from attrs import define
-
+from ...actors._native import Request
 from ..protocol import client_frames as frames
+
+__all__ = ["Request", "Settle"]
 
 
 class Settle(Protocol):
@@ -13,28 +34,3 @@ class Settle(Protocol):
     def __call__(
         self, reply: frames.Reply | frames.Answer | None, error: Exception | None, /
     ) -> Any: ...
-
-
-@define(eq=False)
-class Request:
-    """One command or query that waits for its answer."""
-
-    number: int
-    message_id: int
-    key: bytes
-    body: bytes
-    settle: Settle
-    version: int = 0
-    """Of the message in the body."""
-    key_type: str = ""
-    """Of its key, as long as the replica has to be asked about it (key_checks.py)."""
-    in_flight: bool = False
-    why: str = ""
-    raw: bool = False
-    """The session's own request: `settle` gets the reply itself, whatever its status."""
-    filler: bool = False
-    """It only uses up a number, so that there is no gap."""
-    exposed: bool = False
-    """Its number must stay its own: it may be in a log, or the caller knows the number."""
-    full: str = ""
-    """Why it was refused last, if a disk was full."""

@@ -20,22 +20,23 @@ A request that was refused each time because of a full disk is in no log. It fai
 and since numbers have no gaps, its number goes to the next command; or, if higher numbers are in
 use, to a command that no actor takes.
 
+A request waits in the backlog until the window has room. session.c numbers and frames requests, and
+takes the replies that arrive in order; this file handles everything else.
+
 session_resume.py tells how the session of an earlier process goes on, and subscriptions.py has the
 events. The clients have the sockets, the time, the pauses and the choice of a replica.
 """
 
 import secrets
-from collections import deque
 from collections.abc import Callable
 from typing import Any
 
-from attrs import define, field
-
+from ...actors._native import SessionCore
 from ...actors.protocol.slot_layout import COMMAND, SlotType, Status
 from .._native import lib
 from ..protocol import client_frames as frames
-from ..protocol.client_frames import END_OF_INDEX, KEY_BYTES_MAX, Position
-from .errors import BadRequest, DiskFull, OutOfOrder, SessionExpired, WrongCluster, failure
+from ..protocol.client_frames import KEY_BYTES_MAX, Position
+from .errors import BadRequest, DiskFull, OutOfOrder, SessionExpired, WrongCluster, failure_of
 from .key_checks import KeyChecks
 from .request import Request, Settle
 from .session_resume import PROBE, Resumption
@@ -57,52 +58,43 @@ NO_MESSAGE = 0
 """No message has this id, so no actor takes such a command. It only uses up its number."""
 
 
-@define(eq=False)
-class Session:
-    """The state of one session."""
+class Session(SessionCore):
+    """The state of one session. These fields are inherited from session.c:
 
-    id: bytes = field(factory=lambda: secrets.token_bytes(16))
-    caller: bytes = field(default=b"", kw_only=True)
-    """For whom it is opened, UTF-8; handlers see it."""
-    cluster_id: bytes = frames.ANY_CLUSTER
-    """Known from the first WELCOME on; other clusters are refused."""
-    resumption: Resumption | None = None
-    """Of a session that an earlier process opened."""
-    window: int = 1
-    frame_bytes_max: int = 0
-    opened: bool = False
-    """Whether commands and queries may be asked."""
-    connected_now: bool = False
-    refusal: frames.Refused | None = None
-    """The cluster refused for now: nothing is sent before `retry()`, or on another connection."""
-    hindrance: frames.Refused | None = None
-    """Why the session is not open yet: what was refused last."""
-    dead: Exception | None = None
-    last_request: int = 0
-    """The highest number given out."""
-    answered: int = 0
-    """All requests up to this one are answered."""
-    replies: int = 0
-    """Answers that came, of any kind: whether the cluster gets on."""
-    subscriptions: Subscriptions = field(init=False)
-    _entered: bool = field(default=False, init=False)
-    """OPEN was answered: requests may go out."""
-    _found: bool = field(default=False, init=False)
-    """The probe of a resumed session was answered."""
-    _answered_at: tuple[int, int] = field(default=(0, 0), init=False)
-    """Index and ordinal in the log before which nothing can be news."""
-    _early: set[int] = field(factory=set[int], init=False)
-    _commands: dict[int, Request] = field(factory=dict[int, Request], init=False)
-    _unsent: deque[int] = field(factory=deque[int], init=False)
-    _returned: set[int] = field(factory=set[int], init=False)
-    _in_flight: int = field(default=0, init=False)
-    _queries: dict[int, Request] = field(factory=dict[int, Request], init=False)
-    _unsent_queries: deque[int] = field(factory=deque[int], init=False)
-    _last_query: int = field(default=0, init=False)
-    _keys: KeyChecks = field(factory=KeyChecks, init=False)
-    _out: list[bytes] = field(factory=list[bytes], init=False)
+    id, caller       the session, and for whom it is opened (UTF-8; handlers see it)
+    opened           whether commands and queries may be sent
+    dead             the error that ended the session, or None
+    last_request     the highest number given out
+    answered         all requests up to this one are answered
+    replies          the count of answers of any kind, which shows whether the cluster makes progress
+    woken            requests that `take` has completed while an asyncio task awaits them
+    """
 
-    def __attrs_post_init__(self) -> None:
+    def __init__(
+        self,
+        id: bytes | None = None,
+        cluster_id: bytes = frames.ANY_CLUSTER,
+        resumption: Resumption | None = None,
+        *,
+        caller: bytes = b"",
+    ) -> None:
+        self.id = secrets.token_bytes(16) if id is None else id
+        self.caller = caller
+        self.dead = None
+        self.cluster_id = cluster_id
+        """Known from the first WELCOME on; other clusters are refused."""
+        self.resumption = resumption
+        """Of a session that an earlier process opened."""
+        self.refusal: frames.Refused | None = None
+        """The cluster refused for now: nothing is sent before `retry()` or a reconnect."""
+        self.hindrance: frames.Refused | None = None
+        """Why the session is not open yet: what was refused last."""
+        self._entered = False
+        """OPEN was answered: requests may go out."""
+        self._found = False
+        """The probe of a resumed session was answered."""
+        self._keys = KeyChecks()
+        self._out: list[bytes] = []
         self.subscriptions = Subscriptions(self.id, self._out)
 
     # Asking
@@ -126,7 +118,7 @@ class Session:
     def is_waiting(self) -> bool:
         """Whether an answer of the cluster is due."""
         return self.dead is None and (
-            not self.opened or self.unanswered > 0 or bool(self.subscriptions.starting)
+            not self.opened or bool(self._commands or self._queries or self.subscriptions.starting)
         )
 
     @property
@@ -149,14 +141,7 @@ class Session:
         key_type: str = "",
     ) -> int:
         """Number a command and queue it. Only with `room`."""
-        self._check_alive()
-        self._check_size(key, body)
-        assert self.room > 0, "more in flight than the cluster keeps replies for"
-        number = self.last_request + 1
-        self._commands[number] = Request(number, message_id, key, body, settle, version, key_type)
-        self.last_request = number
-        self._unsent.append(number)
-        return number
+        return self._queue(Request(message_id, key, body, settle, version, key_type))
 
     def query(
         self,
@@ -167,22 +152,29 @@ class Session:
         version: int = 0,
         key_type: str = "",
     ) -> int:
-        """Queue a query."""
-        self._check_alive()
-        self._check_size(key, body)
-        self._last_query += 1
-        number = self._last_query
-        self._queries[number] = Request(number, message_id, key, body, settle, version, key_type)
-        self._unsent_queries.append(number)
-        return number
+        """Number a query and queue it. Only with `query_room`."""
+        return self._queue(Request(message_id, key, body, settle, version, key_type, is_query=True))
 
-    def number_of(self, settle: Settle) -> int:
-        """The number of this request, if it has no outcome yet; else 0."""
-        for requests in (self._commands, self._queries):
-            for number, request in requests.items():
-                if request.settle is settle:
-                    return number
-        return 0
+    def _queue(self, request: Request) -> int:
+        if error := self._unsendable(request):
+            raise error
+        self.submit(request)
+        assert request.number, "more in flight than the cluster keeps replies for"
+        return request.number
+
+    def defer(self, request: Request) -> None:
+        """Add a request to the backlog. Unlike `submit`, any thread may call this at any time."""
+        (self._query_backlog if request.is_query else self._backlog).append(request)
+
+    def admit(self) -> None:
+        """Number the backlog as far as there is room, and fail requests that can never be sent."""
+        while (request := self._admit()) is not None:
+            request(None, self._unsendable(request))
+
+    def waiting(self) -> list[Request]:
+        """All requests without an outcome."""
+        numbered = [*self._commands.values(), *self._queries.values()]
+        return numbered + self._backlog + self._query_backlog
 
     def waiting_for(self, number: int, settle: Settle) -> Request | None:
         """The command of this number, if it is this one and has no outcome yet."""
@@ -229,6 +221,7 @@ class Session:
         self.connected_now = True
         self.window = welcome.window
         self.frame_bytes_max = welcome.frame_bytes_max
+        self._key_bytes_max = min(KEY_BYTES_MAX, welcome.frame_bytes_max // 4)
         if self.opened:
             self.subscriptions.start()
         elif not self._entered:
@@ -252,65 +245,38 @@ class Session:
         self._out.clear()
         self._keys = KeyChecks()
         self._returned.clear()
+        self._early.intersection_update([n for n in self._early if n > self.answered])
         self._in_flight = 0
         for waiting in (self._commands, self._queries):
             for request in waiting.values():
                 request.exposed = request.exposed or request.in_flight
                 request.in_flight = False
-        self._unsent = deque(sorted(self._commands))
-        self._unsent_queries = deque(sorted(self._queries))
+        self._unsent[:] = sorted(self._commands)
+        self._unsent_queries[:] = sorted(self._queries)
         self.subscriptions.stop()
 
     def outgoing(self) -> bytes:
         """The bytes to send now."""
-        if self.held or not self.connected_now:
+        if self._backlog or self._query_backlog:
+            self.admit()
+        if self.refusal is not None or not self.connected_now:
             return b""
-        out = self._out
+        out, keys = self._out, self._keys
         if self._entered and not (self.opened and self.subscriptions.starting):
             # While refused requests wait to be sent again, a new one would only be out of order.
-            while self._unsent and not self._returned and not self._keys.waiting:
-                request = self._commands.get(self._unsent.popleft())
-                if request is None:
-                    continue  # it was answered on an earlier connection after all
-                if request.key_type and not self._keys.accepts(request):
-                    self._check_key(request, self._unsent)
-                    break
-                request.in_flight = True
-                request.full = ""
-                self._in_flight += 1
-                out.append(
-                    frames.command(
-                        request.message_id,
-                        self.id,
-                        request.number,
-                        request.number - min(self.answered, request.number - 1),
-                        request.key,
-                        request.body,
-                        request.version,
-                    )
-                )
-            while self._unsent_queries and not self._keys.waiting:
-                request = self._queries.get(self._unsent_queries.popleft())
-                if request is not None and request.key_type and not self._keys.accepts(request):
-                    self._check_key(request, self._unsent_queries)
-                elif request is not None:
-                    out.append(
-                        frames.query(
-                            request.message_id,
-                            self.id,
-                            request.number,
-                            request.key,
-                            request.body,
-                            request.version,
-                            self.caller,
-                        )
-                    )
+            if self._unsent and not self._returned and not keys.waiting:
+                out.append(self._frame(False, keys.accepted))
+                if self._unsent:
+                    self._check_key(self._commands[self._unsent[0]])
+            if self._unsent_queries and not keys.waiting:
+                out.append(self._frame(True, keys.accepted))
+                if self._unsent_queries:
+                    self._check_key(self._queries[self._unsent_queries[0]])
         data = b"".join(out)
         out.clear()
         return data
 
-    def _check_key(self, request: Request, unsent: deque[int]) -> None:
-        unsent.appendleft(request.number)
+    def _check_key(self, request: Request) -> None:
         self._last_query += 1
         self._out.append(self._keys.ask(request, self.id, self._last_query))
 
@@ -321,6 +287,14 @@ class Session:
 
     # Receiving
 
+    def take(self, data: bytearray, at: int) -> int:
+        """Take events and in-order replies straight from the received bytes (a `frames.Take`)."""
+        events: list[frames.EventFrame] = []
+        at = self._take(data, at, events, frames.EventFrame)
+        if events:
+            self.subscriptions.take_events(events)
+        return at
+
     def receive(self, frame: frames.Frame) -> None:
         """Take one frame of the gateway."""
         match frame:
@@ -329,7 +303,7 @@ class Session:
                     self.replies += 1
                     self._take_reply(frame)
             case frames.EventFrame():
-                self.subscriptions.take_event(frame)
+                self.subscriptions.take_events([frame])
             case frames.Answer():
                 self.replies += 1
                 request = self._queries.pop(frame.request, None)
@@ -389,12 +363,15 @@ class Session:
         return (
             reply.status == Status.OUT_OF_ORDER
             and reply.request == self.answered + 1
-            and (reply.index, reply.ordinal) > self._answered_at
+            and (reply.index, reply.ordinal) > (self._answered_index, self._answered_ordinal)
         )
 
     def _answered(self, reply: frames.Reply) -> None:
-        self._answered_at = max(self._answered_at, (reply.index, reply.ordinal))
-        self._early.add(reply.request)
+        self._answered_index, self._answered_ordinal = max(
+            (self._answered_index, self._answered_ordinal), (reply.index, reply.ordinal)
+        )
+        if reply.request > self.answered:
+            self._early.add(reply.request)
         while self.answered + 1 in self._early:
             self.answered += 1
             self._early.discard(self.answered)
@@ -403,10 +380,10 @@ class Session:
         if self._entered:
             return
         if reply.status != Status.OK:
-            self.expire(failure(reply.status, reply.body, reply.index, reply.ordinal))
+            self.expire(failure_of(reply))
             return
         self.last_request = self.answered = reply.last_request
-        self._answered_at = (reply.index, reply.ordinal)
+        self._answered_index, self._answered_ordinal = reply.index, reply.ordinal
         self._entered = True
         if self.resumption is None:
             self._open()
@@ -447,8 +424,7 @@ class Session:
         assert self.resumption is not None
         for number in numbers:
             body, version = self.resumption.content(number, self.window)
-            request = Request(number, NO_MESSAGE, b"", body, self._recalled, version, raw=True)
-            self._commands[number] = request
+            self._commands[number] = _own(number, self._recalled, body, version)
             self._unsent.append(number)
 
     def _recalled(
@@ -467,23 +443,27 @@ class Session:
         self._unsent_queries.clear()
         for request in waiting:
             request.settle(None, error)
+        self.admit()
         self.subscriptions.end(error)
 
     def _check_alive(self) -> None:
         if self.dead is not None:
             raise self.dead
 
-    def _check_size(self, key: bytes, body: bytes) -> None:
-        """Refuse a request for which the gateway would hang up, now and each time it is sent
-        again."""
-        key_bytes_max = min(KEY_BYTES_MAX, self.frame_bytes_max // 4)
-        if len(key) > key_bytes_max:
-            raise BadRequest(f"the key has {len(key)} bytes, and {key_bytes_max} are allowed")
-        length = COMMAND.size + len(key) + len(body) + len(self.caller)
+    def _unsendable(self, request: Request) -> Exception | None:
+        """Why the request can never be sent. The gateway would hang up on one that is too large,
+        now and each time it is sent again."""
+        if self.dead is not None:
+            return self.dead
+        key_bytes, allowed = len(request.key), self._key_bytes_max
+        if key_bytes > allowed:
+            return BadRequest(f"the key has {key_bytes} bytes, and {allowed} are allowed")
+        length = COMMAND.size + key_bytes + len(request.body) + len(self.caller)
         if length > self.frame_bytes_max:
-            raise BadRequest(
+            return BadRequest(
                 f"the request has {length} bytes, and {self.frame_bytes_max} are allowed"
             )
+        return None
 
     # What comes back
 
@@ -506,7 +486,7 @@ class Session:
             return
         self._fail_refused()
         if not self.held:
-            self._unsent = deque(sorted([*self._unsent, *self._returned]))
+            self._unsent[:] = sorted([*self._unsent, *self._returned])
             self._returned.clear()
 
     def _fail_refused(self) -> None:
@@ -520,10 +500,10 @@ class Session:
         while (last := self._commands.get(self.last_request)) is not None:
             if not last.filler or last.exposed or last.in_flight:
                 break
-            del self._commands[self.last_request]
-            self._returned.discard(self.last_request)
-            self.last_request -= 1
-        self._unsent = deque(number for number in self._unsent if number in self._commands)
+            self.last_request -= 1  # First, so that an interrupt leaves no gap.
+            del self._commands[last.number]
+            self._returned.discard(last.number)
+        self._unsent[:] = [number for number in self._unsent if number in self._commands]
 
     def _take_refused(self, frame: frames.Refused) -> None:
         kind = frame.refused_type
@@ -568,8 +548,17 @@ def why(refusal: frames.Refused) -> str:
     return refusal.hint if refusal.hint and refusal.reason != NOT_LEADER else sentence
 
 
+def _own(number: int, settle: Settle, body: bytes = b"", version: int = 0) -> Request:
+    """A request of the session itself, which no actor takes."""
+    request = Request(NO_MESSAGE, b"", body, settle, version)
+    request.number, request.raw = number, True
+    return request
+
+
 def _filler(number: int, *, exposed: bool = False) -> Request:
-    return Request(number, NO_MESSAGE, b"", b"", _ignore, raw=True, filler=True, exposed=exposed)
+    request = _own(number, _ignore)
+    request.filler, request.exposed = True, exposed
+    return request
 
 
 def _ignore(reply: frames.Reply | frames.Answer | None, error: Exception | None) -> None:
@@ -580,5 +569,4 @@ def _settle(request: Request, reply: frames.Reply | frames.Answer) -> None:
     if request.raw or reply.status == Status.OK:
         request.settle(reply, None)
     else:
-        ordinal = reply.ordinal if isinstance(reply, frames.Reply) else END_OF_INDEX
-        request.settle(None, failure(reply.status, reply.body, reply.index, ordinal))
+        request.settle(None, failure_of(reply))

@@ -44,12 +44,23 @@ class Subscription:
 
     def wants(self, event: frames.EventFrame) -> bool:
         """Whether the filter takes it and it is not queued already."""
-        return (
-            (not self.actor_type or self.actor_type == event.actor_type)
-            and (not self.key or self.key == event.key)
-            and (self.all_private or may_receive(event.audience, self.caller))
-            and event.position > (self.position or BEFORE_ALL)
-        )
+        return bool(self.select([event]))
+
+    def select(self, events: list[frames.EventFrame]) -> list[frames.EventFrame]:
+        """Those of the events that the filter takes and that are not queued already."""
+        if actor_type := self.actor_type:
+            events = [event for event in events if event.actor_type == actor_type]
+        if key := self.key:
+            events = [event for event in events if event.key == key]
+        last, caller, all_private = self.position or BEFORE_ALL, self.caller, self.all_private
+        selected: list[frames.EventFrame] = []
+        for event in events:
+            if event.audience and not (all_private or may_receive(event.audience, caller)):
+                continue
+            if event.position > last:
+                last = event.position
+                selected.append(event)
+        return selected
 
 
 @define(eq=False)
@@ -110,6 +121,13 @@ class Subscriptions:
             self._ask(subscription)
         return None
 
+    def next_events(self, subscription: Subscription) -> "deque[frames.EventFrame]":
+        """Take all queued events. If there are none, raises what ended the stream."""
+        if not subscription.events:
+            self.next_event(subscription)
+        events, subscription.events = subscription.events, deque()
+        return events
+
     # The connection
 
     def start(self) -> None:
@@ -156,18 +174,18 @@ class Subscriptions:
         if frame.partial and not frame.count:
             self._is_behind(subscription)
 
-    def take_event(self, event: frames.EventFrame) -> None:
-        """A retained event for one, or a live one for all."""
-        if self._retained_left:
-            self._retained_left -= 1
+    def take_events(self, events: list[frames.EventFrame]) -> None:
+        """Retained events are for one subscription, live ones for all."""
+        if count := min(self._retained_left, len(events)):
+            self._retained_left -= count
             if self._retaining is not None:
-                self._queue(self._retaining, event)
+                self._queue(self._retaining, events[:count])
             if self._retaining is not None and self._retaining_part and not self._retained_left:
                 self._is_behind(self._retaining)
-            return
+            events = events[count:]
         for subscription in list(self._by_number.values()):
-            if subscription.live and subscription.wants(event):
-                self._queue(subscription, event)
+            if subscription.live and (selected := subscription.select(events)):
+                self._queue(subscription, selected)
 
     def take_lost(self, frame: frames.Lost) -> None:
         """What was asked for is not kept any more."""
@@ -205,15 +223,17 @@ class Subscriptions:
         subscription.behind = True
         subscription.wake()
 
-    def _queue(self, subscription: Subscription, event: frames.EventFrame) -> None:
-        if len(subscription.events) >= EVENTS_QUEUED_MAX:
-            # The reader is slower than the stream: stop it, and ask again behind what is queued.
-            if subscription.live or self._retaining is subscription:
-                self.unsubscribe(subscription)
-                subscription.live = False
-                subscription.behind = True
+    def _queue(self, subscription: Subscription, events: list[frames.EventFrame]) -> None:
+        room = EVENTS_QUEUED_MAX - len(subscription.events)
+        if room > 0:
+            queued = subscription.events + deque(events[:room])
+            # In one step, so that an interrupt neither loses an event nor repeats one.
+            subscription.events, subscription.position = queued, queued[-1].position
+            subscription.wake()
+        if len(events) > room and (subscription.live or self._retaining is subscription):
+            # The reader is slower than the stream: stop it, and ask again after what is queued.
+            self.unsubscribe(subscription)
+            subscription.live = False
+            subscription.behind = True
+            if self._retaining is subscription:
                 self._retaining = None
-            return
-        subscription.position = event.position
-        subscription.events.append(event)
-        subscription.wake()

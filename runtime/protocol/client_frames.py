@@ -5,6 +5,7 @@ are complete. actors/protocol/slot_layout.py defines the layouts. runtime/client
 frame does to a session.
 """
 
+from collections.abc import Callable, Iterator
 from struct import Struct
 from typing import TypeAlias
 
@@ -185,6 +186,10 @@ Frame: TypeAlias = (
 )
 
 
+Take: TypeAlias = Callable[[bytearray, int], int]
+"""Consumes complete frames from an offset on, and returns the offset after them."""
+
+
 @define
 class Decoder:
     """Turns a stream of bytes into frames. It keeps the bytes of an incomplete frame."""
@@ -197,23 +202,26 @@ class Decoder:
 
         Raises ProtocolError.
         """
+        return list(self.remaining(data, lambda _, at: at))
+
+    def remaining(self, data: bytes | memoryview, take: Take) -> Iterator[Frame]:
+        """Like `receive`, but let `take` consume frames first, and yield only those that it leaves."""
         kept = self._kept
         kept += data
-        frames: list[Frame] = []
-        at, end = 0, len(kept)
+        at, end = take(kept, 0), len(kept)
         while end - at >= HEADER.size:
-            length, kind, tag = HEADER.unpack_from(kept, at)
+            length, kind, _ = HEADER.unpack_from(kept, at)
             if not HEADER.size <= length <= self.frame_bytes_max:
                 raise ProtocolError(f"a frame of {length} bytes")
             if end - at < length:
                 break
             try:
-                frames.append(_decode(kind, tag, bytes(kept[at : at + length])))
+                frame = decode(bytes(kept[at : at + length]))
             except (ValueError, ArithmeticError) as error:
                 raise ProtocolError(f"a frame of type {kind} that does not decode") from error
-            at += length
+            yield frame
+            at = take(kept, at + length)
         del kept[:at]
-        return frames
 
     @property
     def waiting(self) -> int:
@@ -221,8 +229,9 @@ class Decoder:
         return len(self._kept)
 
 
-def _decode(kind: int, tag: int, frame: bytes) -> Frame:
+def decode(frame: bytes) -> Frame:
     """Decode a complete frame. Raises ValueError if a gateway sends no such frame."""
+    _, kind, tag = HEADER.unpack_from(frame)
     fixed = FIXED_BYTES.get(kind)
     if fixed is None or len(frame) < fixed:
         raise ValueError

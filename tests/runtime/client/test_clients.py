@@ -380,10 +380,12 @@ def test_an_asyncio_client_works_on_after_an_exception_at_any_line(served: Runni
         async with Client(served.host, served.port, deadline_s=20) as client:
             interrupted = 0
             while True:
+                await asyncio.sleep(0)  # Leave the client's callback, which was entered untraced.
                 left = 1 + interrupted
                 sys.settrace(trace)
                 try:
                     await client.ask("bank", Deposit("alice", 1))
+                    await client.query("bank", BalanceOf("alice"))
                 except Alarm:
                     pass
                 finally:

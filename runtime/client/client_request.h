@@ -1,0 +1,67 @@
+/* What the C files of the clients share: request.c, session.c and subscriptions.c.
+ *
+ * They are compiled into leftfold.actors._native, because they use its message codec. None of them does I/O.
+ */
+#pragma once
+#include "message_codec.h"
+
+#include <structmember.h>
+
+#define FASTCALL(function) (PyCFunction)(void (*)(void))(function), METH_FASTCALL
+
+/* A command or a query, from the call until its outcome. request.py documents the fields. */
+struct request {
+    PyObject_HEAD
+    unsigned long long number;
+    unsigned short message_id, version;
+    char is_query, in_flight, raw, filler, exposed, settled, overdue, blocking;
+    double deadline_s;
+    PyObject *key, *body; /* bytes; never NULL */
+    PyObject *key_type, *why, *full, *settle;
+    PyObject *call, *readers, *recording;
+    PyObject *reply, *error;
+    PyObject *loop, *callback, *context; /* of the task that awaits it */
+};
+
+extern PyTypeObject *request_type;
+
+static inline void replace(PyObject **place, PyObject *value)
+{
+    PyObject *old = *place;
+    *place = Py_XNewRef(value);
+    Py_XDECREF(old);
+}
+
+static inline int has_arguments(Py_ssize_t count, Py_ssize_t expected)
+{
+    if (count != expected)
+        PyErr_Format(PyExc_TypeError, "expected %zd arguments, got %zd", expected, count);
+    return count == expected;
+}
+
+/* session.c: add all that these files define to the module. */
+int add_client(PyObject *module);
+
+/* request.c */
+
+/* NULL with TypeError if the object is not a Request. */
+struct request *as_request(PyObject *object);
+/* Decode a body with the reader for its message id (`Readers` in codec.py); a new reference. NULL without an exception
+ * leaves the body to Python. */
+PyObject *new_decoded(PyObject *readers, PyObject *message_id, unsigned long version, const uint8_t *body, size_t length);
+int add_request(PyObject *module);
+
+/* subscriptions.c */
+
+enum { EVENT_FIELDS = 8 }; /* of both EventFrame and Event */
+
+/* Where the instances of EventFrame keep their fields. */
+struct event_frame_class {
+    PyTypeObject *type;
+    size_t offsets[EVENT_FIELDS];
+};
+
+int find_event_frame_class(struct event_frame_class *class, PyObject *type);
+/* The EventFrame for a complete and valid frame. */
+PyObject *new_event_frame(const struct event_frame_class *class, const struct event *head, const uint8_t *frame);
+int add_subscriptions(PyObject *module);

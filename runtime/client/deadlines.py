@@ -1,0 +1,49 @@
+"""The deadlines of all calls of an asyncio client, on one timer.
+
+A call only stores its deadline in its request. The timer is set for the earliest one, and when it
+fires, it scans the requests that are still waiting. So a call that is answered costs no timer.
+"""
+
+import asyncio
+from collections.abc import Callable
+from math import inf
+
+from attrs import define, field
+
+from .request import Request
+
+SCAN_GAP_S = 2e-6
+"""The minimum time between two scans, for each waiting request; it bounds their share of the CPU."""
+
+SPARE_S = 0.05
+
+
+@define(eq=False)
+class Deadlines:
+    """`waiting` returns the requests without an outcome."""
+
+    waiting: Callable[[], list[Request]]
+    due_s: float = field(default=inf, init=False)
+    """When the timer fires. A request with an earlier deadline needs `set`."""
+    _timers: list[asyncio.TimerHandle] = field(factory=list[asyncio.TimerHandle], init=False)
+
+    def set(self, due_s: float) -> None:
+        """Let the timer fire at this time of the running loop; `inf` stops it."""
+        loop, replaced = asyncio.get_running_loop(), self._timers
+        # The spare fires only if the exception of a signal handler ends the scan.
+        times_s = (due_s, due_s + SPARE_S) if due_s < inf else ()
+        self._timers = [loop.call_at(time_s, self._scan) for time_s in times_s]
+        self.due_s = due_s
+        for timer in replaced:
+            timer.cancel()
+
+    def _scan(self) -> None:
+        # A loop may run a timer early by the resolution of its clock.
+        now_s, next_s = max(asyncio.get_running_loop().time(), self.due_s), inf
+        requests = self.waiting()
+        for request in requests:
+            if request.deadline_s <= now_s:
+                request.time_out()
+            elif request.deadline_s < next_s:
+                next_s = request.deadline_s
+        self.set(max(next_s, now_s + SCAN_GAP_S * len(requests)))

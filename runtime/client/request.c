@@ -1,0 +1,412 @@
+/* `Request`: one command or query of a client. It is encoded here, holds its outcome, and can be awaited.
+ *
+ * Only the common case is handled here. codec.py describes it for each message class (a `Route`), and gets every
+ * message and reply that is unusual in any way, so this file never has to say what is wrong with one.
+ *
+ * A Request follows asyncio's protocol for future-like objects. With an asyncio.Future, each reply would schedule a
+ * callback of its own, which costs more than all the rest of a call; `wake` resumes a whole batch of tasks from one.
+ */
+#include "client_request.h"
+
+#include <math.h>
+
+enum { KEY_CLASS, MESSAGE_ID, VERSION, KEY_TYPE, CODEC, ENCODE, READERS, CALL, ROUTE_FIELDS };
+
+PyTypeObject *request_type;
+static PyObject *empty_string, *run_name, *outcome_name, *call_soon_name, *context_keyword;
+
+struct request *as_request(PyObject *object)
+{
+    if (Py_IS_TYPE(object, request_type))
+        return (struct request *)object;
+    PyErr_SetString(PyExc_TypeError, "expected a Request");
+    return NULL;
+}
+
+static struct request *new_request(PyObject *key, PyObject *body, PyObject *key_type)
+{
+    struct request *request = new_instance(request_type);
+    if (!request)
+        return NULL;
+    request->key = Py_NewRef(key);
+    request->body = Py_NewRef(body);
+    request->key_type = Py_NewRef(key_type);
+    request->why = Py_NewRef(empty_string);
+    request->full = Py_NewRef(empty_string);
+    request->deadline_s = INFINITY;
+    return request;
+}
+
+static int fits_16_bits(long number)
+{
+    if (number >= 0 && number <= UINT16_MAX)
+        return 1;
+    if (!PyErr_Occurred())
+        PyErr_SetString(PyExc_ValueError, "message ids and versions have 16 bits");
+    return 0;
+}
+
+static PyObject *request_new(PyTypeObject *Py_UNUSED(type), PyObject *arguments, PyObject *named)
+{
+    static char *names[] = {"message_id", "key", "body", "settle", "version", "key_type", "is_query", NULL};
+    long message_id, version = 0;
+    int is_query = 0;
+    PyObject *key, *body, *settle = Py_None, *key_type = empty_string;
+    if (!PyArg_ParseTupleAndKeywords(arguments, named, "lSS|OlUp", names, &message_id, &key, &body, &settle, &version,
+                                     &key_type, &is_query) ||
+        !fits_16_bits(message_id) || !fits_16_bits(version))
+        return NULL;
+    struct request *request = new_request(key, body, key_type);
+    if (request) {
+        request->message_id = (unsigned short)message_id;
+        request->version = (unsigned short)version;
+        request->is_query = (char)is_query;
+        request->settle = settle == Py_None ? NULL : Py_NewRef(settle);
+    }
+    return (PyObject *)request;
+}
+
+static int request_traverse(struct request *self, visitproc visit, void *arg)
+{
+    PyObject *held[] = {self->key_type,  self->why,   self->full,  self->settle, self->call,     self->readers,
+                        self->recording, self->reply, self->error, self->loop,   self->callback, self->context};
+    for (size_t at = 0; at < sizeof held / sizeof *held; at++)
+        Py_VISIT(held[at]);
+    Py_VISIT(Py_TYPE((PyObject *)self));
+    return 0;
+}
+
+static int request_clear(struct request *self)
+{
+    PyObject **held[] = {&self->key_type,  &self->why,   &self->full,  &self->settle, &self->call,     &self->readers,
+                         &self->recording, &self->reply, &self->error, &self->loop,   &self->callback, &self->context};
+    for (size_t at = 0; at < sizeof held / sizeof *held; at++)
+        replace(held[at], NULL);
+    return 0;
+}
+
+static void request_dealloc(struct request *self)
+{
+    PyObject_GC_UnTrack(self);
+    request_clear(self);
+    Py_DECREF(self->key);
+    Py_DECREF(self->body);
+    end_instance((PyObject *)self);
+}
+
+/* Encoding */
+
+/* NULL, with or without an exception, if the key is unusual. */
+static PyObject *new_key_bytes(PyObject *key)
+{
+    if (PyUnicode_CheckExact(key))
+        return PyUnicode_AsUTF8String(key);
+    if (PyBytes_CheckExact(key))
+        return Py_NewRef(key);
+    int overflow = 1;
+    int64_t number = PyLong_CheckExact(key) ? PyLong_AsLongLongAndOverflow(key, &overflow) : 0;
+    return overflow ? NULL : bytes_from((const uint8_t *)&number, sizeof number);
+}
+
+static PyObject *new_body(PyObject *route, PyObject *message)
+{
+    PyObject *codec = PyTuple_GetItem(route, CODEC);
+    if (Py_IS_TYPE(codec, message_codec_type) && Py_IS_TYPE(message, ((struct message_codec *)codec)->type)) {
+        uint8_t body[CODEC_TEXT_BYTES];
+        size_t length = codec_encode((struct message_codec *)codec, message, body);
+        if (length)
+            return bytes_from(body, length);
+    }
+    return PyObject_Vectorcall(PyTuple_GetItem(route, ENCODE), &message, 1, NULL);
+}
+
+static PyObject *new_routed(PyObject *route, PyObject *key, PyObject *message, int is_query)
+{
+    long message_id = PyLong_AsLong(PyTuple_GetItem(route, MESSAGE_ID));
+    if (!fits_16_bits(message_id))
+        return NULL;
+    long version = PyLong_AsLong(PyTuple_GetItem(route, VERSION));
+    if (!fits_16_bits(version))
+        return NULL;
+    PyObject *new_key = new_key_bytes(key);
+    if (!new_key)
+        return PyErr_Occurred() ? NULL : Py_NewRef(Py_None);
+    PyObject *body = new_body(route, message);
+    struct request *request = NULL;
+    if (body && PyBytes_Size(body) >= 0)
+        request = new_request(new_key, body, PyTuple_GetItem(route, KEY_TYPE));
+    if (request) {
+        request->message_id = (unsigned short)message_id;
+        request->version = (unsigned short)version;
+        request->is_query = (char)is_query;
+        request->readers = Py_NewRef(PyTuple_GetItem(route, READERS));
+        request->call = Py_NewRef(PyTuple_GetItem(route, CALL));
+    }
+    Py_DECREF(new_key);
+    Py_XDECREF(body);
+    return (PyObject *)request;
+}
+
+static PyObject *encode_request(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_ssize_t count)
+{
+    if (!has_arguments(count, 4))
+        return NULL;
+    PyObject *key = arguments[1], *message = arguments[2];
+    PyObject *route = PyDict_GetItemWithError(arguments[0], (PyObject *)Py_TYPE(message));
+    if (!route)
+        return PyErr_Occurred() ? NULL : Py_NewRef(Py_None);
+    if (PyTuple_Size(route) != ROUTE_FIELDS)
+        return PyErr_Format(PyExc_TypeError, "expected a Route");
+    if (PyTuple_GetItem(route, KEY_CLASS) != (PyObject *)Py_TYPE(key))
+        Py_RETURN_NONE;
+    Py_INCREF(route); /* Another thread may replace it while the body is encoded. */
+    PyObject *request = new_routed(route, key, message, arguments[3] == Py_True);
+    Py_DECREF(route);
+    return request;
+}
+
+/* Decoding */
+
+PyObject *new_decoded(PyObject *readers, PyObject *message_id, unsigned long version, const uint8_t *body, size_t length)
+{
+    PyObject *entry = PyDict_GetItemWithError(readers, message_id);
+    if (!entry && !PyErr_Occurred())
+        entry = PyDict_GetItemWithError(readers, Py_None);
+    if (!entry || entry == Py_None)
+        return Py_XNewRef(entry);
+    PyObject *reader = PyTuple_GetItem(entry, 1);
+    if (!reader || PyLong_AsLong(PyTuple_GetItem(entry, 0)) != (long)version)
+        return NULL;
+    if (Py_IS_TYPE(reader, message_codec_type))
+        return codec_decode((struct message_codec *)reader, body, length);
+    PyObject *new_bytes = bytes_from(body, length);
+    PyObject *decoded = new_bytes ? PyObject_Vectorcall(reader, &new_bytes, 1, NULL) : NULL;
+    Py_XDECREF(new_bytes);
+    if (decoded == Py_NotImplemented)
+        Py_CLEAR(decoded);
+    return decoded;
+}
+
+static PyObject *new_reply(const struct request *self)
+{
+    if (!self->readers || !PyBytes_CheckExact(self->reply) || PyBytes_Size(self->reply) < REPLY_BYTES)
+        return NULL;
+    const uint8_t *frame = (const uint8_t *)PyBytes_AsString(self->reply);
+    struct reply head;
+    memcpy(&head, frame, sizeof head);
+    PyObject *message_id = head.status == STATUS_OK ? PyLong_FromLong(head.tag) : NULL;
+    if (!message_id)
+        return NULL;
+    size_t length = (size_t)PyBytes_Size(self->reply) - REPLY_BYTES;
+    PyObject *reply = new_decoded(self->readers, message_id, head.version, frame + REPLY_BYTES, length);
+    Py_DECREF(message_id);
+    return reply;
+}
+
+static PyObject *request_outcome(struct request *self, PyObject *Py_UNUSED(unused))
+{
+    if (self->error) {
+        PyErr_SetObject((PyObject *)Py_TYPE(self->error), self->error);
+        return NULL;
+    }
+    if (!self->reply || !self->call)
+        return PyErr_Format(PyExc_AssertionError, "the request has no outcome");
+    PyObject *reply = new_reply(self);
+    return reply || PyErr_Occurred() ? reply : PyObject_CallMethodObjArgs(self->call, outcome_name, self->reply, NULL);
+}
+
+/* Awaiting */
+
+/* Resume the task that awaits the request, in the event loop's next iteration. */
+static int wake_soon(struct request *self)
+{
+    if (!self->callback || !self->loop)
+        return 1;
+    PyObject *callback = self->callback, *context = self->context;
+    self->callback = self->context = NULL;
+    PyObject *call_soon = PyObject_GetAttr(self->loop, call_soon_name), *handle = NULL;
+    if (call_soon)
+        handle = PyObject_Vectorcall(call_soon, (PyObject *[]){callback, (PyObject *)self, context}, 2, context_keyword);
+    Py_XDECREF(handle);
+    Py_XDECREF(call_soon);
+    Py_DECREF(callback);
+    Py_DECREF(context);
+    return handle != NULL;
+}
+
+static int wake_now(struct request *self)
+{
+    PyObject *callback = self->callback, *context = self->context;
+    self->callback = self->context = NULL;
+    PyObject *result = PyObject_CallMethodObjArgs(context, run_name, callback, self, NULL);
+    Py_XDECREF(result);
+    Py_DECREF(callback);
+    Py_DECREF(context);
+    return result != NULL;
+}
+
+static PyObject *wake(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_ssize_t count)
+{
+    if (!has_arguments(count, 2))
+        return NULL;
+    PyObject *requests = arguments[0];
+    Py_ssize_t limit = PyLong_AsSsize_t(arguments[1]), woken = 0;
+    for (Py_ssize_t at = 0; at < limit && at < PyList_Size(requests) && !PyErr_Occurred(); at++) {
+        struct request *request = as_request(PyList_GetItem(requests, at));
+        if (request && request->callback) {
+            Py_INCREF((PyObject *)request);
+            wake_now(request);
+            Py_DECREF(request);
+        }
+    }
+    if (PyErr_Occurred())
+        return NULL; /* A task raised KeyboardInterrupt or SystemExit. The next call skips those that were woken. */
+    for (; woken < limit && woken < PyList_Size(requests); woken++) {
+        struct request *request = as_request(PyList_GetItem(requests, woken));
+        if (!request || request->callback)
+            break;
+    }
+    return PyErr_Occurred() || PyList_SetSlice(requests, 0, woken, NULL) < 0 ? NULL : Py_NewRef(Py_None);
+}
+
+/* The first outcome is final. */
+static PyObject *request_call(struct request *self, PyObject *arguments, PyObject *Py_UNUSED(named))
+{
+    PyObject *reply, *error;
+    if (!PyArg_ParseTuple(arguments, "OO", &reply, &error))
+        return NULL;
+    if (error != Py_None && !PyExceptionInstance_Check(error))
+        return PyErr_Format(PyExc_TypeError, "expected an exception");
+    if (!self->settled) {
+        self->settled = 1;
+        self->reply = reply == Py_None ? NULL : Py_NewRef(reply);
+        self->error = error == Py_None ? NULL : Py_NewRef(error);
+    }
+    return wake_soon(self) ? Py_NewRef(Py_None) : NULL;
+}
+
+static PyObject *request_next(struct request *self)
+{
+    if (self->settled || self->overdue)
+        return NULL;
+    self->blocking = 1;
+    return Py_NewRef((PyObject *)self);
+}
+
+static PyObject *add_done_callback(struct request *self, PyObject *const *arguments, Py_ssize_t count, PyObject *names)
+{
+    if (!has_arguments(count + (names ? PyTuple_Size(names) : 0), 2))
+        return NULL;
+    if (self->callback)
+        return PyErr_Format(PyExc_RuntimeError, "another task already awaits this request");
+    self->callback = Py_NewRef(arguments[0]);
+    self->context = Py_NewRef(arguments[1]);
+    return (self->settled || self->overdue) && !wake_soon(self) ? NULL : Py_NewRef(Py_None);
+}
+
+/* A request cannot be cancelled. When told so, a task raises CancelledError itself as soon as it is woken. */
+static PyObject *request_cancel(struct request *self, PyObject *Py_UNUSED(arguments), PyObject *Py_UNUSED(named))
+{
+    return wake_soon(self) ? Py_NewRef(Py_False) : NULL;
+}
+
+static PyObject *request_time_out(struct request *self, PyObject *Py_UNUSED(unused))
+{
+    self->overdue = 1;
+    self->deadline_s = INFINITY;
+    return wake_soon(self) ? Py_NewRef(Py_None) : NULL;
+}
+
+static PyObject *request_result(PyObject *Py_UNUSED(self), PyObject *Py_UNUSED(unused))
+{
+    Py_RETURN_NONE;
+}
+
+static PyObject *request_done(struct request *self, PyObject *Py_UNUSED(unused))
+{
+    return PyBool_FromLong(self->settled || self->overdue);
+}
+
+static PyObject *request_cancelled(PyObject *Py_UNUSED(self), PyObject *Py_UNUSED(unused))
+{
+    Py_RETURN_FALSE;
+}
+
+static PyObject *request_get_loop(struct request *self, PyObject *Py_UNUSED(unused))
+{
+    return Py_NewRef(self->loop ? self->loop : Py_None);
+}
+
+static PyObject *request_settle(struct request *self, void *Py_UNUSED(closure))
+{
+    return Py_NewRef(self->settle ? self->settle : (PyObject *)self);
+}
+
+#define MEMBER(name, type, flags) {#name, type, offsetof(struct request, name), flags, NULL}
+
+static PyMemberDef members[] = {
+    MEMBER(number, T_ULONGLONG, 0),
+    MEMBER(message_id, T_USHORT, 0),
+    MEMBER(version, T_USHORT, 0),
+    MEMBER(key, T_OBJECT_EX, READONLY),
+    MEMBER(body, T_OBJECT_EX, READONLY),
+    MEMBER(key_type, T_OBJECT_EX, 0),
+    MEMBER(is_query, T_BOOL, READONLY),
+    MEMBER(in_flight, T_BOOL, 0),
+    MEMBER(raw, T_BOOL, 0),
+    MEMBER(filler, T_BOOL, 0),
+    MEMBER(exposed, T_BOOL, 0),
+    MEMBER(why, T_OBJECT_EX, 0),
+    MEMBER(full, T_OBJECT_EX, 0),
+    MEMBER(call, T_OBJECT, 0),
+    MEMBER(recording, T_OBJECT, 0),
+    MEMBER(settled, T_BOOL, READONLY),
+    MEMBER(reply, T_OBJECT, READONLY),
+    MEMBER(loop, T_OBJECT, 0),
+    MEMBER(deadline_s, T_DOUBLE, 0),
+    MEMBER(overdue, T_BOOL, 0),
+    {"_asyncio_future_blocking", T_BOOL, offsetof(struct request, blocking), 0, NULL},
+    {0},
+};
+
+static PyMethodDef methods[] = {
+    {"outcome", (PyCFunction)request_outcome, METH_NOARGS, "Return the reply, or raise the error."},
+    {"time_out", (PyCFunction)request_time_out, METH_NOARGS, "End the wait of the task that awaits the request."},
+    {"add_done_callback", FASTCALL(add_done_callback) | METH_KEYWORDS, "For asyncio.Task."},
+    {"cancel", (PyCFunction)(void (*)(void))request_cancel, METH_VARARGS | METH_KEYWORDS, "For asyncio.Task."},
+    {"get_loop", (PyCFunction)request_get_loop, METH_NOARGS, "For asyncio.Task."},
+    {"result", request_result, METH_NOARGS, "For asyncio.Task."},
+    {"done", (PyCFunction)request_done, METH_NOARGS, "For libraries that inspect what a task awaits."},
+    {"cancelled", request_cancelled, METH_NOARGS, "For libraries that inspect what a task awaits."},
+    {0},
+};
+
+static PyGetSetDef properties[] = {{"settle", (getter)request_settle, NULL, NULL, NULL}, {0}};
+
+static PyType_Slot slots[] = {
+    {Py_tp_new, request_new},           {Py_tp_dealloc, request_dealloc},
+    {Py_tp_traverse, request_traverse}, {Py_tp_clear, request_clear},
+    {Py_tp_call, request_call},         {Py_am_await, PyObject_SelfIter},
+    {Py_tp_iter, PyObject_SelfIter},    {Py_tp_iternext, request_next},
+    {Py_tp_members, members},           {Py_tp_methods, methods},
+    {Py_tp_getset, properties},         {0, NULL},
+};
+
+static PyType_Spec spec = {"leftfold.actors._native.Request", sizeof(struct request), 0,
+                           Py_TPFLAGS_DEFAULT | Py_TPFLAGS_HAVE_GC | Py_TPFLAGS_IMMUTABLETYPE, slots};
+
+static PyMethodDef functions[] = {
+    {"encode_request", FASTCALL(encode_request), "(routes, key, message, is_query): a Request; None leaves it to Python."},
+    {"wake", FASTCALL(wake), "(requests, limit): remove up to `limit` requests from the list, and resume their tasks."},
+    {0},
+};
+
+int add_request(PyObject *module)
+{
+    return (empty_string = PyUnicode_InternFromString("")) && (run_name = PyUnicode_InternFromString("run")) &&
+           (outcome_name = PyUnicode_InternFromString("outcome")) &&
+           (call_soon_name = PyUnicode_InternFromString("call_soon")) &&
+           (context_keyword = Py_BuildValue("(N)", PyUnicode_InternFromString("context"))) &&
+           (request_type = (PyTypeObject *)PyType_FromSpec(&spec)) && PyModule_AddType(module, request_type) == 0 &&
+           PyModule_AddFunctions(module, functions) == 0;
+}

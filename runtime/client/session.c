@@ -1,0 +1,390 @@
+/* `SessionCore`, the base class of a client's Session: what it does for every request.
+ *
+ * It numbers requests, frames them, and takes the replies that arrive in order. session.py has the rules and every other
+ * case, and works on the same fields. Nothing here calls Python while the fields are inconsistent, so the exception of a
+ * signal handler cannot leave a step half done.
+ */
+#include "client_request.h"
+
+/* Commands and queries are numbered separately, and each have a window. */
+struct lane {
+    PyObject *backlog; /* list of the Requests that wait for room in the window */
+    PyObject *pending; /* dict of the Requests without an outcome, by number */
+    PyObject *unsent;  /* list of the numbers to send */
+    long long last;    /* the highest number in use */
+};
+
+struct core {
+    PyObject_HEAD
+    struct lane commands, queries;
+    PyObject *id, *caller, *dead;
+    PyObject *early, *returned; /* sets of numbers */
+    PyObject *woken;
+    long long window, frame_bytes_max, key_bytes_max, answered, replies, in_flight;
+    unsigned long long answered_index;
+    unsigned int answered_ordinal;
+    char opened, connected_now;
+};
+
+static PyObject *empty_string, *admit_name;
+
+static struct lane *lane_of(struct core *self, int is_query)
+{
+    return is_query ? &self->queries : &self->commands;
+}
+
+static PyObject *core_new(PyTypeObject *type, PyObject *Py_UNUSED(arguments), PyObject *Py_UNUSED(named))
+{
+    struct core *self = new_instance(type);
+    if (!self)
+        return NULL;
+    self->window = 1;
+    int ok = (self->early = PySet_New(NULL)) && (self->returned = PySet_New(NULL)) && (self->woken = PyList_New(0));
+    for (int is_query = 0; is_query < 2; is_query++) {
+        struct lane *lane = lane_of(self, is_query);
+        ok = ok && (lane->backlog = PyList_New(0)) && (lane->pending = PyDict_New()) && (lane->unsent = PyList_New(0));
+    }
+    if (!ok)
+        Py_CLEAR(self);
+    return (PyObject *)self;
+}
+
+#define HELD(self)                                                                                                     \
+    {(self)->commands.backlog, (self)->commands.pending, (self)->commands.unsent, (self)->queries.backlog,             \
+     (self)->queries.pending,  (self)->queries.unsent,   (self)->id,              (self)->caller,                      \
+     (self)->dead,             (self)->early,            (self)->returned,        (self)->woken}
+
+/* There is no tp_clear: every cycle runs through a container or an exception, which the collector clears. */
+static int core_traverse(struct core *self, visitproc visit, void *arg)
+{
+    PyObject *held[] = HELD(self);
+    for (size_t at = 0; at < sizeof held / sizeof *held; at++)
+        Py_VISIT(held[at]);
+    Py_VISIT(Py_TYPE((PyObject *)self));
+    return 0;
+}
+
+static void core_dealloc(struct core *self)
+{
+    PyObject_GC_UnTrack(self);
+    PyObject *held[] = HELD(self);
+    for (size_t at = 0; at < sizeof held / sizeof *held; at++)
+        Py_XDECREF(held[at]);
+    end_instance((PyObject *)self);
+}
+
+static int has_identity(const struct core *self)
+{
+    if (self->id && self->caller)
+        return id_of(self->id) && PyBytes_Size(self->caller) >= 0;
+    PyErr_SetString(PyExc_AttributeError, "the session needs an id and a caller");
+    return 0;
+}
+
+/* Numbering */
+
+enum admission { FAILED, ADMITTED, NO_ROOM, UNSENDABLE };
+
+static enum admission give_number(struct core *self, struct request *request)
+{
+    struct lane *lane = lane_of(self, request->is_query);
+    if (request->settled || request->number)
+        return ADMITTED; /* Its caller has withdrawn it, or an error interrupted `admit`. */
+    if (self->dead && self->dead != Py_None)
+        return UNSENDABLE;
+    long long used = request->is_query ? PyDict_Size(lane->pending) : lane->last - self->answered;
+    if (!self->opened || used >= self->window)
+        return NO_ROOM;
+    if (!has_identity(self))
+        return FAILED;
+    Py_ssize_t key_bytes = PyBytes_Size(request->key);
+    if (key_bytes > self->key_bytes_max ||
+        COMMAND_BYTES + key_bytes + PyBytes_Size(request->body) + PyBytes_Size(self->caller) > self->frame_bytes_max)
+        return UNSENDABLE;
+    PyObject *number = PyLong_FromLongLong(lane->last + 1);
+    int ok = number && PyList_Append(lane->unsent, number) == 0 &&
+             PyDict_SetItem(lane->pending, number, (PyObject *)request) == 0;
+    Py_XDECREF(number);
+    if (ok)
+        request->number = (unsigned long long)++lane->last;
+    return ok ? ADMITTED : FAILED;
+}
+
+static PyObject *core_submit(struct core *self, PyObject *argument)
+{
+    struct request *request = as_request(argument);
+    if (!request)
+        return NULL;
+    PyObject *backlog = lane_of(self, request->is_query)->backlog;
+    int is_dead = self->dead && self->dead != Py_None;
+    enum admission admission = PyList_Size(backlog) && !is_dead ? NO_ROOM : give_number(self, request);
+    if (admission == FAILED || (admission != ADMITTED && PyList_Append(backlog, argument) < 0))
+        return NULL;
+    return admission == UNSENDABLE ? PyObject_CallMethodObjArgs((PyObject *)self, admit_name, NULL) : Py_NewRef(Py_None);
+}
+
+static PyObject *core_admit(struct core *self, PyObject *Py_UNUSED(unused))
+{
+    for (int is_query = 0; is_query < 2; is_query++) {
+        PyObject *backlog = lane_of(self, is_query)->backlog;
+        enum admission admission = ADMITTED;
+        struct request *request = NULL;
+        Py_ssize_t at = 0;
+        while (at < PyList_Size(backlog) && admission == ADMITTED) {
+            request = as_request(PyList_GetItem(backlog, at));
+            admission = request ? give_number(self, request) : FAILED;
+            at += admission == ADMITTED;
+        }
+        if (admission == FAILED)
+            return NULL;
+        PyObject *unsendable = admission == UNSENDABLE ? Py_NewRef((PyObject *)request) : NULL;
+        if (at && PyList_SetSlice(backlog, 0, at, NULL) < 0)
+            Py_CLEAR(unsendable);
+        if (unsendable || PyErr_Occurred())
+            return unsendable;
+    }
+    Py_RETURN_NONE;
+}
+
+/* Framing */
+
+/* Whether the replica has to be asked about the type of the key first (key_checks.py); -1 after a failure. Once a request
+ * is cleared, that is final, since it may be in a log from then on. */
+static int needs_key_check(struct request *request, PyObject *accepted)
+{
+    if (!request->key_type || request->key_type == empty_string)
+        return 0;
+    PyObject *pair = Py_BuildValue("(HO)", request->message_id, request->key_type);
+    int is_accepted = pair ? PySet_Contains(accepted, pair) : -1;
+    Py_XDECREF(pair);
+    if (is_accepted > 0)
+        replace(&request->key_type, empty_string);
+    return is_accepted < 0 ? -1 : !is_accepted;
+}
+
+static size_t frame_length(const struct core *self, const struct request *request)
+{
+    Py_ssize_t caller_bytes = request->is_query ? PyBytes_Size(self->caller) : 0;
+    return (size_t)(COMMAND_BYTES + PyBytes_Size(request->key) + PyBytes_Size(request->body) + caller_bytes);
+}
+
+static uint8_t *put(uint8_t *at, PyObject *bytes)
+{
+    size_t length = (size_t)PyBytes_Size(bytes);
+    memcpy(at, PyBytes_AsString(bytes), length);
+    return at + length;
+}
+
+static uint8_t *put_frame(struct core *self, struct request *request, uint8_t *at)
+{
+    struct command head = {
+        .length = (uint32_t)frame_length(self, request),
+        .type = request->is_query ? TYPE_QUERY : TYPE_COMMAND,
+        .tag = request->message_id,
+        .request = request->number,
+        .key_length = (uint16_t)PyBytes_Size(request->key),
+        .version = request->version,
+    };
+    memcpy(head.session, PyBytes_AsString(self->id), SESSION_ID_BYTES);
+    if (request->is_query) {
+        uint32_t caller_bytes = (uint32_t)PyBytes_Size(self->caller);
+        head.unanswered = caller_bytes ? CALLER_FOLLOWS + caller_bytes : 0;
+    } else {
+        long long unanswered = (long long)request->number - self->answered;
+        head.unanswered = unanswered > 1 ? (uint32_t)unanswered : 1;
+        request->in_flight = 1;
+        self->in_flight++;
+        replace(&request->full, empty_string);
+    }
+    memcpy(at, &head, sizeof head);
+    at = put(put(at + sizeof head, request->key), request->body);
+    return request->is_query ? put(at, self->caller) : at;
+}
+
+/* NULL without an exception if the request was answered meanwhile, on an earlier connection. */
+static struct request *pending_request(const struct lane *lane, PyObject *number)
+{
+    PyObject *found = number ? PyDict_GetItemWithError(lane->pending, number) : NULL;
+    return found ? as_request(found) : NULL;
+}
+
+static PyObject *core_frame(struct core *self, PyObject *const *arguments, Py_ssize_t argument_count)
+{
+    if (!has_arguments(argument_count, 2))
+        return NULL;
+    struct lane *lane = lane_of(self, arguments[0] == Py_True);
+    Py_ssize_t count = 0;
+    for (; count < PyList_Size(lane->unsent); count++) {
+        struct request *request = pending_request(lane, PyList_GetItem(lane->unsent, count));
+        Py_XINCREF((PyObject *)request); /* The check allocates, so the garbage collector may run. */
+        int stops = request ? needs_key_check(request, arguments[1]) : PyErr_Occurred() != NULL;
+        Py_XDECREF((PyObject *)request);
+        if (stops)
+            break;
+    }
+    if (PyErr_Occurred() || !has_identity(self))
+        return NULL;
+    size_t length = 0;
+    for (Py_ssize_t at = 0; at < count; at++) {
+        struct request *request = pending_request(lane, PyList_GetItem(lane->unsent, at));
+        length += request ? frame_length(self, request) : 0;
+    }
+    PyObject *frames = PyErr_Occurred() ? NULL : PyBytes_FromStringAndSize(NULL, (Py_ssize_t)length);
+    if (!frames)
+        return NULL;
+    uint8_t *end = (uint8_t *)PyBytes_AsString(frames);
+    for (Py_ssize_t at = 0; at < count; at++) {
+        struct request *request = pending_request(lane, PyList_GetItem(lane->unsent, at));
+        end = request ? put_frame(self, request, end) : end;
+    }
+    if (PyList_SetSlice(lane->unsent, 0, count, NULL) < 0)
+        Py_CLEAR(frames);
+    return frames;
+}
+
+/* Receiving */
+
+/* Whether the reply is the final one of the oldest command, while no other command needs attention. */
+static int is_next_reply(const struct core *self, const struct reply *head)
+{
+    return head->request == (uint64_t)self->answered + 1 && head->status != STATUS_SESSION_EXPIRED &&
+           head->status != STATUS_WINDOW_EXCEEDED && head->status != STATUS_OUT_OF_ORDER && self->opened &&
+           !PySet_Size(self->early) && !PySet_Size(self->returned) &&
+           memcmp(head->session, PyBytes_AsString(self->id), SESSION_ID_BYTES) == 0;
+}
+
+static void count_answered(struct core *self, struct request *request, const struct reply *head)
+{
+    self->answered++;
+    self->in_flight -= request->in_flight;
+    request->in_flight = 0;
+    if (head->index > self->answered_index ||
+        (head->index == self->answered_index && head->ordinal > self->answered_ordinal)) {
+        self->answered_index = head->index;
+        self->answered_ordinal = head->ordinal;
+    }
+}
+
+/* Returns 0 after a failure, and without an exception if the frame is left to Python. */
+static int take_reply(struct core *self, const uint8_t *frame)
+{
+    struct reply head;
+    memcpy(&head, frame, sizeof head);
+    int is_query = head.type == TYPE_ANSWER;
+    if (!is_query && !is_next_reply(self, &head))
+        return 0;
+    struct lane *lane = lane_of(self, is_query);
+    PyObject *number = PyLong_FromUnsignedLongLong(head.request);
+    struct request *request = pending_request(lane, number);
+    PyObject *reply = request && !request->settle && !request->settled ? bytes_from(frame, head.length) : NULL;
+    int taken = reply && (!request->callback || PyList_Append(self->woken, (PyObject *)request) == 0);
+    if (taken) {
+        request->reply = Py_NewRef(reply);
+        request->settled = 1;
+        self->replies++;
+        if (!is_query)
+            count_answered(self, request, &head);
+        taken = PyDict_DelItem(lane->pending, number) == 0;
+    }
+    Py_XDECREF(reply);
+    Py_XDECREF(number);
+    return taken;
+}
+
+static int take_event(PyObject *events, struct event_frame_class *class, PyObject *type, const uint8_t *frame)
+{
+    struct event head;
+    memcpy(&head, frame, sizeof head);
+    if ((uint32_t)EVENT_BYTES + head.key_length + head.audience_length > head.length)
+        return 0;
+    if (!class->type && !find_event_frame_class(class, type))
+        return 0;
+    PyObject *event = new_event_frame(class, &head, frame);
+    int taken = event && PyList_Append(events, event) == 0;
+    Py_XDECREF(event);
+    return taken;
+}
+
+static PyObject *core_take(struct core *self, PyObject *const *arguments, Py_ssize_t count)
+{
+    Py_buffer data;
+    if (!has_arguments(count, 4) || !has_identity(self))
+        return NULL;
+    size_t at = PyLong_AsSize_t(arguments[1]);
+    if (PyErr_Occurred() || PyObject_GetBuffer(arguments[0], &data, PyBUF_SIMPLE) < 0)
+        return NULL;
+    struct event_frame_class class = {0};
+    size_t end = (size_t)data.len;
+    while (self->connected_now && at <= end && end - at >= EVENT_BYTES) {
+        const uint8_t *frame = (const uint8_t *)data.buf + at;
+        struct { uint32_t length; uint16_t type, tag; } head;
+        memcpy(&head, frame, sizeof head);
+        int is_reply = (head.type == TYPE_REPLY || head.type == TYPE_ANSWER) && head.length >= REPLY_BYTES;
+        if (head.length > end - at || !(is_reply || head.type == TYPE_EVENT))
+            break;
+        if (!(is_reply ? take_reply(self, frame) : take_event(arguments[2], &class, arguments[3], frame)))
+            break;
+        at += head.length;
+    }
+    PyBuffer_Release(&data);
+    return PyErr_Occurred() ? NULL : PyLong_FromSize_t(at);
+}
+
+#define MEMBER(name, field, type, flags) {name, type, offsetof(struct core, field), flags, NULL}
+
+static PyMemberDef members[] = {
+    MEMBER("id", id, T_OBJECT_EX, 0),
+    MEMBER("caller", caller, T_OBJECT_EX, 0),
+    MEMBER("dead", dead, T_OBJECT_EX, 0),
+    MEMBER("window", window, T_LONGLONG, 0),
+    MEMBER("frame_bytes_max", frame_bytes_max, T_LONGLONG, 0),
+    MEMBER("opened", opened, T_BOOL, 0),
+    MEMBER("connected_now", connected_now, T_BOOL, 0),
+    MEMBER("last_request", commands.last, T_LONGLONG, 0),
+    MEMBER("answered", answered, T_LONGLONG, 0),
+    MEMBER("replies", replies, T_LONGLONG, 0),
+    MEMBER("woken", woken, T_OBJECT_EX, READONLY),
+    MEMBER("_key_bytes_max", key_bytes_max, T_LONGLONG, 0),
+    MEMBER("_answered_index", answered_index, T_ULONGLONG, 0),
+    MEMBER("_answered_ordinal", answered_ordinal, T_UINT, 0),
+    MEMBER("_in_flight", in_flight, T_LONGLONG, 0),
+    MEMBER("_early", early, T_OBJECT_EX, READONLY),
+    MEMBER("_returned", returned, T_OBJECT_EX, READONLY),
+    MEMBER("_backlog", commands.backlog, T_OBJECT_EX, READONLY),
+    MEMBER("_commands", commands.pending, T_OBJECT_EX, READONLY),
+    MEMBER("_unsent", commands.unsent, T_OBJECT_EX, READONLY),
+    MEMBER("_query_backlog", queries.backlog, T_OBJECT_EX, READONLY),
+    MEMBER("_queries", queries.pending, T_OBJECT_EX, READONLY),
+    MEMBER("_unsent_queries", queries.unsent, T_OBJECT_EX, READONLY),
+    MEMBER("_last_query", queries.last, T_LONGLONG, 0),
+    {0},
+};
+
+static PyMethodDef methods[] = {
+    {"submit", (PyCFunction)core_submit, METH_O, "(request): number it, or add it to the backlog."},
+    {"_admit", (PyCFunction)core_admit, METH_NOARGS,
+     "Number the backlog as far as there is room. Stops at a request that can never be sent, and returns it."},
+    {"_frame", FASTCALL(core_frame),
+     "(is_query, accepted key types): the frames of the unsent requests, up to one that needs a key check."},
+    {"_take", FASTCALL(core_take),
+     "(data, offset, events, EventFrame): take replies, and append events to the list. Returns the offset of the first "
+     "frame that is incomplete or left to Python."},
+    {0},
+};
+
+static PyType_Slot slots[] = {
+    {Py_tp_new, core_new}, {Py_tp_dealloc, core_dealloc}, {Py_tp_traverse, core_traverse},
+    {Py_tp_members, members}, {Py_tp_methods, methods},         {0, NULL},
+};
+
+static PyType_Spec spec = {"leftfold.actors._native.SessionCore", sizeof(struct core), 0,
+                           Py_TPFLAGS_DEFAULT | Py_TPFLAGS_HAVE_GC | Py_TPFLAGS_BASETYPE, slots};
+
+int add_client(PyObject *module)
+{
+    PyObject *type = PyType_FromSpec(&spec);
+    int added = type && PyModule_AddType(module, (PyTypeObject *)type) == 0;
+    Py_XDECREF(type);
+    return added && (empty_string = PyUnicode_InternFromString("")) && (admit_name = PyUnicode_InternFromString("admit")) &&
+           add_request(module) && add_subscriptions(module);
+}

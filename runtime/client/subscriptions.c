@@ -1,0 +1,158 @@
+/* Makes a client's event objects in batches: an EventFrame from the bytes of a frame, and an Event from an EventFrame.
+ *
+ * The results equal those of client_frames.py and of `EventFilter.event` in codec.py, which gets every event that is
+ * unusual in any way.
+ */
+#include "client_request.h"
+
+/* The fields that EventFrame and Event share, and the last one of each. */
+enum { MESSAGE_ID, POSITION, ACTOR_TYPE, TIME_NS, KEY, BODY, VERSION, SHARED_FIELDS };
+enum { AUDIENCE = SHARED_FIELDS, MESSAGE = SHARED_FIELDS };
+static const char *const names[SHARED_FIELDS] = {"message_id", "position", "actor_type", "time_ns",
+                                                 "key",        "body",     "version"};
+
+_Static_assert(SHARED_FIELDS + 1 == EVENT_FIELDS, "each class has one field of its own");
+
+static PyObject **field_of(PyObject *object, const size_t *offsets, int field)
+{
+    return (PyObject **)((char *)object + offsets[field]);
+}
+
+static int find_offsets(PyObject *type, size_t *offsets, const char *last)
+{
+    if (!PyType_Check(type)) {
+        PyErr_SetString(PyExc_TypeError, "expected a class");
+        return 0;
+    }
+    for (int field = 0; field < EVENT_FIELDS; field++)
+        if (!(offsets[field] = slot_offset((PyTypeObject *)type, field < SHARED_FIELDS ? names[field] : last)))
+            return 0;
+    return 1;
+}
+
+int find_event_frame_class(struct event_frame_class *class, PyObject *type)
+{
+    class->type = (PyTypeObject *)type;
+    return find_offsets(type, class->offsets, "audience");
+}
+
+/* An instance with these fields, whose references it takes over. A NULL among them is a failure. */
+static PyObject *new_filled(PyTypeObject *type, const size_t *offsets, PyObject **new_values)
+{
+    PyObject *object = PyErr_Occurred() ? NULL : new_instance(type);
+    for (int field = 0; field < EVENT_FIELDS; field++) {
+        if (object)
+            *field_of(object, offsets, field) = new_values[field];
+        else
+            Py_XDECREF(new_values[field]);
+    }
+    return object;
+}
+
+static PyObject *new_position(const struct event *head)
+{
+    uint64_t numbers[] = {head->index, head->ordinal, head->number};
+    PyObject *position = PyTuple_New(3);
+    for (int at = 0; position && at < 3; at++) {
+        PyObject *number = PyLong_FromUnsignedLongLong(numbers[at]);
+        if (!number || PyTuple_SetItem(position, at, number) < 0)
+            Py_CLEAR(position);
+    }
+    return position;
+}
+
+PyObject *new_event_frame(const struct event_frame_class *class, const struct event *head, const uint8_t *frame)
+{
+    size_t body_at = EVENT_BYTES + (size_t)head->key_length, audience_at = head->length - head->audience_length;
+    PyObject *values[] = {
+        [MESSAGE_ID] = PyLong_FromLong(head->tag),
+        [POSITION] = new_position(head),
+        [ACTOR_TYPE] = PyLong_FromLong(head->actor_type),
+        [TIME_NS] = PyLong_FromLongLong(head->time_ns),
+        [KEY] = bytes_from(frame + EVENT_BYTES, head->key_length),
+        [BODY] = bytes_from(frame + body_at, audience_at - body_at),
+        [VERSION] = PyLong_FromUnsignedLong(head->version),
+        [AUDIENCE] = bytes_from(frame + audience_at, head->audience_length),
+    };
+    return new_filled(class->type, class->offsets, values);
+}
+
+/* NULL without an exception if the bytes are not a key of this class. */
+static PyObject *new_key(PyObject *key_class, PyObject *key)
+{
+    Py_ssize_t length;
+    const uint8_t *bytes = bytes_of(key, &length);
+    int64_t number;
+    if (!bytes)
+        return NULL;
+    if (key_class == (PyObject *)&PyUnicode_Type) {
+        PyObject *string = PyUnicode_DecodeUTF8((const char *)bytes, length, NULL);
+        if (!string && PyErr_ExceptionMatches(PyExc_UnicodeDecodeError))
+            PyErr_Clear();
+        return string;
+    }
+    if (key_class != (PyObject *)&PyLong_Type)
+        return Py_NewRef(key);
+    if (length != sizeof number)
+        return NULL;
+    memcpy(&number, bytes, sizeof number);
+    return PyLong_FromLongLong(number);
+}
+
+struct event_reader {
+    struct event_frame_class frame;
+    PyTypeObject *type;
+    size_t offsets[EVENT_FIELDS];
+    PyObject *key_class, *readers;
+};
+
+/* NULL without an exception leaves the frame to Python. */
+static PyObject *new_event(const struct event_reader *reader, PyObject *frame)
+{
+    PyObject *values[EVENT_FIELDS] = {0};
+    int is_whole = Py_IS_TYPE(frame, reader->frame.type);
+    for (int field = 0; is_whole && field < SHARED_FIELDS; field++)
+        is_whole = (values[field] = Py_XNewRef(*field_of(frame, reader->frame.offsets, field))) != NULL;
+    Py_ssize_t length;
+    const uint8_t *body = is_whole ? bytes_of(values[BODY], &length) : NULL;
+    unsigned long version = body ? PyLong_AsUnsignedLong(values[VERSION]) : 0;
+    if (body && !PyErr_Occurred())
+        values[MESSAGE] = new_decoded(reader->readers, values[MESSAGE_ID], version, body, (size_t)length);
+    PyObject *key = values[MESSAGE] ? new_key(reader->key_class, values[KEY]) : NULL;
+    if (key) {
+        Py_DECREF(values[KEY]);
+        values[KEY] = key;
+        return new_filled(reader->type, reader->offsets, values);
+    }
+    for (int field = 0; field < EVENT_FIELDS; field++)
+        Py_XDECREF(values[field]);
+    return NULL;
+}
+
+static PyObject *read_events(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_ssize_t count)
+{
+    if (!has_arguments(count, 5))
+        return NULL;
+    struct event_reader reader = {.type = (PyTypeObject *)arguments[2], .key_class = arguments[3], .readers = arguments[4]};
+    if (!find_event_frame_class(&reader.frame, arguments[1]) || !find_offsets(arguments[2], reader.offsets, "message"))
+        return NULL;
+    PyObject *items = PySequence_List(arguments[0]);
+    for (Py_ssize_t at = 0; items && at < PyList_Size(items); at++) {
+        PyObject *event = new_event(&reader, PyList_GetItem(items, at));
+        if (event ? PyList_SetItem(items, at, event) < 0 : PyErr_Occurred() != NULL)
+            Py_CLEAR(items);
+    }
+    return items;
+}
+
+static PyMethodDef functions[] = {
+    {"read_events", FASTCALL(read_events),
+     "(frames, EventFrame, Event, class of the keys, readers): a list with an Event for each frame, or the frame itself "
+     "where it is left to Python."},
+    {0},
+};
+
+int add_subscriptions(PyObject *module)
+{
+    return PyModule_AddFunctions(module, functions) == 0;
+}
