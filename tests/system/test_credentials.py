@@ -11,8 +11,10 @@ import sys
 import time
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
+import uvloop
 from apps.counting import Add, Total
 from certificates import Authority
 from cluster import Cluster
@@ -21,6 +23,7 @@ from replica import APPS, DEADLINE_S, figure, replica, wait_until
 
 from leftfold.actors.ledger import BalanceOf, Deposit, app
 from leftfold.actors.limits import Limits
+from leftfold.runtime.client import cluster_client
 from leftfold.runtime.client.asyncio_client import Client
 from leftfold.runtime.client.blocking_client import BlockingClient
 from leftfold.runtime.client.credentials import Credentials
@@ -72,9 +75,12 @@ def test_the_blocking_client_uses_tls_and_its_token(
         assert client.query("alice", BalanceOf("alice")).cents == 500
 
 
+@pytest.mark.parametrize("run", [asyncio.run, uvloop.run])
 def test_the_asyncio_client_uses_tls_and_its_token(
-    secured: RunningGateway, authority: Authority
+    secured: RunningGateway, authority: Authority, run: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr(cluster_client, "RECEIVE_BYTES", 100)  # Less than a TLS record holds.
+
     async def work() -> int:
         async with Client(
             secured.host,
@@ -86,10 +92,12 @@ def test_the_asyncio_client_uses_tls_and_its_token(
         ) as client:
             asked = (client.ask("bob", Deposit("bob", 1)) for _ in range(200))
             await asyncio.gather(*asked)
+            replies = await client.ask_many([("bob", Deposit("ann", 1))] * 500)
+            assert [getattr(reply, "cents", reply) for reply in replies] == list(range(1, 501))
             balance = await client.query("bob", BalanceOf("bob"))
             return balance.cents
 
-    assert asyncio.run(work()) == 200
+    assert run(work()) == 200
 
 
 @pytest.mark.parametrize("blocking", [True, False])
