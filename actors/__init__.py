@@ -35,7 +35,7 @@ from .actor import actor, handler, on_result, on_returned, on_timer, query, stat
 from .app import App
 from .context import Context
 from .determinism.handler_code import unchecked
-from .effect import Cancelled, Effect, GaveUp, Retry, effect, runs
+from .effect import Cancelled, Effect, GaveUp, PermanentError, Retry, RetryAfter, effect, runs
 from .errors import ActorsError, DefinitionError, Rejected, TargetQuarantined
 from .message import Command, message
 from .post import Returned
@@ -54,8 +54,10 @@ __all__ = [
     "Effect",
     "Fields",
     "GaveUp",
+    "PermanentError",
     "Rejected",
     "Retry",
+    "RetryAfter",
     "Returned",
     "Table",
     "TargetQuarantined",

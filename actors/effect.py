@@ -52,10 +52,22 @@ class Cancelled(GaveUp):
     0, it never ran. Otherwise a failed attempt may have had an effect, as with any `GaveUp`."""
 
 
+class PermanentError(Exception):
+    """Raised by an effect's function when no attempt can succeed. The actor gets `GaveUp` at once."""
+
+
+class RetryAfter(Exception):
+    """Raised by an effect's function to fail the attempt, with a pause of at least so many seconds."""
+
+    def __init__(self, seconds: float, reason: str = "") -> None:
+        self.seconds = max(0.0, min(float(seconds), SECONDS_MAX))
+        super().__init__(f"{reason}{'; ' if reason else ''}retry after {self.seconds:g} s")
+
+
 @attrs.frozen(kw_only=True)
 class Retry:
-    """The pause after a failed attempt begins with `first_s`, and doubles up to `most_s`. With
-    `give_up_after_s=None` the attempts never end."""
+    """The pause after a failed attempt begins with `first_s`, and doubles up to `most_s`. Workers
+    shorten it by up to a quarter, at random. With `give_up_after_s=None` the attempts never end."""
 
     first_s: float = 1
     most_s: float = 300
@@ -113,14 +125,20 @@ def options_of(cls: type) -> EffectOptions:
     return vars(cls)["__effect__"]
 
 
-def runs(cls: type[Effect[Any]], /) -> Callable[[F], F]:
+def runs(cls: type[Effect[Any]], /, *, concurrency: int | None = None) -> Callable[[F], F]:
     """Mark the function, plain or async, by which `leftfold work` runs effects of this class:
-    `(effect, key) -> result`. If it raises, it is called again later, with the same key."""
+    `(effect, key) -> result`. If it raises, it is called again later, with the same key.
+
+    `concurrency`: the most effects of this class that one worker runs at a time.
+    """
+    if concurrency is not None and (type(concurrency) is not int or concurrency < 1):
+        raise DefinitionError(f"@runs(concurrency={concurrency!r}): give a positive integer")
     if not is_effect(cls):
         raise DefinitionError(f"@runs({cls!r}): name a class that was made with @effect")
 
     def decorate(function: Any) -> Any:
         function.__runs__ = (*effects_run_by(function), cls)
+        function.__concurrency__ = getattr(function, "__concurrency__", {}) | {cls: concurrency}
         return function
 
     return decorate
@@ -129,6 +147,11 @@ def runs(cls: type[Effect[Any]], /) -> Callable[[F], F]:
 def effects_run_by(function: object) -> tuple[type, ...]:
     """The classes that `@runs` has noted on a function."""
     return getattr(function, "__dict__", {}).get("__runs__", ())
+
+
+def concurrency_of(function: object, cls: type) -> int | None:
+    """The limit that `@runs` has noted on a function for this class, if any."""
+    return getattr(function, "__concurrency__", {}).get(cls)
 
 
 def _check_seconds(where: str, value: Any) -> None:

@@ -10,8 +10,9 @@ attempt that runs is never given up, since its result may be on the way. A resul
 actor is kept until the actor is back.
 """
 
+from collections.abc import Iterable, Iterator
 from itertools import chain, islice, zip_longest
-from typing import Any
+from typing import Any, TypeVar
 
 from attrs import define, evolve
 
@@ -29,10 +30,17 @@ from ..schema.routes import encode_body
 from ..snapshot.writer import named
 from .execution import Executor
 
+T = TypeVar("T")
+
 KEYS_MAX = 1_000
+GROUPS_MAX = 100
 ROWS_MAX = 64
 """So many fit into one answer."""
 LEASE_ENDED = "no worker reported a result before the lease ended"
+
+
+def _in_turns(groups: Iterable[Iterable[T]]) -> Iterator[T]:
+    return (item for item in chain.from_iterable(zip_longest(*groups)) if item is not None)
 
 
 @define(eq=False)
@@ -44,11 +52,23 @@ class Effects:
     executor: Executor
 
     def ready(self, request: requests.ReadyEffects) -> requests.Keys:
-        """The classes take turns, so that many effects of one do not delay the others."""
-        ready = self.state.timers.effects.ready
-        turns = zip_longest(*(ready.get(id, ()) for id in request.message_ids))
-        keys = filter(None, chain.from_iterable(turns))
-        return requests.Keys(list(islice(keys, min(request.most, KEYS_MAX))))
+        """The classes and their hosts take turns, so that many effects of one do not delay the
+        others."""
+        ready, full = self.state.timers.effects.ready, set(request.full_hosts or ())
+
+        def hosts_of(id: int) -> Iterator[tuple[int, str]]:
+            return ((id, host) for host in ready.get(id, ()) if host not in full)
+
+        chosen = list(islice(_in_turns(map(hosts_of, request.message_ids)), GROUPS_MAX))
+        most = min(request.most, KEYS_MAX)
+        if request.full_hosts is None:
+            keys = _in_turns(ready[id][host] for id, host in chosen)
+            return requests.Keys(list(islice(keys, most)))
+        most = min(most, KEYS_MAX // max(1, len(chosen)))
+        groups = (
+            requests.ReadyGroup(id, host, [*islice(ready[id][host], most)]) for id, host in chosen
+        )
+        return requests.Keys([], tuple(groups))
 
     def lease(self, request: requests.LeaseEffect) -> requests.Lease:
         """Begin an attempt."""
@@ -96,9 +116,18 @@ class Effects:
         if found is None:
             return Done(False)
         timer, effect = found
-        if effect.phase is not Phase.RUNNING or effect.attempts != request.attempt:
+        is_current = effect.phase is Phase.RUNNING and effect.attempts == request.attempt
+        error, now_ns = shortened(request.error), self.state.time_ns
+        if request.permanent:
+            effect = evolve(effect, give_up_ns=min(effect.give_up_ns, now_ns), last_error=error)
+        if is_current:
+            self._pause(timer, effect, error, request.pause_ns)
+        elif request.permanent:
+            self._keep(
+                timer, effect, timer.deadline_ns if effect.phase is Phase.RUNNING else now_ns
+            )
+        else:
             return Done(False)
-        self._pause(timer, effect, shortened(request.error))
         return Done(True)
 
     def retry(self, request: requests.RetryEffect) -> Done:
@@ -154,9 +183,10 @@ class Effects:
         self.executor.note_actor(self.app.results[timer.actor_type, effect.message_id], timer.key)
         return None if effect.phase is Phase.FINISHED else (timer, effect)
 
-    def _pause(self, timer: Timer, effect: PendingEffect, error: str) -> None:
+    def _pause(self, timer: Timer, effect: PendingEffect, error: str, pause_ns: int = 0) -> None:
         retry = options_of(self.app.messages[effect.message_id]).retry
-        until_ns = min(self.state.time_ns + retry.pause_ns(effect.attempts), effect.give_up_ns)
+        pause_ns = pause_ns or retry.pause_ns(effect.attempts)
+        until_ns = min(self.state.time_ns + pause_ns, effect.give_up_ns)
         self._keep(timer, evolve(effect, phase=Phase.PAUSED, last_error=error), until_ns)
 
     def _keep(self, timer: Timer, effect: PendingEffect, deadline_ns: int) -> None:

@@ -6,6 +6,8 @@ up. So effects share with timers their limit, their place in snapshots, and thei
 is quarantined. `EffectIndex` is no state: timers.py keeps it in step with the timers.
 """
 
+import re
+from contextlib import suppress
 from enum import StrEnum
 
 import msgspec
@@ -60,26 +62,54 @@ def decode_effect(body: bytes) -> PendingEffect:
     return _decoder.decode(body)
 
 
+class _WithUrl(msgspec.Struct):
+    url: str = ""
+
+
+_decode_url = msgspec.msgpack.Decoder(_WithUrl).decode
+HOST = re.compile(r"\w+://(?:[^/?#]*@)?([^/?#]*)")
+HOST_BYTES_MAX = 100
+
+
+def host_of(effect: PendingEffect) -> str:
+    """The host and port in the effect's field `url`; empty if it has none."""
+    with suppress(msgspec.MsgspecError, ValueError, RecursionError):
+        if found := HOST.match(_decode_url(effect.body).url):
+            return found[1].lower().encode()[:HOST_BYTES_MAX].decode(errors="ignore")
+    return ""
+
+
 @define
 class EffectIndex:
     """Finds the timers of effects, by their ids."""
 
     by_key: dict[str, int] = Factory(dict[str, int])
-    ready: dict[int, dict[str, None]] = Factory(dict[int, dict[str, None]])
-    """By message id, the keys of those that wait for a worker."""
+    ready: dict[int, dict[str, dict[str, None]]] = Factory(dict[int, dict[str, dict[str, None]]])
+    """By message id and host, the keys of those that wait for a worker. The host that was served
+    last comes last."""
+    _hosts: dict[str, str] = Factory(dict[str, str])
+    """By key, of those that are ready."""
 
     def add(self, timer_id: int, body: bytes) -> None:
         """A timer with this body is kept, or has this body now."""
         effect = decode_effect(body)
         self.by_key[effect.key] = timer_id
-        ready = self.ready.setdefault(effect.message_id, {})
-        if effect.phase is Phase.READY:
-            ready[effect.key] = None
-        else:
-            ready.pop(effect.key, None)
+        if effect.phase is not Phase.READY:
+            self._remove_ready(effect)
+        elif effect.key not in self._hosts:
+            host = self._hosts[effect.key] = host_of(effect)
+            self.ready.setdefault(effect.message_id, {}).setdefault(host, {})[effect.key] = None
 
     def remove(self, body: bytes) -> None:
         """The timer with this body is gone."""
         effect = decode_effect(body)
         self.by_key.pop(effect.key, None)
-        self.ready[effect.message_id].pop(effect.key, None)
+        self._remove_ready(effect)
+
+    def _remove_ready(self, effect: PendingEffect) -> None:
+        if (host := self._hosts.pop(effect.key, None)) is not None:
+            hosts = self.ready[effect.message_id]
+            keys = hosts.pop(host)
+            del keys[effect.key]
+            if keys:
+                hosts[host] = keys

@@ -40,7 +40,12 @@ Position = tuple[Count, Uint32, Uint32]
 StreamPosition = Annotated[str, Meta(pattern=r"^[0-9-]{0,48}\Z")]
 
 
-@dataclass_transform(frozen_default=True, field_specifiers=(attrs.field,))
+def added(*, since: int, default: Any) -> Any:
+    """A field of a command that older cluster versions ignore."""
+    return attrs.field(default=default, metadata={"since": since})
+
+
+@dataclass_transform(frozen_default=True, field_specifiers=(attrs.field, added))
 def system_message(
     number: int = 0, *, since: int = 0, role: Role | None = None
 ) -> Callable[[C], C]:
@@ -60,11 +65,6 @@ def system_message(
     return decorate
 
 
-def added(*, since: int, default: Any) -> Any:
-    """A field of a command that older cluster versions ignore."""
-    return attrs.field(default=default, metadata={"since": since})
-
-
 @system_message()
 class Done:
     """The reply to a request that may have come too late, which is no error."""
@@ -75,9 +75,20 @@ class Done:
 # Effects
 
 
+@attrs.frozen
+class ReadyGroup:
+    """Effects of one class for one host."""
+
+    message_id: int
+    host: str
+    keys: list[str]
+
+
 @system_message()
 class Keys:
     keys: list[str]
+    groups: tuple[ReadyGroup, ...] = ()
+    """Instead of `keys`, for a request with `full_hosts`."""
 
 
 @system_message(1, role="worker")
@@ -86,6 +97,8 @@ class ReadyEffects(Command[Keys]):
 
     message_ids: list[int]
     most: Count
+    full_hosts: list[str] | None = None
+    """Leave out the effects for these hosts."""
 
 
 @system_message()
@@ -115,6 +128,10 @@ class FailEffect(Command[Done]):
     key: str
     attempt: int
     error: str
+    pause_ns: Count = added(since=6, default=0)
+    """In place of the pause that the class declares."""
+    permanent: bool = added(since=6, default=False)
+    """Let no further attempt begin."""
 
 
 @system_message(5)

@@ -6,28 +6,39 @@ decides on pauses and on giving up (actors/machine/effects.py).
 """
 
 import asyncio
+import contextvars
 import inspect
+import random
 import threading
 import traceback
-from collections import Counter
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Coroutine, Mapping
 from concurrent.futures import Future
 from typing import Any
 
 from attrs import define, field
 
 from ...actors.app import App
-from ...actors.effect import options_of
+from ...actors.effect import PermanentError, RetryAfter, concurrency_of, options_of
 from ...actors.errors import Rejected
-from ...actors.machine_state.pending_effects import PendingEffect
+from ...actors.limits import SECOND_NS
+from ...actors.machine_state.pending_effects import Outcome, PendingEffect
 from ...actors.protocol.failure import describe_error, shortened
-from ...actors.protocol.system_requests import FailEffect, FinishEffect, LeaseEffect, ReadyEffects
+from ...actors.protocol.system_requests import (
+    FailEffect,
+    FinishEffect,
+    LeaseEffect,
+    ReadyEffects,
+    ReadyGroup,
+)
 from ..client.service_client import Poll, ServiceClient
+from ..redaction import redact
+from .slots import Slot, Slots
 
 Function = Callable[[Any, str], Any]
 
-SAME_EFFECT_MAX = 2
-"""Attempts of one effect at a time, so that one whose thread always hangs cannot take all places."""
+JITTER = 0.25
+"""Pauses vary by this share, so that effects which failed together are not retried together."""
+_in_function = contextvars.ContextVar("in_function", default=False)
 
 
 @define(eq=False)
@@ -39,15 +50,24 @@ class Worker:
     """By the effect's message id."""
     cluster: ServiceClient
     concurrency: int
+    concurrency_per_host: int | None = None
     finished: int = field(default=0, init=False)
-    _attempts: dict[asyncio.Task[None], str] = field(
-        factory=dict[asyncio.Task[None], str], init=False
+    _attempts: dict[asyncio.Task[None], Slot] = field(
+        factory=dict[asyncio.Task[None], Slot], init=False
     )
-    """Each with the key of its effect."""
+    _slots: Slots = field(init=False)
+
+    def __attrs_post_init__(self) -> None:
+        limits = {
+            id: concurrency_of(function, self.app.messages[id]) or self.concurrency
+            for id, function in self.functions.items()
+        }
+        self._slots = Slots(self.concurrency, limits, self.concurrency_per_host)
 
     async def run(self) -> None:
         """Work until the task is cancelled. Then wait for the attempts that have begun, unless it is
         cancelled again."""
+        asyncio.get_running_loop().set_task_factory(_new_task)
         try:
             await self._lease_effects()
         except asyncio.CancelledError:
@@ -60,55 +80,77 @@ class Worker:
             raise
 
     async def _lease_effects(self) -> None:
-        poll = Poll()
+        poll, slots = Poll(), self._slots
         while True:
-            if len(self._attempts) >= self.concurrency:
-                await asyncio.wait(self._attempts, return_when=asyncio.FIRST_COMPLETED)
             self._collect()
-            room = self.concurrency - len(self._attempts)
-            ready = await self.cluster.query(ReadyEffects(list(self.functions), self.concurrency))
-            running = Counter(self._attempts.values())
-            keys = [key for key in ready.keys if running[key] < SAME_EFFECT_MAX][:room]
-            for lease in await asyncio.gather(
-                *(self.cluster.ask(LeaseEffect(key)) for key in keys)
-            ):
-                if lease.effect is not None:
-                    key = lease.effect.key
-                    if running[key]:
-                        said = f"An earlier attempt of {self._name(lease.effect)} has not ended."
-                        self.cluster.report("warning", said)
-                    self._attempts[asyncio.create_task(self._attempt(lease.effect))] = key
-            await poll.wait(found_work=bool(keys))
+            if not (classes := slots.open_classes()):
+                await asyncio.wait(self._attempts, return_when=asyncio.FIRST_COMPLETED)
+                continue
+            ready = await self.cluster.query(
+                ReadyEffects(classes, self.concurrency, slots.full_hosts())
+            )
+            taken = [*slots.take(ready.groups or [ReadyGroup(0, "", ready.keys)])]
+            leases = await asyncio.gather(
+                *(self.cluster.ask(LeaseEffect(one.key)) for one in taken)
+            )
+            for slot, lease in zip(taken, leases, strict=True):
+                if lease.effect is None:
+                    slots.release(slot)
+                    continue
+                if slots.by_key[slot.key] > 1:
+                    said = f"An earlier attempt of {self._name(lease.effect)} has not ended."
+                    self.cluster.report("warning", said)
+                self._attempts[asyncio.create_task(self._attempt(lease.effect))] = slot
+            await poll.wait(found_work=bool(taken))
 
     def _collect(self) -> None:
         """Forget the attempts that have ended. Raises what keeps the worker from going on."""
         for task in [task for task in self._attempts if task.done()]:
-            del self._attempts[task]
+            self._slots.release(self._attempts.pop(task))
             if not task.cancelled():
                 task.result()
 
     async def _attempt(self, pending: PendingEffect) -> None:
-        try:
-            effect = self.app.decode_whole(pending.message_id, pending.body, pending.version)
-            result = await _call(self.functions[pending.message_id], effect, pending.key)
-            outcome = self.app.encode_result(effect, result)
-        except (Exception, SystemExit) as error:  # noqa: BLE001 (the function's, whatever it is)
-            await self._fail(pending, describe_error(error), self._line_of(pending, error))
+        # In a task of its own, so that a function which cancels its task does not cancel the report.
+        outcome = await _in_own_task(self._outcome(pending))
+        if isinstance(outcome, BaseException):
+            await self._fail(pending, outcome)
             return
         try:
             done = await self.cluster.ask(FinishEffect(pending.key, outcome))
-        except Rejected as rejected:
-            await self._fail(pending, rejected.reason)
+        except Rejected as rejected:  # The cluster may get the code that reads it.
+            await self._fail(pending, rejected)
             return
         self.finished += done.changed
         if not done.changed:
-            said = f"{self._name(pending)} had ended when its {type(result).__name__} came."
+            cls = self.app.messages.get(outcome.message_id, type(None))
+            said = f"{self._name(pending)} had ended when its {cls.__name__} came."
             self.cluster.report("warning", said)
 
-    async def _fail(self, pending: PendingEffect, error: str, line: str = "") -> None:
-        said = f"{self._name(pending)} failed in attempt {pending.attempts}: {error}{line}"
+    async def _outcome(self, pending: PendingEffect) -> Outcome:
+        _in_function.set(True)
+        effect = self.app.decode_whole(pending.message_id, pending.body, pending.version)
+        result = await _call(self.functions[pending.message_id], effect, pending.key)
+        try:
+            outcome = self.app.encode_result(effect, result)
+            self.app.decode(outcome.message_id, outcome.body)
+        except Exception as error:  # The function has done its work: repeating it would not help.
+            raise PermanentError(f"the result cannot be delivered: {error}") from error
+        return outcome
+
+    async def _fail(self, pending: PendingEffect, error: BaseException) -> None:
+        why, permanent = redact(describe_error(error)), isinstance(error, PermanentError)
+        how = "permanently in" if permanent else "in"
+        line = self._line_of(pending, error)
+        said = f"{self._name(pending)} failed {how} attempt {pending.attempts}: {why}{line}"
         self.cluster.report("warning", said)
-        await self.cluster.ask(FailEffect(pending.key, pending.attempts, shortened(error)))
+        retry = options_of(self.app.messages[pending.message_id]).retry
+        pause_ns = retry.pause_ns(pending.attempts) * random.uniform(1 - JITTER, 1)
+        if isinstance(error, RetryAfter):
+            pause_ns = max(pause_ns, error.seconds * SECOND_NS * random.uniform(1, 1 + JITTER))
+        await self.cluster.ask(
+            FailEffect(pending.key, pending.attempts, shortened(why), round(pause_ns), permanent)
+        )
 
     def _name(self, pending: PendingEffect) -> str:
         return f"{self.app.messages[pending.message_id].__name__} {pending.key}"
@@ -128,7 +170,11 @@ async def _call(function: Function, effect: object, key: str) -> object:
     if inspect.iscoroutinefunction(function):
         result = function(effect, key)
     else:
-        result = await asyncio.wrap_future(_in_thread(function, effect, key))
+        result, error = await asyncio.wrap_future(_in_thread(function, effect, key))
+        if isinstance(error, StopIteration):  # No coroutine can raise it.
+            raise RuntimeError("the function raised StopIteration") from error
+        if error is not None:
+            raise error
     if not inspect.isawaitable(result):
         return result
     lease_s = options_of(type(effect)).lease_s
@@ -142,18 +188,51 @@ async def _call(function: Function, effect: object, key: str) -> object:
         raise
 
 
-def _in_thread(function: Function, effect: object, key: str) -> Future[object]:
-    """The threads of an executor would keep the process from ending while a function hangs."""
-    future: Future[object] = Future()
+def _in_thread(
+    function: Function, effect: object, key: str
+) -> Future[tuple[object, BaseException | None]]:
+    """The threads of an executor would keep the process from ending while a function hangs. The
+    function sees the caller's context variables, such as the precision of `decimal`."""
+    future = Future[tuple[object, BaseException | None]]()
     future.set_running_or_notify_cancel()
 
     def run() -> None:
         try:
-            future.set_result(function(effect, key))
-        except StopIteration:  # No future of asyncio can carry it.
-            future.set_exception(RuntimeError("the function raised StopIteration"))
-        except BaseException as error:  # noqa: BLE001 (whoever waits gets it)
-            future.set_exception(error)
+            future.set_result((function(effect, key), None))
+        except BaseException as error:  # noqa: BLE001 (as a value: futures treat some specially)
+            future.set_result((None, error))
 
-    threading.Thread(target=run, name=f"effect {key}", daemon=True).start()
+    context = contextvars.copy_context()
+    threading.Thread(target=context.run, args=(run,), name=f"effect {key}", daemon=True).start()
     return future
+
+
+async def _in_own_task(work: Coroutine[Any, Any, Outcome]) -> Outcome | BaseException:
+    """What the coroutine returns or raises, whatever that is."""
+
+    async def guarded() -> Outcome | BaseException:
+        try:
+            return await work
+        except BaseException as error:  # noqa: BLE001 (the function's)
+            return error
+
+    task = asyncio.create_task(guarded())
+    await asyncio.wait([task])
+    return asyncio.CancelledError() if task.cancelled() else task.result()
+
+
+def _new_task(loop: asyncio.AbstractEventLoop, work: Any, **options: Any) -> asyncio.Task[Any]:
+    """SystemExit and KeyboardInterrupt in a task stop the whole event loop. In the tasks that an
+    effect's function starts, they become errors of that function."""
+    if not _in_function.get():
+        return asyncio.Task(work, loop=loop, **options)
+
+    async def guarded() -> Any:
+        try:
+            return await work
+        except (SystemExit, KeyboardInterrupt) as error:
+            raise RuntimeError(f"a task raised {error!r}") from error
+
+    task = asyncio.Task(guarded(), loop=loop, **options)
+    task.add_done_callback(lambda _: work.close())  # It may be cancelled before it has begun.
+    return task

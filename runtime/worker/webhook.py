@@ -1,35 +1,28 @@
 """Runs the `Webhook` effect (actors/webhook.py) with httpx.
 
 Each attempt has the effect's key in `Idempotency-Key`. With a secret it is signed as Standard Webhooks
-specifies, so that the receiver can check it with one of their libraries. The secret is the worker's,
-and never gets into the log. Redirects are not followed.
+specifies, so that the receiver can check it with one of their libraries. Secrets are the worker's,
+and never get into the log. Redirects are not followed.
 """
 
 import base64
-import binascii
 import hmac
 import time
+from contextlib import suppress
+from datetime import UTC
+from email.utils import parsedate_to_datetime
+from importlib.metadata import version
 
 import httpx
 from attrs import frozen
 
+from ...actors.effect import PermanentError, RetryAfter
 from ...actors.webhook import Response, Webhook
-from ..errors import OperatorError
+from .webhook_secrets import Secrets
 
-SECRET_VARIABLE = "LEFTFOLD_WEBHOOK_SECRET"
-SECRET_PREFIX = "whsec_"
+USER_AGENT = f"leftfold/{version('leftfold')}"
 BODY_BYTES_MAX = 32 << 10
 TRY_AGAIN = frozenset((408, 425, 429))
-
-
-def signing_key(secret: str) -> bytes:
-    """A secret is `whsec_` and base64, or any other text."""
-    if not secret.startswith(SECRET_PREFIX):
-        return secret.encode()
-    try:
-        return base64.b64decode(secret.removeprefix(SECRET_PREFIX), validate=True)
-    except binascii.Error:
-        raise OperatorError(f"{SECRET_VARIABLE}: base64 has to follow {SECRET_PREFIX}.") from None
 
 
 def new_client() -> httpx.AsyncClient:
@@ -42,27 +35,22 @@ class WebhookSender:
     """Sends all webhooks of one worker, over connections that it keeps."""
 
     client: httpx.AsyncClient
-    signing_key: bytes
+    secrets: Secrets
 
     async def send(self, effect: Webhook, key: str) -> Response:
-        """One attempt. Raises if there has to be another."""
-        body = effect.body.encode()
-        headers = httpx.Headers({"Content-Type": "application/json"} if body else {})
-        headers["Accept-Encoding"] = "identity"
-        headers.update(effect.headers)
-        headers["Idempotency-Key"] = key
-        if self.signing_key:
-            now = str(int(time.time()))
-            signature = hmac.digest(self.signing_key, f"{key}.{now}.".encode() + body, "sha256")
-            headers["webhook-id"], headers["webhook-timestamp"] = key, now
-            headers["webhook-signature"] = f"v1,{base64.b64encode(signature).decode()}"
-        # Built here and not by the client, which would add the cookies of earlier responses.
-        request = httpx.Request(effect.method, effect.url, content=body, headers=headers)
-        response = await self.client.send(request, stream=True)
+        """One attempt. Raises if there has to be another, or PermanentError if none can succeed."""
+        try:
+            response = await self.client.send(self._request(effect, key), stream=True)
+        except (httpx.InvalidURL, httpx.UnsupportedProtocol, UnicodeError):
+            raise PermanentError("the URL or a header is invalid") from None
+        except httpx.LocalProtocolError:  # Its text may quote an Authorization header.
+            raise PermanentError("the method or a header is invalid") from None
         try:
             self.client.cookies.clear()
             if response.is_server_error or response.status_code in TRY_AGAIN:
-                raise ConnectionError(f"{request.url.host} answered {response.status_code}")
+                why = f"{response.url.host} answered {response.status_code}"
+                seconds = _retry_after_s(response.headers.get("Retry-After", ""))
+                raise RetryAfter(seconds, why) if seconds > 0 else ConnectionError(why)
             content = b""
             async for part in response.aiter_raw():
                 content += part
@@ -71,3 +59,30 @@ class WebhookSender:
             return Response(response.status_code, content[:BODY_BYTES_MAX])
         finally:
             await response.aclose()
+
+    def _request(self, effect: Webhook, key: str) -> httpx.Request:
+        url, body = httpx.URL(effect.url), effect.body.encode()
+        if url.scheme not in ("http", "https") or not url.host or (url.port or 0) > 65_535:
+            raise httpx.InvalidURL("")
+        headers = httpx.Headers({"Content-Type": "application/json"} if body else {})
+        headers["Accept-Encoding"], headers["User-Agent"] = "identity", USER_AGENT
+        headers.update(effect.headers)
+        now = str(int(time.time()))
+        headers["Idempotency-Key"] = key
+        if keys := self.secrets.keys_for(url):
+            signed = f"{key}.{now}.".encode() + body
+            signatures = (base64.b64encode(hmac.digest(one, signed, "sha256")) for one in keys)
+            headers["webhook-id"], headers["webhook-timestamp"] = key, now
+            headers["webhook-signature"] = " ".join(f"v1,{one.decode()}" for one in signatures)
+        # Built here and not by the client, which would add the cookies of earlier responses.
+        return httpx.Request(effect.method, url, content=body, headers=headers)
+
+
+def _retry_after_s(header: str) -> float:
+    """The header is a number of seconds or a date; anything else counts as 0."""
+    if header.isdecimal():
+        return float(header)
+    with suppress(ValueError, OverflowError):
+        date = parsedate_to_datetime(header)
+        return date.replace(tzinfo=date.tzinfo or UTC).timestamp() - time.time()
+    return 0

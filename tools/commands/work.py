@@ -2,6 +2,7 @@
 
 import os
 from contextlib import AsyncExitStack
+from pathlib import Path
 from typing import Annotated
 
 from ...actors.app import App
@@ -22,6 +23,8 @@ def work(
     *modules: str,
     connect: str = DEFAULT_ADDRESS,
     concurrency: Annotated[int, between(1, 10_000)] = 100,
+    concurrency_per_host: Annotated[int | None, between(1, 10_000)] = None,
+    webhook_secrets: Path | None = None,
     json: bool = False,
 ) -> int:
     """Run an app's effects, until Ctrl-C. Any number of workers may run, on any machine.
@@ -39,6 +42,11 @@ def work(
         The addresses of the replicas, as host:port, separated by commas.
     concurrency
         The most effects that run at a time.
+    concurrency_per_host
+        The most webhooks, or other effects with a field `url`, that go to one host at a time.
+        Default: half of the slots that other hosts leave free.
+    webhook_secrets
+        A file with a URL prefix and its secrets on each line. It is read again when it changes.
     json
         Print each line as a JSON object.
     """
@@ -47,18 +55,18 @@ def work(
     if not effects:
         raise OperatorError(f"{app} has no effects: none of its actors has an @on_result method.")
     functions = _functions(loaded, modules or (app.partition(":")[0],))
-    resources = AsyncExitStack()
+    resources, service = AsyncExitStack(), Service(connect, as_json=json)
     for id, cls in effects.items():
         if cls is Webhook and id not in functions:
-            functions[id] = _webhook_function(resources)
+            functions[id] = _webhook_function(resources, webhook_secrets, service)
     others = ", ".join(cls.__name__ for id, cls in effects.items() if id not in functions)
     if not functions:
         raise OperatorError(
             f"No function runs {others}: mark one with @runs, and name its module, as in "
             f"`leftfold work {app} effects`."
         )
-    with Service(connect, as_json=json) as service:
-        worker = Worker(loaded, functions, service.cluster, concurrency)
+    with service:
+        worker = Worker(loaded, functions, service.cluster, concurrency, concurrency_per_host)
         names = ", ".join(effects[id].__name__ for id in functions)
         left = f" Other workers have to run {others}." if others else ""
         service.report("info", f"Running {names} for {connect}.{left}")
@@ -88,14 +96,16 @@ def _functions(app: App, modules: tuple[str, ...]) -> dict[int, Function]:
     return found
 
 
-def _webhook_function(resources: AsyncExitStack) -> Function:
+def _webhook_function(resources: AsyncExitStack, file: Path | None, service: Service) -> Function:
     try:
         from ...runtime.worker import webhook
+        from ...runtime.worker.webhook_secrets import SECRET_VARIABLE, Secrets, signing_keys
     except ModuleNotFoundError as error:
         raise OperatorError(
             f"{error.name} is not installed: install leftfold with its extra [webhooks]."
         ) from None
-    key = webhook.signing_key(os.environ.get(webhook.SECRET_VARIABLE, ""))
+    default = signing_keys(os.environ.get(SECRET_VARIABLE, ""))
+    secrets = Secrets(default, file, lambda text: service.report("warning", text))
     client = webhook.new_client()
     resources.push_async_callback(client.aclose)
-    return webhook.WebhookSender(client, key).send
+    return webhook.WebhookSender(client, secrets).send
