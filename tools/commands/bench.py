@@ -23,6 +23,7 @@ from rich.table import Table
 
 from ...runtime.errors import OperatorError
 from ..benchmarks import accounts as bench_accounts
+from ..benchmarks import bank as bench_bank
 from ..benchmarks import clients as bench_clients
 from ..benchmarks import cluster as bench_cluster
 from ..benchmarks import ring as bench_ring
@@ -46,6 +47,7 @@ Runs = Annotated[int, between(1, 1000)]
 Directory = Annotated[Path | None, Parameter(name="--dir")]
 
 # The overview: sized for a minute on two cores.
+BANK_ACCOUNTS, BANK_S = 100_000, 1.0
 ACCOUNTS = (1_000, 1_000_000)
 TRANSFERS = 200_000
 TURN_S, TURNS = 0.12, 3
@@ -53,7 +55,7 @@ SINGLES = 1_000
 
 
 def overview(*, directory: Directory = None, json: bool = False) -> None:
-    """Measure many accounts, many clients and three replicas, in about a minute.
+    """Measure an app through the clients, a replica at its limit and a cluster, in about a minute.
 
     Parameters
     ----------
@@ -72,8 +74,13 @@ def overview(*, directory: Directory = None, json: bool = False) -> None:
             print(f"\n{title}", flush=True)
             show(figures)
 
+    title = f"Through the Python clients: an actor for each of {BANK_ACCOUNTS:,} accounts"
+    results = bench_bank.run(BANK_ACCOUNTS, BANK_S, 1, directory=directory)
+    report("bank", title, bench_bank.show, results)
     figures = bench_accounts.run(ACCOUNTS, TRANSFERS, 1, directory=directory)
-    report("accounts", "One replica, durable transfers", bench_accounts.show, figures)
+    report(
+        "accounts", "From a load generator: all accounts in one actor", bench_accounts.show, figures
+    )
     if absent:
         print(f"Many clients are not measured: {absent}.", file=sys.stderr)
     else:
@@ -199,6 +206,35 @@ def replica(
         f"fdatasync of 4 KiB alone: p50 {found['fdatasync_p50_us']:,.0f} µs, "
         f"p99 {found['fdatasync_p99_us']:,.0f} µs"
     )
+
+
+def bank(
+    *,
+    accounts: Annotated[int, between(1, 10**7)] = BANK_ACCOUNTS,
+    seconds: Annotated[float, between(0.01, 600)] = 2.0,
+    runs: Runs = 1,
+    directory: Directory = None,
+    json: bool = False,
+) -> int:
+    """Measure an app with an actor for each account, through the asyncio and the blocking client.
+
+    Parameters
+    ----------
+    accounts
+        The number of accounts.
+    seconds
+        How long each load lasts.
+    runs
+        The number of runs; the medians are shown.
+    directory
+        An existing directory on the disk to measure; the logs are removed afterwards.
+    json
+        Print one JSON object.
+    """
+    _check(directory)
+    results = bench_bank.run(accounts, seconds, runs, directory=directory)
+    print_report(results, bench_bank.show, as_json=json)
+    return 0
 
 
 def accounts(
@@ -340,6 +376,7 @@ def _print_json(found: dict[str, Any]) -> None:
 
 benches = Commands(name="bench")
 benches.default(overview)
+benches.command(bank)
 benches.command(ring)
 benches.command(replica)
 benches.command(accounts)

@@ -107,6 +107,7 @@ def test_a_mistake_is_one_sentence(
 @pytest.mark.parametrize("with_redis", [True, False])
 def test_without_a_subcommand_it_gives_an_overview(capsys, monkeypatch, tmp_path, with_redis):
     little = {"ACCOUNTS": (50,), "TRANSFERS": 1_000, "TURN_S": 0.01, "TURNS": 1, "SINGLES": 10}
+    little |= {"BANK_ACCOUNTS": 50, "BANK_S": 0.01}
     for name, value in little.items():
         monkeypatch.setattr(bench, name, value)
     monkeypatch.setattr(bench.bench_cluster.etcd, "program", lambda: None)
@@ -122,6 +123,7 @@ def test_without_a_subcommand_it_gives_an_overview(capsys, monkeypatch, tmp_path
     shown = capsys.readouterr()
     if with_redis:
         found = json.loads(shown.out)
+        assert found["bank"]["loads"]["transfer 1000"]["this"][0]["per_s"] > 0
         assert found["accounts"]["rows"][0]["this"][0]["transfers_per_s"] > 0
         assert found["clients"]["rows"][0]["redis"][0] > 0
         assert found["cluster"]["latency"][0]["leftfold"]["p50_us"] > 0

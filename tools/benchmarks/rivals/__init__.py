@@ -1,5 +1,6 @@
 """Other systems, started here to be measured beside leftfold.
 
+postgresql_bank.py  restate_bank.py  dbos_bank.py  one bank each; bank_interface.py is their interface
 etcd.py  pysyncobj.py             three nodes each
 redis_server.py  redis_bgsave.py  a Redis that syncs before each answer, and its snapshots
 nats_server.py                    a NATS server

@@ -1,0 +1,33 @@
+"""The comparison with other systems, in a form so short that its results mean nothing."""
+
+import asyncio
+
+import pytest
+
+from leftfold.runtime.errors import OperatorError
+from leftfold.tools.benchmarks import alternatives
+from leftfold.tools.benchmarks.rivals import postgresql_bank, restate_bank
+from leftfold.tools.benchmarks.rivals.bank_interface import Bank
+
+
+@pytest.mark.campaign
+def test_it_compares_with_postgresql_and_names_what_is_absent(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    if why := postgresql_bank.missing():
+        pytest.skip(why)
+    monkeypatch.setattr(restate_bank, "missing", lambda: "install it")
+    found = alternatives.run(50, 0.01, 1, ["leftfold", "postgresql", "restate"])
+    alternatives.show(found)
+
+    for system in ("leftfold", "postgresql"):
+        (results,) = found["systems"][system]
+        assert list(results) == ["1", "64", "1000", "pipelined"]
+        assert all(load["per_s"] > 0 for load in results.values())
+    assert "Not measured: restate: install it." in capsys.readouterr().out
+
+
+def test_a_system_that_loses_money_is_an_error() -> None:
+    bank = Bank(lambda payer, payee: asyncio.sleep(0), lambda: asyncio.sleep(0, 7))
+    with pytest.raises(OperatorError, match="leaky holds 7 cents"):
+        asyncio.run(alternatives._turn("leaky", bank, ["a"], 0.0))

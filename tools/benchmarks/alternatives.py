@@ -1,0 +1,151 @@
+"""The same bank on leftfold, PostgreSQL, Restate and DBOS, called from one asyncio process.
+
+    python -m leftfold.tools.benchmarks.alternatives [--accounts N] [--seconds S] [--runs N]
+    [--only NAME ...] [--dir DIR] [--json]
+
+Each system runs on one node and syncs a transfer before it replies. They take turns, and after each
+turn the sum of all accounts must be unchanged. rivals/ describes how each one is set up. Those that
+are not installed are named, with the way to install them.
+"""
+
+import asyncio
+import sys
+from collections.abc import AsyncGenerator, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
+from pathlib import Path
+from statistics import median
+from typing import Annotated, Any
+
+from rich.table import Table
+
+from ...runtime.client import Client
+from ...runtime.errors import OperatorError
+from ..terminal.console import stdout_console
+from .bank import bank_replica
+from .load import bank_app
+from .load.bank_client import (
+    OPENING_CENTS,
+    Results,
+    account_names,
+    closed_loop,
+    in_batches,
+    picker,
+    succeeded,
+)
+from .measure.report import Directory, Flag, machine, program
+from .rivals import dbos_bank, postgresql_bank, restate_bank
+from .rivals.bank_interface import Bank
+
+TASKS = (1, 64, 1000)
+PIPELINE = 10_000
+WARM_UP_S = 0.3
+SETTLE_S = 120
+RIVALS = {"postgresql": postgresql_bank, "restate": restate_bank, "dbos": dbos_bank}
+SYSTEMS = ("leftfold", *RIVALS)
+
+
+@asynccontextmanager
+async def _leftfold(names: list[str], directory: Path | None) -> AsyncGenerator[Bank]:
+    app: Any = bank_app  # Type checkers take its `leftfold` for another package than this one.
+    deposit, transfer, get_balance = app.Deposit, app.Transfer, app.GetBalance
+    with bank_replica(directory) as replica:
+        async with Client("127.0.0.1", replica.port, deadline_s=SETTLE_S) as client:
+            succeeded(await client.ask_many((name, deposit(OPENING_CENTS)) for name in names))
+
+            async def total() -> int:
+                cents = 0
+                for at in range(0, len(names), 1000):
+                    queries = (client.query(name, get_balance()) for name in names[at : at + 1000])
+                    cents += sum(balance.cents for balance in await asyncio.gather(*queries))
+                return cents
+
+            async def pipeline(pairs: list[tuple[str, str]]) -> None:
+                succeeded(await client.ask_many((key, transfer(to, 1)) for key, to in pairs))
+
+            yield Bank(lambda key, to: client.ask(key, transfer(to, 1)), total, pipeline)
+
+
+async def _turn(system: str, bank: Bank, names: list[str], seconds: float) -> dict[str, Results]:
+    pick, expected = picker(names), OPENING_CENTS * len(names)
+
+    async def settle() -> None:
+        """Wait for credits that are applied after the reply."""
+        end_s = asyncio.get_running_loop().time() + SETTLE_S
+        while (total := await bank.total()) != expected:
+            if not bank.credits_later or asyncio.get_running_loop().time() > end_s:
+                raise OperatorError(f"{system} holds {total} cents instead of {expected}.")
+            await asyncio.sleep(0.1)
+
+    async def send() -> int:
+        assert bank.pipeline is not None
+        pairs = [(pick(), pick()) for _ in range(min(PIPELINE, len(names)))]
+        await bank.pipeline(pairs)
+        return len(pairs)
+
+    def transfer() -> Any:
+        return bank.transfer(pick(), pick())
+
+    await closed_loop(transfer, 16, min(WARM_UP_S, seconds))
+    results: dict[str, Results] = {}
+    for tasks in TASKS:
+        if bank.credits_later:
+            await settle()
+        results[str(tasks)] = await closed_loop(transfer, tasks, seconds)
+    if bank.pipeline is not None:
+        results["pipelined"] = await in_batches(send, seconds)
+    await settle()
+    return results
+
+
+def run(
+    accounts: int = 100_000,
+    seconds: Annotated[float, Flag("the length of each load")] = 2.0,
+    runs: int = 3,
+    only: Annotated[Sequence[str], Flag("these systems", choices=SYSTEMS)] = (),
+    directory: Directory = None,
+) -> dict[str, Any]:
+    """For each system, the results of each run by the number of tasks."""
+    wanted = [system for system in SYSTEMS if system in only or not only]
+    absent = {name: why for name in wanted if name in RIVALS and (why := RIVALS[name].missing())}
+    names = account_names(accounts)
+    systems: dict[str, list[dict[str, Results]]] = {}
+
+    async def measure() -> None:
+        async with AsyncExitStack() as stack:
+            banks: dict[str, Bank] = {}
+            for name in (name for name in wanted if name not in absent):
+                start = RIVALS[name].running if name in RIVALS else _leftfold
+                banks[name] = await stack.enter_async_context(start(names, directory))
+            for number in range(1, runs + 1):
+                for name, bank in banks.items():
+                    print(f"Measuring {name}, run {number} of {runs}.", file=sys.stderr)
+                    systems.setdefault(name, []).append(await _turn(name, bank, names, seconds))
+
+    asyncio.run(measure())
+    return {"machine": machine(), "accounts": accounts, "systems": systems, "absent": absent}
+
+
+def show(found: dict[str, Any]) -> None:
+    """Print the median rates, and leftfold's rate as a multiple of each other system's."""
+
+    def rate(system: str, load: str) -> float:
+        return median(results[load]["per_s"] for results in found["systems"][system])
+
+    table = Table("transfers/s", "1 task", "64 tasks", "1,000 tasks", "pipelined", box=None)
+    for system, runs in found["systems"].items():
+        is_rival = system != "leftfold" and "leftfold" in found["systems"]
+        cells = [
+            f"{rate(system, load):,.0f}"
+            + (f" ({rate('leftfold', load) / rate(system, load):.2f} x)" if is_rival else "")
+            for load in runs[0]
+        ]
+        table.add_row(system, *cells)
+    stdout_console().print(table)
+    for system, why in found["absent"].items():
+        print(f"Not measured: {system}: {why}.")
+
+
+main = program(run, show)
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,151 @@
+"""What users get: an app with an actor for each account, called through leftfold's own clients.
+
+    python -m leftfold.tools.benchmarks.bank [--accounts N] [--seconds S] [--runs N] [--load NAME ...]
+    [--beside DIR] [--dir DIR] [--json]
+
+One replica syncs each command before it replies. The client is one Python process, which builds each
+message and decodes each reply (load/bank_client.py). `--beside` names a directory with another release
+of leftfold, such as an unpacked wheel: its replica and its client run the same loads, in turns.
+"""
+
+import json
+import os
+import shutil
+import subprocess
+import sys
+import tempfile
+from collections.abc import Callable, Generator, Sequence
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from statistics import median
+from typing import Annotated, Any
+
+from rich.table import Table
+
+from ...runtime.errors import OperatorError
+from ...runtime.supervisor.supervisor import read_status
+from ..metrics.sample import cpu_of
+from ..replicas.child_process import Child, ending_with_parent
+from ..terminal.console import stdout_console
+from ..terminal.progress_bar import progress
+from .measure.report import Directory, Flag, machine, program
+
+LOADS = {
+    "transfer 1": "transfers, 1 task",
+    "transfer 64": "transfers, 64 tasks",
+    "transfer 1000": "transfers, 1,000 tasks",
+    "ask_many blocking": "ask_many, blocking",
+    "ask_many asyncio": "ask_many, asyncio",
+    "deposit 1000": "deposits, 1,000 tasks",
+    "query 1000": "queries, 1,000 tasks",
+    "events blocking": "events, blocking",
+    "events asyncio": "events, asyncio",
+}
+"""What the table calls each load."""
+
+SOURCES = Path(__file__).parent / "load"
+
+Results = dict[str, float] | None
+
+
+@contextmanager
+def bank_replica(directory: Path | None, release: Path | None = None) -> Generator[Child]:
+    """A replica of the bank, which is the module `bank` in the parent of its directory."""
+    with tempfile.TemporaryDirectory(prefix="leftfold-bench-", dir=directory) as name:
+        place = Path(name).absolute()
+        shutil.copy(SOURCES / "bank_app.py", place / "bank.py")
+        paths = [release and release.absolute(), place, os.environ.get("PYTHONPATH")]
+        environment = {"PYTHONPATH": os.pathsep.join(str(path) for path in paths if path)}
+        child = Child("bank:app", place / "replica", environment=environment)
+        child.start()
+        try:
+            yield child
+        finally:
+            child.kill()
+
+
+@contextmanager
+def _client(replica: Child, accounts: int, seconds: float) -> Generator[Callable[[str], Results]]:
+    """Start the client process. Yields a function that runs a load in it."""
+    logic = read_status(replica.directory)["pids"]["logic"]
+    arguments = map(str, (SOURCES / "bank_client.py", replica.port, accounts, seconds))
+    with subprocess.Popen(
+        ending_with_parent([sys.executable, "-P", *arguments]),
+        env=os.environ | replica.environment,
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        text=True,
+    ) as process:
+
+        def receive() -> Results:
+            assert process.stdout is not None
+            if not (line := process.stdout.readline()):
+                raise OperatorError("The benchmark's client failed; its error is above.")
+            return json.loads(line)
+
+        def measure(load: str) -> Results:
+            before_ns = cpu_of(logic) or 0
+            print(load, file=process.stdin, flush=True)
+            results = receive()
+            if results and not load.startswith("events"):  # Those runs also produce the events.
+                results["logic_us"] = ((cpu_of(logic) or 0) - before_ns) / results["calls"] / 1e3
+            return results
+
+        try:
+            receive()
+            yield measure
+        finally:
+            process.kill()
+
+
+def run(
+    accounts: int = 100_000,
+    seconds: Annotated[float, Flag("the length of each run")] = 2.0,
+    runs: int = 3,
+    loads: Annotated[Sequence[str], Flag("only these", "--load", list(LOADS))] = (),
+    beside: Annotated[Path | None, Flag("an unpacked release to compare with")] = None,
+    directory: Directory = None,
+) -> dict[str, Any]:
+    """For each load and release, the results of each run."""
+    if beside is not None and not (beside / "leftfold").is_dir():
+        raise OperatorError(f"{beside} has no folder leftfold: unpack a wheel there.")
+    releases = {"this": None} | ({"other": beside} if beside else {})
+    rows: dict[str, dict[str, list[Results]]] = {load: {} for load in loads or LOADS}
+    with ExitStack() as stack, progress("the bank", runs * len(rows), "runs") as done:
+        clients = {
+            name: stack.enter_context(
+                _client(stack.enter_context(bank_replica(directory, release)), accounts, seconds)
+            )
+            for name, release in releases.items()
+        }
+        for count, load in enumerate(runs * list(rows), 1):
+            for name, measure in clients.items():
+                rows[load].setdefault(name, []).append(measure(load))
+            done(count)
+    return {"machine": machine(), "accounts": accounts, "loads": rows}
+
+
+def show(found: dict[str, Any]) -> None:
+    """Print the medians."""
+    forms = {"per_s": "{:,.0f}", "p50_us": "{:,.0f}", "p99_us": "{:,.0f}"}
+    forms |= {"client_us": "{:.1f}", "logic_us": "{:.1f}"}
+    table = Table("", "calls/s", "p50 µs", "p99 µs", "client CPU µs", "logic CPU µs", box=None)
+    if any("other" in row for row in found["loads"].values()):
+        table.add_column("x the other")
+    for load, row in found["loads"].items():
+        runs = row["this"]
+        cells = [
+            form.format(median(results[name] for results in runs)) if name in runs[0] else ""
+            for name, form in forms.items()
+        ]
+        if row.get("other", [None])[0]:
+            rates = [median(results["per_s"] for results in row[name]) for name in row]
+            cells.append(f"{rates[0] / rates[1]:.2f}")
+        table.add_row(LOADS[load], *cells)
+    stdout_console().print(table)
+
+
+main = program(run, show)
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,148 @@
+"""The client process of the `bank` benchmark: it runs one load for each line on its stdin.
+
+    python bank_client.py PORT ACCOUNTS SECONDS
+
+It imports the app as `bank` and uses only leftfold's public API, so it also runs on an earlier
+release. For each load it prints a line of JSON: the results, or null if the release lacks the call.
+"""
+
+import asyncio
+import json
+import sys
+import time
+from collections.abc import Awaitable, Callable
+from importlib import import_module
+from itertools import islice
+from random import random
+from typing import Any
+
+from leftfold import BlockingClient, Client
+
+OPENING_CENTS = 10**9
+BATCH = 10_000
+EVENTS = 40_000
+"""Read in one run; fewer than a replica retains."""
+
+Results = dict[str, float]
+
+
+def account_names(count: int) -> list[str]:
+    """The keys of the accounts."""
+    return [f"account-{number}" for number in range(count)]
+
+
+def picker(names: list[str]) -> Callable[[], str]:
+    """A function that returns a random name, faster than `random.choice` does."""
+    count = len(names)
+    return lambda: names[int(random() * count)]
+
+
+class Stopwatch:
+    """Measures the elapsed time and this process's CPU time from its creation."""
+
+    def __init__(self) -> None:
+        self.began_s, self._cpu_s = time.perf_counter(), time.process_time()
+
+    def results(self, calls: int) -> Results:
+        """The rate, and the CPU time for each call."""
+        return {
+            "calls": calls,
+            "per_s": calls / (time.perf_counter() - self.began_s),
+            "client_us": (time.process_time() - self._cpu_s) / calls * 1e6,
+        }
+
+
+async def closed_loop(call: Callable[[], Awaitable[Any]], tasks: int, seconds: float) -> Results:
+    """Each task awaits one call after another, as the requests of a web service do."""
+    stopwatch, latencies_s, clock = Stopwatch(), list[float](), time.perf_counter
+    end_s = stopwatch.began_s + seconds
+
+    async def task() -> None:
+        now_s = clock()
+        while True:
+            await call()
+            began_s, now_s = now_s, clock()
+            latencies_s.append(now_s - began_s)
+            if now_s >= end_s:
+                return
+
+    await asyncio.gather(*(task() for _ in range(tasks)))
+    results = stopwatch.results(len(latencies_s))
+    latencies_s.sort()
+    return results | {
+        f"p{percent}_us": latencies_s[len(latencies_s) * percent // 100] * 1e6
+        for percent in (50, 99)
+    }
+
+
+async def in_batches(send: Callable[[], Awaitable[int]], seconds: float) -> Results:
+    """Send one batch after another. `send` returns the number of calls in it."""
+    stopwatch, calls = Stopwatch(), 0
+    while not calls or time.perf_counter() < stopwatch.began_s + seconds:
+        calls += await send()
+    return stopwatch.results(calls)
+
+
+def succeeded(replies: list[Any]) -> int:
+    """The number of replies of `ask_many`. Raises the first failure among them."""
+    for reply in replies:
+        if isinstance(reply, Exception):
+            raise reply
+    return len(replies)
+
+
+async def measure(
+    load: str, blocking: BlockingClient, names: list[str], seconds: float
+) -> Results | None:
+    """Run one load, such as "transfer 1000" or "ask_many blocking"."""
+    bank: Any = import_module("bank")
+    deposit, transfer, balance, pick = bank.Deposit, bank.Transfer, bank.GetBalance, picker(names)
+    kind, variant = load.split()
+
+    def transfers(count: int = min(BATCH, 10 * len(names))) -> Any:
+        return ((pick(), transfer(pick(), 1)) for _ in range(count))
+
+    async with Client(blocking.host, blocking.port) as client:
+        if kind == "events":
+            count = min(EVENTS, 10 * len(names))
+            _, position = blocking.query_with_position(names[0], balance())
+            succeeded(blocking.ask_many(transfers(count)))
+            stopwatch, received = Stopwatch(), 0
+            if variant == "blocking":
+                for _ in islice(blocking.events(actor=bank.Account, after=position), count):
+                    received += 1
+            else:
+                async for _ in client.subscribe(actor=bank.Account, after=position):
+                    if (received := received + 1) == count:
+                        break
+            return stopwatch.results(received)
+
+        async def send() -> int:
+            if variant == "blocking":
+                return succeeded(blocking.ask_many(transfers()))
+            return succeeded(await client.ask_many(transfers()))
+
+        if kind == "ask_many":
+            is_offered = variant == "blocking" or hasattr(client, "ask_many")
+            return await in_batches(send, seconds) if is_offered else None
+        calls: dict[str, Callable[[], Awaitable[Any]]] = {
+            "deposit": lambda: client.ask(pick(), deposit(1)),
+            "transfer": lambda: client.ask(pick(), transfer(pick(), 1)),
+            "query": lambda: client.query(pick(), balance()),
+        }
+        return await closed_loop(calls[kind], int(variant), seconds)
+
+
+def main(port: str, accounts: str, seconds: str) -> None:
+    """Open the accounts, print an empty object, and then run the loads."""
+    names, deposit = account_names(int(accounts)), import_module("bank").Deposit
+    with BlockingClient("127.0.0.1", int(port), deadline_s=600) as blocking:
+        succeeded(blocking.ask_many((name, deposit(OPENING_CENTS)) for name in names))
+        print("{}", flush=True)
+        for load in sys.stdin:
+            results = asyncio.run(measure(load, blocking, names, float(seconds)))
+            print(json.dumps(results), flush=True)
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])

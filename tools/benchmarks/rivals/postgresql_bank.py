@@ -1,0 +1,129 @@
+"""The bank on PostgreSQL: a transfer is one prepared call of a function, through psycopg.
+
+The server has its default settings, so it syncs each commit and holds the table in its buffers. Tasks
+share a pool of 16 connections. The pipelined rate is psycopg's `executemany` on one connection, which
+commits each batch as a single transaction. Unlike on leftfold, no event is recorded, and a transfer
+that is retried after a lost reply is applied twice.
+"""
+
+import asyncio
+import os
+import pwd
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+from collections.abc import AsyncGenerator
+from contextlib import AsyncExitStack, asynccontextmanager
+from importlib import import_module
+from importlib.util import find_spec
+from pathlib import Path
+from typing import Any
+
+from ....runtime.errors import OperatorError
+from ...replicas.local_cluster import free_ports
+from ..load.bank_client import OPENING_CENTS
+from .bank_interface import Bank, server
+
+CONNECTIONS = 16
+SCHEMA = """
+CREATE TABLE accounts (name text PRIMARY KEY, cents bigint NOT NULL CHECK (cents >= 0))
+    WITH (fillfactor = 90);
+CREATE FUNCTION transfer(payer text, payee text, amount bigint) RETURNS void AS $$
+DECLARE
+    -- Every transfer locks its two rows in the same order, so none can deadlock.
+    first_gains bigint := CASE WHEN payee < payer THEN amount ELSE -amount END;
+BEGIN
+    UPDATE accounts SET cents = cents + first_gains WHERE name = least(payer, payee);
+    UPDATE accounts SET cents = cents - first_gains WHERE name = greatest(payer, payee);
+END $$ LANGUAGE plpgsql;
+"""
+TRANSFER = "SELECT transfer(%s, %s, 1)"
+
+# A change of user clears the signal for the parent's death, so it has to come first.
+START_AS_USER = (
+    "import os, sys; from leftfold.shm import die_with_parent; os.setuid(int(sys.argv[2])); "
+    "die_with_parent(int(sys.argv[1])); os.execv(sys.argv[3], sys.argv[3:])"
+)
+
+
+def _initdb() -> Path | None:
+    found = shutil.which("initdb")
+    installed = Path("/usr/lib/postgresql").glob("*/bin/initdb")
+    return Path(found).resolve() if found else max(installed, default=None)
+
+
+def missing() -> str | None:
+    """How to install what is missing; None if nothing is."""
+    if _initdb() is None:
+        return "apt install postgresql"
+    return None if find_spec("psycopg") else "pip install 'psycopg[binary]'"
+
+
+@asynccontextmanager
+async def database(names: list[str], directory: Path | None) -> AsyncGenerator[tuple[str, Any]]:
+    """A new server with the accounts. Yields its URL and a connection."""
+    psycopg, initdb = import_module("psycopg"), _initdb()
+    assert initdb is not None
+    user = os.geteuid() or pwd.getpwnam("nobody").pw_uid  # It refuses to run as root.
+    as_user = [sys.executable, "-P", "-c", START_AS_USER, str(os.getpid()), str(user)]
+    with tempfile.TemporaryDirectory(prefix="leftfold-bench-", dir=directory) as place:
+        os.chown(place, user, -1)
+        create = [str(initdb), "data", "--username=bank", "--auth=trust", "--no-locale", "-N"]
+        created = await asyncio.to_thread(
+            subprocess.run, [*as_user, *create, "-EUTF8"], cwd=place, capture_output=True, text=True
+        )
+        if created.returncode:
+            raise OperatorError(f"PostgreSQL cannot use {place}: {created.stderr.strip()}")
+        (port,) = free_ports("127.0.0.1", 1)
+        url = f"postgresql://bank@127.0.0.1:{port}/postgres"
+        command = [
+            str(initdb.with_name("postgres")),
+            "-Ddata",
+            "-h127.0.0.1",
+            f"-p{port}",
+            "-k",
+            "",
+        ]
+        with server([*as_user, *command], Path(place, "log"), signal.SIGQUIT) as postgres:
+            async with await postgres.once_ready(
+                lambda: psycopg.AsyncConnection.connect(url, autocommit=True),
+                psycopg.OperationalError,
+            ) as connection:
+                await connection.execute(SCHEMA)
+                opening = "INSERT INTO accounts SELECT unnest(%s::text[]), %s"
+                await connection.execute(opening, (names, OPENING_CENTS))
+                await connection.execute("VACUUM ANALYZE accounts")
+                yield url, connection
+
+
+async def total_of(connection: Any) -> int:
+    """The sum of all accounts."""
+    cursor = await connection.execute("SELECT sum(cents) FROM accounts")
+    return int((await cursor.fetchone())[0])
+
+
+@asynccontextmanager
+async def running(names: list[str], directory: Path | None) -> AsyncGenerator[Bank]:
+    """The bank, with these accounts."""
+    connect = import_module("psycopg").AsyncConnection.connect
+    async with database(names, directory) as (url, first), AsyncExitStack() as stack:
+        idle = [
+            await stack.enter_async_context(await connect(url, autocommit=True))
+            for _ in range(CONNECTIONS)
+        ]
+        available = asyncio.Semaphore(CONNECTIONS)
+
+        async def transfer(payer: str, payee: str) -> None:
+            async with available:
+                connection = idle.pop()
+                try:
+                    await connection.execute(TRANSFER, (payer, payee), prepare=True)
+                finally:
+                    idle.append(connection)
+
+        async def pipeline(pairs: list[tuple[str, str]]) -> None:
+            await first.cursor().executemany(TRANSFER, pairs)
+
+        yield Bank(transfer, lambda: total_of(first), pipeline)
