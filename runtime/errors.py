@@ -8,6 +8,7 @@
     │   ├── NewerFormat         written by a later leftfold
     │   ├── CorruptJournal      durable bytes changed or vanished: file, offset, why
     │   ├── LostJournal         there was a log; it is gone, and term and vote with it
+    │   ├── BuildUnavailable    a build that the log names cannot be imported here
     │   ├── ForeignSnapshot     a snapshot of another cluster or another replica
     │   └── CorruptSnapshot     a snapshot that does not check: file, offset, why
     ├── SnapshotFailed          a snapshot could not be written: the one before serves, and all goes on
@@ -65,6 +66,10 @@ class CorruptJournal(OperatorError):
 
 class LostJournal(OperatorError):
     """A snapshot proves that there was a journal."""
+
+
+class BuildUnavailable(OperatorError):
+    """A build cannot be imported from the sources that the log keeps."""
 
 
 class ForeignSnapshot(OperatorError):

@@ -53,6 +53,7 @@ TASKS = {
         "members": "List the members of a cluster; add, promote or remove one.",
         "join": "Start a new replica, and add it to a running cluster.",
         "transfer": "Hand the leadership of a cluster to another replica.",
+        "skip": "Leave out the command in which a running cluster is stuck.",
         "upgrade": "Show which build of the app is in force; take it back, or check a new one.",
     },
     "Monitor": {

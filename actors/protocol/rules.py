@@ -70,6 +70,9 @@ class Rules:
     failed_state_kept = Rule(5)
     """An actor that fails with a value such as a tuple for a list keeps what survives serialization.
     Before, its state was lost."""
+    outputs_recorded = Rule(6)
+    """Every leader records digests of the outputs in its entries, for replays to check. Before, only
+    a replica without peers did."""
     effects_cancelled = Rule(6)
     """A handler can cancel an effect by its key. Before, `cancel_timer` ignored such a key."""
     private_events = Rule(6)

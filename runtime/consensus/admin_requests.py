@@ -1,5 +1,5 @@
 """Carries out operators' requests (CONTROL): status, snapshot, another leader, other members,
-another build.
+another build, a skip.
 
 Requests and answers are JSON. Where only the leader can do what is asked, other replicas refuse
 with a sentence that names the leader. A change of the members is answered when it has begun;
@@ -24,6 +24,7 @@ from .log_clock import LogClock
 from .log_compaction import LogCompaction
 from .logic_feed import LogicFeed
 from .peer_messages import PeerMessages
+from .skips import Skips
 from .snapshot_schedule import SnapshotSchedule
 from .upgrades import Upgrades
 
@@ -51,6 +52,7 @@ class AdminRequests:
     upgrades: Upgrades
     admin_replies: AdminReplies
     log_clock: LogClock
+    skips: Skips | None = None
     added: Addition | None = field(default=None, init=False)
     """The one that is not committed yet. Raft refuses another change until then."""
 
@@ -68,6 +70,8 @@ class AdminRequests:
                 self.transfer(control)
             case slots.CONTROL_MEMBERS:
                 self.members(control)
+            case slots.CONTROL_SKIP if self.skips is not None:
+                self.skips.take(control, self._body(control))
             case slots.CONTROL_STATUS:
                 refusal = self.compaction.refusal
                 refusing = "" if refusal is None else refusal.text.decode()
@@ -77,6 +81,7 @@ class AdminRequests:
                 offered = Build.read(self.upgrades.offered.names)
                 facts |= {"build": str(Build.read(in_force.names) or offered), "digest": digest}
                 facts |= {"offers": str(offered), "rules": in_force.rules}
+                facts |= {"needs_earlier_build": in_force.since > self.snapshots.taken}
                 facts |= {"clock": self.log_clock.facts()}
                 self.admin_replies.answer(control, self.feed.fed, facts)
             case _:

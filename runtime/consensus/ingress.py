@@ -24,6 +24,7 @@ from .ingress_split import (
     GATHERED_BYTES,
     IngressSplit,
     IngressSplitter,
+    Refusal,
 )
 from .journal_writes import JournalWrites
 from .logic_feed import LogicFeed
@@ -61,10 +62,11 @@ class Ingress:
             return self.ring.capacity + 1
         return self.gathered_bytes if self.journal.writes else 0
 
-    def take(self) -> IngressSplit | None:
+    def take(self, *, is_stalled: bool = False) -> IngressSplit | None:
         """Take what there is room for; returns None if there is no room at all.
 
-        Commands that this replica must refuse are refused here, and are not in the result.
+        Commands that this replica must refuse are refused here, and are not in the result. So are
+        those without room while logic `is_stalled`: an operator's request may wait behind them.
         """
         queries, raft, limits = self.queries, self.raft, self.limits
         refusal = queries.refusal()
@@ -76,6 +78,11 @@ class Ingress:
         else:
             entry_room, query_room, full = limits.entry_bytes_max, max(query_room, 0), False
         full = full or entry_room < frame_bytes_max or query_room < frame_bytes_max
+        if is_stalled and (full or raft.refusal(entry_room) is not None):
+            refusal, full = refusal or Refusal(slots.REFUSED_NOT_READY, b""), False
+            entry_room, query_room = limits.entry_bytes_max, limits.queries_waiting_bytes_max
+        else:
+            is_stalled = False
         if full or (refusal is None and raft.refusal(entry_room) is not None):
             self.feed.ring.has_room(
                 2 * frame_bytes_max
@@ -93,6 +100,10 @@ class Ingress:
         if split.count and refusal is not None:
             queries.refuse(refusal, split.body, split.count)
             split.body, split.count = b"", 0
+        if split.queries and refusal is not None and is_stalled:
+            count = sum(1 for _ in slots.slots_of(memoryview(split.queries)))
+            queries.refuse(refusal, split.queries, count)
+            split.queries = b""
         return split
 
     def _entry_room(self) -> int:

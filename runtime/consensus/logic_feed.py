@@ -53,6 +53,9 @@ class LogicFeed:
     """Whether a client has subscribed to this replica. Then logic puts out events, whoever
     leads."""
 
+    is_catching_up: bool = field(default=True, init=False)
+    """Whether this replica does not serve yet. Then logic checks the digests in the entries."""
+
     def __attrs_post_init__(self) -> None:
         self.asked_through = self.fed
 
@@ -71,6 +74,7 @@ class LogicFeed:
         """Have logic restore a snapshot, which replaces everything that it was given before."""
         self.restore = index, content_bytes, build
         self.restoring = index
+        self.replay_through = min(self.replay_through, self.raft.log.last)
         self.fed = self.asked_through = self.feedable = index
         self.unfed_bytes = 0
         self.readable.clear()
@@ -99,7 +103,8 @@ class LogicFeed:
             self.restore = None
             done += 1
         if self.fed < self.feedable:
-            done += self._give_entries(0 if leads or self.has_subscribers else slots.SILENT)
+            tag = 0 if leads or self.has_subscribers else slots.SILENT
+            done += self._give_entries(tag | slots.CATCH_UP if self.is_catching_up else tag)
         while self.readable and self.readable[0][0] <= self.fed:
             if not self.ring.write(self.readable[0][1]):
                 break

@@ -9,7 +9,7 @@ waits for room and is never dropped.
 """
 
 from collections.abc import Callable, Iterator, Mapping
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from attrs import define, evolve, field
 
@@ -29,6 +29,7 @@ from ..protocol import raft_messages, slots
 from ..protocol.build_offer import BuildOffer
 from ..protocol.condition import Condition
 from ..protocol.digests import AskOrdinals, Digests, Odd, OrdinalDigests, StateDigest
+from ..protocol.replay_verdict import AskSnapshot, SnapshotPart
 from ..protocol.transfer_slots import ReadChunk, pack_read_chunk, unpack_chunk
 from ..replica.host_address import host_of, is_numeric
 from .divergence.first_difference import FirstDifference
@@ -37,6 +38,11 @@ from .divergence.state import StateChecks
 from .journal_writes import JournalWrites, entry_in
 from .member_clocks import MemberClocks
 
+if TYPE_CHECKING:
+    from .state_repair import StateRepair
+
+LENT = 1 << 63
+"""Added to a peer's id in a request to the journal: the chunk is for a repair, not for Raft."""
 MESSAGE_FIXED_BYTES = 128
 TAKE_BYTES = 1024 * 1024
 REPORT_NS = 1_000_000_000
@@ -58,6 +64,8 @@ class PeerMessages:
     first_difference: FirstDifference
     clocks: MemberClocks = field(init=False)
     """Startup sets it: it sends its questions through this object."""
+    repair: "StateRepair" = field(init=False)
+    """Likewise."""
     odd_notice: Odd | None = field(default=None, init=False)
     """The leader's message that this replica differs from the others."""
     ordinals_wanted: int = field(default=0, init=False)
@@ -179,9 +187,7 @@ class PeerMessages:
             last = (entry.index, entry.term)
         yield _append(message, previous, run)
 
-    def send_own(
-        self, message: Digests | StateDigest | Odd | AskOrdinals | OrdinalDigests | Condition
-    ) -> None:
+    def send_own(self, message: raft_messages.PeerMessage) -> None:
         """Send a message that is not Raft's. It may be lost too."""
         self.dropped += not self.send.write(raft_messages.encode(message))
 
@@ -212,7 +218,11 @@ class PeerMessages:
                 self._fetched.clear()
             else:
                 assert kind == slots.CHUNK, f"read carried a slot of type {kind}"
-                self.raft.fetched_chunk(*unpack_chunk(slot))
+                peer, index, offset, chunk = unpack_chunk(slot)
+                if peer & LENT:
+                    self.repair.part_read(peer - LENT, index, offset, chunk)
+                else:
+                    self.raft.fetched_chunk(peer, index, offset, chunk)
             done += slots.padded(len(slot))
         return done
 
@@ -247,6 +257,8 @@ class PeerMessages:
         match message:
             case Condition():
                 self.clocks.received(message)
+            case AskSnapshot() | SnapshotPart():
+                self.repair.received(message, now_ns)
             case Digests():
                 self.output_checks.received(message)
             case StateDigest():

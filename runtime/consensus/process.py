@@ -17,6 +17,7 @@ from typing import Any
 
 from attrs import define, evolve, field
 
+from ...actors.protocol.rules import Rules
 from ...actors.protocol.slot_layout import EntryKind
 from ...raft import CONFIGURATION, NOTHING, TERM_START, Raft, Ready, Role
 from ...shm import Consumer, Counters, Inputs, Producer
@@ -26,9 +27,10 @@ from ..protocol import slots
 from ..protocol.build_names import Build
 from ..protocol.build_slots import unpack_build_in_force
 from ..protocol.digests import unpack_digests, unpack_state_digest
+from ..protocol.replay_verdict import Finding, ReplayVerdict
 from ..protocol.transfer_slots import unpack_received
 from ..replica.clock import Clock, LogTime
-from ..replica.config import ReplicaConfig
+from ..replica.config import NS_PER_MS, ReplicaConfig
 from ..replica.duty_cycle import Ends
 from ..replica.identity import Identity
 from .admin_replies import AdminReplies
@@ -46,8 +48,10 @@ from .member_addresses import MemberAddresses
 from .peer_messages import PeerMessages
 from .proposals import Proposals
 from .queries import Queries
+from .skips import Skips
 from .snapshot_schedule import SnapshotSchedule
 from .standstill import Standstill
+from .state_repair import StateRepair
 from .upgrades import Upgrades
 
 assert (TERM_START, CONFIGURATION) == (EntryKind.TERM_START, EntryKind.CONFIGURATION), (
@@ -65,6 +69,7 @@ READ, PERSISTED, APPLIED, RECEIVE, BULK_RECEIVE, INGRESS = (1 << at for at in ra
 ORDINARY = PERSISTED | APPLIED | INGRESS
 """After a turn with these inputs only, nothing is left to do until a ring announces it."""
 NEVER_NS = 1 << 63
+QUIET_HEARTBEATS = 3
 TERM_BYTES_MAX = 4096
 """The names of a build take less than this."""
 FOUNDING_NS = 3_000_000_000
@@ -111,6 +116,8 @@ class Consensus:
     disk_handover: DiskHandover
     admin_requests: AdminRequests
     admin_replies: AdminReplies
+    skips: Skips
+    repair: StateRepair
 
     # The last report of logic
     applied_index: int
@@ -133,6 +140,8 @@ class Consensus:
     """The last entry that a leader writes when it starts its term, skips included. It serves
     clients once this entry is applied."""
     skips_given: bool = field(default=False, init=False)
+    log_seen: tuple[int, int] = field(default=(-1, 0), init=False)
+    """The last index of a follower that does not serve yet, and since when it is that."""
     serving: bool = field(default=False, init=False)
     draining: bool = field(default=False, init=False)
     """Whether the gateway takes no more commands: this replica stops once everything is
@@ -191,13 +200,14 @@ class Consensus:
             self.raft.tick()
             self.next_tick_ns = now_ns + self.tick_ns
         housekeeping = now_ns >= self.next_housekeeping_ns or (
-            self.peers.is_asked and not self._is_alone
+            self.peers.is_asked and self.serving and not self._is_alone
         )
         if housekeeping:
             self._keep_house(now_ns)
         # Housekeeping takes whatever is in `ingress`: operators must get an answer even while the
         # disk or logic hangs.
-        self.ingress.ring.want(0 if housekeeping else self.ingress.wanted_bytes())
+        takes_all = housekeeping or self.skips.is_stalled
+        self.ingress.ring.want(0 if takes_all else self.ingress.wanted_bytes())
         if self.inputs.ready() & INGRESS and self._takes_clients:
             done += self._take_ingress(now_ns)
         if now_ns >= self.timer_due_ns:
@@ -223,10 +233,13 @@ class Consensus:
     def _keep_house(self, now_ns: int) -> None:
         self._keep_time(now_ns)
         if not self._is_alone:
-            self.divergence.compare(now_ns)
+            if self.serving:  # Before that, a difference is this replica's to repair.
+                self.divergence.compare(now_ns)
+            self.repair.poll(now_ns)
             self.standstill.look(now_ns)
             self.disk_handover.look(now_ns)
         self._settle_difference(now_ns)
+        self.skips.poll(now_ns, lambda body: self._propose_skip(body, now_ns))
         interval_ns = self.tick_ns if self.divergence.urgent else HOUSEKEEPING_NS
         self.next_housekeeping_ns = now_ns + interval_ns
         self._upgrade(now_ns)
@@ -265,6 +278,13 @@ class Consensus:
         return self.log_clock.time
 
     @property
+    def records_outputs(self) -> bool:
+        """Whether new entries record the digest of the outputs. It must have been verified, and
+        replicas of the first release refuse such entries."""
+        may = not self.journal.repeated or Rules(self.upgrades.in_force.rules).outputs_recorded
+        return self.serving and may
+
+    @property
     def _is_alone(self) -> bool:
         """Whether the cluster has no other member. Then clients wait until this replica is ready,
         and are not refused."""
@@ -290,7 +310,8 @@ class Consensus:
                 self._take_applied(now_ns)  # Logic has reported the snapshot's entries before.
                 self.compaction.snapshot_ended(slots.unpack_snapshot_state(slot))
             elif kind == slots.RECEIVED:
-                self.compaction.received(unpack_received(slot))
+                if not self.repair.stored(received := unpack_received(slot)):
+                    self.compaction.received(received)
             elif kind == slots.DISK_SPACE:
                 self.compaction.take_room(tag, slots.text_of(slot), self.send.slot_bytes_max)
             else:
@@ -307,7 +328,7 @@ class Consensus:
         run = ring.peek()
         if not run:
             return 0
-        for kind, _, slot in slots.slots_of(run):
+        for kind, tag, slot in slots.slots_of(run):
             if kind == slots.APPLIED:
                 self.applied(*slots.unpack_applied(slot))
             elif kind == slots.DIGESTS:
@@ -320,11 +341,16 @@ class Consensus:
                 self.divergence.settlement.take(slot)
             elif kind == slots.SETTLED:
                 self.divergence.settlement.settled(slot)
+            elif kind == slots.REPLAY_VERDICT:
+                self.repair.take_verdict(ReplayVerdict.unpack(tag, slot))
+                self.queries.leads = self.leader
             elif kind == slots.BUILD:
                 self.upgrades.in_force = unpack_build_in_force(slot)
                 self.divergence.rules = self.upgrades.in_force.rules
                 self._tell_whom_to_link()
-                if self.upgrades.in_force.is_first:
+                in_force = self.upgrades.in_force
+                # A snapshot ends the dependence on the code that applied the entries before.
+                if in_force.is_first or in_force.since > self.snapshots.last_requested:
                     self.snapshots.want(slots.BY_SCHEDULE)
             else:
                 assert kind == slots.SNAPSHOT_STATE, f"applied carried a slot of type {kind}"
@@ -360,7 +386,7 @@ class Consensus:
 
     def _take_ingress(self, now_ns: int) -> int:
         """Propose the commands as one entry, and pass on queries and operators' requests."""
-        taken = self.ingress.take()
+        taken = self.ingress.take(is_stalled=self.skips.is_stalled)
         if taken is None:
             self.no_room = True
             return 0
@@ -389,7 +415,7 @@ class Consensus:
         # `now_ns` may be older than a term that this turn has started.
         time_ns = max(self.log_time.at(now_ns), self.raft.log.last_time_ns)
         note = 0
-        if not self.journal.repeated:  # Replicas with peers compare their outputs at once.
+        if self.records_outputs:
             distance = self.raft.log.last + 1 - self.applied_index
             note = slots.outputs_note(distance, self.digest)
         index = self.raft.propose(kind, body, time_ns, note)
@@ -421,6 +447,10 @@ class Consensus:
             if self._has_room_for(len(body)):
                 settlement.proposed(self.propose(kind, body, now_ns))
 
+    def _propose_skip(self, body: bytes, now_ns: int) -> int | None:
+        can = self.leader and self._has_room_for(len(body))
+        return self.propose(EntryKind.SKIP, body, now_ns) if can else None
+
     def _upgrade(self, now_ns: int) -> None:
         """Put the build that all voters offer in force, if it is another one."""
         if self._is_alone or not self._may_propose_time():
@@ -433,8 +463,8 @@ class Consensus:
         """Let replicas with other code link only while the log has the sources of the build in
         force. A replica that starts does not know that yet, and leaves it to the others."""
         upgrades, offer = self.upgrades, self.peers.offer
-        known = upgrades.in_force.has_sources or not self.serving
-        has_sources = known and bool(upgrades.offered.sources)
+        presumed = not self.serving and bool(upgrades.offered.sources)
+        has_sources = upgrades.in_force.has_sources or presumed
         if offer.has_sources != has_sources:
             self.peers.announce_members(evolve(offer, has_sources=has_sources))
 
@@ -465,6 +495,7 @@ class Consensus:
             if ready.persist is not None:
                 if ready.persist.truncate_from is not None:
                     self.feed.replaced_from(ready.persist.truncate_from)
+                self.skips.persisting(ready.persist)
                 self.journal.persist(ready.persist)
             if ready.send_after_persist:
                 self.peers.send_all(ready.send_after_persist)
@@ -577,8 +608,10 @@ class Consensus:
         if not self.skips_given:
             if not self._may_feed():
                 return 0
-            self._tell_skips()
-        done = 0 if self.drained else self.feed.give(leads=self.leader)
+            self.skips_given = True
+            self.skips.tell()
+        held = self.drained or self.skips.is_restart_due
+        done = 0 if held else self.feed.give(leads=self.leader)
         if (
             self.draining
             and not self.drained
@@ -601,13 +634,6 @@ class Consensus:
         if not self._is_alone:
             return True
         return self.serve_from is not None and self.feed.feedable >= self.serve_from
-
-    def _tell_skips(self) -> None:
-        self.skips_given = True
-        places = dict.fromkeys([*self.recovered.skips, *self.config.skip])
-        if places:
-            written = self.apply.write(b"".join(slots.pack_skip(*place) for place in places))
-            assert written, "logic has not been given anything yet"
 
     def _is_quiet(self) -> bool:
         """Whether logic has been given every command and query that was accepted."""
@@ -651,8 +677,13 @@ class Consensus:
             self.report({"settled": self.feed.fed})
         if self.serving or self.feed.restoring:
             return
-        if self._is_up_to_date():
-            self.serving = True
+        is_up_to_date = self._is_up_to_date(now_ns)
+        if is_up_to_date and self.repair.verdict.is_wrong:
+            self.queries.leads = False
+            self.repair.begin(now_ns)
+        elif is_up_to_date:
+            self.serving = self.repair.is_verified = True
+            self.feed.is_catching_up = False
             self._tell_whom_to_link()
             facts = {"index": self.applied_index, "term": self.raft.term, "digest": self.digest}
             if not self._is_alone:
@@ -669,12 +700,30 @@ class Consensus:
                 self.report({"notice": FOUNDING_NOTICE.format(founders)})
             self.next_notice_ns = NEVER_NS if self.next_notice_ns else now_ns + FOUNDING_NS
 
-    def _is_up_to_date(self) -> bool:
+    def _is_up_to_date(self, now_ns: int) -> bool:
+        """Whether logic has applied all that it can of the log as it was at the start, and of what
+        the leader has committed since."""
+        raft, is_halted = self.raft, self.repair.verdict.finding is Finding.HALTED
+        reached = raft.commit if is_halted else self.applied_index
         if self.leader:
-            return self.serve_from is not None and self.applied_index >= self.serve_from
-        following = self.raft.leader_id and self.raft.role is Role.FOLLOWER
-        behind = self.raft.is_damaged or self.applied_index < self.raft.commit
+            return self.serve_from is not None and reached >= self.serve_from
+        if not raft.leader_id or raft.role is not Role.FOLLOWER or raft.is_damaged:
+            return False
         # A follower's commit index ends at its own log's end, so a new member with an empty log would
         # seem up to date. It is once it has the entry that added it, and all that came before.
-        is_added = not self.identity.joining or self.raft.id in self.raft.membership.members
-        return bool(following) and is_added and not behind
+        if self.identity.joining and raft.id not in raft.membership.members:
+            return False
+        knows_commit = self.peers.disk_low or self._knows_commit(now_ns)
+        return knows_commit and reached >= max(raft.commit, self.feed.replay_through)
+
+    def _knows_commit(self, now_ns: int) -> bool:
+        """Whether this follower's commit index is about the leader's. A heartbeat does not say how
+        many entries are missing, so without new ones it waits for a few."""
+        raft = self.raft
+        if self.log_seen[0] != raft.log.last:
+            self.log_seen = raft.log.last, now_ns
+        is_quiet = (
+            now_ns - self.log_seen[1] >= QUIET_HEARTBEATS * self.config.heartbeat_ms * NS_PER_MS
+        )
+        has_newest = raft.log.last != self.recovered.last and not raft.is_catching_up
+        return raft.log.term_at(raft.commit) == raft.term and (has_newest or is_quiet)

@@ -14,7 +14,7 @@ import os
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from attrs import define, field
+from attrs import define, evolve, field
 
 from ...actors.protocol.build_record import BuildRecord
 from ...raft import Config, Damage, HardState, Log, Membership, Observer, Raft, Stored
@@ -24,10 +24,12 @@ from ..protocol.build_names import Build
 from ..protocol.build_offer import BuildOffer
 from ..protocol.build_slots import BUILD_OFFERED
 from ..protocol.transfer_slots import CHUNK_HEADER_BYTES
+from ..replica.acknowledged import Acknowledged
 from ..replica.clock import Clock
 from ..replica.config import IN_FLIGHT_ENTRIES_MAX, SLOT_SHARE, ReplicaConfig
 from ..replica.duty_cycle import PARK_NS_MAX, Ends
 from ..replica.identity import Identity
+from ..replica.running_command import RunningCommand
 from ..replica.topology import JOURNAL
 from .admin_replies import AdminReplies
 from .admin_requests import AdminRequests
@@ -47,8 +49,10 @@ from .peer_messages import MESSAGE_FIXED_BYTES, PeerMessages
 from .process import HOUSEKEEPING_NS, Consensus
 from .queries import Queries
 from .raft_trace import RaftTrace
+from .skips import Skips, skips_to_write
 from .snapshot_schedule import SnapshotSchedule
 from .standstill import Standstill
+from .state_repair import StateRepair
 from .upgrades import Upgrades
 
 TICK_NS = 10_000_000
@@ -70,19 +74,27 @@ class Startup:
     producers: Mapping[str, Producer]
     counters: Counters
     report: Callable[[dict[str, Any]], None]
+    running_command: RunningCommand | None = None
+    acknowledged: Acknowledged = field(factory=Acknowledged)
     recovered: slots.Recovered | None = field(default=None, init=False)
     build: BuildRecord | None = field(default=None, init=False)
     consensus: Consensus | None = field(default=None, init=False)
     more: bool = field(default=True, init=False)
     _parts: bytes = field(default=b"", init=False)
     """The part of the build's record that has arrived."""
+    _summary: bytearray = field(factory=bytearray, init=False)
+    """The part of RECOVERED that has arrived."""
 
     def work(self) -> int:
         """Take the first message of the journal and the first of logic. Returns how many there
         were."""
         done = 0
-        if self.recovered is None and (slot := self._first("read", slots.RECOVERED)):
-            self.recovered = slots.unpack_recovered(memoryview(slot))
+        while self.recovered is None and (slot := self._first("read", slots.RECOVERED)):
+            tag = slots.HEADER.unpack_from(slot)[2]
+            is_part = tag in (slots.RECOVERED_PART, slots.RECOVERED_LAST)
+            self._summary += slot[slots.HEADER_BYTES :] if is_part else slot
+            if tag != slots.RECOVERED_PART:
+                self.recovered = slots.unpack_recovered(memoryview(self._summary))
             done += 1
         while self.build is None and (slot := self._first("applied", slots.BUILD)):
             self._parts += slot[slots.HEADER_BYTES :]
@@ -122,6 +134,7 @@ class Startup:
         """Make all parts of consensus, each with the parts that it uses."""
         config, identity, counters, report = self.config, self.identity, self.counters, self.report
         apply, send = self.producers["apply"], self.producers["send"]
+        config = evolve(config, skip=skips_to_write(config.skip, recovered))
         snapshot = recovered.snapshot_index
         applied = snapshot or recovered.first - 1
         tick_ns = TICK_NS if config.peer_address else HOUSEKEEPING_NS
@@ -148,10 +161,15 @@ class Startup:
         )
         clocks = MemberClocks(raft, self.clock, peers.offers, peers.send_own, report)
         peers.clocks = clocks
+        peers.repair = StateRepair(raft, peers, journal, snapshots, report)
         log_clock = LogClock(clocks, report)
         member_addresses = MemberAddresses(raft, peers, config.peer_address, report)
         upgrades = Upgrades(raft, offered, peers.offers, report)
         admin_replies = AdminReplies(send)
+        known = dict.fromkeys(recovered.skips, recovered.last) | dict.fromkeys(config.skip, 0)
+        skips = Skips(
+            raft, feed, admin_replies, report, self.running_command, self.acknowledged, known
+        )
         compaction = LogCompaction(
             raft, snapshots, feed, peers, journal, admin_replies, self.clock, counters, report
         )
@@ -219,7 +237,10 @@ class Startup:
                 upgrades,
                 admin_replies,
                 log_clock,
+                skips,
             ),
+            skips=skips,
+            repair=peers.repair,
             admin_replies=admin_replies,
             applied_index=applied,
         )

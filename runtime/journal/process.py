@@ -139,9 +139,10 @@ class JournalProcess:
     """A piece of an answer for which `read` had no space yet."""
     _ends: Ends = field(init=False)
     _inputs: Inputs = field(init=False)
-    _requests: "deque[Request | ReadChunk]" = field(
-        factory=lambda: deque[Request | ReadChunk](), init=False
+    _requests: "deque[Request | ReadChunk | bytes]" = field(
+        factory=lambda: deque[Request | ReadChunk | bytes](), init=False
     )
+    """What is still to be sent on `read`. Bytes are a further part of RECOVERED."""
     _restores: "deque[Restoring]" = field(factory=lambda: deque[Restoring](), init=False)
     snapshot_receiver: SnapshotReceiver = field(init=False)
     _chunk: bytes | None = field(default=None, init=False)
@@ -175,8 +176,9 @@ class JournalProcess:
                 membership=newest.header.membership,
                 snapshot_file_bytes=newest.file_bytes,
             )
-        self._answer = slots.pack_recovered(recovered)
-        assert len(self._answer) <= self.read.capacity // 8, "RECOVERED fits no slot of `read`"
+        whole = slots.pack_recovered(recovered)
+        self._answer, *rest = slots.recovered_parts(whole, self.read.capacity // 8)
+        self._requests.extend(rest)
         self.snapshot_writer = SnapshotWriter(
             self.store, self.packets, self.journal.disk, self.clock
         )
@@ -436,8 +438,11 @@ class JournalProcess:
             self._answer = b""
         return 1
 
-    def _next_answer(self, request: Request | ReadChunk) -> bytes | bytearray:
+    def _next_answer(self, request: Request | ReadChunk | bytes) -> bytes | bytearray:
         """Return the next piece of an answer. Remove the request if that completes it."""
+        if isinstance(request, bytes):
+            self._requests.popleft()
+            return request
         if isinstance(request, ReadChunk):
             self._requests.popleft()
             return pack_chunk(request, self._snapshot_bytes(request))

@@ -10,6 +10,8 @@ source_archive.py     the sources of a build, as the log keeps them
 build_loader.py       loads the application of a build that the log names
 build_check.py        whether this build may replay entries of one whose sources are missing
 replay_digests.py     whether a replay puts out what clients were answered
+replay_output.py      keeps a replay from repeating what handlers have logged
+query_guard.py        interrupts a query that takes too long, and refuses one that has crashed
 replay_check.py       whether this code can read the commands that an older build wrote
 recent_outputs.py     the last outputs, kept for comparison with other replicas
 culprits.py           finds the actor behind a difference between replicas

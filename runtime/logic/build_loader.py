@@ -33,7 +33,7 @@ from ...actors.app import App
 from ...actors.protocol.build_record import BuildRecord
 from ...actors.protocol.rules import FIRST, NEWEST, code_of_a_log
 from ...actors.settings import AppSettings, use_settings
-from ..errors import OperatorError
+from ..errors import BuildUnavailable, OperatorError
 from ..protocol.build_names import Build
 from .app_build import build_of
 from .code_hash import INSTALLED, OWN, Place, is_as_in_c87f290
@@ -122,7 +122,7 @@ class BuildLoader:
             app = self._import(build, SourceArchive.unpack(record.sources))
         except ImportError as error:
             self._unload()
-            raise OperatorError(
+            raise BuildUnavailable(
                 f"The modules of build {build} of the app cannot be imported from the sources that the log "
                 f"keeps: {error}. Install what they need, in the release that they need."
             ) from error

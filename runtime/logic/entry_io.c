@@ -92,6 +92,8 @@ static int end_run(struct entry_io *io)
 int entry_io_give(struct entry_io *io, const uint8_t *outputs, uint64_t bytes)
 {
     set(io->running, 0);
+    if (io->acknowledged)
+        set(io->acknowledged, io->source.index << 32 | io->source.digest);
     io->passed_bytes += bytes;
     if (bytes && !io->silent_count) {
         int written = bytes > io->egress_bytes_max ? 0 : io->calls->write(io->egress, outputs, bytes);

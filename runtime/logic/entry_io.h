@@ -27,6 +27,7 @@ struct entry_io {
     struct ring_end *apply, *egress, *applied;
     uint64_t run_bytes_max, egress_bytes_max; /* the most of `apply` to look at; the longest run that is written whole */
     uint64_t *running;                        /* 1 from take to give: see runtime/replica/running_command.py */
+    uint64_t *acknowledged;                   /* see runtime/replica/acknowledged.py; may be NULL */
     uint64_t *apply_ns;                       /* a histogram; NULL: nothing is counted */
     uint64_t *entries, *applied_index, *apply_used_bytes; /* counters, updated with it */
     uint32_t has_peers;                       /* if so, the digest after each entry is reported */

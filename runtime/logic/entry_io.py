@@ -31,6 +31,8 @@ class EntryIO:
     words: memoryview
     """Those of running_command.py."""
     has_peers: bool
+    acknowledged: memoryview
+    """The word of acknowledged.py."""
     io: "CData" = field(init=False, repr=False)
     source: int = field(init=False)
     """The address of `io`, for the machine."""
@@ -48,6 +50,8 @@ class EntryIO:
         io.has_peers, io.passed_bytes_max = self.has_peers, PASSED_BYTES_MAX
         with ffi.from_buffer("uint64_t[]", self.words) as words:
             io.running = ffi.cast("uint64_t *", words + RUNNING)
+        with ffi.from_buffer("uint64_t[]", self.acknowledged) as word:
+            io.acknowledged = ffi.cast("uint64_t *", word)
         histogram = self.counters.histograms["apply_ns"]
         self._figures.append(histogram)
         io.apply_ns = ffi.cast("uint64_t *", histogram.words)

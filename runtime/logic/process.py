@@ -10,6 +10,9 @@ answered before the restart, and a client that got no answer asks again. Entries
 answered by the leader; here they put out nothing, unless somebody has subscribed to this replica's
 events.
 
+Until the replica serves, the outputs are checked against the digests in the log (replay_digests.py).
+While they differ, logic emits nothing, answers no query and takes no snapshot.
+
 The log says which build of the application applies the entries (build_loader.py). Consensus and the
 operator are told when that changes.
 
@@ -23,7 +26,7 @@ from array import array
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
-from attrs import define, evolve, field
+from attrs import Factory, define, evolve, field
 
 from ...actors.errors import ActorsError
 from ...actors.machine.machine import Machine, Outputs
@@ -32,7 +35,7 @@ from ...actors.protocol.build_record import BuildRecord
 from ...actors.protocol.slot_layout import EntryKind
 from ...actors.snapshot.comparison import Group
 from ...shm import Consumer, Counters, Producer, Waiter, monotonic_ns
-from ..errors import OperatorError
+from ..errors import BuildUnavailable, OperatorError
 from ..protocol import slots
 from ..protocol.build_names import Build
 from ..protocol.build_slots import BuildInForce, pack_build_in_force, pack_offered_build
@@ -47,14 +50,17 @@ from ..protocol.digests import (
     unpack_ask_culprit,
     unpack_ask_ordinals,
 )
+from ..protocol.replay_verdict import Finding, ReplayVerdict
 from ..protocol.slots import pieces
+from ..replica.acknowledged import Acknowledged
 from ..replica.duty_cycle import Ends
-from ..replica.running_command import APPLYING, IDLE, QUERYING, RUNNING, RunningCommand
+from ..replica.running_command import APPLYING, IDLE, RUNNING, RunningCommand
 from . import culprits
 from .build_check import BuildCheck
 from .digest_child import DigestChild
 from .entry_io import EntryIO
 from .quarantine_reports import QuarantineReports
+from .query_guard import QueryGuard
 from .recent_outputs import RecentOutputs
 from .replay_check import check_readable
 from .replay_digests import ReplayDigests
@@ -101,6 +107,21 @@ class Logic:
     """Whether there may be other replicas, which compare digests."""
     spin_ns: int | None = None
     """If it is set, `work` also waits for further ordinary entries, and spins for this long first."""
+    acknowledged: memoryview = field(factory=lambda: memoryview(bytearray(8)).cast("Q"))
+    """The word of runtime/replica/acknowledged.py."""
+    replay_digests: ReplayDigests = field(factory=ReplayDigests)
+    query_guard: QueryGuard = field(
+        default=Factory(lambda logic: QueryGuard(logic.running_command), takes_self=True)
+    )
+    on_replay: Callable[[bool], None] = lambda _: None
+    """Told before each entry that Python applies whether it is replayed."""
+    on_build: Callable[[Machine], None] = lambda _: None
+    """Called when another build has become active."""
+    changes: Callable[[BuildRecord], str] = lambda _: ""
+    """Gives a sentence that names the libraries that have changed since a build first ran."""
+    verdict: ReplayVerdict = field(factory=ReplayVerdict, init=False)
+    """What consensus was told last about the replay."""
+    build_since: int = field(default=0, init=False)
     outputs: Outputs = field(factory=Outputs, init=False)
     answers: bytearray = field(factory=bytearray, init=False)
     digests: "array[int]" = field(factory=lambda: array("I"), init=False)
@@ -108,7 +129,6 @@ class Logic:
     recent: RecentOutputs = field(factory=RecentOutputs, init=False)
     uncollected_bytes: int = field(default=0, init=False)
     replaying: bool = field(default=True, init=False)
-    replay_digests: ReplayDigests = field(factory=ReplayDigests, init=False)
     skips: list[tuple[int, int]] = field(factory=list[tuple[int, int]], init=False)
     quarantine_reports: QuarantineReports = field(init=False)
     watched: Ends = field(init=False)
@@ -125,6 +145,7 @@ class Logic:
             APPLY_RUN_BYTES,
             self.running_command.words,
             self.has_peers,
+            self.acknowledged,
         )
         self.quarantine_reports = QuarantineReports(
             self.counters.counters["quarantined"], self.report
@@ -138,7 +159,7 @@ class Logic:
         """Apply one run of the ring, entry by entry."""
         if self.child.pid or self.digest_child.pid:
             self._collect_children()
-        if not self.replaying:
+        if not self.replaying and not self.verdict.is_wrong:
             self.quarantine_reports.look(self.machine)
             while self.machine.dropped_holds:
                 name, why = self.machine.dropped_holds.popitem()
@@ -159,12 +180,15 @@ class Logic:
             if self.answers:
                 self._send_answers()
             if kind == slots.ENTRY:
-                last_index = self._apply_entry(slot, tag)
+                if self.verdict.finding is not Finding.HALTED:
+                    last_index = self._apply_entry(slot, tag)
             elif kind == slots.SUBSCRIBE:
-                self._write(self.egress, self.machine.subscribe(slot))
+                if not self.verdict.is_wrong:
+                    self._write(self.egress, self.machine.subscribe(slot))
             elif kind == slots.SKIP:
                 self.skips.append(slots.unpack_skip(slot))
                 self.machine.skip(*self.skips[-1])
+                self.replay_digests.skip(*self.skips[-1])
             elif kind == slots.TAKE_SNAPSHOT:
                 self._take_snapshot(slots.unpack_take_snapshot(slot))
             elif kind == slots.RESTORE:
@@ -224,16 +248,37 @@ class Logic:
     def _apply_entry(self, slot: memoryview, tag: int) -> int:
         entry = slots.unpack_entry(slot)
         body = slot[slots.ENTRY_HEADER_BYTES :]
+        self.on_replay(bool(tag & slots.REPLAY))
         if tag & slots.REPLAY:
             self._check_replayed(entry, body)
+        # With --accept-build the operator has accepted whatever differs.
+        is_checked = tag & (slots.REPLAY | slots.CATCH_UP) and not self.build_check.warning
+        if is_checked:
+            self.replay_digests.before(entry)
         build = self.machine.state.build
         words = self.running_command.words
         words[RUNNING] = APPLYING
         if entry.kind == EntryKind.TERM_START and self.machine.build is None:
             first = self.first_record(Build.read(body))
             body = body if first is None else memoryview(first.encode())
-        self.machine.apply(entry.index, entry.time_ns, entry.kind, body, outputs=self.outputs)
+        try:
+            self.machine.apply(entry.index, entry.time_ns, entry.kind, body, outputs=self.outputs)
+        except BuildUnavailable as error:
+            if not is_checked or not self.has_peers:
+                raise
+            words[RUNNING] = IDLE
+            self.replay_digests.halt(entry.index, str(error))  # A peer's snapshot may not need it.
+            self._tell_verdict()
+            return 0
         words[RUNNING] = IDLE
+        if is_checked:
+            self.replay_digests.after(entry, body, self.machine.digest, self.machine.app)
+            if self.replay_digests.verdict is not self.verdict:
+                self._tell_verdict()
+        if self.verdict.is_wrong:
+            tag |= slots.SILENT
+        elif not tag & slots.REPLAY and tag != slots.CATCH_UP | slots.SILENT:
+            self.acknowledged[0] = Acknowledged.pack(entry.index, self.machine.digest)
         if entry.kind in (EntryKind.TERM_START, EntryKind.UPGRADE):
             self._build_changed(build, entry, body, replayed=bool(tag & slots.REPLAY))
         if self.has_peers:
@@ -241,8 +286,6 @@ class Logic:
             if not self.digests:
                 self.digests_first = entry.index
             self.digests.append(self.machine.digest)
-        elif tag & slots.REPLAY:
-            self.replay_digests.applied(entry.index, self.machine.digest, body)
         if not tag & slots.REPLAY:
             if self.replaying:
                 self._end_replay()
@@ -261,13 +304,21 @@ class Logic:
         self.counters.counters["entries"].add()
         return entry.index
 
+    def _tell_verdict(self) -> None:
+        """Tell consensus if the replay has shown something new."""
+        before, self.verdict = self.verdict, self.replay_digests.verdict
+        verdict, build = self.verdict, self.machine.build
+        if verdict == before:
+            return
+        if verdict.finding is Finding.ACCEPTED:
+            self.report({"warning": f"{verdict.sentence} The difference is accepted."})
+        elif verdict.finding is Finding.DIFFERS and build is not None:
+            verdict = evolve(verdict, sentence=f"{verdict.sentence} {self.changes(build)}".strip())
+        self._write(self.applied, verdict.pack(self.applied.capacity // 8))
+
     def _check_replayed(self, entry: slots.EntryHeader, body: memoryview) -> None:
         """Refuse entries of another build whose sources the log does not have, unless the operator
-        has accepted them, and this code can read them. Report what comes out differently."""
-        if not (self.has_peers or self.skips or self.build_check.warning):
-            difference = self.replay_digests.difference(entry, self.machine.app)
-            if difference:
-                self.report({"warning": difference})
+        has accepted them, and this code can read them."""
         found = self.machine.build
         if found is not None and found.sources:
             return
@@ -292,7 +343,11 @@ class Logic:
             return
         if machine.state.build != before:
             self.build_check.build = Build.read(build.names)
-        told = evolve(in_force(machine), is_first=not before and entry.index > 1)
+            self.on_build(machine)
+        former = BuildRecord.read(before)
+        if former is not None and former.names != build.names:
+            self.build_since = entry.index
+        told = evolve(self._in_force(), is_first=not before and entry.index > 1)
         self._write(self.applied, pack_build_in_force(told))
         if replayed:
             return
@@ -304,13 +359,15 @@ class Logic:
                 self.report({"warning": said})
             return  # Otherwise a new term began, and an earlier entry has told it.
         gc.freeze()  # All actors may be new objects, and live long.
-        former = BuildRecord.read(before)
         if former is not None and former.name != build.name:
             self.report(
                 {
                     "notice": f"From entry {entry.index} on, build {build.name} of the app is in force."
                 }
             )
+
+    def _in_force(self) -> BuildInForce:
+        return evolve(in_force(self.machine), since=self.build_since)
 
     def _send_digests(self) -> None:
         """Send the digest after each entry, by which consensus finds replicas that differ."""
@@ -357,10 +414,9 @@ class Logic:
                 self._want(EntryKind.QUARANTINE, record.encode())
 
     def _answer(self, slot: memoryview, due_ns: int) -> None:
-        words = self.running_command.words
-        words[RUNNING] = QUERYING
-        self.answers += self.machine.query(slot, self.machine.state.index)
-        words[RUNNING] = IDLE
+        if self.verdict.is_wrong:
+            return  # The client asks again when this replica restarts or stops.
+        self.answers += self.query_guard.answer(self.machine, slot)
         if len(self.answers) >= ANSWERS_BYTES or monotonic_ns() >= due_ns:
             self._send_answers()
 
@@ -372,6 +428,7 @@ class Logic:
 
     def _take_snapshot(self, asked: slots.TakeSnapshot) -> None:
         """Fork the child, or report at once why there will be no snapshot."""
+        assert not self.verdict.is_wrong, "only a replica that serves takes snapshots"
         if self.child.pid:
             # Consensus asks only when it is done with the last snapshot. On busy cores that one's
             # child, which has a low priority, may not have come to its exit yet.
@@ -420,11 +477,13 @@ class Logic:
         assert machine.state.index == index, f"{machine.state.index} was restored for {index}"
         if self.has_peers:  # Subscribers here did not get the events in between.
             self._write(self.egress, slots.HEADER.pack(slots.HEADER_BYTES, slots.RESTORE, 0))
-        self.machine = machine
+        self.machine, self.build_since = machine, 0
+        self.on_build(machine)
         if machine.state.build:
             self._write(self.applied, pack_build_in_force(in_force(machine)))
         self.recent.restart(index)
-        self.replay_digests.restart(index, machine.digest)
+        self.replay_digests.restart(index)
+        self._tell_verdict()
         for place in self.skips:
             machine.skip(*place)
         gc.freeze()  # All of these objects live long.
@@ -478,7 +537,7 @@ class Logic:
         except OperatorError as error:
             self._write(
                 self.applied,
-                pack_build_in_force(evolve(in_force(self.machine), no_way_back=str(error))),
+                pack_build_in_force(evolve(self._in_force(), no_way_back=str(error))),
             )
 
     def _collect(self, applied_bytes: int) -> None:

@@ -1,90 +1,133 @@
-"""Checks that a replay puts out what clients were answered, for a replica without peers.
+"""Checks that a replay produces the outputs that clients were answered with.
 
-Most entries note a digest of all outputs before them (`outputs_note` in slots.py). If the replay
-comes to another digest, the state is not the one from which clients were answered: the app depends
-on more than its commands, or this version of Python or of leftfold carries them out otherwise. The
-replica goes on, and the operator is told the first such command. Replicas with peers compare their
-outputs with each other (runtime/consensus/divergence/).
+Each entry records the leader's digest of all outputs up to an earlier entry (`outputs_note` in
+slots.py), and the file `acknowledged` has this replica's own digest of its newest one. If the replay
+reaches another digest, its state is not the one that clients saw: a library, a file or the version
+of Python has changed, or a handler is not deterministic. Logic then emits nothing, and consensus
+repairs or stops the replica (runtime/consensus/state_repair.py).
+
+Two kinds of entries explain a difference. A SKIP entry makes the digests that were recorded before
+it obsolete, from the skipped command on. A QUARANTINE entry settles a difference that the replicas
+have found themselves, and starts the digest again.
 """
 
 from array import array
 from collections import deque
+from collections.abc import Iterator
 
 from attrs import define, field
 
 from ...actors import App
-from ...actors.protocol.slot_layout import COMMAND, SlotType
+from ...actors.machine.quarantines import QuarantineRecord
+from ...actors.protocol.slot_layout import COMMAND, SKIP_BODY, EntryKind, SlotType
 from ..protocol import slots
+from ..protocol.replay_verdict import Finding, ReplayVerdict
+from ..replica.acknowledged import Acknowledged
 
-KEPT_ENTRIES_MAX = 16
+KEPT_ENTRIES_MAX = 256
 KEPT_BODY_BYTES_MAX = 4096
-NAMED_MAX = 3
+NAMED_MAX = 5
 
 
 @define(eq=False)
 class ReplayDigests:
-    """The digests of the entries that were replayed last."""
+    """The digests of the entries that were replayed last, and what they have shown."""
 
-    agreed: int = 0
-    """Through this entry the outputs are those of then."""
+    acknowledged: Acknowledged = field(factory=Acknowledged)
+    accepted: int = 0
+    """The entry whose difference the operator has accepted, or 0."""
+    verdict: ReplayVerdict = field(factory=ReplayVerdict, init=False)
+    agreed: int = field(default=0, init=False)
+    """Up to this entry the outputs are the acknowledged ones."""
+    _skips: set[tuple[int, int]] = field(factory=set[tuple[int, int]], init=False)
+    """The skipped commands whose SKIP entry is still to come."""
     _digests: "array[int]" = field(
         factory=lambda: array("I", bytes(4 * (slots.DISTANCE_MAX + 1))), init=False
     )
-    _bodies: deque[tuple[int, bytes]] = field(
-        factory=lambda: deque[tuple[int, bytes]](maxlen=KEPT_ENTRIES_MAX), init=False
+    _bodies: deque[tuple[int, App, bytes]] = field(
+        factory=lambda: deque[tuple[int, App, bytes]](maxlen=KEPT_ENTRIES_MAX), init=False
     )
-    _is_over: bool = field(default=False, init=False)
-    """Whether a difference was found. All later digests differ as well."""
 
-    def restart(self, index: int, digest: int) -> None:
-        """The replay goes on behind a snapshot of this entry."""
-        self.agreed = index
-        self.applied(index, digest, b"")
+    def skip(self, index: int, ordinal: int) -> None:
+        """This command is left out of the replay."""
+        if index > self.agreed:
+            self._skips.add((index, ordinal))
 
-    def applied(self, index: int, digest: int, body: bytes | memoryview) -> None:
-        """An entry was replayed, with this digest of all outputs."""
-        self._digests[index & slots.DISTANCE_MAX] = digest
-        if len(body) <= KEPT_BODY_BYTES_MAX:
-            self._bodies.append((index, bytes(body)))
+    def restart(self, index: int) -> None:
+        """The replay continues after a snapshot of this entry."""
+        self.agreed, self.verdict = index, ReplayVerdict()
+        self._skips = {place for place in self._skips if place[0] > index}
 
-    def difference(self, entry: slots.EntryHeader, app: App) -> str:
-        """Compare with what the next entry notes. Returns a sentence if it differs for the first
-        time, or else nothing."""
+    def halt(self, index: int, sentence: str) -> None:
+        """This entry cannot be applied."""
+        self.verdict = ReplayVerdict(Finding.HALTED, index, sentence)
+
+    def before(self, entry: slots.EntryHeader) -> None:
+        """Compare with the digest that the next entry records."""
         distance, digest = slots.read_outputs_note(entry.note)
         index = entry.index - distance
-        if not distance or index <= self.agreed or self._is_over:
-            return ""
+        if not distance or not self._is_comparable(index):
+            return
         if self._digests[index & slots.DISTANCE_MAX] == digest:
             self.agreed = index
-            return ""
-        self._is_over = True
+        else:
+            self._differs(index)
+
+    def after(self, entry: slots.EntryHeader, body: memoryview, digest: int, app: App) -> None:
+        """An entry was applied by this app, and has led to this digest."""
+        index = entry.index
+        self._digests[index & slots.DISTANCE_MAX] = digest
+        if entry.kind == EntryKind.COMMANDS:
+            self._bodies.append((index, app, bytes(body[:KEPT_BODY_BYTES_MAX])))
+        elif entry.kind == EntryKind.SKIP:
+            self._skips.discard(SKIP_BODY.unpack_from(body)[:2])
+        elif entry.kind == EntryKind.QUARANTINE:
+            self._settle(index, QuarantineRecord.read(bytes(body)))
+        if self.acknowledged.contradicts(index, digest) and self._is_comparable(index):
+            self._differs(index)
+
+    def _is_comparable(self, index: int) -> bool:
+        """After a difference, all later digests differ as well."""
+        is_obsolete = any(skipped <= index for skipped, _ in self._skips)
+        return index > self.agreed and not is_obsolete and self.verdict.finding is Finding.MATCHES
+
+    def _settle(self, index: int, record: QuarantineRecord) -> None:
+        if not record.is_first:
+            return
+        # A difference before the one that the replicas found is another one.
+        found_at = 0 if record.quarantine is None else record.quarantine.index
+        if self.verdict.finding is Finding.DIFFERS and found_at <= self.verdict.index:
+            self.verdict = ReplayVerdict()
+        self.agreed = index
+
+    def _differs(self, index: int) -> None:
         first = self.agreed + 1
         where = f"Entry {first}" if first == index else f"One of the entries {first} to {index}"
         commands = [
             name
-            for at, body in self._bodies
+            for at, app, body in self._bodies
             if first <= at <= index
-            for name in _commands(app, body)
+            for name in _commands(app, at, body)
         ]
         named = f" ({', '.join(commands[:NAMED_MAX])}{', …' * (len(commands) > NAMED_MAX)})"
-        return (
-            f"{where}{named if commands else ''} has other results than when clients were answered, and so may all later ones: "
-            "the app depends on more than its commands, or this version of Python or leftfold carries them out otherwise. "
-            "To have the former state back, stop this replica with -9 and start the former version."
+        self.verdict = ReplayVerdict(
+            Finding.ACCEPTED if index == self.accepted else Finding.DIFFERS,
+            index,
+            f"{where}{named if commands else ''} has other results than when clients were answered.",
         )
 
 
-def _commands(app: App, body: bytes) -> list[str]:
-    """The commands of an entry, for people."""
-    found: list[str] = []
-    for kind, message_id, slot in slots.slots_of(memoryview(body)):
+def _commands(app: App, index: int, body: bytes) -> Iterator[str]:
+    """The commands in the beginning of an entry's body, for people."""
+    at = ordinal = 0
+    while at + COMMAND.size <= len(body):
+        length, kind, message_id, _, _, _, key_bytes, _ = COMMAND.unpack_from(body, at)
         route = app.commands.get(message_id) if kind == SlotType.COMMAND else None
-        if route is None:
-            continue
-        encoded = bytes(slot[COMMAND.size : COMMAND.size + COMMAND.unpack_from(slot)[6]])
-        try:
-            key = app.decode_key(route.actor.id, encoded)
-        except ValueError:  # It was refused for that.
-            continue
-        found.append(f"{route.message.__qualname__} for {key!r}")
-    return found
+        if route is not None:
+            encoded = body[at + COMMAND.size : at + COMMAND.size + key_bytes]
+            try:
+                key = app.decode_key(route.actor.id, encoded)
+            except ValueError:  # The command was refused for that.
+                key = encoded
+            yield f"{index}.{ordinal} {route.message.__qualname__} for {key!r}"
+        at, ordinal = at + slots.padded(length), ordinal + 1

@@ -48,6 +48,8 @@ class BuildInForce:
     keep. A snapshot must cover those before other code can start here."""
     has_sources: bool = False
     """Whether the log has its sources. If not, each replica applies the entries with its own code."""
+    since: int = 0
+    """The entry at which it replaced other code; 0 if it did not, or a snapshot has brought it."""
 
 
 def pack_build_in_force(build: BuildInForce) -> bytes:

@@ -1,4 +1,5 @@
-"""The encoding of the messages between replicas: Raft's, and those of digests.py and condition.py.
+"""The encoding of the messages between replicas: Raft's, and those of digests.py, condition.py and
+replay_verdict.py.
 
 A message has the same bytes in the ring `send`, on the connection between two replicas, and in the
 ring `receive`. It is a RAFT_MESSAGE slot, little-endian, whose tag says which message it is:
@@ -7,7 +8,7 @@ ring `receive`. It is a RAFT_MESSAGE slot, little-endian, whose tag says which m
        8  u64 target | u64 source | u64 term
       32  u64 for each further number or flag, as `LAYOUTS` names them
           then the entries of AppendEntries, each an ENTRY slot as the journal stores it, or
-          the bytes of InstallSnapshot's chunk, of Digests or of OrdinalDigests
+          the bytes of a snapshot's chunk, of Digests or of OrdinalDigests
 
 Sans-IO. `check` and `decode` accept any bytes, and raise Malformed and nothing else. Each message
 has exactly one valid encoding, so a decoded message encodes to the same bytes again. Numbers are
@@ -42,6 +43,7 @@ from ..errors import LeftfoldError
 from . import slots
 from .condition import Condition
 from .digests import AskOrdinals, Digests, Odd, OrdinalDigests, StateDigest
+from .replay_verdict import AskSnapshot, SnapshotPart
 
 if TYPE_CHECKING:
     from .._native import CData
@@ -95,12 +97,24 @@ LAYOUTS = (
     _layout(13, AskOrdinals, "index"),
     _layout(14, OrdinalDigests, "index first", "last knows", tail="digests"),
     _layout(15, Condition, "asked_ns wall_ns sync_ns", "full answers"),
+    _layout(16, AskSnapshot, "through offset"),
+    _layout(17, SnapshotPart, "index size offset", tail="chunk"),
 )
 _BY_KIND = {layout.kind: layout for layout in LAYOUTS}
 _BY_TAG = {layout.tag: layout for layout in LAYOUTS}
 
 
-PeerMessage = Message | Digests | StateDigest | Odd | AskOrdinals | OrdinalDigests | Condition
+PeerMessage = (
+    Message
+    | Digests
+    | StateDigest
+    | Odd
+    | AskOrdinals
+    | OrdinalDigests
+    | Condition
+    | AskSnapshot
+    | SnapshotPart
+)
 """All messages between replicas."""
 
 
@@ -109,7 +123,7 @@ def encode(message: PeerMessage) -> bytes:
     match message:
         case AppendEntries():
             return _slot(message, b"".join(map(entry_slot, message.entries)))
-        case InstallSnapshot():
+        case InstallSnapshot() | SnapshotPart():
             return _slot(message, message.chunk)
         case Digests() | OrdinalDigests():
             return _slot(message, message.digests)

@@ -68,7 +68,8 @@ enum wire_type {
     WIRE_ORDINALS = 66,
     WIRE_ASK_CULPRIT = 67,
     WIRE_CULPRIT = 68,
-    WIRE_SETTLED = 69
+    WIRE_SETTLED = 69,
+    WIRE_REPLAY_VERDICT = 70
 };
 
 /* Why a request is refused: the low byte of a REFUSED slot's tag. */
@@ -91,10 +92,11 @@ enum entry_kind {
     ENTRY_QUARANTINE = 7
 };
 
-/* Flags in an ENTRY's tag. With either of them, logic applies the entry but sends no replies. */
+/* Flags in an ENTRY's tag. With either of the first two, logic applies the entry but sends no replies. */
 enum entry_tag {
     ENTRY_REPLAY = 1,          /* the entry was in the journal when this replica started */
-    ENTRY_SILENT = 2           /* this replica is not the leader */
+    ENTRY_SILENT = 2,          /* this replica is not the leader */
+    ENTRY_CATCH_UP = 4         /* this replica does not serve yet: logic checks the digest that the entry records */
 };
 
 /* The tags of the RAFT_MESSAGEs that C handles; LAYOUTS in raft_messages.py has all of them. */

@@ -64,10 +64,18 @@ ORDINALS = lib.WIRE_ORDINALS
 ASK_CULPRIT = lib.WIRE_ASK_CULPRIT
 CULPRIT = lib.WIRE_CULPRIT
 SETTLED = lib.WIRE_SETTLED
+REPLAY_VERDICT = lib.WIRE_REPLAY_VERDICT
 
 REPLAY, SILENT = lib.ENTRY_REPLAY, lib.ENTRY_SILENT
 """Flags in an ENTRY's tag: it was in the journal when this replica started, or this replica is not
 the leader. With either, logic applies the entry but sends no replies."""
+
+CATCH_UP = lib.ENTRY_CATCH_UP
+"""A flag in an ENTRY's tag: this replica does not serve yet, so logic checks the digest that the
+entry records, as it does for REPLAY."""
+
+RECOVERED_PART, RECOVERED_LAST = 2, 3
+"""The tags of the RECOVERED slots that carry the bytes of one that is too long for its ring."""
 
 ASKED_ONCE = 16
 """The journal answers a READ with this tag or a higher one by one batch of entries and READ_DONE,
@@ -90,6 +98,7 @@ ENDED_BY_SIGNAL = 255
 
 CONTROL_SNAPSHOT, CONTROL_TRANSFER, CONTROL_MEMBERS, CONTROL_STATUS, CONTROL_UPGRADE = range(1, 6)
 """The tags of CONTROL: the operator's request."""
+CONTROL_SKIP = 9
 
 REFUSED_NOT_LEADER, REFUSED_NOT_READY = lib.REFUSED_NOT_LEADER, lib.REFUSED_NOT_READY
 REFUSED_DISK_FULL, REFUSED_DRAINING = lib.REFUSED_DISK_FULL, lib.REFUSED_DRAINING
@@ -185,7 +194,7 @@ class EntryHeader:
 
 
 def outputs_note(distance: int, digest: int) -> int:
-    """What a replica without peers notes in a new entry: the digest of all that logic had put out
+    """What a leader records in a new entry: the digest of all that logic had put out
     by then, through the entry that lies `distance` before. A replay compares its own with it
     (runtime/logic/replay_digests.py). 0 if there is nothing to note."""
     return distance | digest << 16 if digest and distance <= DISTANCE_MAX else 0
@@ -368,6 +377,17 @@ def pack_recovered(recovered: Recovered) -> bytes:
         len(recovered.configurations),
     )
     return _fill(head + rest)
+
+
+def recovered_parts(whole: bytes, bytes_max: int) -> list[bytes]:
+    """A RECOVERED slot as slots of at most `bytes_max` bytes. It grows with the number of terms and
+    membership changes in the log, which has no limit."""
+    if len(whole) <= bytes_max:
+        return [whole]
+    size = bytes_max - HEADER_BYTES
+    *first, last = (whole[at : at + size] for at in range(0, len(whole), size))
+    parts = [pack_text(RECOVERED, RECOVERED_PART, part) for part in first]
+    return [*parts, pack_text(RECOVERED, RECOVERED_LAST, last)]
 
 
 def unpack_recovered(slot: memoryview) -> Recovered:

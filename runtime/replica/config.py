@@ -183,10 +183,13 @@ class ReplicaConfig:
     placement: str = ""
     """A profile of placement.py. If empty, the number of cores decides."""
     handler_budget_ms: int = 1_000
+    query_budget_ms: int = 5_000
     drain_s: float = 10.0
     skip: tuple[tuple[int, int], ...] = ()
     retry_parked: bool = False
     accept_build: bool = False
+    accept_difference: int = 0
+    """The entry at which the replay may differ from what was acknowledged, or 0."""
     snapshot_log_bytes: int = SNAPSHOT_LOG_BYTES
     snapshot_at_stop: bool = True
     snapshot_stop_s: float = 600.0

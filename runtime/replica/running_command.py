@@ -1,34 +1,40 @@
-"""The position of the command that logic is running, in a mapped file. The supervisor keeps it in
-memory, where a full disk cannot stop logic.
+"""The position of the command that logic is running, or its query, in a mapped file. The supervisor
+keeps the file in memory, where a full disk cannot stop logic.
 
 Logic writes the position before it runs each command, which costs one store. The supervisor reads
-the file regularly. If a command runs longer than its budget, the supervisor has faulthandler write
-the stack of logic. If logic dies, it still names the command that it was running.
+the file regularly, to find a command or query that does not end (runtime/supervisor/stalls.py). If
+logic dies, the file still names what it was running.
 
-Only logic writes. A reader may see the words of two commands mixed for a moment, so it must read
-twice before it acts.
+The supervisor writes the word OVERDUE, and logic all others. A reader may see the words of two
+commands mixed for a moment, so it must read twice before it acts.
 """
 
 import mmap
+from hashlib import blake2b
 from pathlib import Path
 from typing import Any, Self
+from zlib import crc32
 
 from attrs import define
 
-WORDS = 4
-INDEX, ORDINAL, MESSAGE, RUNNING = range(WORDS)
-SIZE_BYTES = WORDS * 8
+from ...actors.protocol.slot_layout import COMMAND, SlotType, Status, reply_slot
+
+WORDS = 6
+INDEX, ORDINAL, MESSAGE, RUNNING, PID, OVERDUE = range(WORDS)
+QUERY_BYTES_MAX = 64 * 1024
+SIZE_BYTES = WORDS * 8 + QUERY_BYTES_MAX
 
 IDLE, APPLYING, QUERYING = range(3)
-"""The values of the word RUNNING. The supervisor reports a query that takes too long, but a query
-never parks the replica, because a restart does not run it again."""
+"""The values of the word RUNNING. A query never parks the replica, because a restart does not run it
+again."""
 
 
 @define
 class RunningCommand:
-    """The mapped words: index, ordinal, message id, and IDLE, APPLYING or QUERYING."""
+    """The mapped words, and the slot of the last query."""
 
     words: memoryview
+    query: memoryview
     path: Path
 
     @classmethod
@@ -41,7 +47,8 @@ class RunningCommand:
     def open(cls, path: Path) -> Self:
         """Map an existing file."""
         with path.open("r+b") as file:
-            return cls(memoryview(mmap.mmap(file.fileno(), SIZE_BYTES)).cast("Q"), path)
+            memory = memoryview(mmap.mmap(file.fileno(), SIZE_BYTES))
+        return cls(memory[: WORDS * 8].cast("Q"), memory[WORDS * 8 :], path)
 
     def clear(self) -> None:
         """Set all words to 0, before logic is started again."""
@@ -58,10 +65,30 @@ class RunningCommand:
         """Return whether logic is running a command or a timer of the log, and not a query."""
         return self.words[RUNNING] == APPLYING
 
+    def query_number(self) -> int:
+        """A number that tells the running query from others; 0 if none is running."""
+        if self.words[RUNNING] != QUERYING:
+            return 0
+        return 1 + crc32(self.query[: COMMAND.size])
+
     def facts(self) -> dict[str, Any]:
         """Return the position as the tools show it."""
+        is_query = self.words[RUNNING] == QUERYING
         return {
             "index": self.words[INDEX],
             "ordinal": self.words[ORDINAL],
-            "message": self.words[MESSAGE],
+            "message": COMMAND.unpack_from(self.query)[2] if is_query else self.words[MESSAGE],
         }
+
+
+def fingerprint(query: memoryview) -> str:
+    """The same for all queries with one message, key and body, whichever session sends them."""
+    length, _, message, _, _, _, key_bytes, _ = COMMAND.unpack_from(query)
+    digest = blake2b(query[COMMAND.size : length], digest_size=16).hexdigest()
+    return f"{message} {key_bytes} {digest}"
+
+
+def failed_answer(query: memoryview, index: int, why: str) -> bytes:
+    """The ANSWER slot that says why a query has no result."""
+    _, _, _, session, request, _, _, _ = COMMAND.unpack_from(query)
+    return reply_slot(SlotType.ANSWER, 0, session, request, (index, 0), Status.FAILED, why.encode())

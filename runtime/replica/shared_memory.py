@@ -73,6 +73,11 @@ class SharedMemory:
         names = (BELLS, *(row.name for row in (*consumed, *produced)))
         return {name: self.segments[name].descriptor for name in names}
 
+    def attach(self, process: str, generation: int) -> "Attachment":
+        """Take the place of a process that has ended."""
+        copies = {name: os.dup(place) for name, place in self.descriptors(process).items()}
+        return attach(copies, generation, process, self.eventfd)
+
     def close(self) -> None:
         """Unmap it. The kernel frees the memory when the last process has unmapped it."""
         for segment in self.segments.values():

@@ -26,11 +26,12 @@ from ...actors.limits import Limits
 from ...shm import Counters, ShmError
 from ..errors import EXIT_JOURNAL_FAILED, JournalFailed, OperatorError
 from ..metrics import recording
-from ..replica import duty_cycle, shared_memory
+from ..replica import acknowledged, duty_cycle, shared_memory
 from ..replica.clock import Clock
 from ..replica.config import NS_PER_S, GatewayLimits, ReplicaConfig
 from ..replica.identity import Identity, load_identity, mark_begun, refuse_lost_journal
 from ..replica.placement import is_local, spin_ns
+from ..replica.running_command import PID, RunningCommand
 from ..replica.topology import CONSENSUS, GATEWAY, JOURNAL, LOGIC
 
 if TYPE_CHECKING:
@@ -60,6 +61,12 @@ class ProcessContext:
     snapshot_socket: int
     """This process's end of the socket between logic's children and the journal. It is -1 in
     gateway and consensus."""
+    crashed_queries: list[str]
+    """The fingerprints of the queries that have crashed earlier logic processes."""
+
+    def running_command(self) -> RunningCommand:
+        """Map the position."""
+        return RunningCommand.open(Path(f"/proc/self/fd/{self.position}"))
 
     def report(self, facts: dict[str, Any]) -> None:
         """Send the supervisor a report: one line of JSON."""
@@ -83,6 +90,7 @@ def main(role: str, given: dict[str, Any]) -> int:
         given["port"],
         given["resp_port"],
         given["snapshot_socket"],
+        given["crashed_queries"],
     )
     try:
         return RUN[role](context)
@@ -273,6 +281,8 @@ def _run_consensus(context: ProcessContext) -> int:
         attachment.producers,
         counters,
         context.report,
+        context.running_command(),
+        acknowledged.Acknowledged.read(context.config.directory),
     )
     config = context.config
     spin = spin_ns(config.placement, CONSENSUS, config.peer_address, local=is_local(config))
@@ -357,9 +367,11 @@ def _run_logic(context: ProcessContext) -> int:
     from ..logic.forked_child import ForkedChild
     from ..logic.load_app import load_app
     from ..logic.process import Logic
+    from ..logic.query_guard import QueryGuard
+    from ..logic.replay_digests import ReplayDigests
+    from ..logic.replay_output import ReplayOutput
     from ..logic.snapshot_child import SnapshotChild
     from ..protocol.build_names import Build
-    from ..replica.running_command import RunningCommand
 
     directory = context.config.directory
     config, sources = context.config, Path(context.config.app_directory)
@@ -369,11 +381,18 @@ def _run_logic(context: ProcessContext) -> int:
     app, build = loader.app, Build.read(loader.offered.names)
     stacks = (directory / "overrun.txt").open("a")
     faulthandler.register(signal.SIGUSR1, stacks)
-    position = RunningCommand.open(Path(f"/proc/self/fd/{context.position}"))
+    position = context.running_command()
+    position.words[PID] = os.getpid()
+    query_guard = QueryGuard(position, config.query_budget_ms, frozenset(context.crashed_queries))
+    query_guard.install()
     limits, seed = Limits(**context.identity.limits), context.identity.hash_seed
 
     def warn(sentence: str) -> None:
         context.report({"warning": f"Taking up a snapshot: {sentence}"})
+
+    def on_build(machine: Machine) -> None:
+        names = {id: message.__qualname__ for id, message in machine.app.messages.items()}
+        context.report({"messages": names})
 
     check = BuildCheck(build, Build(), config.accept_build)
 
@@ -430,6 +449,13 @@ def _run_logic(context: ProcessContext) -> int:
         first_record=loader.first_record,
         has_peers=bool(context.config.peer_address),
         spin_ns=spin,
+        acknowledged=acknowledged.attach(directory),
+        replay_digests=ReplayDigests(
+            acknowledged.Acknowledged.read(directory), config.accept_difference
+        ),
+        query_guard=query_guard,
+        on_replay=ReplayOutput().switch,
+        on_build=on_build,
     )
     duty_cycle.run(process, attachment.bell, spin, _never)
     return 0

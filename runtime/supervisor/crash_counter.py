@@ -2,7 +2,8 @@
 
 The count is in the file `crashes.json`. After each crash the replica restarts and applies the
 command again, so without a limit it would restart for ever. A parked replica does not start until
-the operator decides: fix the code and retry, or skip the command. A skip is written to the log.
+the operator decides: skip the command, or remove a cause outside the app's code and retry. A fixed
+handler does not help, since each entry is applied by the build that the log names for it.
 """
 
 import json
@@ -10,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from ..errors import OperatorError
+from .stalls import message_name
 
 CRASHES_MAX = 3
 
@@ -35,10 +37,10 @@ def forget(directory: Path) -> None:
     _path(directory).unlink(missing_ok=True)
 
 
-def note_ready(directory: Path) -> None:
-    """Reset the count, because the replica has replayed its log without a crash."""
+def note_ready(directory: Path, applied: int) -> None:
+    """Reset the count if the replica has applied the command without a crash."""
     record = _read(directory)
-    if record is not None and record["times"] < CRASHES_MAX:
+    if record is not None and record["times"] < CRASHES_MAX and record["index"] <= applied:
         forget(directory)
 
 
@@ -51,8 +53,9 @@ def _sentence(place: dict[str, Any]) -> str:
             f"code and --skip {where} to leave it out."
         )
     return (
-        f"Parked: the command at {where} (message {place['message']}) ended the logic process {CRASHES_MAX} times. "
-        f"Mend its handler and start with --retry, or start with --skip {where} to leave it out."
+        f"Parked: the command at {where} ({message_name(place)}) ended the logic process {CRASHES_MAX} times. "
+        f"Start each parked replica with --skip {where} to leave it out. A fixed handler applies only to later commands; "
+        "start with --retry only if the cause was outside the app's code, such as a library or too little memory."
     )
 
 

@@ -7,7 +7,7 @@ can leave it behind.
 
 If a process reports a fatal error (a failed fsync, a full disk, a port in use), the replica ends
 and is not restarted. If the same command crashes logic three times, the replica is parked
-(crash_counter.py). What the four print, such as tracebacks, comes to the supervisor through a pipe
+(crash_counter.py). Consensus may ask for a restart, after a skip or a repair. What the four print, such as tracebacks, comes to the supervisor through a pipe
 and goes on as events: nobody outside can make them wait. The supervisor publishes the replica's status in `replica.json`, which it
 replaces atomically.
 
@@ -39,7 +39,7 @@ from ..errors import OperatorError
 from ..gateway.listeners import require_addresses
 from ..metrics import definitions as metrics
 from ..metrics import recording
-from ..replica import start_options
+from ..replica import acknowledged, start_options
 from ..replica.config import ReplicaConfig
 from ..replica.identity import IDENTITY_NAME, Identity, lock_directory, new_identity, open_identity
 from ..replica.placement import Placement, is_local
@@ -50,6 +50,7 @@ from . import crash_counter
 from .audit_log import write_audit
 from .forked_process import ForkedProcess, fork_processes, pidfd_open
 from .sd_notify import Notifier
+from .stalls import Stalls
 
 Observer = Callable[[str, dict[str, Any]], None]
 """A function that the supervisor calls with (event, facts). The events are starting, restoring,
@@ -59,6 +60,8 @@ snapshotting, output, parked and stopped. It must not wait for anybody."""
 WATCH_S = 0.1
 KILL_WAIT_S = 10.0
 RESTARTS_IN_ROW_MAX = 8
+REPAIRS_IN_ROW_MAX = 3
+"""If the replay still differs after so many snapshots from peers, the cause is still there."""
 INHERITED = ("PATH", "PYTHONPATH", "HOME", "TMPDIR", "VIRTUAL_ENV", "LD_LIBRARY_PATH")
 """The environment variables that the four processes inherit, besides LEFTFOLD_RECORDING
 (runtime/metrics/recording.py)."""
@@ -149,6 +152,11 @@ class Supervisor:
     position: int = field(default=-1, init=False)
     """The descriptor of what `running_command` maps: logic writes it, also where the disk is full."""
     running_command: RunningCommand = field(init=False)
+    stalls: Stalls = field(init=False)
+    restart: bool = field(default=False, init=False)
+    """Whether consensus has asked for a new generation."""
+    repairs: int = field(default=0, init=False)
+    """How many snapshots from peers have replaced the state since the replica was last ready."""
     memory: SharedMemory | None = field(default=None, init=False)
     placement: Placement = field(init=False)
     wake: int = field(default=-1, init=False)
@@ -192,7 +200,9 @@ class Supervisor:
         try:
             self.position = memory_file("leftfold position")
             self.running_command = RunningCommand.create(Path(f"/proc/self/fd/{self.position}"))
+            self.stalls = Stalls(self.config, self.running_command, self.observer)
             remove_leftovers(directory)
+            acknowledged.create(directory)
             Counters.create(directory / "counters", metrics.schema())
             start_options.save(self.config)
         except OSError as error:
@@ -206,7 +216,7 @@ class Supervisor:
         restarts = 0
         while True:
             self.generation += 1
-            self.served = self.settled = self.listening = False
+            self.served = self.settled = self.listening = self.restart = False
             self.recovered = None
             try:
                 self._start(identity)
@@ -218,6 +228,8 @@ class Supervisor:
             if self.failure is not None:
                 self._publish("failed", error=self.failure)
                 raise OperatorError(self.failure)
+            if self.restart and not self.stopping:
+                continue
             if died is None or self.stopping:
                 self._publish("stopped")
                 self.observer("stopped", {})
@@ -236,9 +248,9 @@ class Supervisor:
     # Starting
 
     def _start(self, identity: Identity) -> None:
+        self.stalls.reset()
         self._publish("starting")
         self.observer("starting", {"generation": self.generation})
-        self.running_command.clear()
         self.memory = SharedMemory.create(self.config, self.generation)
         if shortage := self.memory.shortage():
             self.observer("notice", {"sentence": shortage})
@@ -247,8 +259,6 @@ class Supervisor:
         with logic, journal:
             ends = {LOGIC: logic.fileno(), JOURNAL: journal.fileno()}
             self._fork(identity, ends)
-        self.memory.close()
-        self.memory = None
 
     def _fork(self, identity: Identity, ends: dict[str, int]) -> None:
         """Start the four processes. `ends` are their sockets for snapshots."""
@@ -298,6 +308,7 @@ class Supervisor:
             "port": self.address[1] if self.address else self.config.port,
             "resp_port": self.config.resp_port if self.resp_port is None else self.resp_port,
             "snapshot_socket": snapshot_socket,
+            "crashed_queries": [*self.stalls.crashed_queries],
             "supervisor": os.getpid(),
         }
 
@@ -305,11 +316,9 @@ class Supervisor:
 
     def _watch(self) -> str | None:
         """Watch the processes. Return the name of one that ended unexpectedly, or None after a
-        stop."""
+        stop or for a restart."""
         draining = drained = False
-        stuck: tuple[int, int] | None = None
-        stuck_since = 0.0
-        named: tuple[int, int] | None = None
+        idle_sync = acknowledged.IdleSync(self.config.directory)
         deadline = float("inf")
         look_at = 0.0
         while True:
@@ -336,8 +345,13 @@ class Supervisor:
                         self.failure is None
                     ):  # After a fatal report there is no restart, and the report says enough.
                         status = child.process.returncode
+                        if child.name == LOGIC:
+                            assert self.memory is not None
+                            self.stalls.logic_died(status, self.memory, self.generation)
                         self.observer("died", {"process": child.name, "status": status})
                     return child.name
+            if self.restart:
+                return None
             if drained and self.settled:
                 self._close_journal()
                 return None
@@ -357,16 +371,11 @@ class Supervisor:
             if now >= look_at:
                 look_at = now + WATCH_S
                 self.placement.look()
-            where = self.running_command.running()
-            if where != stuck:
-                stuck, stuck_since = where, now
-            elif (
-                where is not None
-                and where != named
-                and (now - stuck_since) * 1e3 >= self.config.handler_budget_ms
-            ):
-                named = where
-                self._name_overrun()
+                idle_sync.poll(now)
+            stuck = self.stalls.stuck
+            self.stalls.poll(now, self.children[LOGIC].process.send_signal, served=self.served)
+            if self.stalls.stuck is not stuck:
+                self._write_record()
 
     def _show_snapshot_progress(self) -> None:
         """Report the progress of the last snapshot, which is all that the stop still waits for."""
@@ -449,6 +458,10 @@ class Supervisor:
                 self._read_reports(self.children[LOGIC])
                 self.recovered = facts
                 self._serve()
+            case {"messages": names}:
+                self.stalls.names = names
+            case {"restart": sentence}:
+                self._restart(sentence, report.get("unless_repeated"))
             case {"warning": sentence}:
                 self.observer("warning", {"sentence": sentence})
             case {"notice": sentence}:
@@ -462,37 +475,28 @@ class Supervisor:
             case _:
                 raise AssertionError(f"{child.name} reported {report}")
 
+    def _restart(self, sentence: str, failure: str | None) -> None:
+        """Start a new generation. After a repair there is a `failure` for when that is no use."""
+        if self.restart:
+            return
+        self.restart = True
+        self.repairs += failure is not None
+        if self.repairs > REPAIRS_IN_ROW_MAX:
+            self.failure = self.failure or failure
+        else:
+            self.observer("notice", {"sentence": sentence})
+
     def _serve(self) -> None:
         """Publish that the replica is ready, if it has recovered and the gateway listens."""
         if self.recovered is None or not self.listening:
             return
         facts, self.recovered = self.recovered, None
-        self.served = True
-        crash_counter.note_ready(self.config.directory)
+        self.served, self.repairs = True, 0
+        crash_counter.note_ready(self.config.directory, facts["index"])
         pids = {name: child.process.pid for name, child in self.children.items()}
         self.placement.begin(pids, self.config.directory / "counters")
         self._publish("ready", **facts)
         self.observer("ready", {**facts, "address": self.address})
-
-    def _name_overrun(self) -> None:
-        """Report a handler that has run longer than its budget, with its stack.
-
-        On SIGUSR1 faulthandler writes the stack of logic, while the handler continues.
-        """
-        stack = self.config.directory / "overrun.txt"
-        size = stack.stat().st_size if stack.exists() else 0
-        self.children[LOGIC].process.send_signal(signal.SIGUSR1)
-        deadline = time.monotonic() + 1.0
-        while time.monotonic() < deadline:
-            if stack.exists() and stack.stat().st_size > size:
-                break
-            self.selector.select(0.01)
-        facts = self.running_command.facts() | {
-            "budget_ms": self.config.handler_budget_ms,
-            "replaying": not self.served,
-            "stack": stack.read_text()[size:] if stack.exists() else "",
-        }
-        self.observer("overrun", facts)
 
     # Ending
 
@@ -524,7 +528,7 @@ class Supervisor:
         """Return the sentence that parks the replica, or None if it may restart."""
         if died != LOGIC or not self.running_command.applying():
             return None
-        return crash_counter.count(self.config.directory, self.running_command.facts())
+        return crash_counter.count(self.config.directory, self.stalls.facts())
 
     # Publishing the status
 
@@ -544,6 +548,7 @@ class Supervisor:
             "pids": {"supervisor": os.getpid()}
             | {name: child.process.pid for name, child in self.children.items()},
             "quarantined": self.quarantined,
+            "stuck": self.stalls.stuck,
             **self.facts,
         }
         path = self.config.directory / "replica.json"

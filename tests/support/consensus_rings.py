@@ -111,8 +111,9 @@ class Rings:
     def _start(self, startup: Startup, recovered: slots.Recovered, seed: int) -> None:
         """Send what journal and logic send at a start: what the disk holds, and the app's build."""
         assert startup.work() == 0 and len(startup.ends()) == 2
-        assert self.give("read", slots.pack_recovered(recovered))
-        assert startup.work() == 1 and not startup.is_done()
+        parts = slots.recovered_parts(slots.pack_recovered(recovered), 128)
+        assert self.give("read", b"".join(parts))
+        assert startup.work() == len(parts) and not startup.is_done()
         assert self.give("applied", pack_build(BUILD))
         kept: Any = startup_module.os
         drawn = SimpleNamespace(urandom=lambda count: seed.to_bytes(count, "little"))  # pyright: ignore[reportUnknownLambdaType]

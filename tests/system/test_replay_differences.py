@@ -1,27 +1,157 @@
-"""A replica without peers notices that a replay comes to other results than its clients were told."""
+"""A replica whose replay has other results than its clients were told never serves them. Each test
+follows the remedy that the replica prints."""
 
+import os
+import re
+import shutil
 from pathlib import Path
 
-from apps.parting import Step, Tell
-from replica import RunningReplica, replica
+import pytest
+from app_sources import write
+from cluster import cluster
+from imported_modules import imports_undone
+from replica import DEADLINE_S, RunningReplica, refusal, replica, wait_until
 
 from leftfold import BlockingClient
+from leftfold.runtime.logic.load_app import load_app
+
+APP = "taxed:app"
+TAXED = """
+import os, sys
+sys.path.insert(0, os.path.join(os.path.dirname(__file__), "site-packages"))
+import logging, tax_tables
+from leftfold import App, Command, Context, actor, handler, message
+
+@message(id=1)
+class Total:
+    cents: int
+
+@message(id=2)
+class Buy(Command[Total]):
+    cents: int
+    note: bytes = b""
+
+@actor(id=1, key=str)
+class Cart:
+    cents: int = 0
+    notes: list[bytes] = []
+
+    @handler
+    def buy(self, command: Buy, context: Context) -> Total:
+        self.cents += command.cents * tax_tables.PERCENT // 100
+        self.notes.append(command.note)
+        if command.cents == 7:
+            logging.getLogger("taxed").warning("logged seven")
+            print("printed seven")
+        return Total(self.cents)
+
+app = App(actors=[Cart])
+"""
 
 
-def restarted(running: RunningReplica, generation: int) -> list[str]:
-    """Kill logic, wait for the replay, and return the warnings so far."""
-    running.kill("logic")
-    running.wait_for("ready", generation)
-    return [str(warning["sentence"]) for warning in running.events("warning")]
+def installed(directory: Path, percent: int) -> str:
+    """The app, with the release of its library that has this tax."""
+    shutil.rmtree(directory / "site-packages", ignore_errors=True)
+    files = {
+        "taxed.py": TAXED,
+        "site-packages/tax_tables.py": f"PERCENT = {percent}\n",
+        f"site-packages/tax_tables-{percent}.dist-info/RECORD": "tax_tables.py,,\n",
+    }
+    return str(write(directory, files))
 
 
-def test_a_replay_names_the_first_command_with_another_result(tmp_path: Path) -> None:
-    with replica(tmp_path / "replica", "parting:app") as running:
-        with BlockingClient("127.0.0.1", running.port) as client:
-            for _ in range(3):
-                client.ask("ann", Step())
-            assert restarted(running, 2) == []
-            client.ask("ann", Tell())  # Answered with a global that differs in each process.
-            client.ask("ann", Step())
-        (warning,) = restarted(running, 3)
-    assert "(Tell for 'ann') has other results than when clients were answered" in warning
+@pytest.fixture
+def buy(tmp_path: Path):
+    """The class of the command."""
+    with imports_undone():
+        yield load_app(APP, Path(installed(tmp_path / "client", 0))).messages[2]
+
+
+def total(running: RunningReplica, command) -> int:
+    with BlockingClient("127.0.0.1", running.port) as client:
+        return client.ask("ann", command).cents
+
+
+def test_a_changed_library_stops_a_replica_until_it_is_put_back_or_accepted(tmp_path, buy) -> None:
+    data, sources = tmp_path / "replica", installed(tmp_path / "app", 119)
+    with replica(data, APP, app_directory=sources) as running:
+        client = BlockingClient("127.0.0.1", running.port)
+        assert client.ask("ann", buy(100)).cents == 119
+        running.end()  # No later entry records the digest of this one.
+        client.close()
+
+    installed(tmp_path / "app", 121)
+    said = refusal(data, app=APP, app_directory=sources)
+    assert re.search(r"\(\d+\.0 Buy for 'ann'\) has other results than when clients were", said)
+    assert len(running.events("ready")) == 1
+
+    installed(tmp_path / "app", 119)
+    with replica(data, APP, app_directory=sources) as running:
+        assert total(running, buy(0)) == 119
+
+    installed(tmp_path / "app", 121)
+    (data / "acknowledged").unlink()  # Now the log alone tells.
+    said = refusal(data, app=APP, app_directory=sources)
+    (entry,) = re.findall(r"--accept-difference (\d+)", said)
+    with replica(data, APP, app_directory=sources, accept_difference=int(entry)) as running:
+        assert total(running, buy(0)) == 121
+        wait_until(lambda: running.events("snapshot"), "the accepted state is kept")
+    with replica(data, APP, app_directory=sources) as running:
+        assert total(running, buy(0)) == 121
+
+
+def test_a_replay_logs_nothing_again_and_marks_what_it_prints(tmp_path, buy) -> None:
+    sources = installed(tmp_path / "app", 100)
+    with replica(tmp_path / "replica", APP, app_directory=sources) as running:
+        total(running, buy(7))
+        running.kill("logic")
+        running.wait_for("ready", 2)
+        total(running, buy(7))
+        wait_until(lambda: len(running.events("output")) >= 5, "all lines")
+    live = ["logged seven", "printed seven"]
+    lines = [event["line"] for event in running.events("output")]
+    assert lines == [*live, "[replay] printed seven", *live]
+
+
+def test_a_member_with_a_changed_library_takes_a_peers_snapshot(tmp_path, buy) -> None:
+    """The snapshot has several parts."""
+    sources = installed(tmp_path / "app", 119)
+    with cluster(tmp_path, APP, app_directory=sources) as running:
+        with BlockingClient.connect(running.addresses) as client:
+            for _ in range(8):
+                client.ask("ann", buy(100, os.urandom(50_000)))
+        running.agree()
+        odd = running.leader()
+        running.kill(odd)
+        (running.path(odd) / "acknowledged").unlink()  # The leader's digests are in the log.
+        repaired = running.start(odd, app_directory=installed(tmp_path / "changed", 121))
+        assert repaired.wait_for("ready")["generation"] == 3
+        running.agree()
+        assert "Buy for 'ann') has other results" in repaired.events("warning")[0]["sentence"]
+        with BlockingClient.connect(running.addresses) as client:
+            assert client.ask("ann", buy(0)).cents == 8 * 119
+        assert not any(one.events("quarantined") for one in running.replicas.values())
+
+
+@pytest.mark.campaign
+def test_members_that_all_differ_stop_until_one_accepts(tmp_path, buy) -> None:
+    sources = installed(tmp_path / "app", 119)
+    with cluster(tmp_path, APP, app_directory=sources) as running:
+        with BlockingClient.connect(running.addresses) as client:
+            client.ask("ann", buy(100))
+        running.agree()
+        for id in running.founders:
+            running.kill(id)
+        installed(tmp_path / "app", 121)
+        first, second = running.start(1), running.start(2)
+        for one in (first, second):
+            assert one.process.wait(DEADLINE_S) == 1
+            assert len(one.events("ready")) == 1
+        (entry,) = re.findall(r"start one replica with --accept-difference (\d+)", first.output())
+        running.start(1, accept_difference=int(entry))
+        running.start(2)
+        running.start(3)
+        running.wait_ready()
+        running.agree()
+        with BlockingClient.connect(running.addresses) as client:
+            assert client.ask("ann", buy(0)).cents == 121

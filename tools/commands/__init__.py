@@ -2,7 +2,7 @@
 
 run.py  up.py  dev.py  demo.py               start replicas, and show what they do
 config.py  deploy.py                         settings, and files for machines and containers
-join.py  members.py  transfer.py             change a cluster
+join.py  members.py  transfer.py  skip.py    change a cluster
 upgrade.py  certificates.py                  new code, new certificates
 web.py  types.py                             serve browsers
 work.py  effects.py                          run effects, and list those that are pending

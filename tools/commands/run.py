@@ -30,6 +30,7 @@ from ...runtime.replica.identity import (
 from ...runtime.replica.settings_file import SettingsFile
 from ...runtime.replica.start_options import StartOptions
 from ...runtime.supervisor.sd_notify import Notifier
+from ...runtime.supervisor.stalls import message_name
 from ...runtime.supervisor.supervisor import Supervisor, read_status
 from ...shm import die_with_parent
 from ..history.log_position import parse_command
@@ -68,9 +69,11 @@ def run(
     retry: bool = False,
     accept_clock_step: bool = False,
     accept_build: bool = False,
+    accept_difference: Annotated[int, between(1, 1 << 62)] | None = None,
     old_sources: Path | None = None,
     placement: str = "",
     handler_budget_ms: Annotated[int, between(1, 1_000 * DAY_S)] = 1_000,
+    query_budget_ms: Annotated[int, between(1, 1_000 * DAY_S)] = 5_000,
     drain_s: Seconds = 10.0,
     snapshot_log_mib: Annotated[float, between(0.001, TIB / MIB)] = SNAPSHOT_LOG_BYTES / MIB,
     snapshot_at_stop: Annotated[bool, Parameter(negative="--no-snapshot-at-stop")] = True,
@@ -130,15 +133,18 @@ def run(
         Also listen on this port for Redis clients, on this machine alone; 0 picks a free one.
     skip
         Never apply the command at INDEX.ORDINAL. This is written to the log and cannot be undone.
-        May be repeated.
+        May be repeated. Refused for a command that a snapshot holds.
     retry
-        Start a parked replica again, after its handler was fixed.
+        Start a parked replica again, after a cause outside the app's code was removed.
     accept_clock_step
         Not needed: a replica starts however old its log is. Accepted for scripts that give it.
     accept_build
         Replay entries that another build of the app wrote, whose sources the log does not have, and
         that no snapshot covers. What this build answers differently is listed first, as far as that
         can be known.
+    accept_difference
+        Serve although the replay has other results at this entry than clients were answered with.
+        A replica that stops for this reason names the entry.
     old_sources
         With --accept-build: the directory with the sources of that other build, so that every
         answer can be compared.
@@ -146,7 +152,10 @@ def run(
         How the processes share the cores: shared, spread or dedicated. Default: by the number of
         cores.
     handler_budget_ms
-        Print the stack of a handler that runs for longer than this.
+        Print the stack of a handler that runs for longer than this. After five times as long the
+        replica counts as stuck, and is not ready.
+    query_budget_ms
+        Interrupt a query that runs for longer than this, and answer it with an error.
     drain_s
         How long a stop waits for the commands that were already accepted.
     snapshot_log_mib
@@ -259,6 +268,8 @@ def run(
         skip=tuple(parse_command(place) for place in skip),
         retry_parked=retry,
         accept_build=accept_build,
+        accept_difference=accept_difference or 0,
+        query_budget_ms=query_budget_ms,
         placement=placement,
         handler_budget_ms=handler_budget_ms,
         drain_s=drain_s,
@@ -477,15 +488,20 @@ class Display:
         self._say(f"The {process} process {how}; all four are started again from the log.", WARNING)
 
     def _overrun(self, facts: dict[str, Any]) -> None:
+        what = (
+            "A query"
+            if facts.get("query")
+            else f"The handler at {facts['index']}.{facts['ordinal']}"
+        )
         self._say(
-            f"The handler at {facts['index']}.{facts['ordinal']} (message {facts['message']}) "
+            f"{what} ({message_name(facts)}) "
             f"has been running for more than {facts['budget_ms']} ms. Its stack:\n{facts['stack'].rstrip()}",
             WARNING,
         )
         if facts["replaying"]:
             self._say(
-                "The log is being replayed, and no client is served before that ends. If it never does: stop, fix the handler and "
-                f"start again, or start with --skip {facts['index']}.{facts['ordinal']} to leave the command out.",
+                "The log is being replayed, and no client is served before that ends. If it never does: stop, and "
+                f"start with --skip {facts['index']}.{facts['ordinal']} to leave the command out.",
                 WARNING,
             )
 

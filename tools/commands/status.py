@@ -59,7 +59,7 @@ def status(
     """Show what a replica is doing, or what a dead one did last.
 
     Exit codes: 0, clients are served; 3, the replica does not run; 4, it runs and serves nobody,
-    because it starts, stops or knows no leader; 1, there is no replica.
+    because it starts, stops, is stuck in a command or knows no leader; 1, there is no replica.
 
     Parameters
     ----------
@@ -121,6 +121,7 @@ def make_report(directory: Path, before: Sample, after: Sample) -> dict[str, Any
         "generation": record["generation"],
         "error": record.get("error"),
         "quarantined": record.get("quarantined"),
+        "stuck": record.get("stuck") if alive.get("supervisor") else None,
         **answers(directory),
         **_overview(directory),
         "backup": backup_status(directory, time.time()),
@@ -239,6 +240,8 @@ def _headline(report: dict[str, Any]) -> Text:
     ]
     if report["error"]:
         lines.append(report["error"])
+    if report.get("stuck"):
+        lines.append(report["stuck"]["sentence"])
     lines.extend(sentences(report["quarantined"]))
     if report["alive"] and report["port"]:
         lines.append(f"listens on {report['address']}:{report['port']}")

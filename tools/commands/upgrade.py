@@ -16,12 +16,11 @@ from cyclopts import Parameter
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.build_names import Build
 from ...runtime.protocol.slots import CONTROL_STATUS, CONTROL_UPGRADE
-from ...runtime.replica.identity import IDENTITY_NAME
 from ..history.log_reader import open_history
 from ..history.upgrade_check import UpgradeCheck, check_upgrade
-from ..replicas import local_cluster, status_file
-from ..replicas.admin_client import Address, address_of
-from ..replicas.find_leader import ask, candidates, find_leader
+from ..replicas import local_cluster
+from ..replicas.admin_client import Address
+from ..replicas.find_leader import addresses_in, ask, default_directory, find_leader, statuses
 from ..terminal.console import stdout_console
 from ..terminal.option_ranges import between
 from ..terminal.spellings import Connect
@@ -69,7 +68,7 @@ def upgrade(
     """
     if back + now + (check is not None) > 1:
         raise OperatorError("Give one of --back, --now and --check.")
-    place = directory or _default_directory()
+    place = directory or default_directory()
     if check is not None:
         found = check_upgrade(open_history(_replica_in(place)), check, Path.cwd(), last)
         if json:
@@ -77,22 +76,17 @@ def upgrade(
         else:
             _print_check(found)
         return 0 if found.passes else 1
-    where = _addresses(place, address)
+    where = addresses_in(place, address)
     leader, members = find_leader(where)
     is_offered = set(_offers(members).values()) == {members["build"]}
     if back or (now and not is_offered):
         members = _switch(where, leader, members, "back" if back else "now")
-    facts = _facts(members)
+    facts = _facts(members) | {"need_earlier_build": _need_earlier_build(leader, members)}
     if json:
         print(json_module.dumps(facts))
     else:
         _print(facts)
     return 0
-
-
-def _default_directory() -> Path:
-    places = local_cluster.DEFAULT_DIRECTORY, status_file.DEFAULT_DIRECTORY
-    return next((place for place in places if place.exists()), places[-1])
 
 
 def _replica_in(directory: Path) -> Path:
@@ -101,17 +95,6 @@ def _replica_in(directory: Path) -> Path:
         return directory
     places = local_cluster.Layout.load(directory).places.values()
     return next((one.directory for one in places if one.directory.exists()), directory)
-
-
-def _addresses(directory: Path, address: str | None) -> list[Address]:
-    if address is not None or not (directory / IDENTITY_NAME).exists():
-        return candidates(directory, address)
-    found = address_of(directory)
-    if found is None:
-        raise OperatorError(
-            f"The replica in {directory} does not run: start it, or ask another one with --connect."
-        )
-    return [found]
 
 
 # The build in force
@@ -143,6 +126,18 @@ def _offers(members: dict[str, Any]) -> dict[int, str]:
     kinds = ("voter", "leaving")
     voters = [one for one in members["members"] if one["kind"] in kinds]
     return {one["id"]: "" if one["offers"] == UNKNOWN else one["offers"] for one in voters}
+
+
+def _need_earlier_build(leader: Address, members: dict[str, Any]) -> list[int]:
+    """The members whose next start may replay entries of an earlier build: they have no snapshot
+    since the upgrade, have not reached it, or do not say."""
+    reached = statuses(leader, members)
+    free = {
+        id
+        for id, (_, status) in reached.items()
+        if status["build"] == members["build"] and status.get("needs_earlier_build") is False
+    }
+    return [member["id"] for member in members["members"] if member["id"] not in free]
 
 
 def _facts(members: dict[str, Any]) -> dict[str, Any]:
@@ -180,6 +175,13 @@ def _print(facts: dict[str, Any]) -> None:
     print(f"in force  {build}, rules {facts['rules']}")
     for one in facts["voters"]:
         print(f"replica {one['id']} offers {one['offers'] or 'nothing: it is away'}")
+    if needing := facts["need_earlier_build"]:
+        print(
+            "Keep the libraries of the earlier build: no snapshot since the upgrade is known of "
+            f"replica{'s' * (len(needing) > 1)} {', '.join(map(str, needing))}."
+        )
+    else:
+        print("No replica needs an earlier build or its libraries to start.")
     print(facts["next"])
 
 

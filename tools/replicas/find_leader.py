@@ -2,14 +2,17 @@
 
 import json
 import time
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 from ...runtime.client.credentials import Credentials
 from ...runtime.errors import OperatorError
-from ...runtime.protocol.slots import CONTROL_MEMBERS
+from ...runtime.protocol.slots import CONTROL_MEMBERS, CONTROL_STATUS
 from ...runtime.replica.host_address import parse_address
-from .admin_client import Address, AdminClient
+from ...runtime.replica.identity import IDENTITY_NAME
+from . import local_cluster, status_file
+from .admin_client import Address, AdminClient, address_of
 from .local_cluster import Layout
 
 LEADER_S = 10.0
@@ -24,6 +27,37 @@ def candidates(directory: Path, address: str | None) -> list[Address]:
     return (
         [*map(parse_address, address.split(","))] if address else Layout.load(directory).addresses
     )
+
+
+def default_directory() -> Path:
+    """That of a local cluster if there is one, or else that of a single replica."""
+    places = local_cluster.DEFAULT_DIRECTORY, status_file.DEFAULT_DIRECTORY
+    return next((place for place in places if place.exists()), places[-1])
+
+
+def addresses_in(directory: Path | None, address: str | None) -> list[Address]:
+    """As `candidates`, but the directory may also be that of one running replica."""
+    directory = directory or default_directory()
+    if address is not None or not (directory / IDENTITY_NAME).exists():
+        return candidates(directory, address)
+    found = address_of(directory)
+    if found is None:
+        raise OperatorError(
+            f"The replica in {directory} does not run: start it, or ask another one with --connect."
+        )
+    return [found]
+
+
+def statuses(leader: Address, members: dict[str, Any]) -> dict[int, tuple[Address, dict[str, Any]]]:
+    """Address and status of each member that answers, by id. `members` is the leader's list."""
+    found: dict[int, tuple[Address, dict[str, Any]]] = {}
+    for member in members["members"]:
+        with suppress(OperatorError):
+            where = leader if member["id"] == members["id"] else parse_address(member["serves"])
+            status = ask(where, CONTROL_STATUS)
+            if status["id"] == member["id"]:
+                found[member["id"]] = where, status
+    return found
 
 
 def ask(

@@ -25,6 +25,7 @@ from attrs import frozen
 from ...raft import Role
 from ...runtime.errors import OperatorError
 from ...runtime.replica.topology import CONSENSUS
+from ...runtime.supervisor.stalls import message_name
 from ...runtime.supervisor.supervisor import read_status
 from .status_file import FINAL_STATES, is_leftfold, take_sample
 
@@ -54,6 +55,10 @@ def health_of(directory: Path) -> Health:
         return Health(
             False, False, False, state if state in FINAL_STATES else f"dead (it was {state})"
         )
+    if record.get("stuck") and state not in FINAL_STATES:
+        stuck = record["stuck"]  # Without the sentence: anybody may ask, and it has a path.
+        where = f"{stuck['index']}.{stuck['ordinal']} ({message_name(stuck)})"
+        return Health(True, False, False, f"stuck in the command at {where}")
     if state != "ready":
         return Health(state not in FINAL_STATES, False, False, state)
     consensus = take_sample(directory).roles.get(CONSENSUS)

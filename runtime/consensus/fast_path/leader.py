@@ -139,6 +139,7 @@ class LeaderTurns:
             setattr(lead, name, number)
         lead.fed = feed.fed
         lead.handed_bytes, lead.repeats = journal.handed_bytes, bool(journal.repeated)
+        lead.records_outputs = consensus.records_outputs
         lead.unfed_bytes = feed.unfed_bytes
         self._give_peers(standing)
         copy_writes(lead.writes, journal, standing)

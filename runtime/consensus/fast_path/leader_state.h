@@ -92,6 +92,7 @@ struct leader_turns {
     uint64_t digest;                       /* the last that logic has reported */
     int64_t deadline_ns, timer_due_ns;     /* the log time that logic waits for, or -1; and when that is by the clock */
     uint64_t time_entry;
+    uint32_t records_outputs;              /* whether each entry records the digest of the outputs */
     uint32_t repeats;                      /* whether each write ends with the hard state */
     uint32_t has_subscribers;              /* if there is one, C takes further subscriptions like queries */
     uint64_t flights_max, flight_bytes_max; /* limits for the messages to one peer that are not answered */

@@ -274,7 +274,7 @@ static void take_applied(struct leader_turns *l, const struct found *f)
 static uint64_t kind_and_note(const struct leader_turns *l)
 {
     uint64_t distance = l->last - l->applied;
-    int is_noted = !l->repeats && l->digest && distance <= UINT16_MAX;
+    int is_noted = l->records_outputs && l->digest && distance <= UINT16_MAX;
     return is_noted ? distance << 16 | l->digest << 32 : 0;
 }
 

@@ -54,7 +54,7 @@ class FastPath:
         """Run turns and waits in C for as long as the turns are ordinary. Returns False if Python
         must do the next turn."""
         consensus = self.consensus
-        if self._passing or not consensus.config.fast_path:
+        if self._passing or not consensus.config.fast_path or consensus.skips.is_stalled:
             self._passing = max(0, self._passing - 1)
             return False
         turns = self.leader_turns if consensus.leader else self.follower_turns

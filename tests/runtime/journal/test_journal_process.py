@@ -66,6 +66,21 @@ def test_the_process_first_reports_what_it_recovered(journal, between):
     journal.close()
 
 
+def test_any_number_of_terms_is_reported_in_parts(journal, between):
+    terms = b"".join(entries(term, term, term) for term in range(1, 301))
+    write(journal, slots.pack_hard_state(300, 3, 0) + terms)
+
+    rings = between(journal, read=4096)
+    parts = []
+    while rings.process.work():
+        parts += rings.take(rings.read)
+
+    assert len(parts) > 8 and parts[-1][1] == slots.RECOVERED_LAST
+    whole = b"".join(slot[slots.HEADER_BYTES :] for _, _, slot in parts)
+    assert slots.unpack_recovered(memoryview(whole)) == journal.recovered
+    journal.close()
+
+
 def test_a_batch_is_reported_as_durable_only_after_its_sync(journal, between):
     """I4: at the moment of the sync, `persisted` has no slot that covers the batch."""
     rings = between(journal)

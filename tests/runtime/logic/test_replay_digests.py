@@ -1,38 +1,92 @@
-"""What ReplayDigests says of notes that agree, that differ, and that are missing."""
+"""What ReplayDigests concludes from digests that agree, that differ, and that are obsolete."""
 
+import pytest
 from apps.parting import app
 
+from leftfold.actors.machine.quarantines import QuarantineRecord
+from leftfold.actors.machine_state.state import Quarantine
+from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.runtime.logic.replay_digests import ReplayDigests
-from leftfold.runtime.protocol.slots import DISTANCE_MAX, EntryHeader, outputs_note
+from leftfold.runtime.protocol.replay_verdict import Finding, ReplayVerdict
+from leftfold.runtime.protocol.slots import DISTANCE_MAX, EntryHeader, outputs_note, pack_skip_body
+from leftfold.runtime.replica.acknowledged import Acknowledged
+
+WRONG = 1
 
 
-def entry(index: int, distance: int, digest: int) -> EntryHeader:
-    return EntryHeader(index, 1, 0, 0, outputs_note(distance, digest))
+def apply(
+    replay: ReplayDigests,
+    index: int,
+    recorded: tuple[int, int] | None = None,
+    kind: int = EntryKind.COMMANDS,
+    body: bytes = b"",
+) -> Finding:
+    """The digest after each entry is ten times its index. `recorded` is (index, digest)."""
+    note = 0 if recorded is None else outputs_note(index - recorded[0], recorded[1])
+    entry = EntryHeader(index, 1, 0, kind, note)
+    replay.before(entry)
+    replay.after(entry, memoryview(body), 10 * index, app)
+    return replay.verdict.finding
 
 
-def replayed(through: int) -> ReplayDigests:
-    """The digest after each entry is ten times its index."""
-    replay = ReplayDigests()
+def replayed(through: int, replay: ReplayDigests | None = None) -> ReplayDigests:
+    replay = replay or ReplayDigests()
     for index in range(1, through + 1):
-        replay.applied(index, 10 * index, b"")
+        apply(replay, index)
     return replay
 
 
-def test_the_first_difference_is_told_once_with_its_entries() -> None:
-    replay = replayed(8)
-    assert replay.difference(entry(4, 2, 20), app) == ""
-    assert replay.difference(entry(5, 0, 0), app) == ""  # Nothing noted.
-    assert "One of the entries 3 to 5 has other results" in replay.difference(entry(7, 2, 1), app)
-    assert replay.difference(entry(9, 1, 1), app) == ""
+def test_the_first_difference_is_kept_with_its_entries() -> None:
+    replay = replayed(5)
+    assert apply(replay, 6, (2, 20)) is Finding.MATCHES
+    assert apply(replay, 7, (5, WRONG)) is Finding.DIFFERS
+    assert apply(replay, 8, (7, WRONG)) is Finding.DIFFERS
+    assert replay.verdict.index == 5
+    assert replay.verdict.sentence.startswith("One of the entries 3 to 5 has other results")
+
+
+@pytest.mark.parametrize(("digest", "finding"), [(30, Finding.MATCHES), (WRONG, Finding.DIFFERS)])
+def test_the_newest_entry_is_checked_by_the_replicas_own_record(digest, finding) -> None:
+    replay = replayed(3, ReplayDigests(Acknowledged(Acknowledged.pack(3, digest))))
+    assert replay.verdict.finding is finding
+
+
+@pytest.mark.parametrize(("accepted", "finding"), [(2, Finding.ACCEPTED), (3, Finding.DIFFERS)])
+def test_only_the_named_difference_is_accepted(accepted, finding) -> None:
+    assert apply(replayed(2, ReplayDigests(accepted=accepted)), 3, (2, WRONG)) is finding
 
 
 def test_what_a_snapshot_covers_is_not_compared() -> None:
-    replay = ReplayDigests()
-    replay.restart(100, 7)
-    assert replay.difference(entry(101, 5, 1), app) == ""
-    assert replay.difference(entry(101, 1, 7), app) == ""
-    replay.applied(101, 8, b"")
-    assert "Entry 101 has" in replay.difference(entry(102, 1, 9), app)
+    replay = replayed(2)
+    apply(replay, 3, (2, WRONG))
+    replay.restart(100)
+    assert apply(replay, 101, (96, WRONG)) is Finding.MATCHES
+    assert apply(replay, 102, (101, WRONG)) is Finding.DIFFERS
+
+
+def test_a_skip_suspends_the_check_only_from_its_command_to_its_entry() -> None:
+    before, after = ReplayDigests(), ReplayDigests()
+    for replay in (before, after):
+        replay.skip(3, 0)
+        replayed(3, replay)
+    assert apply(before, 4, (2, WRONG)) is Finding.DIFFERS
+    assert apply(after, 4, (3, WRONG)) is Finding.MATCHES
+    apply(after, 5, None, EntryKind.SKIP, pack_skip_body(3, 0))
+    assert apply(after, 6, (5, WRONG)) is Finding.DIFFERS
+
+
+@pytest.mark.parametrize(("found_at", "finding"), [(2, Finding.MATCHES), (3, Finding.DIFFERS)])
+def test_a_quarantine_explains_no_earlier_difference(found_at, finding) -> None:
+    replay = replayed(2)
+    apply(replay, 3, (2, WRONG))
+    record = QuarantineRecord(1, b"a", Quarantine(found_at, 0, "A110", "tell", "it differs"))
+    assert apply(replay, 4, (3, WRONG), EntryKind.QUARANTINE, record.encode()) is finding
+    assert apply(replay, 5, (3, WRONG)) is finding
+
+
+def test_a_long_verdict_is_cut_to_its_slot() -> None:
+    slot = ReplayVerdict(Finding.DIFFERS, 7, "ä" * 100).pack(64)
+    assert ReplayVerdict.unpack(1, memoryview(slot)) == ReplayVerdict(Finding.DIFFERS, 7, "ä" * 24)
 
 
 def test_an_entry_that_is_too_far_away_is_not_noted() -> None:

@@ -32,9 +32,18 @@ def test_a_replay_that_gets_past_the_place_clears_the_count(tmp_path: Path) -> N
     """A command that was replayed without a crash is not the cause."""
     crashes.count(tmp_path, PLACE)
     crashes.count(tmp_path, PLACE)
-    crashes.note_ready(tmp_path)
+    crashes.note_ready(tmp_path, 12)
 
     assert crashes.count(tmp_path, PLACE) is None
+
+
+def test_being_ready_before_the_place_keeps_the_count(tmp_path: Path) -> None:
+    """A member may be ready before it hears that the entry is committed."""
+    for _ in range(2):
+        crashes.count(tmp_path, PLACE)
+        crashes.note_ready(tmp_path, 11)
+
+    assert crashes.count(tmp_path, PLACE) is not None
 
 
 def test_an_entry_that_changes_the_build_is_not_called_a_command(tmp_path: Path) -> None:

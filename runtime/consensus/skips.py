@@ -1,0 +1,199 @@
+"""Leaves commands out that an operator has skipped, without any help from a logic process that may
+be stuck in one of them.
+
+Logic must know of a skip before it is given the command. So it is told all skips in the log before
+the replay, and later ones as soon as they are appended. If it was given the command already, the
+replica restarts once the SKIP entry is committed, and replays without it. It also restarts if a SKIP
+entry that logic knows of is overwritten.
+
+`leftfold skip` asks the leader for such an entry. The leader refuses if the command may have been
+answered. It stops its logic process first, so that no reply can leave while the entry is committed.
+"""
+
+import os
+import signal
+from collections.abc import Callable
+from typing import Any
+
+from attrs import define, field
+
+from ...actors.protocol.slot_layout import SKIP_BODY, EntryKind
+from ...raft import Persist, Raft, Role
+from ..errors import OperatorError
+from ..protocol import slots
+from ..replica.acknowledged import Acknowledged
+from ..replica.running_command import PID, RunningCommand
+from .admin_replies import AdminReplies
+from .logic_feed import LogicFeed
+
+Place = tuple[int, int]
+STALLED_NS = 1_000_000_000
+STOPPED_NS = 50_000_000
+"""A process has stopped long before this time after its SIGSTOP."""
+
+
+def skips_to_write(given: tuple[Place, ...], recovered: slots.Recovered) -> tuple[Place, ...]:
+    """Those of `--skip` that can take effect. Raises OperatorError for a command that the snapshot
+    holds. One that the log has discarded is ignored: its SKIP entry may be gone as well."""
+    snapshot = recovered.snapshot_index
+    for index, ordinal in given:
+        if recovered.first <= index <= snapshot and (index, ordinal) not in recovered.skips:
+            raise OperatorError(
+                f"--skip {index}.{ordinal} comes too late: the snapshot of entry {snapshot} holds "
+                "the result of that command. Start without this option, and undo the command with "
+                "another one; or go back to the time before it with `leftfold backup` and "
+                f"`leftfold restore --to {index - 1}`."
+            )
+    return tuple(place for place in given if place[0] > snapshot)
+
+
+@define(eq=False)
+class Request:
+    """An operator's request for which logic was stopped."""
+
+    control: slots.Control
+    place: Place
+    term: int
+    stopped_ns: int = 0
+    index: int = 0
+    """Of its SKIP entry, once that is proposed."""
+
+
+@define(eq=False)
+class Skips:
+    """The skips that logic knows of, and the request that is being carried out."""
+
+    raft: Raft
+    feed: LogicFeed
+    admin_replies: AdminReplies
+    report: Callable[[dict[str, Any]], None]
+    running: RunningCommand | None
+    """None where no logic process runs, as in tests."""
+    acknowledged: Acknowledged
+    """As it was at the start."""
+    known: dict[Place, int]
+    """The skipped commands, each with an index that its SKIP entry does not exceed."""
+    is_stalled: bool = field(default=False, init=False)
+    """Whether logic has been in one command for STALLED_NS."""
+    _seen: Place | None = field(default=None, init=False)
+    _seen_ns: int = field(default=0, init=False)
+    _request: Request | None = field(default=None, init=False)
+    _restart: tuple[int, str] | None = field(default=None, init=False)
+    """The entry that must be committed and durable before the restart, and the reason."""
+
+    def tell(self) -> None:
+        """Tell logic the skips, before it is given any entry."""
+        if self.known:
+            written = self.feed.ring.write(b"".join(slots.pack_skip(*one) for one in self.known))
+            assert written, "logic has not been given any entry yet"
+
+    def persisting(self, persist: Persist) -> None:
+        """Raft changes the log."""
+        cut, snapshot = persist.truncate_from, self.feed.snapshots.taken
+        if cut is not None and any(
+            cut <= at and index > snapshot for (index, _), at in self.known.items()
+        ):
+            self._restart = cut, "A skip may not have been committed: replaying the log again."
+        for entry in persist.entries:
+            if entry.kind == EntryKind.SKIP:
+                index, ordinal, _ = SKIP_BODY.unpack_from(entry.body)
+                self._add((index, ordinal), entry.index)
+
+    def _add(self, place: Place, at: int) -> None:
+        if place in self.known or place[0] <= self.feed.snapshots.taken:
+            return
+        self.known[place] = at
+        if place[0] <= self.feed.fed or not self.feed.ring.write(slots.pack_skip(*place)):
+            self._restart = at, f"Command {place[0]}.{place[1]} is skipped: replaying without it."
+
+    @property
+    def is_restart_due(self) -> bool:
+        """Whether logic's state may lack a committed skip. Then it is given nothing more."""
+        return self._restart is not None and self.feed.feedable >= self._restart[0]
+
+    def poll(self, now_ns: int, propose: Callable[[bytes], int | None]) -> None:
+        """Take the next step. `propose` appends a SKIP entry if that is possible now."""
+        place = self._running_place()
+        if place is None or place != self._seen:
+            self._seen, self._seen_ns = place, now_ns
+        self.is_stalled = now_ns - self._seen_ns >= STALLED_NS
+        if self._request is not None:
+            self._continue(self._request, now_ns, propose)  # Its answer leaves before the restart.
+        elif self._restart is not None and self.is_restart_due:
+            self.report({"restart": self._restart[1]})
+
+    def _running_place(self) -> Place | None:
+        running = self.running
+        return running.running() if running is not None and running.applying() else None
+
+    # An operator's request
+
+    def take(self, control: slots.Control, request: dict[str, Any]) -> None:
+        """`check` asks whether this replica has finished the command. `skip` asks the leader to
+        skip it, and lists the replicas that have passed the check as `checked`."""
+        index, ordinal, checked = (request.get(name) for name in ("index", "ordinal", "checked"))
+        if not isinstance(index, int) or not isinstance(ordinal, int):
+            why = "Name a command by its index and ordinal."
+        elif self.raft.applied_index >= index or self.acknowledged.reaches(index):
+            why = (
+                f"Replica {self.raft.id} has finished entry {index}, so a client may have been "
+                "answered: its commands cannot be skipped."
+            )
+        elif request.get("operation") != "skip":
+            self.admin_replies.answer(control, self.feed.fed, {"id": self.raft.id})
+            return
+        elif not (why := self._refusal((index, ordinal), checked)):
+            self._signal(signal.SIGSTOP)
+            self._request = Request(control, (index, ordinal), self.raft.term)
+            return
+        self.admin_replies.refuse(control, self.feed.fed, why)
+
+    def _refusal(self, place: Place, checked: Any) -> str:
+        raft, running = self.raft, self._running_place()
+        if raft.role is not Role.LEADER:
+            return f"Replica {raft.id} does not lead: try again."
+        if self._request is not None or self._restart is not None:
+            return "Another skip is being carried out: try again in a moment."
+        if running != place:
+            what = "no command" if running is None else f"command {running[0]}.{running[1]}"
+            return f"The leader is running {what}: only the command that it is stuck in can be skipped."
+        others = sorted(raft.membership.electors - {raft.id})
+        away = [id for id in others if not isinstance(checked, list) or id not in checked]
+        if away and raft.log.term_at(place[0]) != raft.term:
+            return (
+                f"The command is from an earlier term, and replica {away[0]}, which cannot be "
+                "reached, may have answered it: start that replica, and try again."
+            )
+        return ""
+
+    def _continue(
+        self, request: Request, now_ns: int, propose: Callable[[bytes], int | None]
+    ) -> None:
+        raft, why = self.raft, ""
+        request.stopped_ns = request.stopped_ns or now_ns
+        if raft.role is not Role.LEADER or raft.term != request.term:
+            why = "The leader has changed, and the command may or may not be skipped: try again."
+        elif request.index:
+            if self.feed.feedable < request.index:
+                return
+            self.admin_replies.answer(request.control, self.feed.fed, {"index": request.index})
+        elif now_ns - request.stopped_ns < STOPPED_NS:
+            return
+        elif self._running_place() != request.place:
+            why = "The command has just finished, and was not skipped."
+        else:
+            request.index = propose(slots.pack_skip_body(*request.place)) or 0
+            if request.index:
+                return
+            why = "The leader cannot append to its log now: try again."
+        if why:
+            self.admin_replies.refuse(request.control, self.feed.fed, why)
+        if not request.index:
+            self._signal(signal.SIGCONT)
+        elif why:  # Logic stays stopped: only the replay knows what has become of the entry.
+            self._restart = 0, "The leader changed during a skip: replaying the log again."
+        self._request = None
+
+    def _signal(self, number: int) -> None:
+        assert self.running is not None and self.running.words[PID]
+        os.kill(self.running.words[PID], number)

@@ -1,0 +1,184 @@
+"""Replaces a state that the replay has shown to be wrong by a peer's snapshot, or stops the replica.
+
+Logic reports that its outputs are not the acknowledged ones (runtime/logic/replay_digests.py). The
+log is intact, so the replica still votes and acknowledges entries, but it serves nobody. Once it
+has caught up, it asks all peers for a snapshot of its commit index or a later entry. A peer whose own
+replay is wrong stays silent. Any other one answers, takes such a snapshot, and sends it part by
+part. The journal checks and stores it, and the supervisor restarts the replica from it.
+
+If no peer answers for PATIENCE_NS, or there is none, the replica stops and says what to do. Any
+message may be lost: the request is repeated at each housekeeping.
+"""
+
+from collections.abc import Callable
+from typing import Any
+
+from attrs import define, field
+
+from ...actors.protocol.rules import Rules
+from ...raft import Raft
+from ..errors import OperatorError
+from ..protocol import slots
+from ..protocol.replay_verdict import AskSnapshot, Finding, ReplayVerdict, SnapshotPart
+from ..protocol.transfer_slots import (
+    ReadChunk,
+    ReceivedSnapshot,
+    StoreChunk,
+    pack_read_chunk,
+    pack_store_chunk,
+)
+from .journal_writes import JournalWrites
+from .peer_messages import LENT, PeerMessages
+from .snapshot_schedule import SnapshotSchedule
+
+PATIENCE_NS = 10_000_000_000
+SOURCE_SILENT_NS = 2_000_000_000
+"""After this time without a part, the transfer starts again with any peer."""
+TRANSFER_AGAIN_NS = 1_000_000_000
+
+
+@define(eq=False)
+class StateRepair:
+    """Both sides: the replica that needs a snapshot, and the one that lends it."""
+
+    raft: Raft
+    peers: PeerMessages
+    journal: JournalWrites
+    snapshots: SnapshotSchedule
+    report: Callable[[dict[str, Any]], None]
+    verdict: ReplayVerdict = field(factory=ReplayVerdict, init=False)
+    is_verified: bool = field(default=False, init=False)
+    """Whether this replica has caught up without a difference."""
+    through: int = field(default=0, init=False)
+    """The entry that the snapshot must include; 0 until the repair has begun."""
+    _answered_ns: int = field(default=0, init=False)
+    _part: SnapshotPart | None = field(default=None, init=False)
+    """The last part that was stored."""
+    _stored_ns: int = field(default=0, init=False)
+    _transfer_ns: int = field(default=0, init=False)
+    _reading: set[int] = field(factory=set[int], init=False)
+    """The peers for which the journal is reading a part."""
+
+    def take_verdict(self, verdict: ReplayVerdict) -> None:
+        """Logic's finding has changed."""
+        self.verdict, self.through, self._part = verdict, 0, None
+        if verdict.finding is Finding.ACCEPTED:  # So that the next start need not accept it again.
+            self.snapshots.want(slots.BY_SCHEDULE)
+
+    # The replica whose state is wrong
+
+    def begin(self, now_ns: int) -> None:
+        """No later entry can explain the difference. Raises OperatorError if there is no peer."""
+        if self.through:
+            return
+        if self.raft.membership.members <= {self.raft.id}:
+            raise OperatorError(self._remedy())
+        self.through, self._answered_ns = self.raft.commit, now_ns
+        waits = "This replica serves nobody, and asks its peers for a snapshot."
+        self.report({"warning": f"{self.verdict.sentence} {waits}"})
+
+    def poll(self, now_ns: int) -> None:
+        """Ask again. Raises OperatorError if no peer can help."""
+        if not self.through or self._is_complete:
+            return
+        if now_ns - self._answered_ns >= PATIENCE_NS:
+            raise OperatorError(self._remedy())
+        if now_ns - self._stored_ns >= SOURCE_SILENT_NS:
+            self._part = None
+        self._ask()
+
+    def stored(self, received: ReceivedSnapshot) -> bool:
+        """The journal has checked a snapshot. Returns whether it is the one of this repair."""
+        part = self._part
+        if part is None or part.index != received.index:
+            return False
+        if received.why:
+            raise OperatorError(
+                f"{self.verdict.sentence} The snapshot of replica {part.source} cannot be stored: "
+                f"{received.why}. Fix that, and start this replica again."
+            )
+        said = f"Restarting from the snapshot of entry {part.index} of replica {part.source}."
+        self.report({"restart": said, "unless_repeated": self._remedy()})
+        return True
+
+    @property
+    def _is_complete(self) -> bool:
+        part = self._part
+        return part is not None and part.offset + len(part.chunk) >= part.size
+
+    def _ask(self) -> None:
+        raft, part = self.raft, self._part
+        if self.journal.full:
+            return
+        able = [
+            id for id, offer in self.peers.offers.items() if Rules(offer.rules).outputs_recorded
+        ]
+        offset = 0 if part is None else part.offset + len(part.chunk)
+        for peer in able:
+            if part is None or part.source == peer:
+                self.peers.send_own(AskSnapshot(raft.id, peer, raft.term, self.through, offset))
+
+    def _take(self, part: SnapshotPart, now_ns: int) -> None:
+        if not self.through or self._is_complete:
+            return
+        self._answered_ns = now_ns
+        if now_ns >= self._transfer_ns and self.raft.transfer(part.source):
+            self._transfer_ns = now_ns + TRANSFER_AGAIN_NS
+        last = self._part
+        if last is None:
+            is_next = part.offset == 0 and part.index >= self.through
+        else:
+            expected = last.source, last.index, last.offset + len(last.chunk)
+            is_next = (part.source, part.index, part.offset) == expected
+        if not is_next or not part.chunk:
+            return
+        self._part, self._stored_ns = part, now_ns
+        chunk = StoreChunk(part.index, 0, part.size, part.offset, part.chunk, self._is_complete)
+        self.journal.write(pack_store_chunk(chunk))
+        if not self._is_complete:
+            self._ask()
+
+    def _remedy(self) -> str:
+        verdict = self.verdict
+        if verdict.finding is Finding.HALTED:
+            return verdict.sentence
+        has_peers = len(self.raft.membership.members) > 1
+        return (
+            f"{verdict.sentence} The replica has stopped rather than serve another state"
+            f"{', and no peer could repair it' * has_peers}. Nothing is lost: put back the "
+            "libraries, files and version of Python that the app ran with, and start it again; a "
+            "clean stop then takes a snapshot, after which they may change. To continue with the "
+            f"new results instead, start {'one replica' if has_peers else 'it'} with "
+            f"--accept-difference {verdict.index}{', and the others as usual' * has_peers}."
+        )
+
+    # The replica that lends its snapshot
+
+    def received(self, message: AskSnapshot | SnapshotPart, now_ns: int) -> None:
+        """Take a peer's message."""
+        if isinstance(message, SnapshotPart):
+            self._take(message, now_ns)
+        elif not self.verdict.is_wrong and message.source not in self._reading:
+            self._lend(message)
+
+    def _lend(self, asked: AskSnapshot) -> None:
+        raft, snapshots = self.raft, self.snapshots
+        if self.is_verified and snapshots.taken >= asked.through:
+            self._reading.add(asked.source)
+            size = raft.config.chunk_bytes_max
+            read = ReadChunk(asked.source | LENT, snapshots.taken, asked.offset, size)
+            self.journal.write(pack_read_chunk(read))
+            return
+        if self.is_verified and raft.applied_index >= asked.through and not snapshots.busy:
+            if snapshots.last_requested >= asked.through:
+                return  # That snapshot has failed.
+            snapshots.want(slots.BY_SCHEDULE)
+        self.peers.send_own(SnapshotPart(raft.id, asked.source, raft.term))
+
+    def part_read(self, peer: int, index: int, offset: int, chunk: bytes) -> None:
+        """The journal has read a part for a peer."""
+        self._reading.discard(peer)
+        raft, snapshots = self.raft, self.snapshots
+        if index == snapshots.taken:
+            size = snapshots.file_bytes
+            self.peers.send_own(SnapshotPart(raft.id, peer, raft.term, index, size, offset, chunk))

@@ -1,0 +1,81 @@
+"""The messages by which a replica learns that its replay is wrong, and gets a peer's state instead.
+
+    applied  REPLAY_VERDICT  logic → consensus   the tag is a `Finding`; u64 index, then a sentence
+    links    AskSnapshot     each → each         send a part of a snapshot that includes this entry
+    links    SnapshotPart    each → each         the part, or that there will be such a snapshot
+
+Replicas that do not know cluster version 6 close a connection that carries one of the last two.
+"""
+
+import struct
+from enum import IntEnum
+
+from attrs import frozen
+
+from . import slots
+
+_INDEX = struct.Struct("<Q")
+
+
+class Finding(IntEnum):
+    """What the replay has shown so far."""
+
+    MATCHES = 0
+    DIFFERS = 1
+    """The outputs are not those that were acknowledged. A later entry may still explain that."""
+    HALTED = 2
+    """The build of an entry cannot be imported, so logic applies nothing more."""
+    ACCEPTED = 3
+    """The outputs differ, and the operator has accepted that."""
+
+
+@frozen
+class ReplayVerdict:
+    """Logic sends it whenever its finding changes."""
+
+    finding: Finding = Finding.MATCHES
+    index: int = 0
+    """The first entry after which the state is known to be wrong."""
+    sentence: str = ""
+
+    @property
+    def is_wrong(self) -> bool:
+        """Whether the state must not be served."""
+        return self.finding in (Finding.DIFFERS, Finding.HALTED)
+
+    def pack(self, bytes_max: int) -> bytes:
+        """The slot, with as much of the sentence as fits."""
+        text = self.sentence.encode()[: bytes_max - slots.HEADER_BYTES - _INDEX.size]
+        return slots.pack_text(slots.REPLAY_VERDICT, self.finding, _INDEX.pack(self.index) + text)
+
+    @classmethod
+    def unpack(cls, tag: int, slot: memoryview) -> "ReplayVerdict":
+        """Read the slot."""
+        (index,) = _INDEX.unpack_from(slot, slots.HEADER_BYTES)
+        text = bytes(slot[slots.HEADER_BYTES + _INDEX.size :])
+        return cls(Finding(tag), index, text.decode(errors="ignore"))
+
+
+@frozen
+class AskSnapshot:
+    """Asks for the bytes from `offset` on of a snapshot of entry `through` or a later one."""
+
+    source: int
+    target: int
+    term: int
+    through: int
+    offset: int
+
+
+@frozen
+class SnapshotPart:
+    """Bytes of the snapshot of entry `index`, whose file has `size` bytes. Without a chunk it says
+    that the source has found nothing wrong with its own state, and has no such snapshot yet."""
+
+    source: int
+    target: int
+    term: int
+    index: int = 0
+    size: int = 0
+    offset: int = 0
+    chunk: bytes = b""

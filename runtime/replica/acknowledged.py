@@ -1,0 +1,95 @@
+"""The file `acknowledged`: the last entry that logic has applied live, and the digest of all outputs
+up to it.
+
+Each log entry records the digest of an earlier one, so the newest entries have none. This file
+covers them. Logic stores one word in it before an entry's replies leave, and the next replay checks
+that word (runtime/logic/replay_digests.py). The file is mapped, so the word survives `kill -9` at
+once. It survives a power failure once the supervisor has synced it, about a second after the last
+command. An outdated word is still true, and a missing file only means that less is checked.
+"""
+
+import contextlib
+import os
+import threading
+from pathlib import Path
+
+from attrs import define, field, frozen
+
+from ...shm import Counters, Schema, ShmError
+from .durable_files import sync_directory
+from .topology import LOGIC
+
+NAME = "acknowledged"
+WORD = "outputs"
+IDLE_S = 1.0
+_LOW = 0xFFFFFFFF
+
+
+@frozen
+class Acknowledged:
+    """The word: the low 32 bits of the index, then the digest. entry_io.c writes it too."""
+
+    word: int = 0
+
+    @staticmethod
+    def pack(index: int, digest: int) -> int:
+        """The word for this entry."""
+        return (index & _LOW) << 32 | digest
+
+    @classmethod
+    def read(cls, directory: Path) -> "Acknowledged":
+        """What the file says; nothing if it is missing or damaged."""
+        try:
+            return cls(Counters.read(directory / NAME)[LOGIC].counters[WORD])
+        except (OSError, ShmError, KeyError):
+            return cls()
+
+    def contradicts(self, index: int, digest: int) -> bool:
+        """Whether the word is about this entry, and has another digest."""
+        return self.word >> 32 == index & _LOW and self.word & _LOW not in (0, digest)
+
+    def reaches(self, index: int) -> bool:
+        """Whether the word is about this entry or a later one."""
+        return self.word != 0 and ((self.word >> 32) - index) & _LOW <= _LOW // 2
+
+
+def create(directory: Path) -> None:
+    """Create the file, unless it holds a word. Raises OSError."""
+    if not Acknowledged.read(directory).word:
+        Counters.create(directory / NAME, {LOGIC: Schema(counters=(WORD,))})
+
+
+def attach(directory: Path) -> memoryview:
+    """Map the word for writing."""
+    return Counters.attach(directory / NAME, LOGIC, protected=True).counters[WORD].word
+
+
+@define(eq=False)
+class IdleSync:
+    """Syncs the file once the word has stopped changing, in a thread: the disk may hang."""
+
+    directory: Path
+    _seen: int = field(default=0, init=False)
+    _synced: int = field(default=0, init=False)
+    _next_s: float = field(default=0.0, init=False)
+    _thread: threading.Thread | None = field(default=None, init=False)
+
+    def poll(self, now_s: float) -> None:
+        """Call this several times a second."""
+        if now_s < self._next_s or (self._thread is not None and self._thread.is_alive()):
+            return
+        self._next_s = now_s + IDLE_S / 2
+        before, self._seen = self._seen, Acknowledged.read(self.directory).word
+        if before == self._seen != self._synced:
+            self._thread = threading.Thread(
+                target=self._sync, args=(not self._synced,), daemon=True
+            )
+            self._synced = self._seen
+            self._thread.start()
+
+    def _sync(self, with_name: bool) -> None:
+        with contextlib.suppress(OSError):  # The journal reports a failing disk.
+            with (self.directory / NAME).open("rb") as file:
+                os.fdatasync(file.fileno())
+            if with_name:
+                sync_directory(self.directory)

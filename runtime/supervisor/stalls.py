@@ -1,0 +1,158 @@
+"""Finds a command or a query that does not end, and a query that has crashed logic.
+
+    a command   after its budget, its stack is reported; after STUCK_BUDGETS the replica counts as
+                stuck, until the command ends or an operator skips it
+    a query     after the same time, its stack is reported; after its own budget it is interrupted
+                (runtime/logic/query_guard.py); if it ignores that for as long again, as compiled
+                code does, logic is killed
+
+A query that has crashed logic is answered with an error before the gateway is stopped. Otherwise its
+client would send it to the next leader. Later logic processes refuse it.
+"""
+
+import signal
+import time
+from collections import deque
+from collections.abc import Callable
+from typing import Any
+
+from attrs import define, field
+
+from ...actors.protocol.slot_layout import COMMAND
+from ..replica import shared_memory
+from ..replica.config import ReplicaConfig
+from ..replica.running_command import INDEX, OVERDUE, RunningCommand, failed_answer, fingerprint
+from ..replica.topology import LOGIC
+
+STUCK_BUDGETS = 5
+STEP_S_MAX = 0.5
+"""A longer time between two polls is not counted: the whole machine may have stalled."""
+SUSPECT_S = 0.5
+"""SIGKILL comes from outside. A query is blamed for it only if it has run this long, since it may
+have used up the memory."""
+CRASHED_QUERIES_MAX = 256
+STACK_S = 1.0
+SENT_S = 0.2
+"""The time that the gateway gets to send an answer."""
+KEY_SHOWN_MAX = 64
+
+
+@define(eq=False)
+class Stalls:
+    """Watches what the logic processes of one replica are running."""
+
+    config: ReplicaConfig
+    running: RunningCommand
+    observer: Callable[[str, dict[str, Any]], None]
+    names: dict[str, str] = field(factory=dict[str, str], init=False)
+    """The names of the active build's messages, by id."""
+    stuck: dict[str, Any] | None = field(default=None, init=False)
+    """The command that keeps the replica from serving."""
+    crashed_queries: deque[str] = field(
+        factory=lambda: deque[str](maxlen=CRASHED_QUERIES_MAX), init=False
+    )
+    _seen: tuple[tuple[int, int] | None, int] = field(default=(None, 0), init=False)
+    _polled_s: float = field(default=0.0, init=False)
+    _running_s: float = field(default=0.0, init=False)
+    _has_stack: bool = field(default=False, init=False)
+
+    def poll(self, now_s: float, send_signal: Callable[[int], None], *, served: bool) -> None:
+        """Call this several times a second."""
+        config, running = self.config, self.running
+        place, query = seen = running.running(), running.query_number()
+        self._running_s += min(now_s - self._polled_s, STEP_S_MAX)
+        self._polled_s = now_s
+        if seen != self._seen or place is None:
+            self._seen, self._running_s, self._has_stack, self.stuck = seen, 0.0, False, None
+            return
+        running_ms = self._running_s * 1e3
+        if running_ms >= config.handler_budget_ms and not self._has_stack:
+            self._has_stack = True
+            self._report_stack(send_signal, replaying=not served)
+        elif query and running_ms >= config.query_budget_ms:
+            self._interrupt(query, running_ms, send_signal)
+        elif not query and running_ms >= STUCK_BUDGETS * config.handler_budget_ms:
+            self.stuck = self.stuck or self._stuck(served=served)
+
+    def facts(self) -> dict[str, Any]:
+        """What is running, with the name of its message."""
+        facts = self.running.facts()
+        return facts | {"name": self.names.get(str(facts["message"]))}
+
+    def _report_stack(self, send_signal: Callable[[int], None], *, replaying: bool) -> None:
+        """On SIGUSR1 faulthandler writes the stack of logic, while the handler continues."""
+        facts = self.facts() | {"query": bool(self.running.query_number())}
+        stack = self.config.directory / "overrun.txt"
+        size = stack.stat().st_size if stack.exists() else 0
+        send_signal(signal.SIGUSR1)
+        deadline = time.monotonic() + STACK_S
+        while time.monotonic() < deadline and not (stack.exists() and stack.stat().st_size > size):
+            time.sleep(0.01)
+        facts |= {"budget_ms": self.config.handler_budget_ms, "replaying": replaying}
+        self.observer(
+            "overrun", facts | {"stack": stack.read_text()[size:] if stack.exists() else ""}
+        )
+
+    def _stuck(self, *, served: bool) -> dict[str, Any]:
+        facts = self.facts()
+        where = f"{facts['index']}.{facts['ordinal']}"
+        if served or self.config.peer_address:
+            remedy = f"`leftfold skip {where} --dir {self.config.directory}` leaves it out"
+        else:  # A replica without peers takes no requests before it is ready.
+            remedy = f"stop the replica, and start it with --skip {where} to leave it out"
+        sentence = (
+            f"Stuck in the command at {where} ({message_name(facts)}): no client is served until it "
+            f"ends. If it never will, {remedy}."
+        )
+        self.observer("warning", {"sentence": sentence})
+        return facts | {"sentence": sentence}
+
+    def _interrupt(self, query: int, running_ms: float, send_signal: Callable[[int], None]) -> None:
+        budget_ms = self.config.query_budget_ms
+        if self.running.words[OVERDUE] != query:
+            self.running.words[OVERDUE] = query
+            said = f"{self._query()} has run for more than {budget_ms} ms, and is interrupted."
+            self.observer("warning", {"sentence": said})
+        is_ignored = running_ms >= budget_ms + max(budget_ms, 1e3)
+        send_signal(signal.SIGKILL if is_ignored else signal.SIGUSR2)
+
+    def _query(self) -> str:
+        query = self.running.query
+        key_bytes = min(COMMAND.unpack_from(query)[6], KEY_SHOWN_MAX)
+        key = bytes(query[COMMAND.size : COMMAND.size + key_bytes])
+        text = key.decode(errors="replace")
+        shown = repr(text) if text.isprintable() and "\ufffd" not in text else key.hex()
+        return f"The query for key {shown} ({message_name(self.facts())})"
+
+    def logic_died(self, status: int, memory: shared_memory.SharedMemory, generation: int) -> None:
+        """If a query has ended logic, name it, answer it, and remember it."""
+        running = self.running
+        query = running.query_number()
+        has_run_long = self._seen[1] == query and self._running_s >= SUSPECT_S
+        if not query or (status == -signal.SIGKILL and not has_run_long):
+            return
+        self.crashed_queries.append(fingerprint(running.query))
+        said = (
+            f"{self._query()} has ended the logic process. It is answered with an error, and this "
+            "replica refuses it until its next start."
+        )
+        self.observer("warning", {"sentence": said})
+        # Logic is gone, so `egress` still has only one producer (I2).
+        attachment = memory.attach(LOGIC, generation)
+        why = "the query has crashed the replica's logic process"
+        attachment.producers["egress"].write(
+            failed_answer(running.query, running.words[INDEX], why)
+        )
+        attachment.close()
+        time.sleep(SENT_S)
+
+    def reset(self) -> None:
+        """A new logic process starts."""
+        self.running.clear()
+        self._seen, self.stuck = (None, 0), None
+
+
+def message_name(facts: dict[str, Any]) -> str:
+    """The message of a command or query, for people."""
+    name = facts.get("name")
+    return f"{name + ', ' if name else ''}message {facts['message']}"

@@ -1,0 +1,165 @@
+"""No handler or query stops a cluster for good. Each test follows the remedy that is printed."""
+
+import re
+import shlex
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+from apps.stalling import Look, Work
+from cluster import cluster
+from replica import DEADLINE_S, refusal, replica, wait_until
+
+from leftfold import ActorFailed, BlockingClient, Skipped
+from leftfold.runtime.errors import OperatorError
+from leftfold.runtime.protocol.slots import CONTROL_SKIP
+from leftfold.runtime.replica.config import TransportLimits
+from leftfold.tools.replicas.health import health_of
+
+APP = "stalling:app"
+
+
+def leftfold(*words: object) -> subprocess.CompletedProcess[str]:
+    command = [sys.executable, "-m", "leftfold.tools", *map(str, words)]
+    return subprocess.run(
+        command, check=False, capture_output=True, text=True, timeout=2 * DEADLINE_S
+    )
+
+
+def test_a_query_that_never_ends_or_crashes_is_answered_with_an_error(tmp_path: Path) -> None:
+    with (
+        replica(tmp_path / "replica", APP, query_budget_ms=1_000) as running,
+        BlockingClient("127.0.0.1", running.port, deadline_s=DEADLINE_S) as client,
+    ):
+        client.ask("a", Work())
+        with pytest.raises(ActorFailed, match="interrupted after 1000 ms"):
+            client.query("a", Look("loops"))
+        assert client.query("a", Look()).n == 1 and not running.events("died")
+
+        for generation, how in enumerate(("crashes", "loops in C"), 2):
+            with pytest.raises(ActorFailed, match="has crashed"):
+                client.query("a", Look(how))
+            running.wait_for("ready", generation)
+            with pytest.raises(ActorFailed, match="is not run again"):
+                client.query("a", Look(how))
+        assert client.query("a", Look()).n == 1 and len(running.events("died")) == 2
+    assert "The query for key 'a' (Look, message 3) has ended the logic process" in running.output()
+
+
+@pytest.mark.campaign
+def test_a_crashing_query_does_not_reach_the_next_leader(tmp_path: Path) -> None:
+    with cluster(tmp_path, APP) as running, BlockingClient.connect(running.addresses) as client:
+        client.ask("a", Work())
+        with pytest.raises(ActorFailed, match="has crashed"):
+            client.query("a", Look("crashes"))
+        assert client.ask("a", Work()).n == 2
+        assert sum(len(one.events("died")) for one in running.replicas.values()) <= 1
+
+
+def test_one_command_gets_a_stuck_cluster_going_again(tmp_path: Path) -> None:
+    with (
+        ThreadPoolExecutor(1) as pool,
+        cluster(tmp_path, APP, handler_budget_ms=100) as running,
+        BlockingClient.connect(running.addresses, deadline_s=2 * DEADLINE_S) as client,
+    ):
+        client.ask("a", Work())
+        answered = client.query_with_position("a", Look())[1][0]
+        waiting = pool.submit(client.ask, "a", Work("loops"))
+        one = running.replicas[1]
+        stuck = wait_until(
+            lambda: (found := one.status()["stuck"]) and found["index"] > answered and found,
+            "stuck",
+        )
+        health = health_of(one.directory)
+        assert not health.serves and f"{stuck['index']}.0 (Work, message 2)" in health.says
+
+        with pytest.raises(OperatorError, match="a client may have been answered"):
+            running.control(1, CONTROL_SKIP, operation="skip", index=answered, ordinal=0)
+        with pytest.raises(OperatorError, match="only the command that it is stuck in"):
+            place = {"index": stuck["index"], "ordinal": 1}
+            running.control(running.leader(), CONTROL_SKIP, operation="skip", **place)
+
+        (typed,) = re.findall(r"`leftfold (skip .*)`", stuck["sentence"])
+        done = leftfold(*shlex.split(typed))
+        assert done.returncode == 0 and "clients are served again" in done.stdout, done.stderr
+        with pytest.raises(Skipped):
+            waiting.result(DEADLINE_S)
+        assert client.ask("a", Work()).n == 2
+        wait_until(
+            lambda: all(
+                r.status()["state"] == "ready" and not r.status()["stuck"]
+                for r in running.replicas.values()
+            ),
+            "all serve",
+        )
+        running.agree()
+
+
+@pytest.mark.campaign
+def test_a_stuck_replica_takes_the_skip_behind_a_flood_of_commands(tmp_path: Path) -> None:
+    """They fill the ring to logic, and the operator's request waits behind them."""
+    limits = TransportLimits.smallest()
+    with (
+        ThreadPoolExecutor(1) as pool,
+        replica(tmp_path / "replica", APP, handler_budget_ms=400, limits=limits) as running,
+        BlockingClient("127.0.0.1", running.port, deadline_s=2 * DEADLINE_S) as client,
+    ):
+        commands = [("a", Work("loops")), *[("b", Work("x" * 800))] * 200]
+        waiting = pool.submit(client.ask_many, commands)
+        stuck = wait_until(lambda: running.status()["stuck"], "stuck")
+        assert leftfold("status", running.directory).returncode == 4
+        done = leftfold("skip", f"{stuck['index']}.{stuck['ordinal']}", "--dir", running.directory)
+        assert done.returncode == 0, done.stderr
+        waiting.exception(DEADLINE_S)
+        wait_until(lambda: client.query("b", Look()).n == 200, "each other command is applied")
+
+
+@pytest.mark.campaign
+def test_a_poison_command_parks_a_cluster_until_it_is_skipped(tmp_path: Path) -> None:
+    with (
+        ThreadPoolExecutor(1) as pool,
+        cluster(tmp_path, APP) as running,
+        BlockingClient.connect(running.addresses, deadline_s=2 * DEADLINE_S) as client,
+    ):
+        client.ask("a", Work())
+        waiting = pool.submit(client.ask, "a", Work("crashes"))
+        wait_until(lambda: sum(map(running.alive, running.founders)) <= 1, "two are parked")
+        assert max(len(one.events("died")) for one in running.replicas.values()) == 3
+        parked = next(one for one in running.replicas.values() if one.events("parked"))
+        ((index, ordinal),) = re.findall(
+            r"each parked replica with --skip (\d+)\.(\d+)", parked.output()
+        )
+
+        def all_serve() -> bool:
+            for id in running.founders:
+                if not running.alive(id):
+                    assert running.replicas[id].process.returncode == 3
+                    running.start(id, skip=((int(index), int(ordinal)),))
+            return all(one.status().get("state") == "ready" for one in running.replicas.values())
+
+        wait_until(all_serve, "all serve")
+        with pytest.raises(Skipped):
+            waiting.result(DEADLINE_S)
+        assert client.ask("a", Work()).n == 2
+
+
+def test_a_skip_of_a_command_in_the_snapshot_is_refused(tmp_path: Path) -> None:
+    data = tmp_path / "replica"
+    with replica(data, APP) as running:
+        with BlockingClient("127.0.0.1", running.port) as client:
+            client.ask("a", Work())
+            client.ask("a", Work())
+            index = client.query_with_position("a", Look())[1][0]
+        running.stop()
+    said = refusal(data, app=APP, skip=((index, 0),))
+    (to,) = re.findall(r"`leftfold restore --to (\d+)`", said)
+    assert leftfold("backup", data, tmp_path / "now.tar").returncode == 0
+    done = leftfold("restore", tmp_path / "now.tar", tmp_path / "restored", "--to", to)
+    assert done.returncode == 0, done.stderr
+    with (
+        replica(tmp_path / "restored", APP) as running,
+        BlockingClient("127.0.0.1", running.port) as client,
+    ):
+        assert client.query("a", Look()).n == 1

@@ -1,0 +1,82 @@
+"""`leftfold skip`: get a running cluster past a command whose handler does not end.
+
+Every replica is asked whether it has finished the command. If none has, the leader commits a SKIP
+entry, and the replicas that have begun the command replay without it (runtime/consensus/skips.py).
+"""
+
+import json as json_module
+import sys
+import time
+from contextlib import suppress
+from pathlib import Path
+from typing import Annotated, Any
+
+from cyclopts import Parameter
+
+from ...runtime.errors import OperatorError
+from ...runtime.protocol.slots import CONTROL_SKIP, CONTROL_STATUS
+from ..history.log_position import parse_command
+from ..replicas.admin_client import Address
+from ..replicas.find_leader import POLL_S, addresses_in, ask, find_leader, statuses
+from ..terminal.option_ranges import Seconds
+from ..terminal.spellings import Connect
+
+
+def skip(
+    command: str,
+    /,
+    *,
+    directory: Annotated[Path | None, Parameter(name=["--dir", "-d"])] = None,
+    address: Connect = None,
+    wait_s: Seconds = 120.0,
+    json: bool = False,
+) -> int:
+    """Leave out the command in which a running cluster is stuck. This cannot be undone.
+
+    Its client gets `Skipped`. A command that may have been answered is never skipped.
+
+    Parameters
+    ----------
+    command
+        The command as INDEX.ORDINAL, as `leftfold status` names it.
+    directory
+        The directory of a cluster or of a replica. Default: leftfold-cluster, or leftfold-data.
+    address
+        Ask the replica that serves clients at HOST:PORT instead.
+    wait_s
+        How long to wait for the replay that follows.
+    json
+        Print one JSON object.
+    """
+    index, ordinal = parse_command(command)
+    leader, members = find_leader(addresses_in(directory, address))
+    reached = statuses(leader, members)
+    for where, _ in reached.values():
+        ask(where, CONTROL_SKIP, operation="check", index=index, ordinal=ordinal)
+    request: dict[str, Any] = {"index": index, "ordinal": ordinal, "checked": [*reached]}
+    entry: int = ask(leader, CONTROL_SKIP, operation="skip", **request)["index"]
+    if not json:
+        print(f"Entry {entry} skips command {index}.{ordinal}; replaying.", file=sys.stderr)
+    serves = _wait([where for where, _ in reached.values()], entry, wait_s)
+    if json:
+        print(json_module.dumps({"skipped": [index, ordinal], "entry": entry, "serves": serves}))
+    elif serves:
+        print(f"Command {index}.{ordinal} is skipped, and clients are served again.")
+    else:
+        print(
+            f"Command {index}.{ordinal} is skipped, but no client is served yet: see `leftfold status`."
+        )
+    return 0 if serves else 1
+
+
+def _wait(replicas: list[Address], entry: int, wait_s: float) -> bool:
+    """Whether a leader applies the SKIP entry in time."""
+    deadline = time.monotonic() + wait_s
+    while time.monotonic() < deadline:
+        for where in replicas:
+            with suppress(OperatorError):  # It is restarting.
+                status = ask(where, CONTROL_STATUS)
+                if status["role"] == "leader" and status["applied"] >= entry:
+                    return True
+        time.sleep(POLL_S)
+    return False
