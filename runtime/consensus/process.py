@@ -281,8 +281,10 @@ class Consensus:
     def records_outputs(self) -> bool:
         """Whether new entries record the digest of the outputs. It must have been verified, and
         replicas of the first release refuse such entries."""
-        may = not self.journal.repeated or Rules(self.upgrades.in_force.rules).outputs_recorded
-        return self.serving and may
+        has_peers = bool(self.journal.repeated)
+        return self.serving and (
+            not has_peers or Rules(self.upgrades.in_force.rules).outputs_recorded
+        )
 
     @property
     def _is_alone(self) -> bool:

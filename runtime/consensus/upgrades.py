@@ -62,12 +62,14 @@ class Upgrades:
         return self.record(rules) if is_alone or self._is_wanted(rules) else None
 
     def _is_wanted(self, rules: int) -> bool:
-        """Whether the offered build has to come into force, or only newer rules with it."""
+        """Whether the offered build has to come into force, or only its data files or newer rules."""
         in_force = self.in_force
         if any(map(self.offered.is_called, (in_force.withdrawn, in_force.refused))):
             return False
-        is_same = Build.read(in_force.names).is_same_as(Build.read(self.offered.names))
-        return not is_same or rules > in_force.rules
+        active, offered = Build.read(in_force.names), Build.read(self.offered.names)
+        data = {offer.build.data for offer in self.offers_of_voters().values()}
+        has_new_data = data == {offered.data} and offered.data != active.data
+        return not active.is_surely(offered) or has_new_data or rules > in_force.rules
 
     def due(self, now_ns: int) -> bytes | None:
         """The body of the UPGRADE entry that the leader has to propose now, or None."""
@@ -100,7 +102,7 @@ class Upgrades:
         """The newest rules that all voters know, if they offer the same build."""
         offers = self.offers_of_voters()
         own = offers[self.raft.id]
-        if any(not one.rules or not one.build.is_same_as(own.build) for one in offers.values()):
+        if any(not one.rules or not one.build.is_surely(own.build) for one in offers.values()):
             return None
         return min(one.rules for one in offers.values())
 
@@ -109,7 +111,7 @@ class Upgrades:
         offers = self.offers_of_voters().values()
         builds = [one.build for one in offers if one.build]
         in_force = Build.read(self.in_force.names) or builds[0]
-        if all(build.is_same_as(in_force) for build in builds):
+        if all(build.is_surely(in_force) for build in builds):
             self._different_since_ns = 0  # One is away, or older than the builds in the log.
         elif not self._different_since_ns:
             self._different_since_ns = now_ns

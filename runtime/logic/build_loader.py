@@ -7,38 +7,39 @@ sources that the log keeps (source_archive.py).
 Both builds have modules of the same names. `sys.modules` holds those of one build at a time, the one
 that was loaded last, so that an `import` inside a handler finds its own build's modules. Each build
 has a context of `decimal` too, since modules set its precision and rounding while they are imported,
-and settings of its own.
+and settings of its own. import_effects.py keeps the builds apart within libraries.
 """
 
-import builtins
 import importlib
-import io
-import os
+import shutil
 import sys
+import tempfile
 import traceback
-from collections.abc import Collection, Generator, Sequence
-from contextlib import contextmanager, suppress
+import weakref
+from collections.abc import Collection
+from contextlib import suppress
 from decimal import Context, getcontext, setcontext
-from importlib.abc import InspectLoader, MetaPathFinder
-from importlib.machinery import ModuleSpec, PathFinder
-from importlib.util import spec_from_loader
 from inspect import get_annotations
 from pathlib import Path
-from types import CodeType, ModuleType
-from typing import Any, get_type_hints
+from types import ModuleType
+from typing import get_type_hints
 
 from attrs import define, field
 
 from ...actors.app import App
 from ...actors.protocol.build_record import BuildRecord
-from ...actors.protocol.rules import FIRST, NEWEST, code_of_a_log
+from ...actors.protocol.rules import FIRST, NEWEST
 from ...actors.settings import AppSettings, use_settings
 from ..errors import BuildUnavailable, OperatorError
 from ..protocol.build_names import Build
 from .app_build import build_of
-from .code_hash import INSTALLED, OWN, Place, is_as_in_c87f290
+from .archive_finder import ArchiveFinder
+from .code_hash import INSTALLED, is_as_in_c87f290
+from .data_files import files_read, name_within
 from .first_release.first_build import first_name
-from .source_archive import BYTES_MAX, NAMES_BYTES, SourceArchive
+from .import_effects import DjangoState, in_child
+from .libraries import changes_since
+from .source_archive import BYTES_MAX, NAMES_BYTES, DecimalContext, SourceArchive
 
 
 @define(eq=False)
@@ -68,36 +69,76 @@ class BuildLoader:
     unkept: str = field(default="", init=False)
     """Why the log cannot keep the offered build's sources; empty if it can."""
 
+    omitted: list[str] = field(factory=list[str], init=False)
+    """The data files for which the log has no room."""
+    scratch: Path | None = field(default=None, kw_only=True)
+    """Where builds from the log get their directories; by default a temporary one."""
+    _today: dict[str, Path] = field(factory=dict[str, Path], init=False)
+    """The files of the offered build, which stand in for those that the log does not keep."""
+    _decimal: DecimalContext | None = field(default=None, init=False)
+    """The recorded context with which the offered code runs."""
+    _django: DjangoState = field(factory=DjangoState, init=False)
+    _unkept_reads: list[Path] = field(factory=list[Path], init=False)
+    """The files that the last import has read, though the log does not keep them."""
+
     @classmethod
     def of(
-        cls, app: App, name: str, directory: Path, entry_bytes_max: int = BYTES_MAX + NAMES_BYTES
+        cls,
+        app: App,
+        name: str,
+        directory: Path,
+        entry_bytes_max: int = BYTES_MAX + NAMES_BYTES,
+        *,
+        scratch: Path | None = None,
+        tried: bool = True,
     ) -> "BuildLoader":
         """A loader that offers this App, which was loaded by this name.
 
-        The App is loaded from its packed sources once, since what fails there must not fail when
-        the log needs it.
+        If `tried`, a child process loads the App from its packed sources, since what fails there
+        must not fail when the log needs it.
         """
-        names = build_of(app, name.partition(":")[0]).text
-        loader = cls(app, BuildRecord(names, NEWEST), directory, name)
+        build = build_of(app, name.partition(":")[0])
+        loader = cls(app, BuildRecord(build.text, NEWEST), directory, name, scratch=scratch)
+        bytes_max = min(BYTES_MAX, max(0, entry_bytes_max - NAMES_BYTES))
         try:
-            archive = SourceArchive.of(app, name)
-            loader._offered_modules = set(archive.modules)
-            packed = archive.pack(min(BYTES_MAX, max(0, entry_bytes_max - NAMES_BYTES)))
-            _resolve_annotations(app, archive.modules)
-            with _files_read() as files:
-                again = loader._import(Build.read(names), archive)
-            if files:
-                raise OperatorError(f"its modules read {files[0]} while they are imported")
-            if again.schema_json() != app.schema_json():
-                raise OperatorError("its classes are others when it is imported a second time")
-            loader.offered = BuildRecord(names, NEWEST, packed)
-        except ImportError as error:
-            loader.unkept = f"its modules cannot be imported from their sources alone: {error}"
+            archive = SourceArchive.of(app, name, directory)
+            loader._offered_modules, loader._decimal = set(archive.modules), archive.extras.decimal
+            loader._today = archive.found.wanted | archive.found.beside
+            archive, loader.omitted = archive.with_files(bytes_max)
+            packed = archive.pack(bytes_max)
         except OperatorError as error:
             loader.unkept = str(error)
-        finally:
-            loader._unload()
+            return loader
+        _resolve_annotations(app, archive.modules)
+        if tried:
+            loader.unkept = in_child(lambda: loader._try(build, archive))
+        if not loader.unkept:
+            names = build.with_data(archive.extras.files_hash).text
+            loader.offered = BuildRecord(names, NEWEST, packed)
         return loader
+
+    def _try(self, build: Build, archive: SourceArchive) -> str:
+        """Why the App that its archive gives is not the offered one; empty if it is."""
+        try:
+            again = self._import(build, archive)
+        except ImportError as error:
+            return f"its modules cannot be imported from their sources alone: {error}"
+        finally:
+            if self.scratch is not None:  # No other build is in it yet.
+                shutil.rmtree(self.scratch, ignore_errors=True)
+        if self._unkept_reads:
+            return f"its modules read {self._unkept_reads[0]} while they are imported"
+        if again.schema_json() != self.app.schema_json():
+            return "its classes are others when it is imported a second time"
+        return ""
+
+    @staticmethod
+    def changes(record: BuildRecord) -> str:
+        """A sentence that names the libraries that have changed since this build first ran; empty if
+        none has."""
+        if not record.sources:
+            return ""
+        return changes_since(SourceArchive.unpack(record.sources).extras.libraries)
 
     def load(self, record: BuildRecord) -> App:
         """The App of a build. Raises OperatorError if it cannot be had here."""
@@ -107,13 +148,14 @@ class BuildLoader:
                 f"The log follows rules {record.rules} of leftfold, and this version knows rules 1 to {NEWEST}: "
                 "start the version that the other replicas run, or a later one."
             )
-        if self._loaded is not None and self._loaded.build.is_same_as(build):
+        if self._loaded is not None and self._loaded.build.can_run(build):
             return self._loaded.app
         last = self._last
         self._unload()
-        if not record.sources or build.is_same_as(Build.read(self.offered.names)):
+        if not record.sources or Build.read(self.offered.names).can_run(build):
+            self._use_recorded_context(record)
             return self.app
-        if last is not None and last.build.is_same_as(build):
+        if last is not None and last.build.can_run(build):
             self._enter(last.finder)
             _put_back(last.modules)
             self._loaded = last
@@ -124,11 +166,19 @@ class BuildLoader:
             self._unload()
             raise BuildUnavailable(
                 f"The modules of build {build} of the app cannot be imported from the sources that the log "
-                f"keeps: {error}. Install what they need, in the release that they need."
+                f"keeps: {error}. Install what they need, in the release that they need. {self.changes(record)}".rstrip()
             ) from error
         assert self._finder is not None
         self._loaded = ImportedBuild(build, app, self._finder)
         return app
+
+    def _use_recorded_context(self, record: BuildRecord) -> None:
+        """A library may have left the offered code another context than it first had."""
+        if record.sources and Build.read(record.names).is_same_as(Build.read(self.offered.names)):
+            recorded = SourceArchive.unpack(record.sources).extras.decimal
+            if recorded is not None and recorded != self._decimal:
+                self._decimal = recorded
+                setcontext(recorded.make())
 
     def first_record(self, named: Build) -> BuildRecord | None:
         """The build that a release up to c87f290 has named, if it is the offered application with
@@ -152,10 +202,13 @@ class BuildLoader:
     def _import(self, build: Build, archive: SourceArchive) -> App:
         """Import an App from its sources. Raises ImportError, whatever the modules raise."""
         finder = ArchiveFinder(build, archive, self.directory)
+        if finder.uses_files:
+            self._write(finder)
         self._enter(finder)
         module, _, attribute = archive.app.partition(":")
         try:
-            app = getattr(importlib.import_module(module), attribute)
+            with files_read(finder.kept_file) as read:
+                app = getattr(importlib.import_module(module), attribute)
         except MemoryError:
             raise
         except Exception as error:
@@ -163,12 +216,39 @@ class BuildLoader:
             raise ImportError(why) from error
         assert isinstance(app, App), f"{archive.app} was an App"
         _resolve_annotations(app, finder.imported)
+        if archive.extras.decimal is not None:
+            setcontext(archive.extras.decimal.make())
+        self._unkept_reads = []
+        for path in read:
+            name = None if finder.root is None else name_within(finder.root, path)
+            if name is None and INSTALLED.isdisjoint(path.parts):
+                self._unkept_reads.append(path)
+            elif name is not None and path.is_symlink():
+                self._unkept_reads.append(self._today.get(name, path))
         return app
+
+    def _write(self, finder: ArchiveFinder) -> None:
+        """Give a build its directory. Raises ImportError."""
+        try:
+            if self.scratch is not None:
+                with suppress(OSError):  # The replica's disk may be full.
+                    self.scratch.mkdir(exist_ok=True)
+                    finder.write(Path(tempfile.mkdtemp(dir=self.scratch.absolute())), self._today)
+                    return
+            self.scratch = Path(tempfile.mkdtemp(prefix="leftfold-builds-"))
+            weakref.finalize(self, shutil.rmtree, self.scratch, ignore_errors=True)
+            finder.write(Path(tempfile.mkdtemp(dir=self.scratch)), self._today)
+        except OSError as error:
+            raise ImportError(f"its files cannot be written: {error}") from error
 
     def _enter(self, finder: "ArchiveFinder") -> None:
         """Take the offered build's modules away, and let `import` ask this finder first."""
-        self._modules = _take_away(self._offered_modules | finder.archive.modules.keys())
+        archive = finder.archive
+        self._modules = _take_away(
+            {*self._offered_modules, *archive.modules, *archive.data_packages}
+        )
         self._context = getcontext()
+        self._django = finder.django.activate(self._modules)
         self._finder = finder
         sys.meta_path.insert(0, finder)
         setcontext(finder.context)
@@ -184,31 +264,12 @@ class BuildLoader:
             self._loaded.modules = modules
             self._last = self._loaded
         self._finder.context = getcontext()
+        self._finder.django = self._django.activate(modules)
         self._finder = self._loaded = None
         setcontext(self._context)
         use_settings(self._settings)
         _put_back(self._modules)
         self._modules = {}
-
-
-@contextmanager
-def _files_read() -> Generator[list[str]]:
-    """The files that Python code opens for reading meanwhile, except those of libraries."""
-    found: list[str] = []
-    original = io.open
-
-    def noting(file: Any, mode: str = "r", *more: Any, **options: Any) -> Any:
-        if not isinstance(file, int) and ("r" in mode or "+" in mode):
-            path = Path(os.fsdecode(file))
-            if path.is_file() and INSTALLED.isdisjoint(path.parts):
-                found.append(str(path))
-        return original(file, mode, *more, **options)
-
-    io.open = builtins.open = noting
-    try:
-        yield found
-    finally:
-        io.open = builtins.open = original
 
 
 def _take_away(names: set[str]) -> dict[str, ModuleType]:
@@ -260,65 +321,3 @@ class ImportedBuild:
     finder: "ArchiveFinder"
     modules: dict[str, ModuleType] = field(factory=dict[str, ModuleType], init=False)
     """Its modules, while another build is loaded."""
-
-
-@define(eq=False)
-class ArchiveFinder(MetaPathFinder, InspectLoader):
-    """Imports the modules of an archive, and nothing else from the application's directory."""
-
-    build: Build
-    archive: SourceArchive
-    directory: Path
-    imported: set[str] = field(factory=set[str], init=False)
-    context: Context = field(factory=Context, init=False)
-    """The context of `decimal` in which the modules are imported, and then run."""
-
-    def find_spec(
-        self, fullname: str, path: Sequence[str] | None, target: ModuleType | None = None
-    ) -> ModuleSpec | None:
-        """The module's spec, if it belongs to the build."""
-        module = self.archive.modules.get(fullname)
-        if module is None:
-            if fullname not in self.archive.packages:
-                self._refuse_later_module(fullname)
-                return None
-            shared = PathFinder.find_spec(fullname, path)
-            if shared is not None and shared.loader is None:
-                self.imported.add(fullname)
-                return shared  # A package without a source, in which libraries may have modules.
-        is_package = module is None or module.is_package
-        file = f"{fullname.replace('.', '/')}{'/__init__' if is_package else ''}.py"
-        spec = spec_from_loader(
-            fullname, self, origin=f"build-{self.build}/{file}", is_package=is_package
-        )
-        assert spec is not None
-        spec.has_location = True
-        self.imported.add(fullname)
-        return spec
-
-    def _refuse_later_module(self, name: str) -> None:
-        """A module beside the offered application may be new there: this build had none."""
-        top = name.partition(".")[0]
-        if top == OWN or top in sys.stdlib_module_names:
-            return
-        if Place(self.directory).find(name) is not None:
-            raise ModuleNotFoundError(f"No module named {name!r}", name=name)
-
-    def exec_module(self, module: ModuleType) -> None:
-        """Run the module's source."""
-        assert module.__spec__ is not None
-        code = self.get_code(module.__name__)
-        assert code is not None
-        with code_of_a_log():
-            exec(code, vars(module))  # noqa: S102 - this is how a loader runs a module
-
-    def get_code(self, fullname: str) -> CodeType | None:
-        """The module's code, whose file name is one that does not exist."""
-        spec = self.find_spec(fullname, None)
-        assert spec is not None and spec.origin is not None
-        return compile(self.get_source(fullname), spec.origin, "exec", dont_inherit=True)
-
-    def get_source(self, fullname: str) -> str:
-        """The module's source, which tracebacks and debuggers show."""
-        module = self.archive.modules.get(fullname)
-        return "" if module is None else module.text

@@ -15,11 +15,15 @@ import traceback
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
+from weakref import WeakKeyDictionary
+
+from attrs import frozen
 
 from ...actors import App
 from ...actors.settings import AppSettings, use_settings
 from ..errors import OperatorError
 from ..replica.settings_file import SettingsFile
+from .data_files import files_read
 
 EXAMPLE = "for example leftfold.actors.ledger:app"
 _settings: list[tuple[App, AppSettings]] = []
@@ -31,10 +35,32 @@ def settings_of(app: App) -> AppSettings:
     return next((settings for known, settings in _settings if known is app), AppSettings())
 
 
+@frozen
+class Import:
+    """What happened while an App was imported."""
+
+    files: tuple[Path, ...] = ()
+    """The files that were read."""
+    packages: frozenset[str] = frozenset()
+    """The top-level modules that were imported for the first time."""
+
+
+_imports: WeakKeyDictionary[App, Import] = WeakKeyDictionary()
+
+
+def import_of(app: App) -> Import:
+    """What `load_app` saw when it first imported this App."""
+    return _imports.get(app, Import())
+
+
 def load_app(
-    name: str, directory: Path = Path("."), settings: Mapping[str, str] | None = None
+    name: str,
+    directory: Path = Path("."),
+    settings: Mapping[str, str] | None = None,
+    failure_hint: str = "",
 ) -> App:
-    """The App that `module:attribute` names; OperatorError where there is none."""
+    """The App that `module:attribute` names; OperatorError where there is none. `failure_hint` is
+    added to the error if the app's own code raises."""
     module_name, colon, attribute = name.partition(":")
     if not colon or not module_name or not attribute:
         raise OperatorError(f"{name!r} does not name an app: {_correction(name)}.")
@@ -42,12 +68,16 @@ def load_app(
         settings = SettingsFile.find(directory=directory).app_values()
     used = AppSettings(settings)
     before = use_settings(used)
+    known = set(sys.modules)
     try:
-        module = load_module(module_name, directory)
+        with files_read() as files:
+            module = load_module(module_name, directory, failure_hint)
     finally:
         use_settings(before)
     found = getattr(module, attribute, None)
     if isinstance(found, App):
+        packages = frozenset(name for name in sys.modules.keys() - known if "." not in name)
+        _imports.setdefault(found, Import(tuple(path.absolute() for path in files), packages))
         if used.defaults:
             used.values = {
                 name: settings[name] for name in sorted(used.defaults) if name in settings
@@ -80,7 +110,7 @@ def load_function(name: str, option: str) -> Any:
     return found
 
 
-def load_module(name: str, directory: Path = Path(".")) -> object:
+def load_module(name: str, directory: Path = Path("."), failure_hint: str = "") -> object:
     """A module of the application; OperatorError where it cannot be imported."""
     where = str(directory.resolve())
     if where not in sys.path:
@@ -98,7 +128,8 @@ def load_module(name: str, directory: Path = Path(".")) -> object:
             "go to the directory that holds it, or correct its name."
         ) from None
     except Exception as error:  # noqa: BLE001 - whatever the app's own code raises
-        raise OperatorError(f"Module {name} cannot be imported: {_where(error)}.") from None
+        hint = f" {failure_hint}" if failure_hint else ""
+        raise OperatorError(f"Module {name} cannot be imported: {_where(error)}.{hint}") from None
 
 
 def _where(error: Exception) -> str:

@@ -59,6 +59,7 @@ from . import culprits
 from .build_check import BuildCheck
 from .digest_child import DigestChild
 from .entry_io import EntryIO
+from .import_effects import in_child
 from .quarantine_reports import QuarantineReports
 from .query_guard import QueryGuard
 from .recent_outputs import RecentOutputs
@@ -365,6 +366,10 @@ class Logic:
                     "notice": f"From entry {entry.index} on, build {build.name} of the app is in force."
                 }
             )
+        elif former is not None and Build.read(former.names).data != Build.read(build.names).data:
+            self.report(
+                {"notice": f"From entry {entry.index} on, the app reads its new data files."}
+            )
 
     def _in_force(self) -> BuildInForce:
         return evolve(in_force(self.machine), since=self.build_since)
@@ -532,12 +537,17 @@ class Logic:
     def _check_way_back(self) -> None:
         """Tell consensus if the build before this one cannot be imported here any more. A library
         may be gone, and to go back would end all replicas."""
-        try:
-            self.machine.check_previous_build()
-        except OperatorError as error:
+
+        def trial() -> str:
+            try:
+                self.machine.check_previous_build()
+            except OperatorError as error:
+                return str(error)
+            return ""
+
+        if self.machine.state.previous_build and (why := in_child(trial)):
             self._write(
-                self.applied,
-                pack_build_in_force(evolve(self._in_force(), no_way_back=str(error))),
+                self.applied, pack_build_in_force(evolve(self._in_force(), no_way_back=why))
             )
 
     def _collect(self, applied_bytes: int) -> None:

@@ -2,27 +2,83 @@
 counts for the build's name (code_hash.py), where the App is, and its settings.
 
 A replica that was started with other code folds the entries of that build with them
-(build_loader.py). Libraries, compiled modules and data files are not kept.
+(build_loader.py). Libraries and compiled modules are not kept.
+
+The packed archive is two zlib streams. The first is JSON, with the sources. The second is MessagePack,
+with the `Extras`; older releases wrote none, and ignore it.
 """
 
+import decimal
 import json
 import lzma
+import re
 import sys
 import tokenize
 import zlib
+from hashlib import blake2b
 from pathlib import Path
 
-from attrs import field, frozen
+import msgspec
+from attrs import evolve, field, frozen
 
 from ...actors.app import App
 from ..errors import OperatorError
 from .code_hash import SHIPPED, Code, code_hash
-from .load_app import settings_of
+from .data_files import DataFiles, find_data_files
+from .libraries import versions_of
+from .load_app import import_of, settings_of
 
 BYTES_MAX = 192 * 1024
 """The most that the packed sources may take, since they are in the body of one entry."""
 NAMES_BYTES = 4 * 1024
 """What the rest of that body may take."""
+FILE_BYTES_MAX = 4 * 1024 * 1024
+"""A larger data file is not even tried."""
+IMPORT = re.compile(r"^\s*(?:import|from)\s+(\w+)", re.MULTILINE)
+
+
+@frozen
+class DecimalContext:
+    """The settings of a context of `decimal`; by default those with which Python starts."""
+
+    prec: int = 28
+    rounding: str = decimal.ROUND_HALF_EVEN
+    exponents: tuple[int, int] = (-999_999, 999_999)
+    capitals: int = 1
+    clamp: int = 0
+    traps: tuple[str, ...] = ("DivisionByZero", "InvalidOperation", "Overflow")
+
+    @classmethod
+    def current(cls) -> "DecimalContext":
+        """Those of this thread."""
+        now = decimal.getcontext()
+        traps = tuple(sorted(trap.__name__ for trap, is_set in now.traps.items() if is_set))
+        return cls(now.prec, now.rounding, (now.Emin, now.Emax), now.capitals, now.clamp, traps)
+
+    def make(self) -> decimal.Context:
+        """A context with these settings."""
+        traps = [getattr(decimal, name) for name in self.traps]
+        low, high = self.exponents
+        return decimal.Context(
+            self.prec, self.rounding, low, high, self.capitals, self.clamp, [], traps
+        )
+
+
+@frozen
+class Extras:
+    """What a build had besides its sources when it first ran."""
+
+    files: dict[str, bytes] = field(factory=dict[str, bytes])
+    """Its data files (data_files.py)."""
+    libraries: dict[str, str] = field(factory=dict[str, str])
+    """The versions of what it imports (libraries.py)."""
+    decimal: DecimalContext | None = None
+
+    @property
+    def files_hash(self) -> str:
+        """A hash of the data files; empty if there are none."""
+        files = msgspec.msgpack.encode(self.files, order="sorted")
+        return blake2b(files, digest_size=6).hexdigest() if self.files else ""
 
 
 @frozen
@@ -40,9 +96,12 @@ class SourceArchive:
     app: str
     modules: dict[str, Module] = field(factory=dict[str, Module])
     settings: dict[str, str] = field(factory=dict[str, str])
+    extras: Extras = field(factory=Extras)
+    found: DataFiles = field(factory=lambda: DataFiles({}, {}), eq=False)
+    """Where the files of the app are on this machine. This is not packed."""
 
     @classmethod
-    def of(cls, app: App, name: str) -> "SourceArchive":
+    def of(cls, app: App, name: str, directory: Path = Path(".")) -> "SourceArchive":
         """The modules of an App that was loaded by this name. Raises OperatorError if one has no
         source."""
         code = Code()
@@ -59,7 +118,33 @@ class SourceArchive:
         modules = {
             known: Module(_text(file), file.name == "__init__.py") for known, file in files.items()
         }
-        return cls(name, modules, dict(settings_of(app).values))
+        imported = import_of(app)
+        named = {top for one in code.sources for top in IMPORT.findall(modules[one.name].text)}
+        extras = Extras({}, versions_of(named | imported.packages), DecimalContext.current())
+        found = find_data_files(code.sources, directory, imported.files)
+        return cls(name, modules, dict(settings_of(app).values), extras, found)
+
+    def with_files(self, bytes_max: int) -> tuple["SourceArchive", list[str]]:
+        """This archive with as many of its data files as fit, and the names of the others. Raises
+        OperatorError if the sources alone are too large."""
+        room = bytes_max - len(self.pack(bytes_max))
+        files: dict[str, bytes] = {}
+        omitted: list[str] = []
+        for name, path in self.found.wanted.items():
+            try:
+                content = path.read_bytes() if path.stat().st_size <= FILE_BYTES_MAX else None
+            except OSError:
+                content = None
+            if content is None or (size := 2 * len(name) + 64 + len(zlib.compress(content))) > room:
+                omitted.append(name)
+                continue
+            room -= size
+            files[name] = content
+            if "/" in name and path.with_name("__init__.py").is_file():
+                files[f"{name.rpartition('/')[0]}/__init__.py"] = (
+                    b""  # importlib.resources imports it.
+                )
+        return evolve(self, extras=evolve(self.extras, files=files)), omitted
 
     def with_first_parts(self) -> "SourceArchive":
         """The same application with leftfold's apps as they answered in c87f290, where they are others
@@ -80,6 +165,8 @@ class SourceArchive:
         # Releases without settings read exactly two parts.
         parts = [self.app, modules, *([self.settings] if self.settings else [])]
         packed = zlib.compress(json.dumps(parts, sort_keys=True).encode(), 9)
+        if self.extras != Extras():
+            packed += zlib.compress(msgspec.msgpack.encode(self.extras, order="sorted"), 9)
         if len(packed) > bytes_max:
             raise OperatorError(
                 f"the app's {len(modules)} modules take {len(packed)} bytes when packed, and "
@@ -90,14 +177,25 @@ class SourceArchive:
     @classmethod
     def unpack(cls, packed: bytes) -> "SourceArchive":
         """Read what `pack` has written."""
-        app, modules, *settings = json.loads(zlib.decompress(packed))
-        return cls(app, {name: Module(*module) for name, module in modules.items()}, *settings)
+        first = zlib.decompressobj()
+        app, modules, *settings = json.loads(first.decompress(packed))
+        extras = Extras()
+        if first.unused_data:
+            extras = msgspec.msgpack.decode(zlib.decompress(first.unused_data), type=Extras)
+        modules = {name: Module(*module) for name, module in modules.items()}
+        return cls(app, modules, settings[0] if settings else {}, extras)
+
+    @property
+    def data_packages(self) -> set[str]:
+        """The packages that hold data files."""
+        marks = (name for name in self.extras.files if name.endswith("/__init__.py"))
+        return {name.rpartition("/")[0].replace("/", ".") for name in marks}
 
     @property
     def packages(self) -> set[str]:
         """The packages that hold the modules, whether or not they have a source of their own."""
-        found: set[str] = set()
-        for name in self.modules:
+        found = self.data_packages
+        for name in (*self.modules, *found):
             parts = name.split(".")
             found |= {".".join(parts[:end]) for end in range(1, len(parts))}
         return found

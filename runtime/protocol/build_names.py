@@ -56,9 +56,33 @@ class Build:
         """Whether only a release up to c87f290 has named it."""
         return bool(self.names) and all(map(FIRST.fullmatch, self.names))
 
+    def with_data(self, files_hash: str) -> "Build":
+        """This build with one more name, which also covers its data files. It stays the same build,
+        and keeps its first and its last name."""
+        if not files_hash:
+            return self
+        first, *rest = self.names
+        return Build((first, f"{first}+{files_hash}", *(rest or [first])))
+
+    @property
+    def data(self) -> str:
+        """The name that covers its data files; empty if it has none."""
+        return next((name for name in self.names if name.startswith(f"{self.names[0]}+")), "")
+
+    def can_run(self, named: "Build") -> bool:
+        """Whether this is the code that a log has named, with its data files if it names any."""
+        return self.is_surely(named) and named.data in ("", self.data)
+
     def is_same_as(self, other: "Build") -> bool:
         """Return whether the two have a name in common."""
         return not self._hashes().isdisjoint(other._hashes())
+
+    def is_surely(self, other: "Build") -> bool:
+        """As `is_same_as`, but a name of the form FIRST counts only if one of the two has no other.
+        It misses modules that are imported by computed names, such as Django's settings."""
+        if self.is_first or other.is_first:
+            return self.is_same_as(other)
+        return any(name in other.names for name in self.names if not FIRST.fullmatch(name))
 
     def followed_by(self, said: "Build") -> "Build":
         """Return the build that is in force after a TERM_START entry that names `said`.

@@ -13,6 +13,7 @@ import gc
 import json
 import os
 import random
+import shutil
 import signal
 import socket
 from collections.abc import Callable, Iterable
@@ -41,6 +42,11 @@ if TYPE_CHECKING:
     from ..gateway.tls_renewal import Certificates
 
 EXIT_OPERATOR = 65
+NO_ENVIRONMENT = (
+    "A replica hides the environment from the app, since it may differ between replicas: if a "
+    "variable is missing, set it in the app's module, as with "
+    'os.environ.setdefault("DJANGO_SETTINGS_MODULE", "mysite.settings").'
+)
 
 
 @define
@@ -208,7 +214,7 @@ def _resp(context: ProcessContext) -> "tuple[socket.socket, CommandTable] | None
     config = context.config
     # This port has no TLS.
     require_security([config.resp_host], None, insecure=config.insecure)
-    app = load_app(config.app, Path(config.app_directory), config.app_settings)
+    app = load_app(config.app, Path(config.app_directory), config.app_settings, NO_ENVIRONMENT)
     return listen(config.resp_host, context.resp_port, "--resp"), CommandTable.of(app)
 
 
@@ -376,8 +382,10 @@ def _run_logic(context: ProcessContext) -> int:
     directory = context.config.directory
     config, sources = context.config, Path(context.config.app_directory)
     entry_bytes_max = config.limits.entry_bytes_max
-    offered = load_app(config.app, sources, config.app_settings)
-    loader = BuildLoader.of(offered, config.app, sources, entry_bytes_max)
+    offered = load_app(config.app, sources, config.app_settings, NO_ENVIRONMENT)
+    scratch = directory / "builds"
+    shutil.rmtree(scratch, ignore_errors=True)
+    loader = BuildLoader.of(offered, config.app, sources, entry_bytes_max, scratch=scratch)
     app, build = loader.app, Build.read(loader.offered.names)
     stacks = (directory / "overrun.txt").open("a")
     faulthandler.register(signal.SIGUSR1, stacks)
@@ -393,6 +401,10 @@ def _run_logic(context: ProcessContext) -> int:
     def on_build(machine: Machine) -> None:
         names = {id: message.__qualname__ for id, message in machine.app.messages.items()}
         context.report({"messages": names})
+        if machine.build is not None and (changes := loader.changes(machine.build)):
+            context.report(
+                {"notice": f"Build {machine.build.name} of the app is active. {changes}"}
+            )
 
     check = BuildCheck(build, Build(), config.accept_build)
 
@@ -421,6 +433,10 @@ def _run_logic(context: ProcessContext) -> int:
                 "needs a clean stop of all replicas first."
             }
         )
+    elif loader.omitted:
+        named = ", ".join(loader.omitted[:3]) + ", …" * (len(loader.omitted) > 3)
+        said = f"The log has no room for the app's data files {named}: a replay reads those that are there then."
+        context.report({"notice": said})
     gc.disable()  # Logic collects between entries, never inside a handler.
     attachment, counters = _attach(context, LOGIC)
     figures = counters.words["handlers"] if recording.is_recording() else None
@@ -456,6 +472,7 @@ def _run_logic(context: ProcessContext) -> int:
         query_guard=query_guard,
         on_replay=ReplayOutput().switch,
         on_build=on_build,
+        changes=loader.changes,
     )
     duty_cycle.run(process, attachment.bell, spin, _never)
     return 0

@@ -344,7 +344,7 @@ class Supervisor:
                     if (
                         self.failure is None
                     ):  # After a fatal report there is no restart, and the report says enough.
-                        status = child.process.returncode
+                        status = child.process.wait()
                         if child.name == LOGIC:
                             assert self.memory is not None
                             self.stalls.logic_died(status, self.memory, self.generation)

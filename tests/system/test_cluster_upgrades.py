@@ -8,17 +8,23 @@ import random
 import signal
 import statistics
 import threading
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
+from app_sources import write
 from campaign_length import rounds
-from cluster import Cluster
+from cluster import Cluster, cluster
 from cluster_load import Load, loaded, progress
+from imported_modules import imports_undone
 from paths import APPS
-from replica import wait_until
+from replica import DEADLINE_S, wait_until
 
+from leftfold import BlockingClient
 from leftfold.runtime.errors import LeftfoldError
+from leftfold.runtime.logic.load_app import load_app
 from leftfold.runtime.protocol.slots import CONTROL_STATUS, CONTROL_UPGRADE
 from leftfold.runtime.replica.topology import PROCESSES
 
@@ -111,6 +117,107 @@ def test_twenty_versions_in_turn_lose_and_repeat_no_command(tmp_path: Path) -> N
             waits_s.append(upgrade(running, working, version(tmp_path, number), rng))
     print(f"longest wait of a client in each upgrade: {[round(wait, 3) for wait in waits_s]} s")
     assert statistics.median(waits_s) <= WAIT_S
+
+
+SHOP = """
+import logging, os, django
+from django.conf import settings
+from prometheus_client import Counter
+from leftfold import App, Command, Context, actor, handler, message
+
+os.environ.setdefault("DJANGO_SETTINGS_MODULE", "mysite.settings")
+django.setup()
+SALES = Counter("sales", "Sales")
+
+@message(id=1)
+class Receipt:
+    price: int
+    cents: int
+
+@message(id=2)
+class Buy(Command[Receipt]):
+    pass
+
+@actor(id=1, key=str)
+class Cart:
+    cents: int = 0
+
+    @handler
+    def buy(self, command: Buy, context: Context) -> Receipt:
+        from .pricing.rates import rate
+        SALES.inc()
+        price = 100 * rate() + settings.VAT
+        self.cents += price
+        return Receipt(price, self.cents)
+
+app = App(actors=[Cart])
+"""
+RATES = """
+import functools, json, importlib.resources
+
+@functools.cache
+def rate():
+    return json.loads(importlib.resources.files(__package__).joinpath("rates.json").read_text())
+"""
+
+
+def shop(directory: Path, number: int) -> Path:
+    """A package whose data file changes with each version, and its Django settings with every other."""
+    files = {
+        "shop/__init__.py": SHOP,
+        "shop/pricing/__init__.py": "",
+        "shop/pricing/rates.py": RATES,
+        "shop/pricing/rates.json": str(number),
+        "mysite/__init__.py": "",
+        "mysite/settings.py": f"VAT = {(number + 1) // 2}\n",
+    }
+    return write(directory / f"shop-{number}", files)
+
+
+@pytest.mark.campaign
+@pytest.mark.timeout(900)
+def test_a_package_with_files_settings_and_metrics_is_upgraded_under_load(tmp_path: Path) -> None:
+    """No command is refused, and each receipt continues the one before it."""
+    plain = {
+        "bought.py": f"from leftfold import *\n{SHOP[SHOP.index('@message') :]}"
+    }  # Without Django.
+    with imports_undone():
+        buy = load_app("bought:app", write(tmp_path / "client", plain)).messages[2]
+    prices: dict[str, int] = {}
+    stopping = threading.Event()
+
+    def work(key: str) -> int:
+        cents = count = 0
+        with BlockingClient.connect(running.addresses, deadline_s=DEADLINE_S) as client:
+            while not stopping.wait(0.005):
+                receipt = client.ask(key, buy())
+                cents, count, prices[key] = cents + receipt.price, count + 1, receipt.price
+                assert receipt.cents == cents
+        return count
+
+    def all_pay(price: int) -> bool:
+        for client in clients:
+            assert not client.done(), client.result()
+        return [*prices.values()] == [price] * len(clients)
+
+    upgrades = max(2, rounds(20))
+    with (
+        ThreadPoolExecutor() as pool,
+        cluster(tmp_path, "shop:app", app_directory=str(shop(tmp_path, 0))) as running,
+    ):
+        clients = [pool.submit(work, key) for key in "abc"]
+        try:
+            for number in range(1, upgrades + 1):
+                sources = shop(tmp_path, number)
+                for id in random.sample(sorted(running.replicas), 3):
+                    restart(running, id, sources, kill=number % 4 in (2, 3))
+                wait_until(partial(all_pay, 100 * number + (number + 1) // 2), "the new price")
+        finally:
+            stopping.set()
+        print(f"{upgrades} upgrades, {sum(client.result() for client in clients)} commands")
+        running.agree()
+        for one in running.replicas.values():
+            assert not one.events("quarantined") and "other results" not in one.output()
 
 
 @pytest.mark.long

@@ -83,7 +83,7 @@ def test_a_changed_library_stops_a_replica_until_it_is_put_back_or_accepted(tmp_
     installed(tmp_path / "app", 121)
     said = refusal(data, app=APP, app_directory=sources)
     assert re.search(r"\(\d+\.0 Buy for 'ann'\) has other results than when clients were", said)
-    assert len(running.events("ready")) == 1
+    assert "tax_tables 119 is now 121" in said and len(running.events("ready")) == 1
 
     installed(tmp_path / "app", 119)
     with replica(data, APP, app_directory=sources) as running:

@@ -451,8 +451,8 @@ class Counter:
 
 app = App(actors=[Counter], name="pushing")
 """
-UNKEPT = f"{BOOK}\nfrom pathlib import Path\nTEXT = Path(__file__).read_text()\n"
-"""The log cannot keep the sources of this app, since it reads a file when it is imported."""
+UNKEPT = f"{BOOK}\nimport os, pathlib\nTEXT = pathlib.Path(os.__file__).read_text()\n"
+"""The log cannot keep the sources of this app, since its import reads a file that is not its own."""
 PUSH = 2
 
 

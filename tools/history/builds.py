@@ -154,7 +154,7 @@ def builds_of(
     missing = ""
     try:
         with code_of_a_log():
-            loader = BuildLoader.of(load_app(own, sources), own, sources.resolve())
+            loader = BuildLoader.of(load_app(own, sources), own, sources.resolve(), tried=False)
     except OperatorError as error:
         if here is not None or not any(record.sources for record in known):
             raise

@@ -31,6 +31,7 @@ def leading(*, time_entry: int) -> Consensus:
     shell.time_entry, shell.applied_index = time_entry, 4
     shell.leader = shell.serving = True
     shell.draining = False
+    shell.upgrades = SimpleNamespace(in_force=SimpleNamespace(rules=1))
     shell.compaction = SimpleNamespace(refusal=None)
     found: Consensus = shell
     return found
@@ -88,4 +89,5 @@ def test_log_time_does_not_go_back_when_a_term_starts_within_a_turn() -> None:
     shell.counters = SimpleNamespace(counters={"entries": SimpleNamespace(add=lambda: None)})
     raft.start_term(shell.log_time.at(clock.monotonic_ns()), b"build")
 
+    shell.serving = False
     assert shell.propose(EntryKind.CHECK, b"", now_ns) == 2

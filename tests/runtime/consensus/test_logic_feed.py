@@ -81,5 +81,5 @@ def test_a_follower_accepts_no_subscribers_while_it_replays_its_log(tmp_path: Pa
         turn()
     rings.end()
 
-    replayed = [(slots.ENTRY, slots.REPLAY | slots.SILENT)] * 3
-    assert given == [*replayed, (slots.SUBSCRIBE, 0), (slots.ENTRY, 0)]
+    replayed = [(slots.ENTRY, slots.REPLAY | slots.SILENT | slots.CATCH_UP)] * 3
+    assert given == [*replayed, (slots.SUBSCRIBE, 0), (slots.ENTRY, slots.CATCH_UP)]

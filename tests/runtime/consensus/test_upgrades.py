@@ -53,7 +53,7 @@ class Leader:
 
 
 def test_nothing_is_due_while_all_offer_the_build_in_force() -> None:
-    leader = Leader(OLD, OLD, evolve(OLD, build=Build(("another name", *OLD.build.names[1:]))))
+    leader = Leader(OLD, OLD, evolve(OLD, build=Build(("a later name", *OLD.build.names))))
 
     assert leader.due() is None and leader.differ() == []
 

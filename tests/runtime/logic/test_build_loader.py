@@ -1,15 +1,20 @@
 """A replica that was started with new code runs the old code as well, from the sources that the log
 keeps, and neither sees the modules of the other."""
 
+import os
+import subprocess
 import sys
 import traceback
+import zlib
 from collections.abc import Iterator, Mapping
+from decimal import localcontext
 from pathlib import Path
 from textwrap import indent
 from typing import Any
 
 import pytest
 from app_sources import LOOSE, PACKAGE, WITH_CACHE, write
+from attrs import evolve
 from imported_modules import imports_undone
 
 from leftfold.actors import App
@@ -22,7 +27,7 @@ from leftfold.actors.testing import CommandFailed, Folded
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.logic.build_loader import BuildLoader
 from leftfold.runtime.logic.load_app import load_app
-from leftfold.runtime.logic.source_archive import BYTES_MAX, SourceArchive
+from leftfold.runtime.logic.source_archive import BYTES_MAX, Extras, SourceArchive
 
 BANK = """
 from leftfold.actors import App, Command, Context, actor, handler, message
@@ -69,7 +74,7 @@ def deposit_slot(number: int) -> bytes:
 def _alone() -> Iterator[None]:
     """No module and no finder stays."""
     finders = list(sys.meta_path)
-    with imports_undone():
+    with imports_undone(), localcontext():
         yield
     sys.meta_path[:] = finders
 
@@ -82,7 +87,7 @@ def started(directory: Path, files: Mapping[str, str], name: str = "bank:app") -
 
 def offered(directory: Path, files: Mapping[str, str], name: str = "bank:app") -> BuildRecord:
     """What a replica with these files offers, in a process of its own as it were."""
-    with imports_undone():
+    with imports_undone(), localcontext():
         loader = started(directory, files, name)
         assert not loader.unkept
         return loader.offered
@@ -301,24 +306,196 @@ def test_a_traceback_shows_the_line_of_the_old_source(tmp_path) -> None:
         deposit(app)
 
 
+# Data files, libraries and side effects
+
+
+READERS = {
+    "beside a module": ("shop/rate.json", "(Path(__file__).parent / 'rate.json').read_text()"),
+    "by a computed name": ("shop/de.json", "Path(__file__).with_name(f'{\"DE\".lower()}.json').read_text()"),
+    "above its package": ("tables/a/de.csv", "next((Path(__file__).parents[1] / 'tables').glob('*/*')).read_text()"),
+    "as a resource": ("shop/rate.txt", "files('shop').joinpath('rate.txt').read_text()"),
+    "in a package of data": ("shop/data/rate.txt", "files('shop.data').joinpath('rate.txt').read_text()"),
+    "by pkgutil": ("shop/rate.bin", "pkgutil.get_data('shop', 'rate.bin')"),
+}  # fmt: skip
+READING = """
+import functools, pkgutil
+from importlib.resources import files
+from pathlib import Path
+
+@functools.cache
+def rate():
+    return int({})
+"""
+
+
+@pytest.mark.parametrize("how", READERS)
+def test_a_build_reads_its_data_files_as_they_were(how: str, tmp_path) -> None:
+    """Only the file changes: the build keeps its name, and is another one all the same."""
+    file, reads = READERS[how]
+    files = {
+        "bank.py": bank("self.cents += rate()", "from shop.rates import rate"),
+        "shop/__init__.py": "",
+        "shop/data/__init__.py": "",
+        "shop/rates.py": READING.format(reads),
+    }
+    old = offered(tmp_path / "old", {**files, file: "19"})
+    loader = started(tmp_path / "new", {**files, file: "21"})
+
+    assert old.name == loader.offered.name
+    assert [deposit(loader.load(build)) for build in (old, loader.offered, old)] == [19, 21, 19]
+
+
+def test_a_file_that_is_read_at_import_is_kept_whatever_its_name(tmp_path, monkeypatch) -> None:
+    files = {
+        "bank.py": bank(
+            "self.cents += N",
+            "from pathlib import Path\nN = int(Path('LIMIT'.lower()).read_text())",
+        )
+    }
+    monkeypatch.chdir(write(tmp_path / "old", {"limit": "5"}))
+    old = offered(tmp_path / "old", files)
+    monkeypatch.chdir(write(tmp_path / "new", {"limit": "6"}))
+    loader = started(tmp_path / "new", files)
+
+    assert [deposit(loader.load(build)) for build in (old, loader.offered)] == [5, 6]
+
+
+def test_files_that_the_log_does_not_keep_are_todays(tmp_path) -> None:
+    """It has no room for one, another is a secret; and older releases kept none."""
+    reads = "sum(len(Path(__file__).with_name(n).read_text()) for n in ('big.txt', 'secret.txt'))"
+    files = {
+        "bank.py": bank("self.cents += rate()", "from shop.rates import rate"),
+        "shop/__init__.py": "",
+        "shop/rates.py": READING.format(reads),
+        "shop/big.txt": os.urandom(BYTES_MAX).hex(),
+        "shop/secret.txt": "x",
+    }
+    old = offered(tmp_path / "old", files)
+    loader = started(tmp_path / "new", {**files, "bank.py": files["bank.py"] + "MORE = 1\n"})
+    archive = SourceArchive.unpack(old.sources)
+    first_format = zlib.compress(zlib.decompress(old.sources))
+
+    assert loader.omitted == ["shop/big.txt"] and not archive.extras.files
+    assert SourceArchive.unpack(first_format) == evolve(archive, extras=Extras())
+    for build in (old, BuildRecord("older", 5, first_format)):
+        assert deposit(loader.load(build)) == 2 * BYTES_MAX + 1
+
+
+def test_a_build_has_the_decimal_context_that_a_library_gave_it(tmp_path, monkeypatch) -> None:
+    """The library is imported once, and its next release leaves the context alone."""
+    library = tmp_path / "site-packages"
+    monkeypatch.syspath_prepend(
+        str(write(library, {"money.py": "import decimal\ndecimal.getcontext().prec = 3\n"}))
+    )
+    third = bank(
+        "self.cents += round(Decimal(1) / 3 * 10**6)", "import money\nfrom decimal import *"
+    )
+    old = offered(tmp_path / "old", {"bank.py": third})
+    write(library, {"money.py": ""})
+    for name, source in (("same", third), ("new", third + "MORE = 1\n")):
+        with imports_undone(), localcontext():
+            loader = started(tmp_path / name, {"bank.py": source})
+            assert [deposit(loader.load(build)) for build in (old, loader.offered)] == [
+                333000,
+                333333,
+            ]
+
+
+def test_libraries_that_have_changed_are_named(tmp_path, monkeypatch) -> None:
+    files = {
+        "rounding.py": "",
+        "round_up-1.0.dist-info/RECORD": "rounding.py,,\n",
+        "unused-1.0.dist-info/RECORD": "",
+    }
+    library = write(tmp_path / "site-packages", files)
+    monkeypatch.syspath_prepend(str(library))
+    old = offered(tmp_path / "old", {"bank.py": bank("pass", "import rounding")})
+    assert BuildLoader.changes(old) == ""
+
+    for name in ("round_up", "unused"):
+        (library / f"{name}-1.0.dist-info").rename(library / f"{name}-2.0.dist-info")
+    assert (
+        BuildLoader.changes(old) == "Changed since this build first ran: round_up 1.0 is now 2.0."
+    )
+
+
+SIDE_EFFECTS = """
+import logging, os, django
+from django.conf import settings
+from prometheus_client import Counter
+os.environ.setdefault("DJANGO_SETTINGS_MODULE", "site{vat}.settings")
+django.setup()
+from shop.models import Bill
+BILLS = Counter("bills", "Bills written")
+logging.getLogger("bank").addHandler(logging.NullHandler())
+print("imported")
+"""
+BOTH_BUILDS = """
+import logging, sys
+from pathlib import Path
+from prometheus_client import REGISTRY
+from leftfold import Folded
+from leftfold.actors.protocol.build_record import BuildRecord
+from leftfold.runtime.logic.build_loader import BuildLoader
+from leftfold.runtime.logic.load_app import load_app
+loader = BuildLoader.of(load_app("bank:app"), "bank:app", Path.cwd())
+assert not loader.unkept, loader.unkept
+Path("record").write_bytes(loader.offered.encode())
+if sys.argv[1:]:
+    from django.apps import apps
+    old = BuildRecord.read(Path(sys.argv[1]).read_bytes())
+    for build in (old, loader.offered, old):
+        app = loader.load(build)
+        assert apps.get_model("shop", "Bill") is sys.modules["bank"].Bill
+        print(Folded(app).ask("a", app.messages[1](1)).cents)
+    print(REGISTRY.get_sample_value("bills_total"), len(logging.getLogger("bank").handlers))
+"""
+
+
+def test_django_prometheus_and_logging_see_one_build_at_a_time(tmp_path) -> None:
+    def run(vat: int, *arguments: Path) -> list[str]:
+        files = {
+            "bank.py": bank(
+                "BILLS.inc()\nself.cents += settings.VAT", SIDE_EFFECTS.format(vat=vat)
+            ),
+            f"site{vat}/__init__.py": "",
+            f"site{vat}/settings.py": f"VAT = {vat}\nINSTALLED_APPS = ['django.contrib.contenttypes', 'shop']\n",
+            "shop/__init__.py": "",
+            "shop/models.py": "from django.db import models\nclass Bill(models.Model):\n    pass\n",
+        }
+        command = [sys.executable, "-Werror::RuntimeWarning", "-c", BOTH_BUILDS, *arguments]
+        done = subprocess.run(
+            command,
+            cwd=write(tmp_path / str(vat), files),
+            capture_output=True,
+            text=True,
+            check=False,
+        )
+        assert done.returncode == 0, done.stderr
+        return done.stdout.splitlines()
+
+    assert run(19) == ["imported"]
+    assert run(21, tmp_path / "19/record") == ["imported", "imported", "19", "21", "19", "3.0 1"]
+
+
 # What cannot be kept
 
 
 UNKEPT = {
-    "a data file": (
-        {"bank.py": bank("pass", "import rates"), "rates.txt": "5"},
-        "from pathlib import Path\nN = int(Path(__file__).with_name('rates.txt').read_text())\n",
-        "FileNotFoundError",
+    "a secret": (
+        {"bank.py": bank("pass", "import rates"), "secret.txt": "5"},
+        "from pathlib import Path\nN = int(Path(__file__).with_name('secret.txt').read_text())\n",
+        "secret.txt while they are imported",
     ),
     "other classes each time": (
         {"bank.py": bank("pass", "import rates").replace("id=1, key", "id=rates.N, key")},
         "import sys\nsys.rates_loaded = N = getattr(sys, 'rates_loaded', 0) + 1\n",
         "its classes are others when it is imported a second time",
     ),
-    "a file in the working directory": (
-        {"bank.py": bank("pass", "import rates"), "rates.txt": "5"},
-        "from pathlib import Path\nN = int(Path('rates.txt').read_text())\n",
-        "its modules read rates.txt while they are imported",
+    "a file elsewhere": (
+        {"bank.py": bank("pass", "import rates")},
+        f"from pathlib import Path\nN = len(Path({__file__!r}).read_text())\n",
+        f"its modules read {__file__} while they are imported",
     ),
     "too much": (
         {"bank.py": bank("pass", "import rates")},

@@ -106,7 +106,7 @@ def test_consensus_learns_first_what_is_offered_and_then_what_is_in_force(starte
     assert told[len(parts) - 1][0] == BUILD_OFFERED
     assert in_force == [
         BuildInForce("first", NEWEST, has_sources=True),
-        BuildInForce("second", NEWEST, has_previous=True, has_sources=True),
+        BuildInForce("second", NEWEST, has_previous=True, has_sources=True, since=3),
     ]
     assert rings.reports == [{"notice": "From entry 3 on, build second of the app is in force."}]
 
@@ -138,7 +138,7 @@ def test_a_build_without_sources_cannot_be_brought_back(started) -> None:
     )
     told = unpack_build_in_force(builds_told(rings)[-1][1])
 
-    assert told == BuildInForce("second", NEWEST, has_previous=False, has_sources=True)
+    assert told == BuildInForce("second", NEWEST, has_previous=False, has_sources=True, since=2)
 
 
 def test_who_starts_a_build_again_that_was_taken_back_is_told_how_to_have_it(started) -> None:

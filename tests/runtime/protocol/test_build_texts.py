@@ -89,3 +89,14 @@ def test_which_build_is_in_force_reads_back_as_written() -> None:
         ((kind, tag, slot),) = slots.slots_of(memoryview(pack_build_in_force(build)))
         assert (kind, tag) == (slots.BUILD, BUILD_IN_FORCE)
         assert unpack_build_in_force(slot) == build
+
+
+def test_the_first_releases_name_does_not_make_two_builds_the_same() -> None:
+    """It is the same for apps that differ only in a module of Django settings."""
+    first = "0123456789abcdef leftfold-0.1.0 python-3.11"
+    one, other = Build(("one", first)), Build(("other", first))
+
+    assert not one.is_surely(other)
+    assert one.is_surely(Build((first,))) and Build((first,)).is_surely(other)
+    assert one.with_data("a").is_same_as(one.with_data("b"))
+    assert not one.with_data("a").can_run(one.with_data("b"))

@@ -1,0 +1,143 @@
+"""Imports the modules of a build from its archive (source_archive.py).
+
+A build that may use files is written to a real directory, so that `__file__`, importlib.resources
+and pkgutil find its data files as they were. Files that the log does not keep are links to today's.
+"""
+
+import decimal
+import os
+import re
+import sys
+from collections.abc import Mapping, Sequence
+from importlib.abc import InspectLoader, MetaPathFinder
+from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
+from importlib.util import spec_from_loader
+from pathlib import Path
+from types import CodeType, ModuleType
+from typing import Any
+
+from attrs import define, field
+
+from ...actors.protocol.rules import code_of_a_log
+from ..protocol.build_names import Build
+from .code_hash import OWN, Place
+from .data_files import name_within
+from .import_effects import DjangoState, contained
+from .source_archive import DecimalContext, SourceArchive
+
+USES_FILES = re.compile(r"__file__|__path__|__spec__|importlib|pkgutil")
+
+
+@define(eq=False)
+class ArchiveFinder(MetaPathFinder, InspectLoader):
+    """Imports the modules of an archive, and nothing else from the application's directory."""
+
+    build: Build
+    archive: SourceArchive
+    directory: Path
+    """Where the offered application was imported from."""
+    root: Path | None = field(default=None, init=False)
+    """The build's own directory, if it has one."""
+    imported: set[str] = field(factory=set[str], init=False)
+    context: decimal.Context = field(factory=lambda: DecimalContext().make(), init=False)
+    """The context of `decimal` in which the modules are imported, and then run."""
+    django: DjangoState = field(factory=DjangoState, init=False)
+
+    @property
+    def uses_files(self) -> bool:
+        """Whether the build needs a directory."""
+        own = (
+            one.text for name, one in self.archive.modules.items() if not name.startswith(f"{OWN}.")
+        )
+        return bool(self.archive.extras.files) or any(map(USES_FILES.search, own))
+
+    def write(self, parent: Path, today: Mapping[str, Path]) -> None:
+        """Make the build's directory within `parent`, which is empty. Raises OSError."""
+        root = parent / self._label
+        contents = {
+            self._file(name): one.text.encode() for name, one in self.archive.modules.items()
+        }
+        contents = self.archive.extras.files | contents
+        for name in (*contents, *today):
+            path = root / name
+            if name_within(root, path) is None:
+                raise OSError(f"{name!r} is not within the build")
+            path.parent.mkdir(parents=True, exist_ok=True)
+            if name in contents:
+                path.write_bytes(contents[name])
+            else:
+                path.symlink_to(os.path.abspath(today[name]))
+        self.root = root
+
+    def kept_file(self, path: Path) -> Path | None:
+        """The build's copy of a file in the application's directory, if it has one."""
+        name = name_within(self.directory, path)
+        if self.root is None or name is None or name not in self.archive.extras.files:
+            return None
+        return self.root / name
+
+    @property
+    def _label(self) -> str:
+        return "build-" + re.sub(r"[^\w.+-]", "_", str(self.build))[:100]
+
+    def _file(self, name: str) -> str:
+        module = self.archive.modules.get(name)
+        is_package = module is None or module.is_package
+        return f"{name.replace('.', '/')}{'/__init__' if is_package else ''}.py"
+
+    def _path(self, name: str) -> Path:
+        return (self.root or Path(self._label)) / self._file(name)
+
+    def find_spec(
+        self, fullname: str, path: Sequence[str] | None, target: ModuleType | None = None
+    ) -> ModuleSpec | None:
+        """The module's spec, if it belongs to the build."""
+        module = self.archive.modules.get(fullname)
+        if module is None:
+            if fullname not in self.archive.packages:
+                self._refuse_later_module(fullname)
+                return None
+            shared = PathFinder.find_spec(fullname, path)
+            if shared is not None and shared.loader is None:
+                self.imported.add(fullname)
+                return shared  # A package without a source, in which libraries may have modules.
+        is_package, file = module is None or module.is_package, self._path(fullname)
+        spec = spec_from_loader(fullname, self, origin=str(file), is_package=is_package)
+        assert spec is not None
+        spec.has_location = True
+        if is_package and self.root is not None:
+            spec.submodule_search_locations = [str(file.parent)]
+        self.imported.add(fullname)
+        return spec
+
+    def _refuse_later_module(self, name: str) -> None:
+        """A module beside the offered application may be new there: this build had none."""
+        top = name.partition(".")[0]
+        if top == OWN or top in sys.stdlib_module_names:
+            return
+        if Place(self.directory).find(name) is not None:
+            raise ModuleNotFoundError(f"No module named {name!r}", name=name)
+
+    def exec_module(self, module: ModuleType) -> None:
+        """Run the module's source."""
+        code = self.get_code(module.__name__)
+        with code_of_a_log(), contained():
+            exec(code, vars(module))  # noqa: S102 - this is how a loader runs a module
+
+    def get_code(self, fullname: str) -> CodeType:
+        """The module's code."""
+        return compile(self.get_source(fullname), self._path(fullname), "exec", dont_inherit=True)
+
+    def get_source(self, fullname: str) -> str:
+        """The module's source, which tracebacks and debuggers show."""
+        module = self.archive.modules.get(fullname)
+        return "" if module is None else module.text
+
+    def get_resource_reader(self, fullname: str) -> Any:
+        """For importlib.resources."""
+        loader: Any = SourceFileLoader(fullname, str(self._path(fullname)))
+        return loader.get_resource_reader(fullname)
+
+    def get_data(self, path: str) -> bytes:
+        """For pkgutil.get_data."""
+        return Path(path).read_bytes()

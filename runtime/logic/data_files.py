@@ -1,0 +1,176 @@
+"""Finds the data files of an application, which the log keeps with its sources.
+
+A data file is one of these, if it lies with the app's modules:
+
+    a file that the modules read while they are imported
+    a file with one of SUFFIXES whose name is in a string in the app's code, or the name of its folder,
+    or, beside a module in a package, its suffix alone, as in f"{country}.json"
+
+Whoever may read the log or a backup may read these files. So hidden files, and those whose names
+suggest a secret, are never kept.
+"""
+
+import ast
+import builtins
+import io
+import os
+import re
+import warnings
+from collections.abc import Callable, Generator, Iterable, Iterator
+from contextlib import contextmanager, suppress
+from itertools import islice
+from pathlib import Path
+from typing import Any
+
+from attrs import frozen
+
+from ..replica.identity import IDENTITY_NAME
+from .code_hash import INSTALLED, Source
+
+SUFFIXES = frozenset(
+    [
+        ".json",
+        ".jsonl",
+        ".csv",
+        ".tsv",
+        ".txt",
+        ".toml",
+        ".yaml",
+        ".yml",
+        ".ini",
+        ".cfg",
+        ".xml",
+        ".html",
+        ".j2",
+        ".jinja",
+        ".lua",
+        ".sql",
+        ".dat",
+        ".bin",
+        ".msgpack",
+        ".npy",
+    ]
+)
+CODE_SUFFIXES = frozenset({".py", ".pyc", ".pyi", ".so"})
+PRIVATE = re.compile(
+    r"(^|/)\.|secret|credential|passw|token|\.(key|pem|p12|env)$|(^|/)leftfold[^/]*\.toml$",
+    re.IGNORECASE,
+)
+FOLDER_FILES_MAX = 1_000
+WORD_MAX = 255
+
+
+@frozen
+class DataFiles:
+    """Paths by their names in a build, which are relative to where its modules are imported from."""
+
+    wanted: dict[str, Path]
+    """The data files; those that are read at import come first."""
+    beside: dict[str, Path]
+    """All other files in the app's packages. A build from the log sees today's."""
+
+
+@contextmanager
+def files_read(substitute: Callable[[Path], Path | None] = lambda _: None) -> Generator[list[Path]]:
+    """The files that Python code opens for reading meanwhile. `substitute` may give another file to
+    open instead."""
+    found: list[Path] = []
+    original, is_active = io.open, True
+
+    def noting(file: Any, mode: str = "r", *more: Any, **options: Any) -> Any:
+        if is_active and not isinstance(file, int) and ("r" in mode or "+" in mode):
+            path = Path(os.fsdecode(file))
+            if (other := substitute(path)) is not None:
+                file = path = other
+            if path.is_file():
+                found.append(path)
+        return original(file, mode, *more, **options)
+
+    io.open = builtins.open = noting
+    try:
+        yield found
+    finally:
+        io.open = builtins.open = original
+        is_active = False  # A module may have kept the function.
+
+
+def find_data_files(sources: list[Source], directory: Path, read: Iterable[Path]) -> DataFiles:
+    """The files of an app with these modules, which was started in `directory` and has `read` these
+    files."""
+    folders = {"/".join(source.package): source.file.parent for source in sources}
+    for source in sources:
+        for up in range(1, len(source.package) + (not source.place.package)):
+            folders.setdefault("/".join(source.package[:-up]), source.file.parents[up])
+    if "" in folders and not INSTALLED.isdisjoint(folders[""].parts):
+        del folders[""]
+    words = {word for source in sources for word in _words(source.file)}
+    wanted: dict[str, Path] = {}
+    for path in read:
+        for prefix, folder in (*folders.items(), ("", directory)):
+            name = name_within(folder, path)
+            if name is not None and INSTALLED.isdisjoint(name.split("/")):
+                wanted.setdefault(f"{prefix}/{name}".lstrip("/"), path)
+                break
+    beside: dict[str, Path] = {}
+    for prefix, folder in sorted(folders.items()):
+        for path in _entries(folder):
+            name = f"{prefix}/{path.name}".lstrip("/")
+            if path.name in words and name not in folders and path.is_dir():
+                wanted |= islice(_below(name, path), FOLDER_FILES_MAX)
+            elif path.suffix in SUFFIXES and (
+                path.name in words or (prefix and path.suffix in words)
+            ):
+                wanted[name] = path
+            elif prefix:
+                beside[name] = path
+    files = {
+        name: path
+        for name, path in (wanted | beside).items()
+        if path.suffix not in CODE_SUFFIXES and os.path.isfile(path)
+    }
+    kept = {
+        name: path for name, path in files.items() if name in wanted and not PRIVATE.search(name)
+    }
+    return DataFiles(kept, {name: path for name, path in files.items() if name not in kept})
+
+
+def name_within(folder: Path, path: Path) -> str | None:
+    """The path relative to the folder, if it is below it. Links within the folder are not followed."""
+    for base in (os.path.abspath(folder), os.path.realpath(folder)):
+        with suppress(ValueError):
+            return Path(os.path.abspath(path)).relative_to(base).as_posix()
+    return None
+
+
+def _entries(folder: Path) -> list[Path]:
+    try:
+        return sorted(folder.iterdir())
+    except OSError:
+        return []
+
+
+def _below(name: str, folder: Path) -> Iterator[tuple[str, Path]]:
+    """The files with one of SUFFIXES in a folder, at any depth. A replica's directory has none."""
+    entries = _entries(folder)
+    is_foreign = any(path.name in (IDENTITY_NAME, "cluster.json", "pyvenv.cfg") for path in entries)
+    for path in () if is_foreign or folder.name in INSTALLED else entries:
+        if path.suffix in SUFFIXES:
+            yield f"{name}/{path.name}", path
+        elif path.is_dir() and not path.is_symlink() and not path.name.startswith("."):
+            yield from _below(f"{name}/{path.name}", path)
+
+
+def _words(file: Path) -> Iterator[str]:
+    """What may be a file's name or suffix, or a folder's name, in the strings of a module."""
+    try:
+        with warnings.catch_warnings():
+            warnings.simplefilter("ignore")
+            tree = ast.parse(file.read_bytes())
+    except (SyntaxError, ValueError, RecursionError, MemoryError):
+        return
+    for node in ast.walk(tree):
+        text = node.value if isinstance(node, ast.Constant) else None
+        if isinstance(text, str) and len(text) <= WORD_MAX:
+            for word in text.split("/"):
+                yield word.removeprefix("*")
+                yield word.rpartition(".")[2]  # As in importlib.resources.files("shop.tables").

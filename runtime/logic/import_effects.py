@@ -1,0 +1,160 @@
+"""Keeps the side effects of importing a second build of the app away from the first.
+
+Modules of the app are imported once for each build, but libraries only once for each process, and
+apps register things with them:
+
+    logging             the configuration stays that of the code with which the replica was started
+    prometheus_client   a metric that exists already is shared by both builds
+    Django              each build has its own settings and its own registry of apps and models
+
+An import that is only a trial runs in a child process (`in_child`), which leaves no trace in any
+library. This module imports neither Django nor prometheus_client.
+"""
+
+import logging
+import os
+import select
+import signal
+import sys
+import warnings
+from collections import defaultdict
+from collections.abc import Callable, Collection, Generator
+from contextlib import contextmanager
+from typing import Any, NoReturn
+
+from attrs import frozen
+
+from ...shm import die_with_parent
+
+DJANGO_VARIABLE = "DJANGO_SETTINGS_MODULE"
+CHILD_S = 60.0
+REASON_BYTES_MAX = 4_000
+_LOGGER_FIELDS = ("handlers", "filters", "level", "disabled", "propagate")
+
+
+@contextmanager
+def contained() -> Generator[None]:
+    """Surrounds the import of a module from the log. What it logs is dropped."""
+    _share_metrics()
+    root = logging.root
+    loggers = [one for one in root.manager.loggerDict.values() if isinstance(one, logging.Logger)]
+    before = [
+        (logger, {name: _copied(getattr(logger, name)) for name in _LOGGER_FIELDS})
+        for logger in (root, *loggers)
+    ]
+    level = root.manager.disable
+    logging.disable()
+    try:
+        yield
+    finally:
+        for logger, fields in before:
+            vars(logger).update(fields)
+        logging.disable(level)  # This also clears the loggers' caches of their levels.
+        _share_metrics()
+
+
+def _copied(value: Any) -> Any:
+    return value.copy() if hasattr(value, "copy") else value
+
+
+def _share_metrics() -> None:
+    """From now on, since either build may import a module later, within a handler."""
+    registry: Any = getattr(
+        sys.modules.get("prometheus_client.registry"), "CollectorRegistry", None
+    )
+    if registry is None or registry.register.__module__ == __name__:
+        return
+    original = registry.register
+
+    def register(self: Any, collector: Any) -> None:
+        try:
+            original(self, collector)
+        except ValueError:
+            for name in self._get_names(collector):
+                first = self._names_to_collectors.get(name)
+                labels = (getattr(one, "_labelnames", None) for one in (first, collector))
+                if type(first) is type(collector) and len(set(labels)) == 1:
+                    collector.__dict__ = first.__dict__
+
+    registry.register = register
+
+
+@frozen
+class DjangoState:
+    """What Django keeps of a project. The default is its state before any project."""
+
+    variable: str | None = None
+    settings: object = None
+    registry: dict[str, Any] | None = None
+
+    def activate(self, own: Collection[str] = ()) -> "DjangoState":
+        """Give Django this state, and return the one that it had. A new registry keeps the models of
+        libraries, which are not imported again, but not those of the modules `own`."""
+        variable = os.environ.pop(DJANGO_VARIABLE, None)
+        if self.variable is not None:
+            os.environ[DJANGO_VARIABLE] = self.variable
+        conf: Any = sys.modules.get("django.conf")
+        settings = None
+        if conf is not None:
+            settings = conf.settings._wrapped
+            conf.settings._wrapped = conf.empty if self.settings is None else self.settings
+        apps: Any = getattr(sys.modules.get("django.apps.registry"), "apps", None)
+        if apps is None:
+            return DjangoState(variable, settings)
+        fields: dict[str, Any] = apps.__dict__
+        registry = dict(fields)
+        fields.update(self.registry or _new_registry(registry, own))
+        apps.get_models.cache_clear()
+        apps.get_swappable_settings_name.cache_clear()
+        return DjangoState(variable, settings, registry)
+
+
+def _new_registry(before: dict[str, Any], own: Collection[str]) -> dict[str, Any]:
+    models = defaultdict[str, dict[str, type]](dict)
+    for label, named in before["all_models"].items():
+        models[label] = {name: cls for name, cls in named.items() if cls.__module__ not in own}
+    flags = dict.fromkeys(("apps_ready", "models_ready", "ready", "loading"), False)
+    return {
+        **flags,
+        "all_models": models,
+        "app_configs": {},
+        "stored_app_configs": [],
+        "_pending_operations": defaultdict[object, list[object]](list),
+    }
+
+
+def in_child(trial: Callable[[], str]) -> str:
+    """What `trial` returns in a silent copy of this process: why something cannot be imported, or
+    nothing. Also nothing if there is no result, for want of a process or of time: a fork may wait
+    forever for a lock of another thread."""
+    reading, writing = os.pipe()
+    with open(reading, "rb", buffering=0) as pipe:
+        try:
+            with warnings.catch_warnings():
+                warnings.simplefilter("ignore", DeprecationWarning)  # About those threads.
+                parent, pid = os.getpid(), os.fork()
+            if not pid:
+                _run_child(trial, writing, parent)
+        except OSError:
+            return ""
+        finally:
+            os.close(writing)
+        waiting = select.poll()
+        waiting.register(pipe, select.POLLIN)
+        said = pipe.read(1 + REASON_BYTES_MAX) if waiting.poll(CHILD_S * 1e3) else b"."
+    os.kill(pid, signal.SIGKILL)
+    os.waitpid(pid, 0)
+    return (
+        said[1:].decode(errors="ignore") if said else "importing its modules again ends the process"
+    )
+
+
+def _run_child(trial: Callable[[], str], pipe: int, parent: int) -> NoReturn:
+    try:
+        die_with_parent(parent)
+        nowhere = os.open(os.devnull, os.O_WRONLY)
+        for standard in (1, 2):
+            os.dup2(nowhere, standard)
+        os.write(pipe, b"." + trial().encode(errors="replace")[:REASON_BYTES_MAX])
+    finally:
+        os._exit(0)

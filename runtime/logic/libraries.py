@@ -1,0 +1,75 @@
+"""The versions of Python and of the libraries that a build imports. The log records them, so that a
+replica can name those that have changed since.
+
+The versions are read from the names of `*.dist-info` folders: importlib.metadata would slow down
+every start.
+"""
+
+import re
+import sys
+from collections.abc import Collection, Mapping
+from contextlib import suppress
+from pathlib import Path
+
+from .code_hash import INSTALLED, OWN
+
+PYTHON = "Python"
+CHANGES_NAMED_MAX = 10
+
+
+def versions_of(modules: Collection[str]) -> dict[str, str]:
+    """The versions of the distributions that provide these top-level modules, and of Python."""
+    installed = _installed()
+    wanted = set(modules) - sys.stdlib_module_names - {OWN}
+    names = {name for module in wanted if (name := _normalized(module)) in installed}
+    others = {
+        module
+        for module in wanted
+        if _normalized(module) not in installed
+        and not INSTALLED.isdisjoint(
+            Path(getattr(sys.modules.get(module), "__file__", None) or "").parts
+        )
+    }
+    if others:
+        names |= {name for name, (_, folder) in installed.items() if others & _modules_in(folder)}
+    return {PYTHON: _python()} | {name: installed[name][0] for name in sorted(names - {OWN})}
+
+
+def changes_since(recorded: Mapping[str, str]) -> str:
+    """A sentence that names what is installed in another version now; empty if nothing is."""
+    now = {name: version for name, (version, _) in _installed().items()} | {PYTHON: _python()}
+    changed = [
+        f"{name} {version} is now {now.get(name, 'missing')}"
+        for name, version in recorded.items()
+        if now.get(name) != version
+    ]
+    named = ", ".join(changed[:CHANGES_NAMED_MAX]) + ", …" * (len(changed) > CHANGES_NAMED_MAX)
+    return f"Changed since this build first ran: {named}." if changed else ""
+
+
+def _python() -> str:
+    return f"{sys.version_info.major}.{sys.version_info.minor}"
+
+
+def _normalized(name: str) -> str:
+    return re.sub(r"[-_.]+", "_", name).lower()
+
+
+def _installed() -> dict[str, tuple[str, Path]]:
+    """Version and folder of each distribution; the first on the path takes precedence."""
+    found: dict[str, tuple[str, Path]] = {}
+    for entry in sys.path:
+        for folder in sorted(Path(entry).glob("*.dist-info")):
+            name, _, version = folder.stem.partition("-")
+            found.setdefault(_normalized(name), (version, folder))
+    return found
+
+
+def _modules_in(folder: Path) -> set[str]:
+    with suppress(OSError):
+        return set((folder / "top_level.txt").read_text(errors="replace").split())
+    with suppress(OSError):
+        return set(
+            re.findall(r"^\w+", (folder / "RECORD").read_text(errors="replace"), re.MULTILINE)
+        )
+    return set()
