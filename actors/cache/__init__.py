@@ -2,7 +2,7 @@
 
 commands.py      the table of all commands              keyspace.py      one database: keys, values, expiry
 strings.py numbers.py bits.py hashes.py keys.py scans.py   the commands
-transactions.py  WATCH                                  scripts.py, lua.py   EVAL
+transactions.py  WATCH                                  scripts.py, lua.py, lua_limits.py   EVAL
 replies.py       Redis's replies as bytes               long_replies.py  replies of any size
 glob.py          the patterns of KEYS and SCAN          execution.py     what a command may need
 dumps.py         DUMP and RESTORE                       diagnostics.py   MEMORY and DEBUG

@@ -1,8 +1,8 @@
 """Runs Lua scripts as Redis does, by a real Lua 5.1 (the package `lupa`, an optional extra).
 
 A script must end alike on every replica. So each run has a Lua state of its own, and what differs
-between machines is not there: clock, files, addresses, chance. It has limits on steps and memory.
-Coroutines are not there either, since they escape the limit on steps.
+between machines is not there: clock, files, addresses, chance. It has limits on memory, steps and
+work (lua_limits.py). Coroutines are not there either, since they escape these limits.
 """
 
 from collections.abc import Callable
@@ -10,6 +10,7 @@ from functools import cache
 from typing import Any
 
 from . import replies as resp
+from .lua_limits import LIMITS, STEPS_MAX, WORK_MAX
 
 try:
     from lupa import lua51
@@ -18,7 +19,6 @@ try:
 except ImportError:
     lua51: Any = None
 
-STEPS_MAX = 5_000_000
 MEMORY_BYTES_MAX = 64 << 20
 MISSING = resp.error(
     b"scripts need Lua, which is not installed here: install leftfold[lua] for all replicas"
@@ -27,11 +27,13 @@ MISSING = resp.error(
 Call = Callable[..., bytes]
 
 PRELUDE = rb"""
-local call, sha1, seconds, steps_max = ...
+local call, cost, sha1, seconds, limits_code, steps_max, work_max = ...
 local error, type, next, tostring, select, unpack = error, type, next, tostring, select, unpack
 local find, sub, format, byte, gsub = string.find, string.sub, string.format, string.byte, string.gsub
 local concat, tonumber, floor, rawget, pcall = table.concat, tonumber, math.floor, rawget, pcall
 local sethook, loadstring, setmetatable, char = debug.sethook, loadstring, setmetatable, string.char
+local limits = loadstring(limits_code)(steps_max, work_max) -- It replaces the library, but not the above.
+local charge, size = limits.charge, limits.size
 
 -- RESP to Lua
 
@@ -56,6 +58,7 @@ local function line_of(text) return (gsub(text, '[\r\n]', ' ')) end
 
 local function encode(value, depth)
     local kind = type(value)
+    charge(size(value))
     if kind == 'string' then return '$' .. #value .. '\r\n' .. value .. '\r\n' end
     if kind == 'number' then
         if value ~= value or value >= 2^63 or value < -2^63 then return ':-9223372036854775808\r\n' end
@@ -92,22 +95,39 @@ local function words(...)
     return found
 end
 
+-- Addresses differ between replicas, so neither texts nor orders may depend on them.
+local plain = {string = true, number = true, boolean = true, ['nil'] = true}
+local function text_of(value)
+    local kind, meta = type(value), debug.getmetatable(value)
+    if plain[kind] or type(meta) == 'table' and rawget(meta, '__tostring') then return tostring(value) end
+    return kind
+end
+
 local redis = {LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3, REPL_ALL = 3, REPL_AOF = 1,
     REPL_SLAVE = 2, REPL_REPLICA = 2, REPL_NONE = 0, REDIS_VERSION = '7.0.15', REDIS_VERSION_NUM = 0x0007000f}
 function redis.pcall(...)
-    return (decode(call(unpack(words(...))), 1))
+    local command = words(...)
+    charge(cost(unpack(command)))
+    local reply = call(unpack(command))
+    charge(4 * #reply)
+    return (decode(reply, 1))
 end
+local run_command = redis.pcall
 function redis.call(...)
-    local found = decode(call(unpack(words(...))), 1)
+    local found = run_command(...)
     if type(found) == 'table' and found.err then error(found, 0) end
     return found
 end
 function redis.error_reply(text)
+    charge(2 * size(text))
     if sub(text, 1, 1) == '-' then return {err = sub(text, 2)} end
     return {err = find(text, ' ', 1, true) and text or 'ERR ' .. text}
 end
 function redis.status_reply(text) return {ok = text} end
-function redis.sha1hex(text) return sha1(tostring(text)) end
+function redis.sha1hex(text)
+    charge(8 * size(text))
+    return sha1(text_of(text))
+end
 function redis.log() end
 function redis.setresp(version) if version ~= 2 then error('RESP version must be 2.', 2) end end
 function redis.replicate_commands() return true end
@@ -124,6 +144,7 @@ local function escaped(character) return escapes[character] or format('\\u%04x',
 
 local function to_json(value, depth)
     local kind = type(value)
+    charge(16 * size(value))
     if kind == 'string' then return '"' .. gsub(value, '[%z\1-\31"\\/\127]', escaped) .. '"' end
     if kind == 'number' then
         if value ~= value or value == 1/0 or value == -1/0 then error('Cannot serialise number: must not be NaN or Inf', 0) end
@@ -233,6 +254,7 @@ end
 local cjson = {null = null}
 function cjson.encode(value) return to_json(value, 0) end
 function cjson.decode(text)
+    charge(16 * size(text))
     local value, at = from_json(text, 1, 0)
     if find(text, '%S', at) then wrong(at) end
     return value
@@ -241,17 +263,17 @@ end
 local env = {redis = redis, cjson = cjson, server = redis, _VERSION = _VERSION, assert = assert, error = error,
     getmetatable = function(value) return type(value) == 'table' and getmetatable(value) or nil end,
     ipairs = ipairs, pcall = pcall, rawequal = rawequal, rawget = rawget, rawset = rawset, select = select,
-    setmetatable = setmetatable, tonumber = tonumber, type = type, unpack = unpack, xpcall = xpcall,
+    setmetatable = setmetatable, tonumber = limits.tonumber, type = type, unpack = limits.unpack,
     string = string, table = table, math = math, os = {clock = function() return seconds end}}
 string.dump, table.foreach = nil, nil
 
--- Addresses differ between replicas, so neither texts nor orders may depend on them.
-local plain = {string = true, number = true, boolean = true, ['nil'] = true}
-function env.tostring(value)
-    local kind, meta = type(value), getmetatable(value)
-    if plain[kind] or type(meta) == 'table' and rawget(meta, '__tostring') then return tostring(value) end
-    return kind
+env.tostring = text_of
+-- Lua's own would run the handler without limits, after an error that the limits have raised.
+local function handled(handler, done, ...)
+    if done then return true, ... end
+    return false, (select(2, pcall(handler, (...))))
 end
+function env.xpcall(body, handler) return handled(handler, pcall(body)) end
 function env.next(items, key)
     local name, value = next(items, key)
     if not plain[type(name)] then error('a table whose keys are tables or functions has no fixed order', 2) end
@@ -271,18 +293,21 @@ function math.random(low, high)
 end
 
 local function load_text(text, name)
+    charge(64 * size(text))
     if byte(text) == 27 then return nil, 'binary chunks are refused' end
     local chunk, why = loadstring(text, name)
     return chunk and setfenv(chunk, env), why
 end
-env.loadstring = load_text
+function env.loadstring(text, name) -- The limits know their own code by its name.
+    return load_text(text, type(name) == 'string' and gsub(name, '^[=@]', '') or nil)
+end
 env._G = env
 setmetatable(env, {
     __index = function(_, name)
-        error("Script attempted to access nonexistent global variable '" .. tostring(name) .. "'", 2)
+        error("Script attempted to access nonexistent global variable '" .. text_of(name) .. "'", 2)
     end,
     __newindex = function(_, name)
-        error("Script attempted to create global variable '" .. tostring(name) .. "'", 2)
+        error("Script attempted to create global variable '" .. text_of(name) .. "'", 2)
     end,
     __metatable = false,
 })
@@ -296,18 +321,16 @@ return function(text, keys_count, ...)
     end
     rawset(env, 'KEYS', keys)
     rawset(env, 'ARGV', values)
-    local function stop()
-        sethook(stop, '', 1) -- so that no pcall goes on, not even the one below
-        error('the script took more than ' .. steps_max .. ' steps', 0)
-    end
-    sethook(stop, '', steps_max)
-    local done, result = pcall(chunk)
-    sethook()
+    limits.begin(text, 0)
+    local done, result = xpcall(chunk, limits.place)
+    limits.begin(text, 4 * steps_max) -- The reply may be long, and its metamethods are the script's code.
     if not done then
-        if type(result) == 'table' and type(result.err) == 'string' then return encode({err = result.err}, 0) end
-        return '-ERR ' .. line_of(tostring(result)) .. '\r\n'
+        local is_reply = type(result) == 'table' and type(result.err) == 'string'
+        result = {err = is_reply and result.err or 'ERR ' .. text_of(result)}
     end
-    return encode(result, 0)
+    local reply = encode(result, 0)
+    sethook()
+    return reply
 end
 """
 
@@ -324,22 +347,30 @@ def new_state() -> Any:
 
 
 @cache
-def compiled_prelude() -> bytes:
+def compiled(source: bytes, name: bytes) -> bytes:
     """To compile the prelude takes longer than most scripts."""
-    found = new_state().execute(b"return string.dump(loadstring(..., '=redis'), true)", PRELUDE)
+    found = new_state().execute(b"return string.dump(loadstring(...), true)", source, name)
     assert isinstance(found, bytes)
     return found
 
 
 def run(
-    script: bytes, keys: list[bytes], values: list[bytes], call: Call, sha1: Call, now_ms: int
+    script: bytes,
+    keys: list[bytes],
+    values: list[bytes],
+    call: Call,
+    sha1: Call,
+    now_ms: int,
+    cost: Callable[..., int] = lambda *_: 0,
 ) -> bytes:
-    """The script's reply. `call` carries out a command, and returns its reply."""
+    """The script's reply. `call` carries out a command, and returns its reply; `cost` gives the
+    work that it will take."""
     if lua51 is None:
         return MISSING
     lua = new_state()
     try:
-        main = lua.execute(compiled_prelude(), call, sha1, now_ms / 1000, STEPS_MAX)
+        limits = compiled(LIMITS, b"=limits"), STEPS_MAX, WORK_MAX
+        main = lua.execute(compiled(PRELUDE, b"=redis"), call, cost, sha1, now_ms / 1000, *limits)
         found = main(script, len(keys), *keys, *values)
     except lua51.LuaMemoryError:
         return resp.error(b"the script took more than %d MiB of memory" % (MEMORY_BYTES_MAX >> 20))

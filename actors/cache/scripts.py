@@ -1,7 +1,7 @@
 """EVAL, EVALSHA and SCRIPT. The text of each script is kept by its SHA-1, the newest thousand of them;
 who asks for an older one is told so, and clients then send it again. lua.py runs them."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Sized
 from hashlib import sha1
 
 from . import lua
@@ -14,6 +14,12 @@ REPLY_ITEMS_MAX = 100_000
 NO_SCRIPT = resp.error(b"NOSCRIPT No matching script. Please use EVAL.", b"")
 NOT_ALLOWED = resp.error(b"This Redis command is not allowed from script")
 REFUSED = frozenset(b"EVAL EVALSHA EVAL_RO EVALSHA_RO SCRIPT WATCH UNWATCH EXEC DEBUG".split())
+READS_ALL_KEYS = frozenset(b"KEYS SCAN FLUSHDB FLUSHALL RANDOMKEY".split())
+READS_WHOLE_VALUES = frozenset(
+    b"APPEND SETRANGE SETBIT BITCOUNT BITPOS BITOP BITFIELD LCS COPY HSCAN HRANDFIELD".split()
+)
+ITEM_WORK = 1_000
+"""What a key or a field costs, in the units of lua_limits.py."""
 
 READ_ONLY = resp.error(b"Write commands are not allowed from read-only scripts.")
 
@@ -67,8 +73,20 @@ def evaluate(execution: Execution, arguments: list[bytes], do: Do, reads: Reads)
             return resp.TOO_MANY_KEYS
         return b"".join(reply.parts)
 
+    def cost(*command: bytes) -> int:
+        """The work of a command that the size of its reply does not show."""
+        name, values = command[0].upper(), execution.space.values
+        work = 4 * sum(map(len, command))
+        if name in READS_ALL_KEYS:
+            work += ITEM_WORK * len(values)
+        elif name in READS_WHOLE_VALUES:
+            for value in map(values.get, command[1:]):
+                if isinstance(value, Sized):
+                    work += len(value) * (1 if isinstance(value, bytes | bytearray) else ITEM_WORK)
+        return work
+
     space, database = execution.space, execution.database
-    answer = lua.run(script, words[:count], words[count:], call, _name, execution.now_ms)
+    answer = lua.run(script, words[:count], words[count:], call, _name, execution.now_ms, cost)
     execution.space, execution.database = space, database
     return answer
 

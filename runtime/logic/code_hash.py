@@ -44,7 +44,7 @@ SHIPPED = {
         ("ledger", 1),
         ("tickets", 1),
         ("exchange", 1),
-        ("cache", 4),
+        ("cache", 5),
         ("webhook", 1),
     )
 }

@@ -4,8 +4,10 @@ import json
 from typing import Any
 
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 
-from leftfold.actors.cache import Execute, app
+from leftfold.actors.cache import Execute, app, lua
 from leftfold.actors.testing import Folded
 
 
@@ -144,3 +146,73 @@ def test_a_script_that_selects_a_database_leaves_the_client_where_it_was(folded:
 
     assert ask(folded, "GET", "k") == b"$-1\r\n"
     assert folded.ask(0, Execute([[b"GET", b"k"]], database=4)).resp == b"$1\r\n1\r\n"
+
+
+ENDLESS = [
+    "local s = '' while true do s = s .. 'one more line;' end",
+    "local s = ('x'):rep(4e6) local t = s .. 'y' while true do local u = s .. 'y' end",
+    "local a, b = ('x'):rep(4e6) .. 'a', ('x'):rep(4e6) .. 'b' while a < b do end",
+    "local s = ('x'):rep(1e6) while true do s:upper() end",
+    "while true do (''):rep(2e9) end",
+    "return ('a'):rep(200):find(('a*'):rep(20) .. 'b')",
+    "return (('('):rep(1e6):gsub('%b()', ''))",
+    "local t = {} for i = 1, 2e5 do t[i] = i end while true do table.insert(t, 1, 0) end",
+    "redis.call('SETRANGE', 'big', 1e6, 'x') while true do redis.call('GET', 'big') end",
+    "xpcall(function() while true do end end, function() while true do end end)",
+    "error(setmetatable({}, {__index = function() while true do end end}))",
+]
+
+
+@pytest.mark.parametrize("script", ENDLESS)
+def test_a_script_is_limited_by_its_work(folded: Folded, script: str, monkeypatch) -> None:
+    monkeypatch.setattr(lua, "WORK_MAX", lua.WORK_MAX // 32)
+    monkeypatch.setattr(lua, "STEPS_MAX", lua.STEPS_MAX // 4)
+    reply = ask(folded, "EVAL", script, 0)
+
+    assert reply.startswith((b"-ERR the script did too much work", b"-ERR the script took more"))
+    assert (b"steps" in reply) == ("function" in script)
+
+
+def test_long_strings_that_are_read_once_are_within_the_limits(folded: Folded) -> None:
+    script = """
+        local text, sum = ('12,'):rep(5e4), 0
+        for word in text:gmatch('[^,]+') do sum = sum + tonumber(word) end
+        for i = 1, #text do sum = sum + text:byte(i) end
+        local at = 0
+        while at do at = text:find(',', at + 1, true) end
+        return {sum, #text:gsub('%d+', 'x'), #text:match('^%s*(.-)%s*$')}
+    """
+    assert ask(folded, "EVAL", script, 0) == b"*3\r\n:7750000\r\n:100000\r\n:150000\r\n"
+
+
+@pytest.mark.parametrize(
+    ("script", "reply"),
+    [
+        ("error({code = 7})", b"-ERR table\r\n"),
+        ("error(function() end)", b"-ERR function\r\n"),
+        ("error(cjson.null)", b"-ERR userdata\r\n"),
+        ("return _G[{}]", b"-ERR user_script:1: Script attempted to access nonexistent global variable 'table'\r\n"),
+        ("return tostring(setmetatable({}, {__metatable = {__tostring = 1}}))", b"$5\r\ntable\r\n"),
+        ("return redis.sha1hex({}) == redis.sha1hex('table')", b":1\r\n"),
+        ("\nlocal s = string.rep()", b"-ERR user_script:2: bad argument #1 to 'rep' (string expected, got no value)\r\n"),
+    ],
+)  # fmt: skip
+def test_no_reply_has_an_address_or_a_line_of_leftfolds(folded, script: str, reply: bytes) -> None:
+    assert ask(folded, "EVAL", script, 0) == reply
+
+
+@given(
+    st.text("ab(),", min_size=20, max_size=40),
+    st.lists(
+        st.sampled_from([*"ab.*+-?()^$[]%", "%b()", "%f[a]", "%1", "[^a]", "%a"]), max_size=6
+    ).map("".join),
+)
+def test_the_limits_change_no_result_of_a_pattern(text: str, pattern: str) -> None:
+    script = b"""
+        local function all(done, ...) return done and table.concat({...}, '|') or 'error' end
+        return all(pcall(string.gsub, ARGV[1], ARGV[2], '<%0>')) .. all(pcall(string.find, ARGV[1], ARGV[2], -30))
+    """
+    values = [text.encode(), pattern.encode()]
+    plain = lua.new_state().execute(b"local ARGV = {...} " + script, *values)
+
+    assert lua.run(script, [], values, bytes, bytes, 0) == b"$%d\r\n%b\r\n" % (len(plain), plain)
