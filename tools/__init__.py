@@ -4,6 +4,7 @@ cli.py         which commands there are, and how each of them ends
 __main__.py    starts cli.py so that Ctrl-C never shows a traceback
 commands/      each command in the file of its name
 history/       reads logs and snapshots, and folds them to any position
+sql/           runs SQL over the state and the log, in a worker process with DuckDB
 replicas/      starts replicas, finds them, and sends them an operator's requests
 backups/       a series of backups: when they are taken, where they are kept, and for how long
 deployment/    the files that `leftfold deploy` fills in, and the script that builds wheels

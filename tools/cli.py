@@ -72,6 +72,7 @@ TASKS = {
     },
     "Data": {
         "state": "Print the state of one actor as JSON: now, or at any position of the log.",
+        "sql": "Query actors, commands and events with SQL: now, or at any position of the log.",
         "snapshot": "Have a running replica take a snapshot now, and wait until it is written.",
         "backup": "Copy a replica, running or not, to a directory or a tar.",
         "restore": "Make a new replica from a backup, as it was at any entry in it.",

@@ -226,7 +226,7 @@ def reader(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Reader]:
 
 
 def test_the_bank_of_the_readme_and_what_can_be_seen_of_it(reader: Reader) -> None:
-    for page in ("README.md", "docs/inspection.md", "docs/upgrades.md"):
+    for page in ("README.md", "docs/inspection.md", "docs/sql.md", "docs/upgrades.md"):
         reader.read(ROOT / page)
 
     reader.kill()

@@ -17,6 +17,7 @@ connections.py  ten thousand connections          idle.py         a replica that
 snapshot.py     writing and reading a snapshot    large_state.py  a million accounts
 recovery.py     a killed process                  recording.py    what the replica's figures cost
 browsers.py     what a browser costs              game.py         what a tick of the game costs
+sql.py          `leftfold sql` over a million actors and their commands
 threads.py      threads that share a blocking client
 clicks.py       from a click to the other players, beside Colyseus and Socket.IO
 

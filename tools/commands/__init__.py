@@ -10,6 +10,7 @@ export.py  import_.py  streams.py            write to streams, and read from the
 kill.py  pause.py                            disturb a cluster on this machine
 status.py  stat.py  top.py  profile.py  metrics.py    show what a replica does
 log.py  trace.py  state.py  replay.py  diff.py        look into a log
+sql.py                                       reports over state and log
 snapshot.py  backup.py  restore.py  schema.py         keep data
 bench.py  doctor.py                          measure and check this machine
 
@@ -17,7 +18,7 @@ Some files are parts of a command: run_membership.py founds or joins a cluster,
 log_stat.py is `leftfold log stat`, demo_cluster.py the demo with three replicas,
 demo_web.py the one for browsers, profile.html the page that `leftfold profile` fills in.
 
-To add a command: write its file, and its line in COMMANDS in tools/cli.py. The function's signature
+To add a command: write its file, and its line in TASKS in tools/cli.py. The function's signature
 and docstring are its options and its help; it raises OperatorError, with cause and remedy in one
 sentence, where the operator has to do something.
 """

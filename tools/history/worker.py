@@ -15,16 +15,16 @@ from .fold import environment_of
 PROGRAM = """
 from leftfold.runtime.start_time import shorten_start
 shorten_start()
-from leftfold.tools.history.{} import main
+from leftfold.tools.{}.{} import main
 import gc
 gc.freeze()
 raise SystemExit(main())
 """
 
 
-def command_for(module: str) -> list[str]:
-    """The command that runs `main` of one of the modules beside this one."""
-    return [sys.executable, "-P", "-c", PROGRAM.format(module)]
+def command_for(module: str, folder: str = "history") -> list[str]:
+    """The command that runs `main` of a module in one of the folders of tools/."""
+    return [sys.executable, "-P", "-c", PROGRAM.format(folder, module)]
 
 
 def start(

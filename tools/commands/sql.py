@@ -1,0 +1,150 @@
+"""`leftfold sql`: reports over a replica's actors, commands and events (tools/sql/).
+
+Needs DuckDB and pyarrow, the extra `sql`.
+"""
+
+import os
+import sys
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+from typing import IO, Annotated, Literal, get_args
+
+from cyclopts import Parameter
+from rich.table import Table
+from rich.text import Text
+
+from ...actors.protocol.plain_text import one_line
+from ...runtime.errors import OperatorError
+from ..history.moment import time_text
+from ..replicas.status_file import DEFAULT_DIRECTORY
+from ..replicas.temporary_directory import file_beside
+from ..sql.runner import (
+    DEFAULT_LIMITS,
+    MIB,
+    ROWS_MAX,
+    Format,
+    Result,
+    SqlLimits,
+    export_sql,
+    run_sql,
+)
+from ..terminal.console import stdout_console
+from ..terminal.option_ranges import DAY_S, between
+from ..terminal.sigterm import sigterm_as_interrupt
+
+FORMATS: dict[str, Format] = {f".{name}": name for name in get_args(Format)}
+
+
+def sql(
+    statement: str | None = None,
+    /,
+    *,
+    directory: Annotated[Path, Parameter(name=["--dir", "-d"])] = DEFAULT_DIRECTORY,
+    at: str | None = None,
+    from_: Annotated[str | None, Parameter(name="--from")] = None,
+    format: Literal["table", "json", "csv", "parquet"] | None = None,
+    json: bool = False,
+    output: Annotated[Path | None, Parameter(name=["--output", "-o"])] = None,
+    rows: Annotated[int, between(1, 1_000_000)] = ROWS_MAX,
+    timeout_s: Annotated[float, between(0.01, DAY_S)] = DEFAULT_LIMITS.timeout_s,
+    memory_mib: Annotated[int, between(32, 1 << 24)] = DEFAULT_LIMITS.memory_bytes // MIB,
+    app: str | None = None,
+) -> None:
+    """Query a replica's actors, commands and events with SQL, now or at any position of its log.
+
+    Each actor type is a table, and so are `commands` and `events`. The replica may be running: it is
+    not asked, and nothing is written to its directory.
+
+    Parameters
+    ----------
+    statement
+        One SELECT in DuckDB's dialect. Without it, the tables and their columns are listed.
+    directory
+        The replica's data directory.
+    at
+        Query the state after INDEX or INDEX.ORDINAL, or at a time such as 14:00 or
+        '2026-12-23 14:00'. Default: the end of the log.
+    from_
+        Begin `commands` and `events` at this index or time, which saves replaying what is before
+        it. Default: the start of the retained log.
+    format
+        Default: by the suffix of --output, or else a table.
+    json
+        Short for --format json: an array with one object per row.
+    output
+        Write the result to this file instead of stdout.
+    rows
+        How many rows a table shows. The other formats have all rows.
+    timeout_s
+        How long the statement may run, not counting the replay.
+    memory_mib
+        How much memory the statement and its result may use, not counting the state.
+    app
+        Replay all entries with this app, as module:attribute. Default: each with the build that
+        was active.
+    """
+    if json and format not in (None, "json"):
+        raise OperatorError(f"--json contradicts --format {format}: leave out one of them.")
+    chosen = "json" if json else format or (FORMATS.get(output.suffix.lower()) if output else None)
+    limits = SqlLimits(timeout_s, memory_mib * MIB)
+    if chosen is None or chosen == "table":
+        if output is not None:
+            raise OperatorError("--output needs --format json, csv or parquet, or such a suffix.")
+        result = run_sql(
+            directory, statement, at=at, since=from_, app=app, rows_max=rows, limits=limits
+        )
+        _show(result)
+    else:
+        export = partial(
+            export_sql, directory, statement, chosen, at=at, since=from_, app=app, limits=limits
+        )
+        if output is not None:
+            result = _write_file(output, export)
+            print(f"Wrote {_rows(result.row_count)} to {output}.", file=sys.stderr)
+        elif chosen == "parquet" and sys.stdout.isatty():
+            raise OperatorError("Parquet cannot be shown in a terminal: give --output FILE.")
+        else:
+            sys.stdout.flush()
+            result = export(sys.stdout.buffer)
+    for note in result.notes:
+        print(f"leftfold: {one_line(note)}", file=sys.stderr)
+
+
+def _write_file(path: Path, export: Callable[[IO[bytes]], Result]) -> Result:
+    """Replace the file only with a complete result."""
+    try:
+        if path.exists() and not path.is_file():  # A pipe or a device must not be replaced.
+            with path.open("wb") as file:
+                return export(file)
+        path = path.resolve()
+        temporary, file = file_beside(path)
+        with file, sigterm_as_interrupt():
+            try:
+                result = export(file)
+                os.replace(temporary, path)
+            finally:
+                temporary.unlink(missing_ok=True)
+    except OSError as error:
+        raise OperatorError(f"Cannot write {path}: {error.strerror}.") from None
+    return result
+
+
+def _show(result: Result) -> None:
+    table = Table(box=None, pad_edge=False, header_style="bold")
+    for column in result.columns:
+        justify = "right" if column.is_number else "left"
+        table.add_column(one_line(column.name), justify=justify, overflow="fold")
+    for row in result.rows:
+        table.add_row(*(Text("NULL", "dim") if cell is None else cell for cell in row))
+    stdout_console().print(table)
+    count = _rows(result.row_count)
+    if result.truncated:
+        count = f"The first {count}"
+    more = " --rows or --format gives more." if result.truncated else ""
+    as_of = f"as of entry {result.index} ({time_text(result.time_ns)})"
+    print(f"{count}, {as_of}.{more}", file=sys.stderr)
+
+
+def _rows(count: int) -> str:
+    return "1 row" if count == 1 else f"{count:,} rows"

@@ -1,0 +1,123 @@
+"""The tables of an app's state: one for each actor type, and one for each dict or Table in it.
+
+An actor's table has its `key` and a column for each field. A dict, also one inside a nested state
+object, is left out of that and becomes the table ACTOR_FIELD. That has the actor's `key`, the
+`item_key`, and the fields of each record or else the `value`.
+"""
+
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from itertools import chain, repeat
+from typing import Any
+
+from attrs import frozen
+from msgspec import inspect as info
+from msgspec.structs import replace
+
+from ...actors import App
+from ...actors.schema.routes import ActorType, decode_key
+from ...actors.table import Table
+from .columns import Array, Converter, attribute, items_of, pa, simplified
+from .statement import Needs
+
+
+@frozen(eq=False)
+class ActorTable:
+    """A table that can be loaded."""
+
+    actor: ActorType
+    kind: info.Type
+    """The type of a row: the actor's class, or the dict's values."""
+    path: tuple[str, ...] = ()
+    """The fields that lead from the actor to the dict; empty for the actors themselves."""
+    item_key: info.Type | None = None
+
+    def load(self, actors: Mapping[bytes, Any], needs: Needs, converter: Converter) -> Any:
+        """An Arrow table of these actors, with the columns that are needed."""
+        where = ".".join((self.actor.name, *self.path))
+        kind = simplified(self.kind)
+        fields = kind.fields if isinstance(kind, info.DataclassType) else ()
+        taken = {one.name.lower() for one in fields}
+        rows: Sequence[Any] = list(actors.values())
+        keys: Iterable[bytes] = actors
+        item_keys: list[Any] = []
+        if self.path:
+            for name in self.path:
+                rows = attribute(rows, name)
+            dicts = converter.checked(rows, (dict, Table), where)
+            keys = chain.from_iterable(map(repeat, actors, (len(one or ()) for one in dicts)))
+            item_keys, rows = items_of(dicts)
+        columns: dict[str, Array] = {}
+        if needs.column(name := unused("key", taken)):
+            columns[name] = self._keys(list(keys), converter)
+        else:  # A table needs some column to have rows, and DuckDB suggests names that it knows.
+            columns[name] = pa.nulls(len(rows))
+        if self.item_key is not None and needs.column(name := unused("item_key", taken)):
+            columns[name] = converter.array(self.item_key, item_keys, where)
+        if self.path and not fields and needs.column("value"):
+            columns["value"] = converter.array(kind, rows, where)
+        for one in fields:
+            if needs.column(one.name):
+                values = attribute(rows, one.name)
+                columns[one.name] = converter.array(one.type, values, f"{where}.{one.name}")
+            else:
+                columns[one.name] = pa.nulls(len(rows))
+        return pa.table(columns)
+
+    def _keys(self, encoded: list[bytes], converter: Converter) -> Array:
+        if self.actor.key is str:  # Arrow takes UTF-8 as it is.
+            return pa.array(encoded, pa.large_string())
+        keys = [decode_key(self.actor.key, key) for key in encoded]
+        return converter.array(info.type_info(self.actor.key), keys, self.actor.name)
+
+
+def actor_tables(app: App) -> dict[str, ActorTable]:
+    """The tables of an app, by name. An actor type's name takes precedence over a dict's."""
+    own: list[ActorTable] = []
+    dicts: list[ActorTable] = []
+    for actor in app.actor_types.values():
+        kind = info.type_info(actor.cls)
+        assert isinstance(kind, info.DataclassType)
+        own.append(ActorTable(actor, _without_dicts(kind, ())))
+        dicts += [
+            ActorTable(actor, found.value_type, path, found.key_type)
+            for path, found in _dicts(kind, ())
+        ]
+    tables: dict[str, ActorTable] = {}
+    for table in own + dicts:
+        name = "_".join((table.actor.cls.__name__, *table.path))
+        tables[unused(name, {taken.lower() for taken in tables})] = table
+    return tables
+
+
+def unused(name: str, taken: Collection[str]) -> str:
+    """The name, with underscores in front if it is taken. `taken` is in lower case, as SQL compares."""
+    while name.lower() in taken:
+        name = f"_{name}"
+    return name
+
+
+def _dicts(
+    kind: info.DataclassType, outer: tuple[type, ...]
+) -> Iterator[tuple[tuple[str, ...], info.DictType]]:
+    """The dicts among a class's fields and those of its nested objects, each with its path."""
+    outer = (*outer, kind.cls)
+    for one in kind.fields:
+        inner = simplified(one.type)
+        if isinstance(inner, info.DictType):
+            yield (one.name,), inner
+        elif isinstance(inner, info.DataclassType) and inner.cls not in outer:
+            yield from (((one.name, *path), found) for path, found in _dicts(inner, outer))
+
+
+def _without_dicts(kind: info.DataclassType, outer: tuple[type, ...]) -> info.DataclassType:
+    """The class without what `_dicts` finds, and without nested objects that have nothing else."""
+    outer = (*outer, kind.cls)
+    kept: list[info.Field] = []
+    for one in kind.fields:
+        inner = simplified(one.type)
+        if isinstance(inner, info.DataclassType) and inner.cls not in outer:
+            if (rest := _without_dicts(inner, outer)).fields:
+                kept.append(replace(one, type=rest))
+        elif not isinstance(inner, info.DictType):
+            kept.append(one)
+    return replace(kind, fields=tuple(kept))

@@ -1,0 +1,217 @@
+"""Runs one SQL statement against a replica's directory, in a worker process.
+
+The replica is neither asked nor locked, and may be running. Once the tables are loaded, the worker
+is killed if the statement exceeds its time or memory limit, whatever DuckDB is doing then.
+"""
+
+import os
+import select
+import signal
+import subprocess
+import tempfile
+import time
+from importlib.util import find_spec
+from pathlib import Path
+from typing import IO, Literal
+
+import msgspec
+from attrs import evolve, frozen
+
+from ...runtime.errors import OperatorError
+from ...runtime.replica.identity import load_identity
+from ..history.fold import environment_of
+from ..history.log_position import POSITION
+from ..history.moment import parse_moment
+from ..history.worker import command_for
+
+Format = Literal["json", "csv", "parquet"]
+MIB = 1 << 20
+POLL_MS = 20
+ROWS_MAX = 1_000
+ADVICE = "narrow it down, or raise the limit"
+
+
+@frozen
+class SqlLimits:
+    """What a statement may use, not counting the replay and the loading of its tables."""
+
+    timeout_s: float = 60.0
+    memory_bytes: int = 1024 * MIB
+
+
+DEFAULT_LIMITS = SqlLimits()
+
+
+@frozen
+class Column:
+    """A column of a result. `type` is DuckDB's name for it."""
+
+    name: str
+    type: str
+    is_number: bool
+
+
+@frozen
+class Result:
+    """The outcome of a statement."""
+
+    columns: list[Column]
+    rows: list[list[str | None]]
+    """Each value as a string, so that no number loses digits; None is NULL. Empty for an export."""
+    row_count: int
+    truncated: bool
+    """Whether there are more rows than were asked for."""
+    index: int
+    """The entry of the log that the tables are as of."""
+    time_ns: int
+    notes: list[str]
+    """What the user should know about the tables, such as where the retained log begins."""
+
+
+@frozen
+class Job:
+    """What the worker is to do. The result goes to the descriptor `output`, and `Report`s to
+    `reports`.
+    """
+
+    directory: str
+    statement: str | None
+    at: str | None
+    since: str | None
+    app: str | None
+    memory_bytes: int
+    format: Format | None = None
+    rows_max: int | None = None
+    output: int = -1
+    reports: int = -1
+    parent: int = 0
+
+
+@frozen
+class Report:
+    """One JSON line from the worker. The limits apply from "executing" to "executed"."""
+
+    event: Literal["executing", "executed", "done", "failed"]
+    resident_bytes: int = 0
+    result: Result | None = None
+    error: str = ""
+
+
+def run_sql(
+    directory: Path,
+    statement: str | None,
+    *,
+    at: str | None = None,
+    since: str | None = None,
+    app: str | None = None,
+    rows_max: int = ROWS_MAX,
+    limits: SqlLimits = DEFAULT_LIMITS,
+) -> Result:
+    """Return the first rows of a statement's result; without a statement, list the tables.
+
+    `at` is the position of the state and `since` the first entry of `commands` and `events`: an
+    index or a time, and for `at` also INDEX.ORDINAL. `app` replaces the builds that the log names.
+    Blocks until the worker has exited, and may be called from any thread. Raises OperatorError.
+    """
+    job = Job(str(directory), statement, _absolute(at), _absolute(since), app, limits.memory_bytes)
+    with tempfile.TemporaryFile() as output:
+        result = _run(evolve(job, rows_max=rows_max), output, limits)
+        output.seek(0)
+        return evolve(result, rows=msgspec.json.decode(output.read()))
+
+
+def export_sql(
+    directory: Path,
+    statement: str | None,
+    format: Format,
+    output: IO[bytes],
+    *,
+    at: str | None = None,
+    since: str | None = None,
+    app: str | None = None,
+    limits: SqlLimits = DEFAULT_LIMITS,
+) -> Result:
+    """Like `run_sql`, but write all rows to a file or pipe. A statement that fails writes nothing."""
+    job = Job(str(directory), statement, _absolute(at), _absolute(since), app, limits.memory_bytes)
+    return _run(evolve(job, format=format), output, limits)
+
+
+def _absolute(moment: str | None) -> str | None:
+    """Add the local time zone to a time, since the worker runs in UTC."""
+    return moment if moment is None or POSITION.fullmatch(moment) else str(parse_moment(moment))
+
+
+def _run(job: Job, output: IO[bytes], limits: SqlLimits) -> Result:
+    if not (find_spec("duckdb") and find_spec("pyarrow")):
+        raise OperatorError("SQL needs the extra `sql`: pip install duckdb pyarrow.")
+    environment = environment_of(load_identity(Path(job.directory)))
+    reports, writing = os.pipe()
+    job = evolve(job, output=output.fileno(), reports=writing, parent=os.getpid())
+    # The job goes through a file: an argument would show the statement to every user of the machine.
+    with open(reports, "rb", buffering=0) as reader, tempfile.TemporaryFile() as request:
+        with open(writing, "wb"), open(os.dup(job.output), "wb") as copy:
+            request.write(_encode(evolve(job, output=copy.fileno())))
+            request.seek(0)
+            worker = subprocess.Popen(
+                command_for("worker", "sql"),
+                env=environment | {"PYTHONDONTWRITEBYTECODE": "1"},
+                stdin=request,
+                stdout=2,  # What replayed handlers print is no part of the result.
+                pass_fds=(writing, copy.fileno()),
+                process_group=0,
+            )
+        try:
+            return _supervise(worker, reader, limits)
+        finally:
+            worker.kill()
+            worker.wait()
+
+
+def _encode(job: Job) -> bytes:
+    try:
+        return msgspec.json.encode(job)
+    except UnicodeEncodeError:
+        raise OperatorError("The statement and the directory's name must be valid UTF-8.") from None
+
+
+def _supervise(worker: "subprocess.Popen[bytes]", reports: IO[bytes], limits: SqlLimits) -> Result:
+    """Follow the worker's reports to its result, and check its limits meanwhile."""
+    poll = select.poll()
+    poll.register(reports, select.POLLIN)
+    deadline_s: float | None = None
+    resident_max = 0
+    while True:
+        if not poll.poll(None if deadline_s is None else POLL_MS):
+            if deadline_s is not None and time.monotonic() > deadline_s:
+                raise OperatorError(
+                    f"The statement took longer than {limits.timeout_s:g} s: {ADVICE}."
+                )
+            if resident_bytes(worker.pid) > resident_max:
+                raise out_of_memory(limits.memory_bytes)
+            continue
+        line = reports.readline()
+        if not line:
+            code = worker.wait()
+            if code == -signal.SIGPIPE:
+                raise BrokenPipeError
+            if code == -signal.SIGKILL:
+                raise OperatorError("The SQL worker was killed: the machine may be out of memory.")
+            raise OperatorError(f"The SQL worker exited with code {code}.")
+        report = msgspec.json.decode(line, type=Report)
+        if report.event == "failed":
+            raise OperatorError(report.error)
+        if report.result is not None:
+            return report.result
+        is_limited = report.event == "executing"
+        deadline_s = time.monotonic() + limits.timeout_s if is_limited else None
+        resident_max = report.resident_bytes + limits.memory_bytes
+
+
+def out_of_memory(limit_bytes: int) -> OperatorError:
+    """The error for a statement that exceeds its memory limit."""
+    return OperatorError(f"The statement needs more than {limit_bytes // MIB} MiB: {ADVICE}.")
+
+
+def resident_bytes(pid: int) -> int:
+    """The physical memory that a process uses."""
+    return int(Path(f"/proc/{pid}/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
