@@ -24,6 +24,7 @@ determinism/    what a handler may call
 protocol/       what the machine reads from the log and writes to clients
 codec/          messages and state as msgpack
 native/         the glue between CPython and the C files of all these folders
+transaction/    the undo log, and the containers and fields that write to it
 machine/        how a command changes the state
 machine_state/  the state: actors, sessions, timers, the last events
 snapshot/       the state as bytes, and back

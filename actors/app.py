@@ -8,6 +8,7 @@ and tools need only the App to write and read slots. `schema()` gives its classe
 """
 
 from collections.abc import Iterable, Mapping
+from functools import cached_property
 from types import NoneType
 from typing import Any
 
@@ -21,6 +22,7 @@ from .limits import OUTSIDE_BYTES_MAX
 from .machine_state.pending_effects import Outcome, PendingEffect
 from .message import message_id, message_versions
 from .post import KEY_TYPES, Returned, decode_post
+from .protocol.rules import Definitions
 from .schema.field_rules import check_types
 from .schema.resp_commands import RespCommand, resp_commands_of
 from .schema.routes import (
@@ -35,6 +37,7 @@ from .schema.routes import (
     reply_types,
 )
 from .schema.schema import schema_of
+from .transaction.shapes import Shapes
 
 BUILD_MAX = 200
 
@@ -85,6 +88,9 @@ class App:
             self._add_actor(cls, declaration(cls))
         if not self.actor_types:
             raise DefinitionError(f"App {name!r} has no actors")
+        if Definitions.are_checked:
+            for actor in self.actor_types.values():
+                self.shapes.check_defaults(actor.cls)
         # By upper-case name.
         self.resp_commands: dict[str, RespCommand] = resp_commands_of(resp or {}, self.route_for)
         self.web = tuple(dict.fromkeys(web))
@@ -93,6 +99,11 @@ class App:
         for cls in self.imports:
             if cls not in self._routes or self._routes[cls].method.kind != "handler":
                 raise DefinitionError(f"App(imports=[{cls!r}]): no @handler of its actors takes it")
+
+    @cached_property
+    def shapes(self) -> Shapes:
+        """The types of the state, as transactions check them."""
+        return Shapes(actor.cls for actor in self.actor_types.values())
 
     def message_for(self, id: int) -> type:
         """The message class with this wire id; KeyError if there is none."""

@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable
 from hashlib import blake2b
 from random import Random
-from typing import Any, Literal, cast
+from typing import Any, Literal, TypeVar, cast
 from uuid import UUID
 
 import attrs
@@ -25,13 +25,14 @@ from .errors import ContextMisuse, LimitExceeded, NoHoldsLeft, NoTimersLeft, Tar
 from .limits import HOLDS_MAX, OUTSIDE_BYTES_MAX, SECOND_NS, Limits
 from .machine_state.pending_effects import EFFECT, NEVER_NS, PendingEffect
 from .machine_state.state import State
-from .message import message_id
+from .message import Command, message_id
 from .post import CLUSTER_NAME, CLUSTER_NAME_RULE, KEY_TYPES, EncodedCommand, Post, hold_name
 from .private_events import AUDIENCE_BYTES_MAX, encode_audience
 from .protocol.failure import Undecodable
 from .protocol.rules import FIRST, Rules
 from .schema.routes import ActorType, Key, Route, decode_key, encode_body, encode_key
 
+R = TypeVar("R")
 INT64_MAX = (1 << 63) - 1
 
 
@@ -131,8 +132,8 @@ class Context:
     _own_timer_ids: bool = attrs.field(
         default=_by_rule("timer_ids_per_command", True, False), repr=False
     )
-    # Who sent the query.
-    _asking: str = attrs.field(default="", repr=False)
+    # Who sent the query; None if the query is part of a command.
+    _asking: str | None = attrs.field(default="", repr=False)
     # What runs, if it is no client's command: a timer, a result or an imported message.
     _cause: object = attrs.field(default=None, repr=False)
     # The effects of this command, by actor and class. Other outputs, which new code may add, change
@@ -155,7 +156,7 @@ class Context:
     def caller(self) -> str | None:
         """Who sent the command or the query, as the client's session says; None if it does not say,
         and in timers. Handlers that `send` leads to have the same caller."""
-        if self._mode == "query":
+        if self._mode == "query" and self._asking is not None:
             return self._asking or None
         return self._state.sessions.table.caller
 
@@ -178,7 +179,7 @@ class Context:
         """Send a message to the actor with this key, of the type that takes the message.
 
         It is delivered after this handler returns, within the same log entry, in the order of the
-        calls. Its reply is dropped. Its failure fails the whole command.
+        calls. Its reply is dropped. Its failure rolls back the whole command.
         """
         self._check_handler("send")
         route = self._app.route_for(type(message))
@@ -191,6 +192,22 @@ class Context:
         if quarantine is not None:
             raise TargetQuarantined(f"{route.actor.name} {key!r} is quarantined: {quarantine}")
         self._put(Send(route, encoded, self._encode(message), self._depth + 1))
+
+    def ask(self, key: Key, command: Command[R]) -> R:
+        """Run a command on the actor with this key now, and return its reply.
+
+        If it raises, what it did is rolled back and the exception comes here. Catching it keeps this
+        handler's own changes.
+        """
+        raise self._needs_transactions("ask")
+
+    def query(self, key: Key, query: Command[R]) -> R:
+        """Answer a query from the actor with this key. Raises `Rejected` if there is no such actor."""
+        raise self._needs_transactions("query")
+
+    def _needs_transactions(self, name: str) -> Exception:
+        # What older releases answer.
+        return AttributeError(f"'Context' object has no attribute '{name}'")
 
     def emit(self, event: object, *, to: Iterable[str | None] | None = None) -> None:
         """Send an event to the clients that subscribe to this actor.
@@ -206,12 +223,10 @@ class Context:
             name = type(event).__qualname__
             raise ContextMisuse(f"{actor.name} emits {name}: declare it, @actor(emits=({name},))")
         body = self._encode_body(event)
-        limits, outputs = self._limits, self._outputs
-        if len(body) > limits.message_bytes_max or len(outputs) >= limits.outputs_per_command_max:
-            self._check_size(event, body)
-            self._check_room()
+        self._check_size(event, body)
+        self._check_room()
         if to is None and actor.audience is None:
-            outputs.append((actor.id, self._key, id, body))
+            self._outputs.append((actor.id, self._key, id, body))
         else:
             self._emit_to(event, (actor.id, self._key, id, body), to)
 
@@ -246,6 +261,8 @@ class Context:
         if (at_ns is None) == (after_ns is None):
             raise ContextMisuse("set_timer takes either at_ns or after_ns")
         deadline = at_ns if after_ns is None else self.time_ns + after_ns
+        if type(deadline) is int and self._rules.transactions:
+            deadline = min(max(deadline, 0), NEVER_NS)  # Log time ends in the year 2262.
         if type(deadline) is not int or not 0 <= deadline <= INT64_MAX:
             raise ContextMisuse("a timer's time is an integer of nanoseconds, 0 or more")
         return self._put_timer(deadline, route, route.message_id, message)
@@ -284,9 +301,7 @@ class Context:
         # the time gives their effects other keys.
         cause = self._cause or (*self.position, self.time_ns)
         what = route.actor.id, self._key, route.message_id
-        if self._starts_position != self.position:
-            self._starts, self._starts_position = Counter(), self.position
-        self._starts[what] += 1
+        self._count_start(what)
         key = effect_key(self._state, (self._seed, cause, what, self._starts[what]))
         after_s = options_of(route.message).retry.give_up_after_s
         end_ns = NEVER_NS if after_s is None else self.time_ns + round(after_s * SECOND_NS)
@@ -317,6 +332,11 @@ class Context:
             body,
         )
         self._put(Post(cluster, encoded, route.actor.id, self._key))
+
+    def _count_start(self, what: object) -> None:
+        if self._starts_position != self.position:
+            self._starts, self._starts_position = Counter(), self.position
+        self._starts[what] += 1
 
     def _encode_outgoing(self, message: object, kind: str) -> tuple[Route, bytes]:
         """The method that learns how a message has ended outside, and the message's bytes."""
@@ -368,8 +388,11 @@ class Context:
         self._check_room()
         self._outputs.append(output)
 
+    def _outputs_count(self) -> int:
+        return len(self._outputs)
+
     def _check_room(self) -> None:
-        if len(self._outputs) >= self._limits.outputs_per_command_max:
+        if self._outputs_count() >= self._limits.outputs_per_command_max:
             raise LimitExceeded(
                 f"one command has at most {self._limits.outputs_per_command_max} sends, events "
                 "and timers"

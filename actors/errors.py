@@ -9,7 +9,7 @@ raised to the caller: it is the reply.
 
 
 class Rejected(Exception):
-    """Raise it in a handler, before anything was changed, to answer "no" with a reason."""
+    """Raise it in a handler, at any point, to roll the command back and answer "no" with a reason."""
 
     applied = may_retry = False
     """For clients: see runtime/client/errors.py."""
@@ -20,7 +20,7 @@ class Rejected(Exception):
 
 
 class TargetQuarantined(Rejected):
-    """`send` refused, since the receiving actor is quarantined. Send before changing state."""
+    """A call or a send was refused, since the receiving actor is quarantined."""
 
 
 class ActorsError(Exception):

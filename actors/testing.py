@@ -7,11 +7,12 @@
     fold.finish(fold.effects[0], Charged())
     fold.check_replay()                 # the log again, restored from a snapshot at each entry
 
-Each call becomes one entry of a log that is kept. Strict mode is on: it raises StrictViolation at
-once for state that a snapshot would not keep, and for a query or a rejected command that changed
-its actor.
+Each call becomes one entry of a log that is kept. Commands end as they do on a replica. In
+addition, strict mode raises StrictViolation for a query that writes to the state, for a reply or an
+event that its receiver could not decode, and for a write that bypasses the undo log.
 """
 
+from functools import cache
 from hashlib import blake2b
 from typing import Any, TypeVar
 
@@ -49,16 +50,26 @@ from .schema.routes import Key, encode_body, encode_key, reply_types
 R = TypeVar("R")
 
 SESSION = b"the tests' own \x01"
+AFTER_ALL = (1 << 32) - 1
+"""The ordinal of a query, which follows all commands of its entry."""
 START_NS = 1_700_000_000 * SECOND_NS
 
 
 class CommandFailed(ActorsError):
-    """A command or query ended with a status other than OK and REJECTED."""
+    """A command, query, timer or result ended with a status other than OK and REJECTED. What `Folded`
+    raises is also an instance of the error that a client would raise, such as `ActorFailed`."""
 
     def __init__(self, status: Status, text: str) -> None:
-        super().__init__(f"{status.name}: {text}")
+        Exception.__init__(self, f"{status.name}: {text}")
         self.status = status
-        self.text = text
+        self.text = self.reason = text
+
+
+@cache
+def _error_class(status: int) -> type[CommandFailed]:
+    from ..runtime.client.errors import FAILURES  # Applications do without the client.
+
+    return type("CommandFailed", (CommandFailed, *filter(None, [FAILURES.get(status)])), {})
 
 
 @frozen
@@ -88,8 +99,15 @@ class Folded:
     """An App whose log is made by calls."""
 
     def __init__(
-        self, app: App, *, limits: Limits | None = None, seed: int = 1, strict: bool = True
+        self,
+        app: App,
+        *,
+        limits: Limits | None = None,
+        seed: int = 1,
+        strict: bool = True,
+        rules: int = NEWEST,
     ) -> None:
+        """`rules`: the cluster version, to see how a log of an older release behaves."""
         self.app = app
         self.machine = Machine(app, limits, seed, strict=strict)
         self.log: list[LoggedEntry] = []
@@ -99,7 +117,7 @@ class Folded:
         self.time_ns = START_NS
         self._requests: dict[str, int] = {}
         """By caller, the last request of the caller's session."""
-        self.apply(EntryKind.TERM_START, BuildRecord("", NEWEST).encode())
+        self.apply(EntryKind.TERM_START, BuildRecord("", rules).encode())
         self._open("")
 
     def ask(self, key: Key, command: Command[R], *, caller: str = "") -> R:
@@ -116,6 +134,12 @@ class Folded:
         egress = self.apply(EntryKind.COMMANDS, slot)
         return self._reply(slots_of(egress)[-1])
 
+    def query(self, key: Key, query: Command[R], *, caller: str = "") -> R:
+        """The answer to a query, as a client's `query` gives it."""
+        if not self.app.is_query(type(query)):
+            raise TypeError(f"{type(query).__qualname__} is a command: send it with `ask`")
+        return self.ask(key, query, caller=caller)
+
     @property
     def effects(self) -> list[Any]:
         """The effects that wait for their result, oldest first."""
@@ -129,17 +153,23 @@ class Folded:
         key = next((one.key for one, message in self._effects() if message == effect), None)
         if key is None:
             raise ValueError(f"{effect!r} does not wait for a result; these do: {self.effects}")
-        quarantined = self.machine.state.quarantined
-        before = len(quarantined)
+        before, quarantined = self.machine.failures.counts.total(), self.machine.state.quarantined
+        quarantined_before = len(quarantined)
         if isinstance(result, GaveUp):
             self.ask_system(requests.GiveUpEffect(key))
             self.advance()
         else:
             self.ask_system(requests.FinishEffect(key, self.app.encode_result(effect, result)))
-        if len(quarantined) > before:
-            raise CommandFailed(
-                Status.FAILED, self._explained(next(reversed(quarantined.values())))
-            )
+        self._raise_if_failed_since(before)
+        if len(quarantined) > quarantined_before:  # Under older rules.
+            why = next(reversed(quarantined.values()))
+            raise self._error(Status.FAILED, str(why), why.index, why.ordinal)
+
+    def _raise_if_failed_since(self, count: int) -> None:
+        failures = self.machine.failures
+        if failures.counts.total() > count:
+            failure = next(reversed(failures.recent.values()))
+            raise self._error(Status.FAILED, str(failure), failure.index, failure.ordinal)
 
     def _effects(self) -> list[tuple[PendingEffect, Any]]:
         timers = self.machine.state.timers
@@ -187,7 +217,11 @@ class Folded:
         return padded(COMMAND.pack(*head) + encoded + body)
 
     def advance(self, *, seconds: float = 0, ns: int = 0) -> None:
-        """Let log time pass, with a TIME entry at every deadline on the way and one at the end."""
+        """Let log time pass, with a TIME entry at every deadline on the way and one at the end.
+
+        If the method of a timer fails, time stops there and CommandFailed is raised. The timer is parked.
+        """
+        before = self.machine.failures.counts.total()
         end_ns = self.time_ns + round(seconds * SECOND_NS) + ns
         while True:
             deadline = self.machine.next_deadline_ns
@@ -195,6 +229,7 @@ class Folded:
                 break
             self.time_ns = max(self.time_ns, deadline)
             self.apply(EntryKind.TIME, b"")
+            self._raise_if_failed_since(before)
         self.time_ns = end_ns
         self.apply(EntryKind.TIME, b"")
 
@@ -248,8 +283,16 @@ class Folded:
         if status == Status.REJECTED:
             raise Rejected(body.decode())
         is_command = slot[4] == SlotType.REPLY
-        line = self.machine.refused_line(index, ordinal) if is_command else ""
-        raise CommandFailed(Status(status), body.decode() + line)
+        failure = self.machine.failures.recent.get((index, ordinal)) if is_command else None
+        text = body.decode() if failure is None else str(failure)
+        raise self._error(Status(status), text, index, ordinal if is_command else AFTER_ALL)
+
+    def _error(self, status: Status, text: str, index: int, ordinal: int) -> CommandFailed:
+        error: Any = _error_class(status)(status, text + self.machine.refused_line(index, ordinal))
+        error.index, error.ordinal = index, ordinal
+        if status == Status.FAILED:
+            error.__cause__ = self.machine.last_error
+        return error
 
     def _event(self, slot: bytes) -> Event:
         position, time_ns, actor_type, key, tag, version, body, audience = parse_event(slot)

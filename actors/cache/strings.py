@@ -14,7 +14,7 @@ from .keyspace import INT64_MAX, VALUE_BYTES_MAX, Keyspace, parse_integer, text_
 def get(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
     """GET key."""
     value = space.find(arguments[1], now_ms)
-    if type(value) is dict:
+    if isinstance(value, dict):
         return resp.WRONG_TYPE
     return resp.bulk(value)  # type: ignore[arg-type]
 

@@ -10,11 +10,6 @@
 #include "handler_calls.h"
 #include "type_object.h"
 
-struct function_object {
-    PyObject_HEAD
-    PyMethodDef *definition;
-};
-
 struct intercepted {
     PyMethodDef *definition, original;
     int mode;
@@ -45,10 +40,10 @@ void end_handlers(struct handler_thread *thread)
         PyGC_Enable();
 }
 
-PyObject *call_in_mode(int mode, PyObject *call, PyObject *instance, PyObject *message, PyObject *context)
+PyObject *call_in_mode(int mode, PyObject *call, PyObject *const *arguments, size_t count, PyObject *names)
 {
     struct handler_thread thread = begin_handlers();
-    PyObject *new_result = call_in_thread(thread.running, mode, call, instance, message, context);
+    PyObject *new_result = call_in_thread(thread.running, mode, call, arguments, count, names);
     end_handlers(&thread);
     return new_result;
 }
@@ -280,7 +275,7 @@ static PyObject *create_in_mode(PyObject *module, PyObject *arguments)
     (void)module;
     int mode;
     PyObject *class;
-    return PyArg_ParseTuple(arguments, "iO", &mode, &class) ? call_in_mode(mode, class, NULL, NULL, NULL) : NULL;
+    return PyArg_ParseTuple(arguments, "iO", &mode, &class) ? call_in_mode(mode, class, NULL, 0, NULL) : NULL;
 }
 
 static PyMethodDef methods[] = {
@@ -298,5 +293,5 @@ static PyMethodDef methods[] = {
 int add_handler_calls(PyObject *module)
 {
     return PyModule_AddFunctions(module, methods) == 0 && PyModule_AddIntMacro(module, PORTABLE_FLOATS) == 0 &&
-           PyModule_AddIntMacro(module, CHECKED_CALLS) == 0;
+           PyModule_AddIntMacro(module, CHECKED_CALLS) == 0 && PyModule_AddIntMacro(module, TRACKED_WRITES) == 0;
 }

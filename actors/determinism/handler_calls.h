@@ -15,21 +15,21 @@ struct handler_thread {
 };
 
 /* The bits of a mode: which calls of a handler are intercepted. */
-enum { PORTABLE_FLOATS = 1, CHECKED_CALLS = 2 };
-/* Call with the three arguments, or with none if they are NULL; a new reference, or NULL with what it raised or was refused. */
-PyObject *call_in_mode(int mode, PyObject *call, PyObject *instance, PyObject *message, PyObject *context);
+enum { PORTABLE_FLOATS = 1, CHECKED_CALLS = 2, TRACKED_WRITES = 4 };
+/* As PyObject_Vectorcall: a new reference, or NULL with what it raised or was refused. */
+PyObject *call_in_mode(int mode, PyObject *call, PyObject *const *arguments, size_t count, PyObject *names);
 int add_handler_calls(PyObject *module);
 /* The parts of call_in_mode, for many calls in a row. No garbage is collected from begin to end. */
 struct handler_thread begin_handlers(void);
 void end_handlers(struct handler_thread *thread);
 PyObject *end_refused(PyObject *new_result);
 
-static inline PyObject *call_in_thread(struct running_handler *running, int mode, PyObject *call, PyObject *instance,
-                                       PyObject *message, PyObject *context)
+static inline PyObject *call_in_thread(struct running_handler *running, int mode, PyObject *call, PyObject *const *arguments,
+                                       size_t count, PyObject *names)
 {
     int outer = running->mode;
     running->mode = mode;
-    PyObject *new_result = PyObject_Vectorcall(call, (PyObject *[]){instance, message, context}, instance ? 3 : 0, NULL);
+    PyObject *new_result = PyObject_Vectorcall(call, arguments, count, names);
     running->mode = outer;
     return running->refusal ? end_refused(new_result) : new_result;
 }

@@ -1,18 +1,26 @@
 """How a command changes the state: from the bytes of a log entry to replies and events.
 
 machine.py        `Machine`: applies entries, answers queries, takes and restores snapshots
-execution.py      one command, timer or query, in every case       execution.c     the ordinary command
+execution.py      one command, timer or query, in every case       execution.c     the common case
+transactions.py   runs each as a transaction; transaction.c has its steps
+transaction_context.py  the context of their handlers; context_calls.c has its common cases
+failures.py       the messages and stacks of recent failures, which are no state
+adoption.py       hands the actors of older rules over to transactions
 command_loop.c    the commands of an entry, one after the other    outputs.c       what an entry puts out
 entry_loop.c      one entry of commands after the other, from an entry_source.h
 targets.py        for each message: its decoder, its method and its checks
-shared_limits.py  undoes a command that finds no room for a timer or a hold
 quarantines.py    quarantines for different results, and when quarantines end
 system.py         requests for the machine itself; effects.py and imports.py carry out theirs
 build_change.py   gives the state to another build of the App
 session_slots.py  opens and closes sessions
 prefetch.c        fetches what the next commands will read
-nested_values.py  finds wrong values inside of lists, dicts and parts; with nested_values.c
 handler_times.c   how often each handler ran, and how long
 inspection.py     one actor as plain values, for people
 strict_mode.py    for tests: finds state that no snapshot would keep
+
+For logs of cluster versions 1 to 5, which have no rollback:
+
+quarantining.py   runs a command, and quarantines its actors if it fails
+shared_limits.py  undoes a command that finds no room for a timer or a hold
+nested_values.py  looks at some of the values inside of lists, dicts and parts; with nested_values.c
 """

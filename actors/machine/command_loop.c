@@ -38,6 +38,7 @@ static int take(struct command_loop *self, struct execution *execution, PyObject
     if (verdict == VERDICT_AGAIN) {
         const uint8_t *reply = session_reply(session, command->request);
         sessions_touch(&self->sessions->table, session, execution->clock_ns);
+        self->has_failures |= ((const struct reply *)reply)->status == STATUS_FAILED;
         return fifo_append(&self->slots->run, reply, slot_padded(slot_length(reply)));
     }
     if (verdict != VERDICT_APPLY)
@@ -112,6 +113,9 @@ int apply_commands(struct command_loop *self, struct execution *execution, const
         return 0;
     }
     struct handler_thread *thread = &((struct handler_times *)self->handlers)->thread;
+    if (self->transaction != Py_None && !note_decimal_context((struct transaction *)self->transaction))
+        return 0;
+    self->has_failures = 0;
     self->running = 1;
     *thread = begin_handlers();
     int done = apply_slots(self, execution, slots, bytes, skips);
@@ -132,9 +136,7 @@ static PyObject *loop_apply(PyObject *object, PyObject *arguments)
     struct execution execution = {.index = index, .time_ns = time_ns, .clock_ns = clock_ns};
     int done = apply_commands((struct command_loop *)object, &execution, body.buf, (size_t)body.len, skips);
     PyBuffer_Release(&body);
-    if (!done)
-        return NULL;
-    Py_RETURN_NONE;
+    return done ? PyBool_FromLong(((struct command_loop *)object)->has_failures) : NULL;
 }
 
 /* Construction */
@@ -161,17 +163,24 @@ static int add_target(struct command_loop *self, PyObject *id, PyObject *tuple)
 {
     struct target target = {0};
     PyObject *codec, *state;
+    Py_ssize_t route;
     if (!PyTuple_Check(tuple)) {
         PyErr_SetString(PyExc_TypeError, "a target is a tuple");
         return 0;
     }
     target.id = (uint16_t)PyLong_AsUnsignedLong(id);
     if (PyErr_Occurred() ||
-        !PyArg_ParseTuple(tuple, "OO!OO!OHHHOOO!O!", &target.decode, table_type, &target.instances, &target.call,
+        !PyArg_ParseTuple(tuple, "OO!OO!OHHHOOO!O!n", &target.decode, table_type, &target.instances, &target.call,
                           &PyDict_Type, &target.replies, &target.actor, &target.actor_type, &target.version,
                           &target.row, &codec, &state, &PyDict_Type, &target.reply_codecs, &PyTuple_Type,
-                          &target.table_paths))
+                          &target.table_paths, &route))
         return 0;
+    const struct transaction *transaction = self->transaction == Py_None ? NULL : (struct transaction *)self->transaction;
+    if (transaction && (route < 0 || route >= transaction->routes_count)) {
+        PyErr_SetString(PyExc_ValueError, "a target names a route that the transaction does not have");
+        return 0;
+    }
+    target.route = transaction ? &transaction->routes[route] : NULL;
     for (Py_ssize_t at = 0; at < PyTuple_Size(target.table_paths); at++)
         if (!add_table(&target, PyTuple_GetItem(target.table_paths, at)))
             return 0;
@@ -286,12 +295,14 @@ static int add_executor(struct command_loop *self, PyObject *executor)
         {"encode", &self->encode},           {"run_command", &self->run_command}, {"refuse_body", &self->refuse_body},
         {"end_command", &self->end_command}, {"wrong_reply", &self->wrong_reply}, {"commit", &self->commit},
         {"handlers", &self->handlers},       {"timers", &self->timers},           {"holds", &self->holds},
+        {"transaction", &self->transaction},
     };
     for (size_t at = 0; at < sizeof attributes / sizeof *attributes; at++)
         if (!(*attributes[at].place = PyObject_GetAttrString(executor, attributes[at].name)))
             return 0;
     if (!PyList_Check(self->outputs) || !PyDict_Check(self->quarantined) || !PyDict_Check(self->timers) ||
-        (self->holds != Py_None && !PyDict_Check(self->holds)) || Py_TYPE(self->handlers) != handler_times_type) {
+        (self->holds != Py_None && !PyDict_Check(self->holds)) || Py_TYPE(self->handlers) != handler_times_type ||
+        (self->transaction != Py_None && Py_TYPE(self->transaction) != transaction_type)) {
         PyErr_SetString(PyExc_TypeError,
                         "outputs is a list, quarantined, timers and holds are dicts, and handlers a HandlerTimes");
         return 0;
@@ -414,6 +425,7 @@ static void loop_end(PyObject *object)
     Py_XDECREF((PyObject *)self->events);
     Py_XDECREF((PyObject *)self->slots);
     Py_XDECREF(self->handlers);
+    Py_XDECREF(self->transaction);
     Py_XDECREF(self->context_key);
     Py_XDECREF(self->name_actor);
     Py_XDECREF(self->name_key);
@@ -427,7 +439,8 @@ static void loop_end(PyObject *object)
 }
 
 static PyMethodDef methods[] = {
-    {"apply", loop_apply, METH_VARARGS, "(body, index, time_ns, clock_ns, skips or None): every slot, in order."},
+    {"apply", loop_apply, METH_VARARGS, "(body, index, time_ns, clock_ns, skips or None): every slot, in order. Whether one failed."},
+    {"answer", (PyCFunction)(void (*)(void))answer_query, METH_FASTCALL, "See command_loop.h."},
     {"apply_entries", apply_entries, METH_VARARGS, "See Machine.apply_entries."},
     {NULL, NULL, 0, NULL},
 };

@@ -1,6 +1,6 @@
 /* What the loop over an entry's commands (command_loop.c) and the run of one command (execution.c) share. */
 #pragma once
-#include "message_codec.h"
+#include "transaction.h"
 
 enum { TARGET_TABLES_MAX = 4, TABLE_DEPTH_MAX = 3 };
 
@@ -20,6 +20,7 @@ struct target {
     PyTypeObject *reply_type;        /* the class of the last reply, one of `replies`; NULL: none yet */
     uint16_t reply_id;               /* its id */
     const struct message_codec *reply_codec; /* and what writes it; NULL: only `encode` does */
+    const struct route *route;               /* of the transaction; NULL: under older rules */
     size_t tables_count;
     struct table_path tables[TARGET_TABLES_MAX]; /* where an actor keeps its first tables */
 };
@@ -35,6 +36,7 @@ struct command_loop {
     PyObject *handlers; /* a struct handler_times */
     PyObject *timers;   /* by id; with timers_max of them, Python runs every command */
     PyObject *holds;    /* by name, or None; the same with holds_max */
+    PyObject *transaction; /* a struct transaction; None under older rules */
     PyObject *control; /* takes what is not a command */
     PyObject *refusals[STATUSES];
     PyObject *name_actor, *name_key;
@@ -49,6 +51,7 @@ struct command_loop {
     uint64_t window, replies_bytes_max, reply_bytes_max;
     Py_ssize_t timers_max, holds_max;
     int slow;                    /* every command in Python, for strict mode and for whoever watches */
+    int has_failures;            /* a reply of this entry says FAILED */
     int running;                 /* an entry is being applied */
     const struct target *context_target; /* whose actor and ... */
     PyObject *context_key;               /* ... which key the context holds; NULL: unknown */
@@ -104,6 +107,8 @@ void prefetch(struct command_loop *self, struct prefetch *ahead, const uint8_t *
 
 /* Run the command, and answer it. */
 int run(struct command_loop *self, const struct execution *execution);
+/* (QUERY slot, index): the ANSWER; or (status, id, text); or None, if it is left to Python. */
+PyObject *answer_query(PyObject *self, PyObject *const *arguments, Py_ssize_t count);
 /* The reply to a command that was applied: it goes out, and is kept. */
 int answer(struct command_loop *self, const struct execution *execution, enum status status, uint16_t id,
            const uint8_t *text, size_t text_bytes);

@@ -194,7 +194,12 @@ class Effects:
 
     def _deliver(self, timer: Timer, effect: PendingEffect, message: Any, result: Any) -> None:
         self.state.timers.take(timer.id)
-        self.executor.run_result(timer.actor_type, timer.key, message, result, effect.key)
+        failure = self.executor.run_result(timer.actor_type, timer.key, message, result, effect.key)
+        if failure is not None:
+            if effect.phase is not Phase.FINISHED:  # It was given up: no worker may take it.
+                effect = evolve(effect, phase=Phase.PAUSED)
+            due = evolve(timer, deadline_ns=self.state.time_ns, body=encode_body(effect))
+            self.executor.park(due, failure)
 
     def _row(self, timer: Timer) -> requests.EffectRow:
         effect = decode_effect(timer.body)

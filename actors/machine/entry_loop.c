@@ -101,8 +101,9 @@ static int apply_entry(struct entry_loop *loop)
     }
     size_t bytes = fifo_bytes(&commands->slots->run);
     const uint8_t *outputs = bytes ? fifo_first(&commands->slots->run) : NULL;
+    source->has_failures = (uint32_t)commands->has_failures;
     return (!bytes || note_outputs(loop, outputs, bytes)) && find_deadline(loop) &&
-           source->give(source, outputs, bytes) && !has_dropped &&
+           source->give(source, outputs, bytes) && !has_dropped && !commands->has_failures &&
            quarantined == PyDict_Size(commands->quarantined);
 }
 

@@ -18,5 +18,6 @@ struct entry_source {
     uint64_t body_bytes;
     /* The machine sets these before `give`. */
     uint32_t digest;
+    uint32_t has_failures; /* the outputs must not go to clients before the machine has added the details */
     int64_t deadline_ns; /* -1: none */
 };

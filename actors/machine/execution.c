@@ -52,6 +52,7 @@ int answer(struct command_loop *self, const struct execution *execution, enum st
     const uint8_t *reply = put_reply(self, execution, status, id, text, text_bytes);
     if (!reply || !fifo_append(&session->replies, reply, slot_padded(REPLY_BYTES + text_bytes)))
         return 0;
+    self->has_failures |= status == STATUS_FAILED;
     session->last = execution->command->request;
     sessions_touch(&self->sessions->table, session, execution->clock_ns);
     return 1;
@@ -147,13 +148,14 @@ struct target *target_of(struct command_loop *self, uint16_t id)
     return NULL;
 }
 
-/* Set the context for this command. Only what differs from the command before is changed. */
+/* Set the context for this command. Only what differs from the command before is changed. A transaction sets it itself,
+ * and needs only the key. */
 static int set_context(struct command_loop *self, const struct target *target, const struct execution *execution)
 {
     const struct target *context_target = self->context_target;
     size_t key_length = execution->command->key_length;
     self->context_target = NULL; /* the context is inconsistent until all of it is set */
-    if (context_target != target && PyObject_SetAttr(self->context, self->name_actor, target->actor) < 0)
+    if (!target->route && context_target != target && PyObject_SetAttr(self->context, self->name_actor, target->actor) < 0)
         return 0;
     int is_same = self->context_key && self->key_length == (Py_ssize_t)key_length &&
                   are_equal(self->key_bytes, execution->key, key_length);
@@ -166,7 +168,7 @@ static int set_context(struct command_loop *self, const struct target *target, c
         self->key_bytes = bytes_of(new_key, &self->key_length);
         make_key(&self->table_key, KEY_BYTES, self->key_bytes, (uint32_t)key_length);
     }
-    if (!(is_same && context_target) && PyObject_SetAttr(self->context, self->name_key, self->context_key) < 0)
+    if (!target->route && !(is_same && context_target) && PyObject_SetAttr(self->context, self->name_key, self->context_key) < 0)
         return 0;
     self->context_target = target;
     return 1;
@@ -301,7 +303,7 @@ static PyObject *decode(const struct execution *execution, const struct target *
     return new_message;
 }
 
-/* Run a command whose actor exists and is not quarantined. Holds its own reference to `instance`. */
+/* Run a command under older rules. Its actor exists and is not quarantined. Holds its own reference to `instance`. */
 static int run_handler(struct command_loop *self, const struct execution *execution, struct target *target,
                        PyObject *instance)
 {
@@ -309,8 +311,8 @@ static int run_handler(struct command_loop *self, const struct execution *execut
     if (!new_message)
         return end_undecoded(self, execution);
     Py_INCREF(instance); /* whatever the handler does to the table of actors */
-    PyObject *new_result = call_handler((struct handler_times *)self->handlers, target->row, target->call, instance,
-                                        new_message, self->context);
+    PyObject *new_result = call_handler((struct handler_times *)self->handlers, target->row, target->call,
+                                        (PyObject *[]){instance, new_message, self->context}, 3, NULL);
     struct encoded encoded;
     encoded.length = 0;
     encoded.new_text = NULL;
@@ -330,6 +332,36 @@ static int run_handler(struct command_loop *self, const struct execution *execut
     return done;
 }
 
+/* The same as a transaction. */
+static int run_transaction(struct command_loop *self, const struct execution *execution, struct target *target,
+                           PyObject *instance)
+{
+    struct transaction *transaction = (struct transaction *)self->transaction;
+    PyObject *new_message = decode(execution, target);
+    if (!new_message)
+        return end_undecoded(self, execution);
+    if (!begin_transaction(transaction, 0)) {
+        Py_DECREF(new_message);
+        return 0;
+    }
+    PyObject *new_result = run_route(transaction, target->route, self->context_key, instance, new_message);
+    struct encoded encoded;
+    encoded.length = 0;
+    encoded.new_text = NULL;
+    int done = new_result && encode(self, target, new_result, &encoded);
+    /* Before the commit, which copies whatever they share with the state. */
+    if (new_result)
+        release_message(new_result);
+    release_message(new_message);
+    if (done && prepare_commit(transaction))
+        done = commit_transaction(transaction) && (!Py_SIZE(self->outputs) || commit(self, execution)) &&
+               answer_encoded(self, execution, &encoded);
+    else
+        done = roll_back_transaction(transaction) && end_raised(self, execution);
+    Py_XDECREF(encoded.new_text);
+    return done;
+}
+
 static int is_at_shared_limit(const struct command_loop *self)
 {
     return PyDict_Size(self->timers) >= self->timers_max ||
@@ -340,7 +372,8 @@ int run(struct command_loop *self, const struct execution *execution)
 {
     const struct command *command = execution->command;
     struct target *target = target_of(self, command->tag);
-    if (!target || target->version != command->version || self->slow || is_at_shared_limit(self))
+    if (!target || target->version != command->version || self->slow ||
+        (target->route ? target->route->is_query : is_at_shared_limit(self)))
         return run_slowly(self, execution);
     uint64_t *position = self->position.buf;
     position[1] = execution->ordinal;
@@ -354,5 +387,106 @@ int run(struct command_loop *self, const struct execution *execution)
     int quarantined = is_quarantined(self, target);
     if (quarantined)
         return quarantined < 0 ? 0 : run_slowly(self, execution);
-    return run_handler(self, execution, target, instance);
+    return (target->route ? run_transaction : run_handler)(self, execution, target, instance);
+}
+
+/* Queries */
+
+static PyObject *make_answer(const struct command_loop *self, const struct command *query, uint64_t index,
+                             const struct encoded *encoded)
+{
+    size_t length = REPLY_BYTES + encoded->length, padded = slot_padded(length);
+    struct reply reply = {
+        .length = (uint32_t)length,
+        .type = TYPE_ANSWER,
+        .tag = encoded->id,
+        .request = query->request,
+        .index = index,
+        .status = STATUS_OK,
+        .version = version_of(self, encoded->id),
+    };
+    memcpy(reply.session, query->session, SESSION_ID_BYTES);
+    PyObject *new_answer = bytes_from(NULL, padded);
+    char *room = new_answer ? PyBytes_AsString(new_answer) : NULL;
+    if (room) {
+        memset(room + padded - 8, 0, 8);
+        memcpy(room, &reply, sizeof reply);
+        memcpy(room + REPLY_BYTES, encoded->text, encoded->length);
+    }
+    return new_answer;
+}
+
+static PyObject *run_query(struct command_loop *self, struct target *target, const struct execution *execution,
+                           PyObject *instance, const uint8_t *caller, size_t caller_bytes)
+{
+    struct transaction *transaction = (struct transaction *)self->transaction;
+    const struct command *query = execution->command;
+    PyObject *new_message = decode(execution, target);
+    if (!new_message) {
+        if (!PyErr_ExceptionMatches(PyExc_Exception) || PyErr_ExceptionMatches(PyExc_MemoryError))
+            return NULL;
+        PyErr_Clear();
+        Py_RETURN_NONE;
+    }
+    PyObject *new_caller = PyUnicode_DecodeUTF8((const char *)caller, (Py_ssize_t)caller_bytes, "replace");
+    if (!new_caller || !set_context(self, target, execution) || !note_decimal_context(transaction) ||
+        !begin_transaction(transaction, 1)) {
+        Py_XDECREF(new_caller);
+        Py_DECREF(new_message);
+        return NULL;
+    }
+    PyObject **asking = context_slot(transaction, transaction->asking_at), *nobody = *asking;
+    *asking = new_caller;
+    PyObject *new_result = run_route(transaction, target->route, self->context_key, instance, new_message), *new_answer;
+    struct encoded encoded;
+    encoded.length = 0;
+    encoded.new_text = NULL;
+    int done = new_result && encode(self, target, new_result, &encoded);
+    if (new_result)
+        release_message(new_result);
+    release_message(new_message);
+    Py_XDECREF(*asking);
+    *asking = nobody;
+    if (!roll_back_transaction(transaction)) {
+        new_answer = NULL;
+    } else if (!done) {
+        PyObject *new_error = take_raised();
+        new_answer = PyObject_CallMethod(self->executor, "end_query", "OH", new_error, query->tag);
+        Py_XDECREF(new_error);
+    } else if (encoded.length > self->reply_bytes_max) {
+        new_answer = PyObject_CallMethod(self->executor, "refuse_answer", "n", (Py_ssize_t)encoded.length);
+    } else {
+        new_answer = make_answer(self, query, execution->index, &encoded);
+    }
+    Py_XDECREF(encoded.new_text);
+    return new_answer;
+}
+
+PyObject *answer_query(PyObject *object, PyObject *const *arguments, Py_ssize_t count)
+{
+    struct command_loop *self = (struct command_loop *)object;
+    Py_buffer slot;
+    if (count != 2)
+        return PyErr_Format(PyExc_TypeError, "it takes a slot and an index");
+    struct command query = {0};
+    struct execution execution = {.command = &query, .index = PyLong_AsUnsignedLongLong(arguments[1])};
+    if (PyErr_Occurred() || PyObject_GetBuffer(arguments[0], &slot, PyBUF_SIMPLE) < 0)
+        return NULL;
+    if ((size_t)slot.len >= COMMAND_BYTES)
+        memcpy(&query, slot.buf, sizeof query);
+    size_t caller_bytes = query.unanswered >= CALLER_FOLLOWS ? query.unanswered - CALLER_FOLLOWS : 0;
+    size_t other_bytes = COMMAND_BYTES + query.key_length + caller_bytes;
+    struct target *target = query.length <= (size_t)slot.len && other_bytes <= query.length ? target_of(self, query.tag) : NULL;
+    PyObject *instance = NULL;
+    if (target && target->route && target->route->is_query && target->version == query.version && !self->slow &&
+        !PyDict_Size(self->quarantined)) {
+        execution.key = (const uint8_t *)slot.buf + COMMAND_BYTES;
+        execution.body = execution.key + query.key_length;
+        execution.body_bytes = query.length - other_bytes;
+        instance = table_object(target->instances, execution.key, query.key_length);
+    }
+    PyObject *new_answer = instance ? run_query(self, target, &execution, instance, execution.body + execution.body_bytes, caller_bytes)
+                                    : Py_NewRef(Py_None);
+    PyBuffer_Release(&slot);
+    return new_answer;
 }

@@ -35,29 +35,29 @@ static uint32_t distance(struct handler_times *self)
     return 1 + self->chance % DISTANCES;
 }
 
-static inline PyObject *call_untimed(struct handler_times *self, PyObject *call, PyObject *instance, PyObject *message,
-                                     PyObject *context)
+static inline PyObject *call_untimed(struct handler_times *self, PyObject *call, PyObject *const *arguments,
+                                     size_t count, PyObject *names)
 {
     if (!self->mode)
-        return PyObject_CallFunctionObjArgs(call, instance, message, context, NULL);
+        return PyObject_Vectorcall(call, arguments, count, names);
     if (self->thread.running)
-        return call_in_thread(self->thread.running, self->mode, call, instance, message, context);
-    return call_in_mode(self->mode, call, instance, message, context);
+        return call_in_thread(self->thread.running, self->mode, call, arguments, count, names);
+    return call_in_mode(self->mode, call, arguments, count, names);
 }
 
-PyObject *call_handler(struct handler_times *self, size_t row, PyObject *call, PyObject *instance, PyObject *message,
-                       PyObject *context)
+PyObject *call_handler(struct handler_times *self, size_t row, PyObject *call, PyObject *const *arguments,
+                       size_t count, PyObject *names)
 {
     if (!self->rows)
-        return call_untimed(self, call, instance, message, context);
+        return call_untimed(self, call, arguments, count, names);
     uint64_t *words = (uint64_t *)self->words.buf + row * ROW_WORDS;
     add(&words[CALLS], 1);
     if (words[CALLS] > FIRST_TIMED && --self->until)
-        return call_untimed(self, call, instance, message, context);
+        return call_untimed(self, call, arguments, count, names);
     self->until = distance(self);
     uint64_t untimed = words[CALLS] - words[TIMED];
     int64_t began_ns = now_ns();
-    PyObject *new_result = call_untimed(self, call, instance, message, context);
+    PyObject *new_result = call_untimed(self, call, arguments, count, names);
     add(&words[TIMED_NS], (uint64_t)(now_ns() - began_ns) * untimed);
     add(&words[TIMED], untimed);
     return new_result;
@@ -74,7 +74,7 @@ static PyObject *call_from_python(PyObject *object, PyObject *arguments)
         PyErr_SetString(PyExc_ValueError, "there is no such row");
         return NULL;
     }
-    return call_handler(self, (size_t)row, call, instance, message, context);
+    return call_handler(self, (size_t)row, call, (PyObject *[]){instance, message, context}, 3, NULL);
 }
 
 int has_handler_row(const struct handler_times *self, size_t row) { return !self->rows || row < self->rows; }

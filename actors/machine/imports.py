@@ -175,12 +175,19 @@ class Imports:
             raise
         except Exception as error:  # noqa: BLE001 (a validator may raise anything)
             return f"the returned post cannot be read: {describe_error(error)}"
+        failure = None
         if sender not in state.quarantined:
-            self.executor.run_result(*sender, message, returned, effect.key)
-            failure = state.quarantined.get(sender)
-            return None if failure is None else str(failure)
+            failure = self.executor.run_result(*sender, message, returned, effect.key)
+            if failure is None:
+                quarantine = state.quarantined.get(sender)
+                return None if quarantine is None else str(quarantine)
         if len(state.timers.by_id) >= self.executor.timers_max:
+            if failure is not None:
+                return f"{failure.replicated}, and there is no room to park it"
             return "its sender is quarantined, and there is no room to keep it"
         id = state.timers.reserve(self.executor.context.position)
-        state.timers.set(Timer(id, state.time_ns, *sender, EFFECT, encode_body(effect)))
+        timer = Timer(id, state.time_ns, *sender, EFFECT, encode_body(effect))
+        if failure is None:
+            state.timers.set(timer)
+        self.executor.park(timer, failure)
         return None

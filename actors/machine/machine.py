@@ -15,8 +15,8 @@ on with that code, and with the state as that code reads it (build_change.py).
 The logic process reads the log, waits for time, and sends the outputs.
 """
 
-from collections.abc import Iterable, Iterator
-from typing import Any
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any, TypeVar
 from zlib import crc32
 
 from attrs import Factory, define
@@ -35,11 +35,15 @@ from ..protocol.system_requests import SYSTEM
 from ..schema.routes import Key, Route, encode_key
 from ..snapshot import comparison, reader, writer
 from ..snapshot.reader import LoadBuild
-from . import build_change, inspection, quarantines, system
+from . import adoption, build_change, inspection, quarantines, system
 from .effects import Effects
 from .execution import SKIPPED_TEXT, Executor, Watch
+from .failures import Failures
+from .quarantining import QuarantiningExecutor
 from .session_slots import SessionSlots
+from .transactions import TransactionExecutor
 
+T = TypeVar("T")
 REFUSALS = {
     Status.OUT_OF_ORDER: b"an earlier request of this session has not been applied",
     Status.SESSION_EXPIRED: b"there is no such session",
@@ -100,6 +104,11 @@ class Machine:
         """The timers that the last TIME entry has fired, by ordinal."""
         self.dropped_holds: dict[str, str] = {}
         """Why holds were dropped, by name. Whoever tells the operator takes them out."""
+        self.failures = Failures(self.limits.reason_bytes_max)
+        self.has_failed_reply = False
+        """Whether the outputs of the last entry need `failures.explain` on their way to clients."""
+        self._reads: set[Any] | None = None
+        self._changed: set[Any] | None = None
         self._skips: set[tuple[int, int]] = set()
         self._slots = _native.Slots()
         self._position = memoryview(bytearray(24)).cast("Q") if position is None else position
@@ -118,7 +127,9 @@ class Machine:
         self.active_rules = rules = Rules(self.rules)
         is_spared = self.build is not None and self.build.is_called(state.unchecked_build)
         checks_calls = rules.calls_checked and not is_spared
-        self._executor = Executor(
+        self._executor: Executor = (
+            TransactionExecutor if rules.transactions else QuarantiningExecutor
+        )(
             self.app,
             state,
             limits,
@@ -132,7 +143,9 @@ class Machine:
             system=system.answer if rules.system_requests else None,
             skips=self._skips,
             checks_calls=checks_calls if self._checks_calls is None else self._checks_calls,
+            failures=self.failures,
         )
+        self._executor.observe(self._reads, self._changed)
         self._executor.begin_entry(state.index, state.time_ns)
         self._commands = _native.CommandLoop(
             self._executor,
@@ -171,10 +184,12 @@ class Machine:
         state.index = index
         state.time_ns = time_ns
         self._slots.clear()
+        self.has_failed_reply = False
         self._executor.begin_entry(index, time_ns)
         if kind == EntryKind.COMMANDS:
             clock_ns = time_ns - state.jumps_ns
-            self._commands.apply(body, index, time_ns, clock_ns, self._skips or None)
+            skips = self._skips or None
+            self.has_failed_reply = self._commands.apply(body, index, time_ns, clock_ns, skips)
         elif kind == EntryKind.TIME:
             state.sessions.expire(state.clock_ns)
             self._fire_timers()
@@ -185,6 +200,7 @@ class Machine:
         elif kind == EntryKind.QUARANTINE:
             found = quarantines.carry_out(self.app, state, bytes(body))
             self.unsettled = [] if found is None else [found]
+            self._adopt_replaced(quarantines.QuarantineRecord.read(bytes(body)))
         state = self.state  # Another build has another one.
         if state.streams.holds:
             self.drop_holds()
@@ -211,6 +227,11 @@ class Machine:
         state = self.state
         self.dropped_holds |= state.streams.drop_holds(state.events, state.time_ns, state.clock_ns)
         return bool(self.dropped_holds)
+
+    def _adopt_replaced(self, record: quarantines.QuarantineRecord) -> None:
+        actor = self.app.actor_types.get(record.actor_type)
+        if self.active_rules.transactions and actor and record.key in self.state.actors[actor.id]:
+            adoption.adopt(self.app, self.state, actor, record.key)
 
     def _change_build(self, kind: int, body: bytes) -> None:
         """Go on with the build that the entry names, if it names one. An UPGRADE without a body
@@ -263,12 +284,20 @@ class Machine:
                 quarantines.keep_all(state)
             elif not is_same:
                 quarantines.end_all(state)
+        for id in [] if is_same and new.transactions else list(state.timers.parked):
+            state.timers.unpark(id)
+        if new.transactions and not old.transactions:
+            adoption.adopt_all(self.app, state)
+        elif old.transactions and not new.transactions:
+            adoption.release_all(self.app, state)
         self._prepare()
 
     def name_build(self, record: BuildRecord) -> None:
         """Say which build has applied the entries so far, since the snapshot does not."""
         assert self.build is None
         self.state.build = record.encode()
+        if Rules(record.rules).transactions:
+            adoption.adopt_all(self.app, self.state)
         self._prepare()
 
     def check_previous_build(self) -> None:
@@ -287,11 +316,16 @@ class Machine:
         With tag 0 it is a system request, or with version 0 too an inspection: the body names an
         actor type, and the answer is JSON.
         """
+        found = self._commands.answer(slot, index)
+        if type(found) is bytes:
+            return found
         slot = bytes(slot)
         length, _, tag, session, request, asks, key_length, version = COMMAND.unpack_from(slot)
         caller_length = asks - CALLER_FOLLOWS if asks >= CALLER_FOLLOWS else 0
         body_at, end = COMMAND.size + key_length, length - caller_length
-        if not body_at <= end <= length <= len(slot):
+        if type(found) is tuple:
+            status, id, body = found
+        elif not body_at <= end <= length <= len(slot):
             status, id, body = Status.BAD_REQUEST, 0, REFUSALS[Status.BAD_REQUEST]
         elif tag == SYSTEM and version:
             status, id, body = system.answer(
@@ -310,6 +344,23 @@ class Machine:
             )
         answer, version = SlotType.ANSWER, self.app.versions.get(id, 0)
         return reply_slot(answer, id, session, request, (index, 0), Status(status), body, version)
+
+    def read(self, function: Callable[[], T]) -> T:
+        """Call a function as a query over the whole state: it may look actors up, and whatever it
+        changes is rolled back."""
+        return self._executor.read(function)
+
+    def observe(self, *, reads: set[Any] | None = None, changed: set[Any] | None = None) -> None:
+        """Have (actor type id, key as bytes) added to `reads` for each actor that a query reaches, and
+        to `changed` for each that a command, timer or result may have changed. The caller empties the
+        sets. Only transactions can tell: under older rules both stay empty."""
+        self._reads, self._changed = reads, changed
+        self._executor.observe(reads, changed)
+
+    @property
+    def last_error(self) -> BaseException | None:
+        """In strict mode: what the last handler that failed has raised."""
+        return self._executor.last_error
 
     def subscribe(self, slot: bytes | memoryview) -> bytes:
         """The run that answers SUBSCRIBE: EVENTS_LOST if some are gone, SUBSCRIBED, the events."""

@@ -16,7 +16,7 @@ from ..app import App
 from ..errors import StrictViolation
 from ..machine_state.state import State
 from ..schema.routes import ActorType, encode_body
-from ..snapshot.round_trip import Places, is_mutable
+from ..snapshot.round_trip import Places, class_of, is_mutable
 from ..table import Table
 
 Touched = tuple[ActorType, bytes]
@@ -43,6 +43,17 @@ def check_command(
         check_decodes(app, id, body, reply)
 
 
+def check_committed(
+    app: App, state: State, touched: Iterable[Touched], reply_id: int, reply: bytes
+) -> None:
+    """The same after a transaction, which has checked all writes but those that bypass its log."""
+    for actor, key in touched:
+        if key in state.actors[actor.id]:
+            check_instance(actor, key, state.actors[actor.id][key])
+    if reply_id:
+        check_decodes(app, reply_id, reply)
+
+
 def check_instance(actor: ActorType, key: bytes, instance: Any) -> None:
     """Check that an actor comes back from its bytes the same."""
     where = f"{actor.name} {key!r}"
@@ -67,7 +78,7 @@ def check_decodes(app: App, id: int, body: bytes, original: Any = None) -> None:
 
 
 def _compare(live: Any, decoded: Any, where: str) -> None:
-    cls = cast(type[Any], type(live))
+    cls = class_of(live)
     if cls is not type(decoded):
         raise StrictViolation(
             f"{where} is {cls.__name__} {live!r} and comes back as "

@@ -31,10 +31,10 @@ class Target(NamedTuple):
     row: int
     """The handler's row of metrics."""
     state: _native.MessageCodec | None
-    """Checks the actor after its handler; None: nothing is checked."""
+    """Under older rules: checks the actor after its handler."""
 
-    def for_command_loop(self) -> tuple[Any, ...]:
-        """What command_loop.c needs of it."""
+    def for_command_loop(self, route_number: int = -1) -> tuple[Any, ...]:
+        """What command_loop.c needs of it. Transactions also have a route for it."""
         return (
             *self[:5],
             self.actor.id,
@@ -44,6 +44,7 @@ class Target(NamedTuple):
             self.state,
             {reply: codec_for(reply) for reply in self.replies},
             tuple(table_paths(self.actor.cls)),
+            route_number,
         )
 
 
@@ -62,7 +63,7 @@ class Targets:
         self._rules = rules
         self._rows = _rows(app, figures)
         self._states = {
-            id: state_codec(actor.cls) if rules.fields_checked else None
+            id: state_codec(actor.cls) if rules.fields_checked and not rules.transactions else None
             for id, actor in app.actor_types.items()
         }
 

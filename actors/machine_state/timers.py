@@ -17,7 +17,7 @@ from heapq import heapify, heappop, heappush
 import msgspec
 from attrs import Factory, define, evolve, field, frozen
 
-from .pending_effects import CANCELLED_NS, EFFECT, EffectIndex, Phase, decode_effect
+from .pending_effects import CANCELLED_NS, EFFECT, NEVER_NS, EffectIndex, Phase, decode_effect
 
 ORDINAL_SHIFT = 14
 """More timers than one command sets."""
@@ -37,6 +37,16 @@ class Timer:
     body: bytes
 
 
+@frozen
+class Parked:
+    """Why a timer or an effect waits for a new build or an operator: its method has failed."""
+
+    timer_id: int
+    deadline_ns: int
+    """When it was due."""
+    failure: str
+
+
 @define
 class Timers:
     """All timers of a machine."""
@@ -45,9 +55,11 @@ class Timers:
     by_id: dict[int, Timer] = Factory(dict[int, Timer])
     _heap: list[tuple[int, int]] = Factory(list[tuple[int, int]])
     effects: EffectIndex = field(factory=EffectIndex, repr=False, eq=False)
+    parked: dict[int, Parked] = field(factory=dict[int, Parked], repr=False)
+    """By timer id. These timers stay in `by_id`, and are never due."""
 
     def reserve(self, position: tuple[int, int] | None = None) -> int:
-        """The id of the next timer. A failed command does not give its ids back.
+        """The id of the next timer. Only a transaction that is rolled back gives its ids back.
 
         With the position of the command, the id depends on that alone, and not on how many timers
         others have set.
@@ -67,8 +79,18 @@ class Timers:
     def replace(self, timer: Timer) -> None:
         """Give the timer of an effect another deadline and body. It keeps its place."""
         assert self.by_id[timer.id].message_id == EFFECT
+        self.parked.pop(timer.id, None)
         self.restore(timer)
         self._limit_heap()
+
+    def park(self, timer: Timer, failure: str) -> None:
+        """Keep a timer that was taken out, and let it wait for `unpark`."""
+        self.restore(evolve(timer, deadline_ns=NEVER_NS))
+        self.parked[timer.id] = Parked(timer.id, timer.deadline_ns, failure)
+
+    def unpark(self, id: int) -> None:
+        """Let a parked timer be due again."""
+        self.restore(evolve(self.by_id[id], deadline_ns=self.parked.pop(id).deadline_ns))
 
     def cancel(self, id: int | str, actor_type: int, key: bytes) -> None:
         """Remove a timer of this actor, if it has not fired. A string is the key of an effect."""
@@ -77,6 +99,7 @@ class Timers:
             return
         if timer.message_id != EFFECT:
             del self.by_id[timer.id]
+            self.parked.pop(timer.id, None)
             self._limit_heap()
         elif isinstance(id, str):
             self._cancel_effect(timer)
@@ -118,6 +141,8 @@ class Timers:
     def take(self, id: int) -> Timer | None:
         """Take out a timer; None if it was cancelled meanwhile."""
         timer = self.by_id.pop(id, None)
+        if self.parked:
+            self.parked.pop(id, None)
         if timer is not None and timer.message_id == EFFECT:
             self.effects.remove(timer.body)
             self._limit_heap()

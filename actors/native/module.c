@@ -4,6 +4,9 @@
  *   CommandLoop     machine/command_loop.c            the commands of an entry, one after the other
  *                   machine/execution.c               how one of them runs
  *                   machine/entry_loop.c              one entry after the other
+ *   Transaction     machine/transaction.c             runs handlers, and commits or rolls back what they did
+ *   send, ask, emit machine/context_calls.c           what a handler asks of its transaction
+ *   Shape           transaction/                      the undo log, tracked containers, and declared types
  *   HandlerTimes    machine/handler_times.c           how often each handler was called, and how long it took
  *   intercept       determinism/handler_calls.c       the clock, files and `**`, when a handler reaches them
  *   call_and_check  machine/nested_values.c           wrong values inside of an actor
@@ -25,7 +28,8 @@
  * is made once in a process, and does not support subinterpreters.
  */
 #include "client_request.h"
-#include "message_codec.h"
+#include "tracked.h"
+#include "transaction.h"
 
 static PyMethodDef functions[] = {
     {"put_event", put_event_from_python, METH_VARARGS,
@@ -71,7 +75,9 @@ PyMODINIT_FUNC PyInit__native(void)
         add_type(module, &command_loop_spec, &command_loop_type) &&
         add_type(module, &message_codec_spec, &message_codec_type) &&
         add_type(module, &handler_times_spec, &handler_times_type) && add_type(module, &message_spec, &message_type) &&
-        add_handler_calls(module) && add_nested_values(module))
+        add_type(module, &shape_spec, &shape_type) && add_type(module, &transaction_spec, &transaction_type) &&
+        add_tracked_fields(module) && add_list_functions(module) && add_savepoint_functions(module) &&
+        add_context_calls(module) && add_handler_calls(module) && add_nested_values(module))
         return module;
     Py_XDECREF(module);
     return NULL;

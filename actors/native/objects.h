@@ -58,8 +58,8 @@ int add_nested_values(PyObject *module);
 /* handler_times.c */
 
 /* Call a handler, and count it in this row; a new reference, or NULL with what it raised. */
-PyObject *call_handler(struct handler_times *handlers, size_t row, PyObject *call, PyObject *instance,
-                       PyObject *message, PyObject *context);
+PyObject *call_handler(struct handler_times *handlers, size_t row, PyObject *call, PyObject *const *arguments,
+                       size_t count, PyObject *names);
 /* Whether there is this row. */
 int has_handler_row(const struct handler_times *handlers, size_t row);
 

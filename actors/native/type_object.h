@@ -5,6 +5,11 @@
 #pragma once
 #include "conversions.h"
 
+struct function_object {
+    PyObject_HEAD
+    PyMethodDef *definition;
+};
+
 struct number_methods {
     void *before[5];
     ternaryfunc power;
@@ -20,7 +25,9 @@ struct type_object {
     struct number_methods *number;
     void *sequence, *mapping;
     hashfunc hash;
-    void *before_init[21];
+    void *before_set[19];
+    descrsetfunc set;
+    Py_ssize_t dict_offset;
     initproc init;
     allocfunc allocate;
     newfunc new;

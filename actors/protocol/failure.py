@@ -23,6 +23,7 @@ class Code(StrEnum):
     WRONG_REPLY = "A104"  # the reply is of a class that the command does not promise
     UNDECODABLE = "A105"  # a message it sent, or put into a timer, holds a wrong value
     REFUSED_CALL = "A110"  # the handler reached the clock, randomness, I/O or the like
+    WRONG_VALUE = "A111"  # it left a value in the state that does not fit the declared type
     # Codes of quarantines alone:
     LOST_STATE = "A106"  # the handler left a value that no snapshot can hold
     DIFFERENT = "A107"  # it came to different results on the replicas; all have the leader's state
@@ -36,6 +37,10 @@ class WrongReply(TypeError):
 
 class Undecodable(TypeError):
     """A message that was sent, or put into a timer, cannot be decoded again."""
+
+
+class WrongValue(TypeError):
+    """A handler left a value in the state that no snapshot can hold."""
 
 
 class RefusedCall(BaseException):

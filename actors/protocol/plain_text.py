@@ -7,6 +7,7 @@ shown as its escape, here as in `repr`.
 
 import re
 
+SHOWN_MAX = 60
 _IN_JSON = re.compile(
     b"\x7f|\xc2[\x80-\x9f]|\xe2\x80[\x8b-\x8f\xa8-\xae]|\xe2\x81[\xa0-\xaf]|\xef\xbb\xbf"
 )
@@ -17,6 +18,15 @@ def one_line(text: object) -> str:
     """A text within a sentence, or a whole line."""
     found = str(text)
     return found if found.isprintable() else "".join(map(_escaped, found))
+
+
+def shown(value: object) -> str:
+    """A value in a sentence, shortened."""
+    try:
+        text = repr(value)
+    except Exception:  # noqa: BLE001 (the application's, or endless)
+        return f"a {type(value).__name__}"
+    return text if len(text) <= SHOWN_MAX else text[:SHOWN_MAX] + "..."
 
 
 def several_lines(text: object) -> str:

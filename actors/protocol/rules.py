@@ -77,6 +77,9 @@ class Rules:
     """A handler can cancel an effect by its key. Before, `cancel_timer` ignored such a key."""
     private_events = Rule(6)
     """An event may be addressed to callers (private_events.py). Before, every subscriber received it."""
+    transactions = Rule(6)
+    """A handler that raises is rolled back, and its actors stay in service (machine/transactions.py).
+    Before, they kept its changes and were quarantined (machine/quarantining.py)."""
 
 
 def __getattr__(name: str) -> int:

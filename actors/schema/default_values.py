@@ -27,12 +27,12 @@ class DefaultValue:
     def __init__(self, value: object) -> None:
         self._shared = value
         # By older rules handlers change the shared one.
-        self._original = float(value) if isinstance(value, int) else deepcopy(value)
+        self.original = float(value) if isinstance(value, int) else deepcopy(value)
 
     def __call__(self) -> object:
         if not DefaultValue.rules.defaults_copied:
             return self._shared
-        return deepcopy(self._original)
+        return deepcopy(self.original)
 
 
 def with_own_defaults(

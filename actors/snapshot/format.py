@@ -13,6 +13,7 @@
     QUARANTINES  a msgpack array of `Quarantined`
     SESSIONS     a msgpack array of (id, last, floor, active_ns, replies); the caller follows the id
     TIMERS       a msgpack array of `Timer`, pending effects among them
+    PARKED       a msgpack array of `Parked`; from cluster version 6 on
     STREAMS      a msgpack map: `Streams`; missing if it is empty
     EVENTS       a msgpack array of EVENT slots
     END          the number of records before it, and BLAKE2b over them
@@ -39,7 +40,7 @@ from attrs import frozen
 from ..errors import SnapshotRefused
 from ..machine_state.state import Quarantine
 from ..machine_state.streams import Streams
-from ..machine_state.timers import Timer
+from ..machine_state.timers import Parked, Timer
 from ..schema.routes import encode_body
 
 FORMAT = 2
@@ -76,9 +77,10 @@ class Kind(IntEnum):
     EVENTS = 7
     END = 8
     STREAMS = 9
+    PARKED = 16
 
 
-ORDER: tuple[int, ...] = (*range(Kind.EVENTS), Kind.STREAMS, Kind.EVENTS, Kind.END)
+ORDER: tuple[int, ...] = (*range(Kind.EVENTS), Kind.PARKED, Kind.STREAMS, Kind.EVENTS, Kind.END)
 """Holds come before the events, since they say how many of them are kept."""
 
 
@@ -148,6 +150,7 @@ decode_keys = msgspec.msgpack.Decoder(list[bytes]).decode
 decode_quarantines = msgspec.msgpack.Decoder(list[Quarantined]).decode
 decode_sessions = msgspec.msgpack.Decoder(list[SessionFields]).decode
 decode_timers = msgspec.msgpack.Decoder(list[Timer]).decode
+decode_parked = msgspec.msgpack.Decoder(list[Parked]).decode
 decode_streams = msgspec.msgpack.Decoder(Streams).decode
 decode_events = msgspec.msgpack.Decoder(list[bytes]).decode
 _decode_header = msgspec.msgpack.Decoder(Header).decode

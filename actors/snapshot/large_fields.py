@@ -20,6 +20,7 @@ from attrs import define, frozen
 from ..codec import integers
 from ..codec.integers import decode_untyped, encode
 from ..table import Table
+from .round_trip import class_of
 
 CUT_ITEMS = 4_096
 
@@ -45,7 +46,7 @@ class LargeField:
             found = self.find(instance)
         except AttributeError:
             return None
-        return found if type(found) is self.kind and len(found) > CUT_ITEMS else None
+        return found if class_of(found) is self.kind and len(found) > CUT_ITEMS else None
 
 
 @define(eq=False)

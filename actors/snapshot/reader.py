@@ -104,6 +104,7 @@ class Reader:
             Kind.QUARANTINES: self._quarantines,
             Kind.SESSIONS: self._sessions,
             Kind.TIMERS: self._timers,
+            Kind.PARKED: self._parked,
             Kind.STREAMS: self._streams,
             Kind.EVENTS: self._events,
             Kind.END: self._end,
@@ -244,6 +245,9 @@ class Reader:
                 body = self.app.lift(timer.message_id, version, timer.body)
                 timer = evolve(timer, body=body)
             self.state.timers.restore(timer)
+
+    def _parked(self, payload: memoryview) -> None:
+        self.state.timers.parked |= {one.timer_id: one for one in records.decode_parked(payload)}
 
     def _streams(self, payload: memoryview) -> None:
         self.state.streams = records.decode_streams(payload)

@@ -17,10 +17,10 @@ import attrs
 from attrs import Factory, define
 
 from ..codec.integers import decoder, encode
+from ..protocol.plain_text import shown
 from ..table import Table
 
 SCALARS = frozenset((int, str, bytes, bool, float, type(None)))
-SHOWN_MAX = 60
 MISSING = object()
 
 Places = dict[int, tuple[str, object]]
@@ -66,13 +66,16 @@ def alike(live: list[Any], decoded: list[Any], seen: Seen | None) -> bool:
     if not live:
         return True
     types = list(map(type, live))
+    kinds = set(types)
+    if any(hasattr(cls, "__shape__") for cls in kinds):  # Tracked containers stand for plain ones.
+        types = list(map(class_of, live))
+        kinds = set(types)
     if types != list(map(type, decoded)):
         return False
-    kinds = set(types)
     for cls in kinds - SCALARS:
         ours, theirs, holders = live, decoded, 1
         if len(kinds) > 1:
-            ours = [value for value in live if type(value) is cls]
+            ours = [value for value in live if class_of(value) is cls]
             theirs = [value for value in decoded if type(value) is cls]
             holders = 2
         if seen is not None and is_mutable(cls) and not seen.add(ours, holders):
@@ -80,6 +83,12 @@ def alike(live: list[Any], decoded: list[Any], seen: Seen | None) -> bool:
         if not _alike_of(cls, ours, theirs, seen):
             return False
     return True
+
+
+def class_of(value: object) -> type[Any]:
+    """Its class; for a tracked list, dict or set, the plain one (transaction/shape.c)."""
+    cls = cast(type[Any], type(value))
+    return cls.__mro__[1] if "__shape__" in vars(cls) else cls
 
 
 def _alike_of(cls: type, live: list[Any], decoded: list[Any], seen: Seen | None) -> bool:
@@ -137,15 +146,6 @@ def shared(value: Any, where: str, seen: Places) -> str | None:
     return None
 
 
-def shown(value: Any) -> str:
-    """A value in a sentence, shortened."""
-    try:
-        text = repr(value)
-    except Exception:  # noqa: BLE001 (the application's, or endless)
-        return f"a {type(value).__name__}"
-    return text if len(text) <= SHOWN_MAX else text[:SHOWN_MAX] + "..."
-
-
 def _why(declared: Any, value: Any) -> str | None:
     """Why a value does not come back as declared; None if it does."""
     try:
@@ -158,7 +158,7 @@ def _why(declared: Any, value: Any) -> str | None:
         decoded = decoder(declared)(body)
     except Exception as error:  # noqa: BLE001 (a validator may raise anything)
         return f"of type {type(value).__name__}, which cannot be decoded again: {error}"
-    if type(value) is not type(decoded):
+    if class_of(value) is not type(decoded):
         return f"of type {type(value).__name__}, and comes back as {type(decoded).__name__}"
     if encode(decoded) != body:
         return f"and comes back as {shown(decoded)}"
@@ -169,7 +169,7 @@ def _why(declared: Any, value: Any) -> str | None:
 
 def _parts(declared: Any, value: Any) -> Iterator[tuple[str, Any, Any]]:
     """What a value is made of: the place of each part, the part, and what it is declared as."""
-    cls = cast(type[Any], type(value))
+    cls = class_of(value)
     if attrs.has(cls):
         try:
             hints = get_type_hints(cls)

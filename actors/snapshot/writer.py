@@ -138,6 +138,7 @@ class Writer:
         )
         yield from self._items(Kind.SESSIONS, sessions, records.decode_sessions)
         yield from self._items(Kind.TIMERS, state.timers.by_id.values(), records.decode_timers)
+        yield from self._items(Kind.PARKED, state.timers.parked.values(), records.decode_parked)
         if state.streams != Streams():
             yield records.record(Kind.STREAMS, encode_body(state.streams))
         yield from self._items(Kind.EVENTS, state.events.all(), records.decode_events)

@@ -156,7 +156,7 @@ static int allocate(struct hash_table *table, size_t capacity)
     if (bytes < HUGE_PAGE_BYTES) {
         if (!(cells = aligned_alloc(sizeof(struct record), bytes)))
             return 0;
-        memset(cells, 0, 2 * capacity * sizeof *cells);
+        memset(cells, 0, capacity * (2 * sizeof *cells + sizeof(struct record)));
     } else {
         if ((cells = mmap(NULL, bytes, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0)) == MAP_FAILED)
             return 0;
@@ -180,16 +180,30 @@ static void release(const struct hash_table *table)
         munmap(table->cells, bytes);
 }
 
-/* Go on in new memory, without holes and with room for half as many again. */
+/* Move to new memory, with room for half as many again, and without holes unless places are kept. */
 static int rebuild(struct hash_table *table, uint32_t row_bytes)
 {
-    size_t capacity = RECORDS_LEAST;
-    while (capacity <= (size_t)table->count + table->count / 2)
+    size_t keeps = table->keeps_places, needed = keeps ? table->end : table->count;
+    size_t capacity = keeps ? capacity_of(table) : RECORDS_LEAST;
+    while (capacity <= needed + needed / 2)
         capacity *= 2;
-    struct hash_table made = {.count = table->count, .row_bytes = row_bytes, .changes = table->changes};
+    struct hash_table made = {
+        .count = table->count, .row_bytes = row_bytes, .keeps_places = keeps, .has_kept_holes = keeps, .changes = table->changes};
     if (capacity > RECORDS_MOST || !allocate(&made, capacity))
         return 0;
-    for (uint32_t at = table->first; at < table->end;) {
+    if (keeps) {
+        made.first = table->first;
+        made.end = table->end;
+    }
+    for (uint32_t at = table->first; keeps && at < table->end; at++) {
+        if (!table->records[at].value)
+            continue;
+        made.records[at] = table->records[at];
+        if (table->row_bytes)
+            memcpy(row_of(&made, &made.records[at]), row_of(table, &table->records[at]), row_bytes);
+        add_cell(&made, hash_of(&made.records[at].key), at);
+    }
+    for (uint32_t at = table->first; !keeps && at < table->end;) {
         uint64_t hashes[REBUILD_BATCH];
         uint32_t count = 0;
         for (; at < table->end && count < REBUILD_BATCH; at++) {
@@ -244,6 +258,31 @@ void hash_table_remove(struct hash_table *table, struct record *record)
         table->end--;
     while (table->first < table->end && !table->records[table->first].value)
         table->first++;
+}
+
+int hash_table_restore(struct hash_table *table, const struct key *key, uint64_t value, uint32_t place)
+{
+    struct record record = {value, key->stored};
+    if ((table->used_cells == capacity_of(table) && !rebuild(table, table->row_bytes)) || !own_key(&record.key))
+        return 0;
+    table->records[place] = record;
+    add_cell(table, key->hash, place);
+    if (!table->count || place < table->first)
+        table->first = place;
+    if (!table->count || place >= table->end)
+        table->end = place + 1;
+    table->count++;
+    table->changes++;
+    return 1;
+}
+
+void hash_table_release_places(struct hash_table *table)
+{
+    /* A table that both loses and gains keys in each transaction would otherwise fill up within one, and grow twice. */
+    uint32_t nearly_full = capacity_of(table) - capacity_of(table) / 16;
+    table->keeps_places = 0;
+    if (table->cells && (table->has_kept_holes || table->end >= nearly_full || table->used_cells >= nearly_full))
+        (void)rebuild(table, table->row_bytes);
 }
 
 int hash_table_copy(struct hash_table *copy, const struct hash_table *table)

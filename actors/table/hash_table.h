@@ -45,6 +45,8 @@ struct hash_table {
     uint32_t count;
     uint32_t used_cells; /* with those of removed records */
     uint32_t row_bytes;  /* further bytes of each record, in an array behind the records */
+    uint16_t keeps_places; /* a removed record may come back, so the holes stay */
+    uint16_t has_kept_holes; /* it has grown meanwhile */
     uint64_t changes;    /* insertions and removals so far */
 };
 
@@ -77,6 +79,10 @@ struct record *hash_table_find(const struct hash_table *table, const struct key 
 /* Append a key that is not there, with a value that is not 0. 0: no memory, and nothing has changed. */
 int hash_table_append(struct hash_table *table, const struct key *key, uint64_t value);
 void hash_table_remove(struct hash_table *table, struct record *record);
+/* Put a removed record back in its place, while places are kept. 0: no memory. */
+int hash_table_restore(struct hash_table *table, const struct key *key, uint64_t value, uint32_t place);
+/* No removed record comes back any more. Records may move. */
+void hash_table_release_places(struct hash_table *table);
 /* Give each record a row, which moves with it; the table has none so far. 0: no memory, and nothing has changed. */
 int hash_table_add_rows(struct hash_table *table, uint32_t row_bytes);
 /* Fill an empty table with the same keys and values, without rows. 0: no memory, and it stays empty. */

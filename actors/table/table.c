@@ -6,6 +6,7 @@
 #include "table.h"
 
 #include "rows.h"
+#include "undo_log.h"
 
 enum { EXTEND_AHEAD = 32 };
 enum { KEYS, VALUES, ITEMS, PLACES };
@@ -98,6 +99,10 @@ static inline PyObject *value_object(PyObject *self, struct record *record)
     return table->rows ? rows_read(table, record) : Py_NewRef(object_in(record->value));
 }
 
+PyObject *record_value(PyObject *table, struct record *record) { return value_object(table, record); }
+
+static inline int is_logged(PyObject *self) { return ((struct table *)self)->shape && active_log; }
+
 /* The mapping */
 
 /* NULL: there is no such key, or an exception is set. */
@@ -141,11 +146,14 @@ static PyObject *table_get(PyObject *self, PyObject *const *arguments, Py_ssize_
     return new_value || PyErr_Occurred() ? new_value : Py_NewRef(count == 2 ? arguments[1] : Py_None);
 }
 
-static void remove_record(PyObject *self, struct record *record)
+static int remove_record(PyObject *self, PyObject *key, struct record *record)
 {
+    if (is_logged(self) && !log_table_removal(self, key, record))
+        return 0;
     uint64_t value = take_value(self, record);
     hash_table_remove(items_of(self), record);
     release_value(self, value);
+    return 1;
 }
 
 static int remove_key(PyObject *self, PyObject *key)
@@ -155,8 +163,7 @@ static int remove_key(PyObject *self, PyObject *key)
         raise_missing(key);
         return 0;
     }
-    remove_record(self, record);
-    return 1;
+    return remove_record(self, key, record);
 }
 
 static PyObject *table_pop(PyObject *self, PyObject *const *arguments, Py_ssize_t count, PyObject *names)
@@ -171,15 +178,17 @@ static PyObject *table_pop(PyObject *self, PyObject *const *arguments, Py_ssize_
     if (!record)
         return count == 2 && !PyErr_Occurred() ? Py_NewRef(arguments[1]) : raise_missing(arguments[0]);
     PyObject *new_value = value_object(self, record);
-    if (new_value)
-        remove_record(self, record);
+    if (new_value && !remove_record(self, arguments[0], record))
+        Py_CLEAR(new_value);
     return new_value;
 }
 
-static int set_value(PyObject *self, const struct key *key, PyObject *object)
+static int set_value(PyObject *self, PyObject *key_object, const struct key *key, PyObject *object)
 {
     struct table *table = (struct table *)self;
     struct record *record = hash_table_find(&table->items, key);
+    if (is_logged(self) && !log_table_write(self, key_object, key->stored.head >> KEY_KIND_SHIFT, record, object))
+        return 0;
     uint64_t value = keep_value(self, object);
     if (record) {
         uint64_t before = take_value(self, record);
@@ -208,9 +217,33 @@ static int table_assign(PyObject *self, PyObject *object, PyObject *value)
     int is_key = key_of(object, &key, &new_text);
     if (!is_key)
         PyErr_SetString(PyExc_TypeError, "the key of a Table is an int, bytes, or a str that UTF-8 can hold");
-    int done = is_key > 0 && set_value(self, &key, value);
+    int done = is_key > 0 && set_value(self, object, &key, value);
     Py_XDECREF(new_text);
     return done ? 0 : -1;
+}
+
+int table_restore(PyObject *self, PyObject *object, PyObject *value, uint32_t place)
+{
+    struct key key;
+    PyObject *new_text = NULL;
+    uint64_t kept = key_of(object, &key, &new_text) > 0 ? keep_value(self, value) : 0;
+    int done = kept && hash_table_restore(items_of(self), &key, kept, place);
+    Py_XDECREF(new_text);
+    if (kept && !done)
+        release_value(self, kept);
+    return done || PyErr_NoMemory();
+}
+
+void table_swap(PyObject *self, PyObject *other)
+{
+    struct table *one = (struct table *)self, *two = (struct table *)other, before = *one;
+    one->items = two->items;
+    one->objects = two->objects;
+    one->rows = two->rows;
+    two->items = before.items;
+    two->objects = before.objects;
+    two->rows = before.rows;
+    one->items.changes = before.items.changes + 1; /* for its iterators */
 }
 
 static Py_ssize_t table_length(PyObject *self) { return items_of(self)->count; }
@@ -266,6 +299,7 @@ static int table_traverse(PyObject *self, visitproc visit, void *arg)
 {
     const struct table *table = (struct table *)self;
     Py_VISIT(Py_TYPE(self));
+    Py_VISIT((PyObject *)table->shape);
     if (table->rows)
         Py_VISIT((PyObject *)table->rows->codec);
     for (uint32_t at = table->items.first; table->objects && at < table->items.end; at++)
@@ -294,7 +328,10 @@ static int table_clear(PyObject *self)
 static PyObject *table_clear_method(PyObject *self, PyObject *unused)
 {
     (void)unused;
-    table_clear(self);
+    if (!is_logged(self))
+        table_clear(self);
+    else if (items_of(self)->count && !log_table_clear(self))
+        return NULL;
     Py_RETURN_NONE;
 }
 
@@ -302,6 +339,7 @@ static void table_end(PyObject *self)
 {
     PyObject_GC_UnTrack(self);
     table_clear(self);
+    Py_XDECREF((PyObject *)((struct table *)self)->shape);
     end_instance(self);
 }
 

@@ -11,6 +11,7 @@ struct table {
     struct hash_table items;
     size_t objects;    /* how many values are references or rows */
     struct rows *rows; /* rows.h; NULL: there are none */
+    struct shape *shape; /* a reference to its declared type while it is in the state (transaction/shape.h), or NULL */
 };
 
 /* The last bits of a value say what it is. 1: an integer of 63 bits. 10: the record's row holds it. 00: a reference. */
@@ -35,6 +36,20 @@ static inline PyObject *table_object(PyObject *table, const uint8_t *bytes, uint
 PyObject *table_value(PyObject *table, PyObject *key);
 PyObject *key_object(const union stored_key *key);
 PyObject *table_copy(PyObject *table, PyObject *unused);
+/* A new reference to the value of a record. */
+PyObject *record_value(PyObject *table, struct record *record);
+/* For rollbacks: put a removed key back in its place; exchange the items of two tables. */
+int table_restore(PyObject *table, PyObject *key, PyObject *value, uint32_t place);
+void table_swap(PyObject *table, PyObject *other);
+
+/* transaction/tracked_table.c. The log_ functions are for tables with a shape, while a log is active. */
+
+void set_table_shape(PyObject *table, struct shape *shape);
+int log_table_write(PyObject *table, PyObject *key, unsigned int key_kind, struct record *record, PyObject *value);
+int log_table_removal(PyObject *table, PyObject *key, struct record *record);
+/* It leaves the table empty. */
+int log_table_clear(PyObject *table);
+
 /* encoding.c */
 PyObject *table_encode(PyObject *table, PyObject *arguments);
 

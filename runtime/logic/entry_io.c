@@ -96,7 +96,7 @@ int entry_io_give(struct entry_io *io, const uint8_t *outputs, uint64_t bytes)
         set(io->acknowledged, io->source.index << 32 | io->source.digest);
     io->passed_bytes += bytes;
     if (bytes && !io->silent_count) {
-        int written = bytes > io->egress_bytes_max ? 0 : io->calls->write(io->egress, outputs, bytes);
+        int written = bytes > io->egress_bytes_max || io->source.has_failures ? 0 : io->calls->write(io->egress, outputs, bytes);
         if (written != 1)
             return written < 0 ? ENTRY_IO_BROKEN : ENTRY_IO_EGRESS;
     }

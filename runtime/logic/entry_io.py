@@ -75,7 +75,7 @@ class EntryIO:
         io = self.io
         rest, io.bell = io.rest, ffi.NULL
         if rest == lib.ENTRY_IO_EGRESS:
-            write(self.egress, b"".join(machine.unfinished))
+            write(self.egress, machine.failures.explain(b"".join(machine.unfinished)))
             rest = lib.entry_io_give(io, b"", 0)
         if rest == lib.ENTRY_IO_APPLIED:
             write(self.applied, bytes(ffi.buffer(io.report, io.report_bytes)))

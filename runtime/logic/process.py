@@ -295,7 +295,10 @@ class Logic:
                 self.digest_child.begin(self.machine, group)
         egress = self.outputs.egress
         if egress and not tag & (slots.REPLAY | slots.SILENT):
-            self._write(self.egress, egress)
+            has_failures = self.machine.has_failed_reply
+            self._write(
+                self.egress, self.machine.failures.explain(egress) if has_failures else egress
+            )
         if egress and self.has_peers:
             self.recent.keep(entry.index, egress)
             self.outputs.egress = bytearray()

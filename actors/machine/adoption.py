@@ -1,0 +1,79 @@
+"""Hands actors that no transaction has written over to transactions: all of them when a cluster reaches
+version 6, and one whenever a QUARANTINE entry replaces it.
+
+Each becomes what a snapshot would give back. Older rules may have left a value that no snapshot can
+hold. Only that value is dropped, and its actor is quarantined with the rest of its state.
+"""
+
+from typing import Any, cast
+
+from .. import _native
+from ..app import App
+from ..machine_state.state import Quarantine, State
+from ..protocol.failure import Code
+from ..schema.routes import ActorType
+from ..transaction.shapes import field_names
+
+VALUES_DROPPED_MAX = 1_000
+"""Each takes a walk over the actor. Beyond so many, a whole field gets its default."""
+DROPPED = "a value that no snapshot can hold was dropped"
+
+
+def adopt_all(app: App, state: State) -> None:
+    """Transactions begin."""
+    for id, actor in app.actor_types.items():
+        if id in state.actors:
+            for key in app.shapes.classes[actor.cls].adopt_all(state.actors[id]):
+                adopt(app, state, actor, key)
+
+
+def release_all(app: App, state: State) -> None:
+    """The cluster returns to older rules, which know plain containers only."""
+    for id, actor in app.actor_types.items():
+        if id in state.actors:
+            app.shapes.classes[actor.cls].track(state.actors[id], False)
+
+
+def adopt(app: App, state: State, actor: ActorType, key: bytes) -> None:
+    """One actor."""
+    shape, instance = app.shapes.classes[actor.cls], state.actors[actor.id][key]
+    for dropped in range(VALUES_DROPPED_MAX + len(field_names(actor.cls))):
+        path = _path_to_wrong_value(shape, instance)
+        if path is None:
+            break
+        why = Quarantine(state.index, 0, str(Code.LOST_STATE), "", DROPPED)
+        state.quarantined.setdefault((actor.id, key), why)
+        _drop(instance, path if dropped < VALUES_DROPPED_MAX else path[:1])
+    shape.adopt(instance)
+
+
+def _path_to_wrong_value(shape: _native.Shape, instance: object) -> list[Any] | None:
+    path: list[Any] = []
+    try:
+        shape.check(instance, path)
+    except MemoryError:
+        raise
+    except Exception:  # noqa: BLE001 (a validator may raise anything)
+        return path[::-1]
+    return None
+
+
+def _drop(instance: Any, path: list[Any]) -> None:
+    """Remove the innermost item on the path. Without one, reset the actor's field."""
+    value, item = instance, None
+    for step in path:
+        try:
+            inner = getattr(value, step) if type(step) is str else value[step[0]]
+        except (AttributeError, LookupError, TypeError):  # It is inside of a converted value.
+            break
+        if type(step) is not str and hasattr(value, "__delitem__"):
+            item = value, step[0]
+        value = inner
+    if item is not None:
+        del item[0][item[1]]
+        return
+    cls = cast(type[Any], type(instance))
+    new = cls()
+    missing = [name for name in field_names(cls) if not hasattr(instance, name)]
+    for name in path[:1] or missing or field_names(cls):
+        object.__setattr__(instance, name, getattr(new, name))

@@ -1,0 +1,111 @@
+"""The recent failures of handlers, with what the log must not hold: exception messages and stacks.
+
+Python rewords its messages between versions, and stacks name files. So a FAILED reply says only which
+handler raised which class, and that is what replicas compare and sessions keep. The message is added
+on the way to the client. Every replica records the failures that it applies, so a new leader can
+explain a reply that is asked for again. Nothing here is state.
+"""
+
+from collections import Counter, OrderedDict
+from traceback import walk_tb
+
+from attrs import frozen
+
+from ..protocol.failure import Code, describe_error, encoded_text
+from ..protocol.slot_layout import HEADER, REPLY, SlotType, Status, reply_slot
+from ..schema.routes import ActorType, Key, decode_key
+
+RECENT_MAX = 4_096
+FRAMES_MAX = 30
+OWN = __name__.removesuffix("failures")
+
+
+@frozen
+class Failure:
+    """A command, timer or result that was rolled back because of a bug."""
+
+    index: int
+    ordinal: int
+    code: Code
+    handler: str
+    actor: str
+    key: Key
+    error: str
+    """The name of the exception's class."""
+    message: str
+    stack: tuple[tuple[str, int, str], ...]
+    """File, line and function, outermost first."""
+    is_parked: bool
+
+    @property
+    def replicated(self) -> str:
+        """What is the same on every replica."""
+        where = f"index {self.index}, ordinal {self.ordinal}"
+        return f"{self.code} {self.handler} at {where}: {self.error}"
+
+    def __str__(self) -> str:
+        return f"{self.replicated}: {self.message}" if self.message else self.replicated
+
+
+class Failures:
+    """The failures of one machine."""
+
+    def __init__(self, text_bytes_max: int) -> None:
+        self.counts = Counter[str]()
+        """By handler, since this process started."""
+        self.unreported: dict[str, Failure] = {}
+        """The newest of each handler. Whoever tells the operator takes them out."""
+        self.recent = OrderedDict[tuple[int, int], Failure]()
+        self._text_bytes_max = text_bytes_max
+
+    def add(
+        self,
+        position: tuple[int, int],
+        code: Code,
+        handler: str,
+        actor: ActorType,
+        key: bytes,
+        error: BaseException,
+        is_parked: bool,
+    ) -> Failure:
+        """Record a failure. The exception is not kept, since its frames refer to the state."""
+        stack = [
+            (frame.f_code.co_filename, line, frame.f_code.co_qualname)
+            for frame, line in walk_tb(error.__traceback__)
+            if not str(frame.f_globals.get("__name__")).startswith(OWN)
+        ]
+        name, _, message = describe_error(error).partition(": ")
+        failure = Failure(
+            *position,
+            code,
+            handler,
+            actor.name,
+            decode_key(actor.key, key),
+            name,
+            message,
+            tuple(stack[-FRAMES_MAX:]),
+            is_parked,
+        )
+        self.counts[handler] += 1
+        self.unreported[handler] = self.recent[position] = failure
+        if len(self.recent) > RECENT_MAX:
+            self.recent.popitem(last=False)
+        return failure
+
+    def explain(self, run: bytes | bytearray) -> bytes | bytearray:
+        """The outputs of an entry as clients get them: FAILED replies have their messages."""
+        if not self.recent:
+            return run
+        explained, at = bytearray(), 0
+        while at < len(run):
+            length, type_, _ = HEADER.unpack_from(run, at)
+            slot = run[at : at + ((length + 7) & ~7)]
+            at += len(slot)
+            if type_ == SlotType.REPLY:
+                _, _, _, session, request, index, ordinal, status, _ = REPLY.unpack_from(slot)
+                failure = self.recent.get((index, ordinal)) if status == Status.FAILED else None
+                if failure is not None:
+                    text, position = encoded_text(failure, self._text_bytes_max), (index, ordinal)
+                    slot = reply_slot(type_, 0, session, request, position, Status.FAILED, text)
+            explained += slot
+        return explained

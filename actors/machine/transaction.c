@@ -1,0 +1,508 @@
+/* See transaction.h. */
+#include "transaction.h"
+
+#include "tracked.h"
+#include "type_object.h"
+
+enum { ADMIT, CHECK_ACTORS, WRONG_REPLY, TOO_DEEP, WATCH_ACTOR, HANDLER_MODE, QUERY_MODE, NAMES };
+static PyObject *names[NAMES];
+
+struct transaction *active_transaction(void)
+{
+    if (active_log)
+        return (struct transaction *)((char *)active_log - offsetof(struct transaction, log));
+    PyErr_SetString(PyExc_RuntimeError, "this works only while a command or a query runs");
+    return NULL;
+}
+
+const struct route *route_for(const struct transaction *self, PyObject *class)
+{
+    PyObject *number = PyDict_GetItem(self->route_numbers, class);
+    return number ? &self->routes[PyLong_AsSize_t(number)] : NULL;
+}
+
+struct actors *actors_for(const struct transaction *self, PyObject *class)
+{
+    PyObject *number = PyDict_GetItem(self->actors_numbers, class);
+    return number ? &self->all_actors[PyLong_AsSize_t(number)] : NULL;
+}
+
+static int call_context(struct transaction *self, int name, PyObject *first, PyObject *second, PyObject *third)
+{
+    PyObject *new_none = PyObject_CallMethodObjArgs(self->context, names[name], first, second, third, NULL);
+    Py_XDECREF(new_none);
+    return new_none != NULL;
+}
+
+/* Visits */
+
+int add_visit(struct visits *visits, struct visit visit)
+{
+    if (visits->count == visits->capacity) {
+        size_t capacity = visits->capacity ? 2 * visits->capacity : 16;
+        struct visit *all = realloc(visits->all, capacity * sizeof *all);
+        if (!all) {
+            PyErr_NoMemory();
+            return 0;
+        }
+        *visits = (struct visits){all, visits->count, capacity};
+    }
+    Py_INCREF(visit.key);
+    Py_INCREF(visit.object);
+    visits->all[visits->count++] = visit;
+    return 1;
+}
+
+static inline void drop_visits(struct visits *visits, size_t kept)
+{
+    while (visits->count > kept) {
+        struct visit *visit = &visits->all[--visits->count];
+        Py_DECREF(visit->key);
+        if (visit->route)
+            release_message(visit->object);
+        else
+            Py_DECREF(visit->object);
+    }
+}
+
+PyObject *reach_actor(struct transaction *self, struct actors *actors, PyObject *key, PyObject *instance)
+{
+    Py_ssize_t length;
+    const uint8_t *bytes = instance ? NULL : bytes_of(key, &length);
+    if (!instance && !bytes)
+        return NULL;
+    if (self->is_strict && !call_context(self, WATCH_ACTOR, actors->actor, key, NULL))
+        return NULL;
+    if (!instance) {
+        instance = PyDict_Size(self->quarantined) ? NULL : table_object(actors->instances, bytes, (uint32_t)length);
+        if (!instance && call_context(self, ADMIT, actors->actor, key, NULL) &&
+            !(instance = table_object(actors->instances, bytes, (uint32_t)length)))
+            PyErr_SetString(PyExc_AssertionError, "an actor was admitted and is not there");
+        if (!instance)
+            return NULL;
+    }
+    if (actors->keeps_key && !((struct keyed_actor *)instance)->key)
+        ((struct keyed_actor *)instance)->key = Py_NewRef(key);
+    self->inspects |= actors->is_inspected;
+    struct visits *touched = &self->touched;
+    int is_known = touched->count && touched->all[touched->count - 1].object == instance;
+    return is_known || add_visit(touched, (struct visit){.actors = actors, .key = key, .object = instance}) ? instance : NULL;
+}
+
+/* [(actor type, key, instance), ...], with repetitions. */
+static PyObject *list_touched(const struct visits *touched)
+{
+    PyObject *new_list = PyList_New((Py_ssize_t)touched->count);
+    for (size_t at = 0; new_list && at < touched->count; at++) {
+        const struct visit *visit = &touched->all[at];
+        PyObject *new_item = PyTuple_Pack(3, visit->actors->actor, visit->key, visit->object);
+        if (!new_item || PyList_SetItem(new_list, (Py_ssize_t)at, new_item) < 0)
+            Py_CLEAR(new_list);
+    }
+    return new_list;
+}
+
+/* Add (actor type id, key) of the touched actors to a set of the context, if it has one there. */
+static int report_touched(struct transaction *self, size_t offset)
+{
+    PyObject *set = *context_slot(self, offset);
+    for (size_t at = 0; set != Py_None && at < self->touched.count; at++) {
+        PyObject *new_name = PyTuple_Pack(2, self->touched.all[at].actors->id, self->touched.all[at].key);
+        int failed = !new_name || PySet_Add(set, new_name) < 0;
+        Py_XDECREF(new_name);
+        if (failed)
+            return 0;
+    }
+    return 1;
+}
+
+/* The context */
+
+static inline void set_slot(struct transaction *self, size_t offset, PyObject *value)
+{
+    PyObject **slot = context_slot(self, offset), *before = *slot;
+    if (before != value) {
+        *slot = Py_NewRef(value);
+        Py_XDECREF(before);
+    }
+}
+
+static inline void enter_actor(struct transaction *self, struct actors *actors, PyObject *key)
+{
+    self->current = actors;
+    set_slot(self, self->actor_at, actors ? actors->actor : Py_None);
+    set_slot(self, self->key_at, key);
+}
+
+static inline void set_read_only(struct transaction *self, int is_read_only)
+{
+    self->is_read_only = is_read_only;
+    set_slot(self, self->mode_at, names[is_read_only ? QUERY_MODE : HANDLER_MODE]);
+}
+
+/* Precision, rounding, traps and flags lie within the object, and its pointers never change. */
+static inline void *decimal_settings(const struct transaction *self) { return self->decimal_context + 1; }
+
+int note_decimal_context(struct transaction *self)
+{
+    PyObject *new_context = PyObject_CallNoArgs(self->get_decimal_context);
+    if (!new_context)
+        return 0;
+    Py_XDECREF(self->decimal_context);
+    self->decimal_context = new_context;
+    size_t bytes = (size_t)((struct type_object *)Py_TYPE(new_context))->instance_bytes - sizeof(PyObject);
+    self->decimal_bytes = bytes <= DECIMAL_BYTES_MAX ? bytes : 0;
+    memcpy(self->decimal_settings, decimal_settings(self), self->decimal_bytes);
+    return 1;
+}
+
+/* The steps of a transaction */
+
+int begin_transaction(struct transaction *self, int is_query)
+{
+    if (active_log) {
+        PyErr_SetString(PyExc_RuntimeError, "a handler cannot run a machine of its own");
+        return 0;
+    }
+    active_log = &self->log;
+    self->times = is_query ? self->query_times : self->command_times;
+    self->is_query = is_query;
+    self->call_depth = self->send_depth = self->inspects = 0;
+    self->delivering = NULL;
+    if (self->is_read_only != is_query)
+        set_read_only(self, is_query);
+    return 1;
+}
+
+PyObject *run_route(struct transaction *self, const struct route *route, PyObject *key, PyObject *instance, PyObject *message)
+{
+    if (!(instance = reach_actor(self, route->actors, key, instance)))
+        return NULL;
+    enter_actor(self, route->actors, key);
+    return call_handler(self->times, route->row, route->call, (PyObject *[]){instance, message, self->context}, 3, NULL);
+}
+
+/* The same, and the reply must be one that the message promises. */
+static PyObject *run_checked(struct transaction *self, const struct route *route, PyObject *key, PyObject *message)
+{
+    PyObject *new_reply = run_route(self, route, key, NULL, message);
+    if (new_reply && !PyDict_GetItem(route->replies, (PyObject *)Py_TYPE(new_reply))) {
+        call_context(self, WRONG_REPLY, new_reply, NULL, NULL);
+        Py_CLEAR(new_reply);
+    }
+    return new_reply;
+}
+
+static int deliver_sends(struct transaction *self)
+{
+    for (size_t at = 0; at < self->sends.count; at++) { /* it grows meanwhile */
+        struct visit send = self->sends.all[at];
+        self->delivering = send.route;
+        self->send_depth = send.depth;
+        memcpy(decimal_settings(self), self->decimal_settings, self->decimal_bytes);
+        PyObject *new_reply = run_checked(self, send.route, send.key, send.object);
+        if (!new_reply)
+            return 0;
+        release_message(new_reply);
+    }
+    self->delivering = NULL;
+    drop_visits(&self->sends, 0);
+    return 1;
+}
+
+int prepare_commit(struct transaction *self)
+{
+    size_t height = 0;
+    if ((self->sends.count && !deliver_sends(self)) || (self->log.has_shifts && !follow_shifts(&self->log)))
+        return 0;
+    int is_valid = check_changes(&self->log, &height);
+    if (is_valid && !(self->inspects && self->log.count))
+        return 1;
+    /* The object that was written to may not be in the state. Only the actors themselves can tell. */
+    if (!is_valid && !ignore_wrong_value())
+        return 0;
+    PyObject *new_touched = list_touched(&self->touched), *new_height = PyLong_FromSize_t(height);
+    is_valid = new_touched && new_height &&
+               call_context(self, CHECK_ACTORS, new_touched, new_height, is_valid ? Py_False : Py_True);
+    Py_XDECREF(new_touched);
+    Py_XDECREF(new_height);
+    return is_valid;
+}
+
+static inline void end_transaction(struct transaction *self)
+{
+    drop_visits(&self->sends, 0);
+    drop_visits(&self->touched, 0);
+    memcpy(decimal_settings(self), self->decimal_settings, self->decimal_bytes);
+    self->current = NULL;
+}
+
+/* A handler may have caught the failure of a rollback. The machine lets a MemoryError through, and stops. */
+static int is_whole(const struct transaction *self)
+{
+    if (self->is_broken)
+        PyErr_SetString(PyExc_MemoryError, "a rollback has failed");
+    return !self->is_broken;
+}
+
+int commit_transaction(struct transaction *self)
+{
+    active_log = NULL;
+    int done = is_whole(self) && (!self->log.count || ((!self->log.has_shifts || follow_shifts(&self->log)) &&
+                                                       report_touched(self, self->changes_at) && commit_changes(&self->log)));
+    end_transaction(self);
+    return done;
+}
+
+static int roll_back(struct transaction *self, size_t changes, Py_ssize_t outputs)
+{
+    if (self->log.count == changes && Py_SIZE(self->outputs) == outputs)
+        return 1;
+    PyObject *new_type, *new_error, *new_traceback;
+    PyErr_Fetch(&new_type, &new_error, &new_traceback);
+    int done = roll_back_to(&self->log, changes) && PyList_SetSlice(self->outputs, outputs, PY_SSIZE_T_MAX, NULL) == 0;
+    if (!done) {
+        PyErr_Clear();
+        Py_XDECREF(new_type);
+        Py_XDECREF(new_error);
+        Py_XDECREF(new_traceback);
+        self->is_broken = 1;
+        return is_whole(self);
+    }
+    PyErr_Restore(new_type, new_error, new_traceback);
+    return 1;
+}
+
+int roll_back_transaction(struct transaction *self)
+{
+    active_log = NULL;
+    int done = roll_back(self, 0, 0) && is_whole(self);
+    if (done && self->is_query && *context_slot(self, self->reads_at) != Py_None) {
+        PyObject *new_type, *new_error, *new_traceback;
+        PyErr_Fetch(&new_type, &new_error, &new_traceback);
+        if (!report_touched(self, self->reads_at))
+            PyErr_Clear();
+        PyErr_Restore(new_type, new_error, new_traceback);
+    }
+    end_transaction(self);
+    return done;
+}
+
+/* Calls */
+
+int begin_call(struct transaction *self, struct savepoint *savepoint, struct actors *actors, PyObject *key, int is_query)
+{
+    if (self->call_depth >= CALL_DEPTH_MAX)
+        return call_context(self, TOO_DEEP, NULL, NULL, NULL) && 0;
+    if (!track_new_containers(&self->log))
+        return 0;
+    savepoint->changes = self->log.count;
+    savepoint->floor = self->log.floor;
+    savepoint->sends = self->sends.count;
+    savepoint->outputs = Py_SIZE(self->outputs);
+    savepoint->current = self->current;
+    savepoint->key = Py_NewRef(*context_slot(self, self->key_at));
+    savepoint->is_read_only = self->is_read_only;
+    memcpy(savepoint->decimal_settings, decimal_settings(self), self->decimal_bytes);
+    self->log.floor = self->log.count;
+    self->call_depth++;
+    enter_actor(self, actors, key);
+    if (is_query)
+        set_read_only(self, 1);
+    return 1;
+}
+
+PyObject *end_call(struct transaction *self, struct savepoint *savepoint, PyObject *new_reply, int is_query)
+{
+    if (!new_reply || is_query) {
+        drop_visits(&self->sends, savepoint->sends);
+        if (!roll_back(self, savepoint->changes, savepoint->outputs))
+            Py_CLEAR(new_reply);
+    }
+    memcpy(decimal_settings(self), savepoint->decimal_settings, self->decimal_bytes);
+    self->log.floor = savepoint->floor;
+    self->call_depth--;
+    enter_actor(self, savepoint->current, savepoint->key);
+    Py_DECREF(savepoint->key);
+    if (is_query)
+        set_read_only(self, savepoint->is_read_only);
+    return new_reply;
+}
+
+PyObject *call_route(struct transaction *self, const struct route *route, PyObject *key, PyObject *message)
+{
+    struct savepoint savepoint;
+    if (!begin_call(self, &savepoint, route->actors, key, route->is_query))
+        return NULL;
+    return end_call(self, &savepoint, run_checked(self, route, key, message), route->is_query);
+}
+
+/* The steps, for Python */
+
+static int is_active(const struct transaction *self)
+{
+    if (active_log != &self->log)
+        PyErr_SetString(PyExc_AssertionError, "the transaction has not begun");
+    return active_log == &self->log;
+}
+
+static PyObject *none_if(int done) { return done ? Py_NewRef(Py_None) : NULL; }
+
+static PyObject *begin(PyObject *object, PyObject *is_query)
+{
+    struct transaction *self = (struct transaction *)object;
+    return none_if((active_log || note_decimal_context(self)) && begin_transaction(self, is_query == Py_True));
+}
+
+static PyObject *run(PyObject *object, PyObject *arguments)
+{
+    struct transaction *self = (struct transaction *)object;
+    Py_ssize_t number;
+    PyObject *key, *message;
+    if (!is_active(self) || !PyArg_ParseTuple(arguments, "nSO", &number, &key, &message))
+        return NULL;
+    if (number < 0 || number >= self->routes_count)
+        return PyErr_Format(PyExc_ValueError, "there is no such route");
+    return run_checked(self, &self->routes[number], key, message);
+}
+
+static PyObject *read_with(PyObject *object, PyObject *function)
+{
+    struct transaction *self = (struct transaction *)object;
+    return is_active(self) ? call_in_mode(self->times->mode, function, NULL, 0, NULL) : NULL;
+}
+
+static PyObject *prepare(PyObject *object, PyObject *unused)
+{
+    (void)unused;
+    return none_if(is_active((struct transaction *)object) && prepare_commit((struct transaction *)object));
+}
+
+static PyObject *commit(PyObject *object, PyObject *unused)
+{
+    (void)unused;
+    return none_if(is_active((struct transaction *)object) && commit_transaction((struct transaction *)object));
+}
+
+static PyObject *roll_back_all(PyObject *object, PyObject *unused)
+{
+    (void)unused;
+    struct transaction *self = (struct transaction *)object;
+    return none_if(active_log != &self->log || roll_back_transaction(self));
+}
+
+static PyObject *delivering(PyObject *object, PyObject *unused)
+{
+    (void)unused;
+    struct transaction *self = (struct transaction *)object;
+    return self->delivering ? PyLong_FromSsize_t(self->delivering - self->routes) : Py_NewRef(Py_None);
+}
+
+/* Construction */
+
+static int read_tables(struct transaction *self, PyObject *all_actors, PyObject *routes)
+{
+    Py_ssize_t actors_count = PyTuple_Size(all_actors);
+    self->routes_count = PyTuple_Size(routes);
+    self->all_actors = calloc((size_t)actors_count + 1, sizeof *self->all_actors);
+    self->routes = calloc((size_t)self->routes_count + 1, sizeof *self->routes);
+    if (!self->all_actors || !self->routes)
+        return PyErr_NoMemory() != NULL;
+    for (Py_ssize_t at = 0; at < actors_count; at++) {
+        struct actors *actors = &self->all_actors[at];
+        if (!PyArg_ParseTuple(PyTuple_GetItem(all_actors, at), "OOO!O!O!pp", &actors->actor, &actors->id, table_type,
+                              &actors->instances, &PyDict_Type, &actors->emits, &PyType_Type, &actors->key_type,
+                              &actors->is_inspected, &actors->keeps_key))
+            return 0;
+    }
+    for (Py_ssize_t at = 0; at < self->routes_count; at++) {
+        struct route *route = &self->routes[at];
+        Py_ssize_t actors;
+        PyObject *codec;
+        if (!PyArg_ParseTuple(PyTuple_GetItem(routes, at), "nOO!Onpp", &actors, &route->call, &PyDict_Type, &route->replies,
+                              &codec, &route->row, &route->is_query, &route->is_command))
+            return 0;
+        if (actors < 0 || actors >= actors_count || !has_handler_row(self->command_times, route->row)) {
+            PyErr_SetString(PyExc_ValueError, "a route names actors or a row that are not there");
+            return 0;
+        }
+        route->actors = &self->all_actors[actors];
+        route->codec = Py_TYPE(codec) == message_codec_type ? (struct message_codec *)codec : NULL;
+    }
+    return 1;
+}
+
+static int find_slots(struct transaction *self, PyTypeObject *base)
+{
+    PyTypeObject *own = Py_TYPE(self->context);
+    return (self->actor_at = slot_offset(base, "_actor")) && (self->key_at = slot_offset(base, "_key")) &&
+           (self->mode_at = slot_offset(base, "_mode")) && (self->asking_at = slot_offset(base, "_asking")) &&
+           (self->reads_at = slot_offset(own, "_reads")) && (self->changes_at = slot_offset(own, "_changes"));
+}
+
+static PyObject *transaction_new(PyTypeObject *type, PyObject *arguments, PyObject *named)
+{
+    (void)named;
+    static const char *texts[NAMES] = {"_admit", "_check_actors", "_wrong_reply", "_too_deep", "_watch_actor", "handler", "query"};
+    for (int at = 0; at < NAMES; at++)
+        if (!names[at] && !(names[at] = PyUnicode_InternFromString(texts[at])))
+            return NULL;
+    struct transaction *self = new_instance(type);
+    if (!self)
+        return NULL;
+    PyObject *all_actors, *routes;
+    self->owned = Py_NewRef(arguments);
+    if (!PyArg_ParseTuple(arguments, "OO!O!OO!O!O!O!O!O!O!nnnip", &self->context, &PyList_Type, &self->outputs, &PyDict_Type,
+                          &self->quarantined, &self->get_decimal_context, handler_times_type, &self->command_times,
+                          handler_times_type, &self->query_times, &PyDict_Type, &self->log.classes, &PyTuple_Type, &all_actors,
+                          &PyDict_Type, &self->actors_numbers, &PyTuple_Type, &routes, &PyDict_Type, &self->route_numbers,
+                          &self->outputs_max, &self->message_bytes_max, &self->key_bytes_max, &self->send_depth_max,
+                          &self->is_strict) ||
+        !read_tables(self, all_actors, routes) || !find_slots(self, PyType_GetSlot(Py_TYPE(self->context), Py_tp_base)) ||
+        !note_decimal_context(self))
+        Py_CLEAR(self);
+    return (PyObject *)self;
+}
+
+/* Nothing that it refers to refers back to it, so it takes no part in garbage collection. */
+static void transaction_end(PyObject *object)
+{
+    struct transaction *self = (struct transaction *)object;
+    if (active_log == &self->log)
+        roll_back_transaction(self);
+    free(self->log.changes);
+    free(self->touched.all);
+    free(self->sends.all);
+    free(self->routes);
+    free(self->all_actors);
+    Py_XDECREF(self->decimal_context);
+    Py_XDECREF(self->owned);
+    end_instance(object);
+}
+
+static PyMethodDef methods[] = {
+    {"begin", begin, METH_O, "(is_query)"},
+    {"run", run, METH_VARARGS, "(number of a route, key, message): the handler's reply."},
+    {"read", read_with, METH_O, "(function): call it as a handler would."},
+    {"prepare", prepare, METH_NOARGS, "Deliver the sends, and check what was written."},
+    {"commit", commit, METH_NOARGS, "Keep the changes. The outputs are left to the caller."},
+    {"roll_back", roll_back_all, METH_NOARGS, "Undo the changes and drop the outputs, if the transaction is still open."},
+    {"delivering", delivering, METH_NOARGS, "The number of the route whose delivery has failed, or None."},
+    {NULL, NULL, 0, NULL},
+};
+
+static PyType_Slot parts[] = {
+    {Py_tp_doc, "The transactions of one machine; transactions.py names the arguments."},
+    {Py_tp_new, transaction_new},
+    {Py_tp_dealloc, transaction_end},
+    {Py_tp_methods, methods},
+    {0, NULL},
+};
+
+PyTypeObject *transaction_type;
+PyType_Spec transaction_spec = {
+    .name = "leftfold.actors._native.Transaction",
+    .basicsize = sizeof(struct transaction),
+    .flags = Py_TPFLAGS_DEFAULT | Py_TPFLAGS_IMMUTABLETYPE,
+    .slots = parts,
+};

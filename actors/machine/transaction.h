@@ -1,0 +1,121 @@
+/* Runs handlers as one transaction over all the actors that they touch.
+ *
+ * A transaction is: begin, run one handler, deliver its sends, check what was written, and commit; or a rollback at any
+ * of these steps. execution.c takes these steps for the common case, and transactions.py for all others. This is the
+ * only place that calls a handler under cluster version 6. Whatever is rare is left to methods of the context
+ * (transaction_context.py), so that each rule has one definition.
+ */
+#pragma once
+#include "shape.h"
+
+/* Calls within calls. It is replicated state, and far from Python's own limit, which is not. */
+enum { CALL_DEPTH_MAX = 64, DECIMAL_BYTES_MAX = 112 };
+
+/* The actors of one type. */
+struct actors {
+    PyObject *actor, *id, *instances;
+    PyObject *emits; /* (message id, codec) by class, for the events that need no Python */
+    PyTypeObject *key_type;
+    int is_inspected; /* their depth has no bound, so it has to be watched */
+    int keeps_key;    /* they are a struct keyed_actor */
+};
+
+/* The base of actors that know their key. */
+struct keyed_actor {
+    PyObject_HEAD
+    PyObject *key; /* as bytes; set whenever a transaction reaches the actor */
+};
+
+struct route {
+    struct actors *actors;
+    PyObject *call, *replies;
+    const struct message_codec *codec; /* NULL: only Python copies its messages */
+    size_t row;
+    int is_query, is_command;
+};
+
+/* An actor that the transaction has reached, or a message that it has yet to deliver. */
+struct visit {
+    struct actors *actors;
+    const struct route *route;
+    PyObject *key, *object; /* references: the actor, or the message */
+    int depth;
+};
+
+struct visits {
+    struct visit *all;
+    size_t count, capacity;
+};
+
+struct transaction {
+    PyObject_HEAD
+    struct undo_log log;
+    PyObject *owned; /* everything below points into this */
+    PyObject *context, *outputs, *quarantined, *get_decimal_context;
+    PyObject *route_numbers, *actors_numbers; /* by class */
+    struct handler_times *command_times, *query_times, *times;
+    struct route *routes;
+    struct actors *all_actors;
+    Py_ssize_t routes_count, outputs_max, message_bytes_max, key_bytes_max;
+    int send_depth_max, is_strict;
+    size_t actor_at, key_at, mode_at, asking_at, reads_at, changes_at; /* slots of the context */
+
+    int is_broken; /* a rollback has failed */
+    int is_query, is_read_only, call_depth, send_depth, inspects;
+    struct actors *current;
+    const struct route *delivering;
+    struct visits touched, sends;
+    PyObject *decimal_context; /* a reference */
+    size_t decimal_bytes;
+    uint8_t decimal_settings[DECIMAL_BYTES_MAX];
+};
+
+/* What a call of one handler by another restores when it ends. */
+struct savepoint {
+    size_t changes, floor, sends;
+    Py_ssize_t outputs;
+    struct actors *current;
+    PyObject *key;
+    int is_read_only;
+    uint8_t decimal_settings[DECIMAL_BYTES_MAX];
+};
+
+extern PyTypeObject *transaction_type;
+extern PyType_Spec transaction_spec;
+
+static inline PyObject **context_slot(const struct transaction *self, size_t offset)
+{
+    return (PyObject **)((char *)self->context + offset);
+}
+
+/* NULL with RuntimeError: no handler runs. */
+struct transaction *active_transaction(void);
+/* NULL, without an exception: there is none for this class. */
+const struct route *route_for(const struct transaction *self, PyObject *class);
+struct actors *actors_for(const struct transaction *self, PyObject *class);
+
+/* Each transaction ends with the `decimal` context as it is now. */
+int note_decimal_context(struct transaction *self);
+int begin_transaction(struct transaction *self, int is_query);
+/* Run a handler. `instance` is its actor; NULL: it is looked up, or created. Returns its reply. */
+PyObject *run_route(struct transaction *self, const struct route *route, PyObject *key, PyObject *instance, PyObject *message);
+/* Deliver the sends, and check what was written. */
+int prepare_commit(struct transaction *self);
+/* After a failure of one of these two the state is unusable. */
+int commit_transaction(struct transaction *self);
+/* An exception that is set stays set. */
+int roll_back_transaction(struct transaction *self);
+
+/* The actor with this key, borrowed; it is created if there is none. */
+PyObject *reach_actor(struct transaction *self, struct actors *actors, PyObject *key, PyObject *instance);
+int add_visit(struct visits *visits, struct visit visit);
+/* Around a call of a handler of this actor. `end_call` takes and returns the reply, which is NULL after a failure. */
+int begin_call(struct transaction *self, struct savepoint *savepoint, struct actors *actors, PyObject *key, int is_query);
+PyObject *end_call(struct transaction *self, struct savepoint *savepoint, PyObject *new_reply, int is_query);
+PyObject *call_route(struct transaction *self, const struct route *route, PyObject *key, PyObject *message);
+
+/* context_calls.c */
+
+/* A key as bytes; NULL, without an exception: it is left to Python. */
+PyObject *encode_key(const struct transaction *self, const struct actors *actors, PyObject *key);
+int add_context_calls(PyObject *module);

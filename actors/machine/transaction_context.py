@@ -1,0 +1,183 @@
+"""The context of handlers that run as transactions (cluster version 6 and later).
+
+`send`, `emit` and `ask` are C (context_calls.c), which leaves all but the common case to the methods
+here. transaction.c also calls this class whenever it needs Python: it must not refer to the executor,
+or a machine that is replaced would wait for a garbage collection.
+"""
+# pyright: reportPrivateUsage=false
+
+from typing import Any, TypeVar
+
+from attrs import Factory, define, field, setters
+
+from .. import _native
+from ..context import Context
+from ..errors import ContextMisuse, LimitExceeded, Rejected, TargetQuarantined
+from ..message import Command
+from ..protocol.failure import Undecodable, WrongReply, WrongValue
+from ..protocol.plain_text import shown
+from ..schema.routes import ActorType, Key, Route, decode_key, encode_key
+from ..transaction.shapes import field_names
+from . import strict_mode
+
+R = TypeVar("R")
+Touched = list[tuple[ActorType, bytes, Any]]
+
+DEPTHS_KEPT_MAX = 100_000
+PATH_STEPS_MAX = 12
+
+
+@define(eq=False, repr=False, on_setattr=setters.NO_OP)
+class TransactionContext(Context):
+    """A `Context` whose handlers can call each other."""
+
+    _call_mode: int = field(default=0, kw_only=True, alias="call_mode")
+    _reads: set[object] | None = field(default=None, init=False)
+    """If it is a set, it gets (actor type id, key) of each actor that a query reaches."""
+    _changes: set[object] | None = field(default=None, init=False)
+    """The same for the transactions that change something."""
+    _depths: dict[tuple[int, bytes], int] = field(factory=dict[tuple[int, bytes], int], init=False)
+    """For actors of a recursive type: no less than their depth. It only saves looking at them."""
+    _before: dict[tuple[ActorType, bytes], bytes] = field(
+        default=Factory(dict[tuple[ActorType, bytes], bytes]), init=False
+    )
+    """In strict mode: the bytes of the actors that the transaction has reached, at its start."""
+
+    send = staticmethod(_native.send)  # type: ignore[assignment]
+    emit = staticmethod(_native.emit)  # type: ignore[assignment]
+    ask = staticmethod(_native.ask)  # type: ignore[assignment]
+    _emit = Context.emit
+
+    def __attrs_post_init__(self) -> None:
+        self._has_reserve, self._asking = False, None
+
+    def __repr__(self) -> str:
+        return f"<Context at {self.position}>"
+
+    def query(self, key: Key, query: Command[R]) -> R:
+        route, encoded, copy = self._prepare_call("query", key, query)
+        if encoded not in self._state.actors[route.actor.id]:
+            if self._reads is not None and self._asking is not None:
+                self._reads.add((route.actor.id, encoded))
+            raise Rejected(f"there is no {route.actor.name} {key!r}")
+        return _native.call_actor(encoded, copy)
+
+    def _ask(self, key: Key, command: Command[R]) -> R:
+        self._check_handler("ask")
+        _, encoded, copy = self._prepare_call("handler", key, command)
+        return _native.call_actor(encoded, copy)
+
+    def _send(self, key: Key, message: object) -> None:
+        self._check_handler("send")
+        _, encoded, copy = self._prepare_call("handler", key, message)
+        if _native.sends_so_far()[1] >= self._limits.send_depth_max:
+            raise LimitExceeded(f"sends are nested deeper than {self._limits.send_depth_max}")
+        self._check_room()
+        _native.queue_send(encoded, copy)
+
+    def _prepare_call(self, kind: str, key: Key, message: object) -> tuple[Route, bytes, object]:
+        """The route, the key as bytes, and the message as its receiver would decode it."""
+        route = self._app.route_for(type(message))
+        if route.method.kind != kind:
+            verbs = {"handler": "ask or send", "query": "query"}
+            remedy = f"use context.{verbs.get(route.method.kind, 'set_timer')}"
+            raise ContextMisuse(f"{route.method.name} is a {route.method.kind}: {remedy}")
+        encoded = self._check_key(encode_key(route.actor.key, key))
+        self._check_not_quarantined(route.actor, encoded)
+        body = self._encode(message)
+        try:
+            return route, encoded, route.decode(body)
+        except MemoryError:
+            raise
+        except Exception as error:
+            name = route.message.__qualname__
+            raise Undecodable(f"{name} was sent with a wrong value: {error}") from error
+
+    def _outputs_count(self) -> int:
+        return len(self._outputs) + _native.sends_so_far()[0]
+
+    def _count_start(self, what: object) -> None:
+        super()._count_start(what)
+        _native.on_rollback(self._starts.subtract, (what,))
+
+    def _check_not_quarantined(self, actor: ActorType, key: bytes) -> None:
+        quarantine = self._state.quarantined.get((actor.id, key))
+        if quarantine is not None:
+            raise TargetQuarantined(f"{_named(actor, key)} is quarantined: {quarantine}")
+
+    # What transaction.c calls
+
+    def _admit(self, actor: ActorType, key: bytes) -> None:
+        """See to it that the actor exists and is in service."""
+        self._check_not_quarantined(actor, key)
+        state = self._state
+        instances = state.actors[actor.id]
+        if key in instances:
+            return
+        if state.actors_count >= self._limits.actors_max:
+            raise Rejected("there are too many actors")
+        instance = _native.create_in_mode(self._call_mode, actor.cls)
+        shape = self._app.shapes.classes[actor.cls]
+        shape.adopt(instance)
+        instances[key] = instance
+        state.actors_count += 1
+        self._depths.pop((actor.id, key), None)
+        try:
+            shape.check(instance)
+        except TypeError:
+            # A default is wrong. The handler may still replace it, so the commit has to look.
+            for name in field_names(actor.cls):
+                value = getattr(instance, name)
+                object.__setattr__(instance, name, object())
+                object.__setattr__(instance, name, value)
+
+    def _check_actors(self, touched: Touched, growth: int, has_wrong_write: bool) -> None:
+        """Look at whole actors: at all of them after a wrong write, and otherwise at those that may
+        have become too deep."""
+        shapes, depths = self._app.shapes, self._depths
+        if len(depths) > DEPTHS_KEPT_MAX:
+            depths.clear()
+        for (actor, key), instance in {(one[0], one[1]): one[2] for one in touched}.items():
+            name, is_recursive = (actor.id, key), shapes.is_recursive(actor.cls)
+            if self._state.actors[actor.id].get(key) is not instance:
+                continue  # Its creation was rolled back.
+            depth = depths.get(name, _native.DEPTH_MAX + 1) + growth
+            if has_wrong_write or (is_recursive and depth > _native.DEPTH_MAX):
+                depth = check_actor(shapes.classes[actor.cls], _named(actor, key), instance)
+                # After a rollback the actor may be deeper again.
+                _native.on_rollback(self._forget_depth, name)
+            if is_recursive:
+                depths[name] = depth
+
+    def _forget_depth(self, name: tuple[int, bytes]) -> None:
+        self._depths.pop(name, None)
+
+    def _wrong_reply(self, reply: object) -> None:
+        raise WrongReply(f"returned {type(reply).__name__}, which it does not promise")
+
+    def _too_deep(self) -> None:
+        raise LimitExceeded(f"calls are nested deeper than {_native.CALL_DEPTH_MAX}")
+
+    def _watch_actor(self, actor: ActorType, key: bytes) -> None:
+        if (actor, key) not in self._before:
+            instance = self._state.actors[actor.id].get(key)
+            if instance is not None:  # A test may have set its fields.
+                self._app.shapes.classes[actor.cls].adopt(instance)
+            self._before[actor, key] = strict_mode.encoded(actor, key, instance)
+
+
+def check_actor(shape: _native.Shape, name: str, instance: object) -> int:
+    """The depth of an actor. Raises WrongValue, with the place, if no snapshot can hold it."""
+    path: list[Any] = []
+    try:
+        return shape.check(instance, path)
+    except MemoryError:
+        raise
+    except Exception as error:
+        steps = [f".{step}" if type(step) is str else f"[{shown(step[0])}]" for step in path[::-1]]
+        where = "".join(steps[:PATH_STEPS_MAX]) + ("..." if len(steps) > PATH_STEPS_MAX else "")
+        raise WrongValue(f"{name}{where}: {error}") from error
+
+
+def _named(actor: ActorType, key: bytes) -> str:
+    return f"{actor.name} {decode_key(actor.key, key)!r}"

@@ -1,0 +1,226 @@
+"""Runs commands, timers, results and queries as transactions (cluster version 6 and later).
+
+- The handler returns. Its sends are delivered, what was written is checked, and then everything takes
+  effect: state, events, timers, effects, posts and the reply.
+- Anything raises `Rejected`, or finds no room for a timer or a hold. Nothing takes effect, and the
+  client is told why. A timer or a result that is rejected ends.
+- Anything raises something else. Nothing takes effect, the client gets FAILED, and all actors stay
+  in service. A timer or a result is parked.
+- A query's writes are always rolled back.
+MemoryError and an interrupt from outside are raised to the caller, after a rollback.
+
+transaction.c has the steps. execution.c takes them for the common case, and this file for all others;
+a test compares the two.
+"""
+# pyright: reportPrivateUsage=false
+
+import decimal
+from collections.abc import Callable
+from typing import Any, TypeVar
+
+from .. import _native
+from ..codec.message_codec import codec_for
+from ..errors import NoHoldsLeft, NoTimersLeft, Rejected, StrictViolation
+from ..machine_state.state import State
+from ..machine_state.timers import Timers
+from ..protocol.failure import Code, RefusedCall
+from ..protocol.slot_layout import Status
+from ..schema.routes import ActorType, encode_body
+from ..transaction import shapes
+from . import strict_mode
+from .execution import CODES, FATAL, OK, Answer, Executor
+from .failures import Failure
+from .targets import Target
+from .transaction_context import TransactionContext
+
+T = TypeVar("T")
+
+
+class TransactionExecutor(Executor):
+    """An executor that rolls back."""
+
+    context: TransactionContext  # pyright: ignore[reportIncompatibleVariableOverride]
+
+    def _new_context(self, seed: int) -> TransactionContext:
+        return TransactionContext(
+            self._app,
+            self._state,
+            self._limits,
+            seed,
+            self._position,
+            rules=self._rules,
+            call_mode=self._call_mode,
+        )
+
+    def _prepare(self) -> None:
+        app, state, limits = self._app, self._state, self._limits
+        shapes.prepare_process()
+        app.shapes.track_fields()
+        shapes.track_field(State, "actors_count", State)
+        shapes.track_field(Timers, "next_id", Timers)
+        for id, actor in app.actor_types.items():
+            _native.track_table(state.actors[id])
+            app.shapes.classes[actor.cls].track(state.actors[id], True)
+        actors = list(app.actor_types.values())
+        called = [*self._sends.values(), *self._queries.values()]
+        self._routes = [*called, *self._timers.values(), *self._results.values()]
+        self._numbers = {target.route: number for number, target in enumerate(self._routes)}
+        self.transaction = self._transaction = _native.Transaction(
+            self.context,
+            self.outputs,
+            state.quarantined,
+            decimal.getcontext,
+            self.handlers,
+            self._query_handlers,
+            app.shapes.classes,
+            tuple(map(self._describe_actors, actors)),
+            {actor.cls: number for number, actor in enumerate(actors)},
+            tuple(_describe_route(one, actors.index(one.actor)) for one in self._routes),
+            {target.route.message: number for number, target in enumerate(called)},
+            limits.outputs_per_command_max,
+            limits.message_bytes_max,
+            limits.key_bytes_max,
+            limits.send_depth_max,
+            self._strict,
+        )
+
+    def _describe_actors(self, actor: ActorType) -> tuple[Any, ...]:
+        """A `struct actors`."""
+        codecs = {cls: (id, codec_for(cls)) for cls, id in actor.emits.items()}
+        emits = {cls: known for cls, known in codecs.items() if known[1] and not actor.audience}
+        instances, is_recursive = self._state.actors[actor.id], self._app.shapes.is_recursive
+        return actor, actor.id, instances, emits, actor.key, is_recursive(actor.cls), False
+
+    def targets(self) -> dict[int, tuple[Any, ...]]:
+        return {
+            id: target.for_command_loop(self._numbers[target.route])
+            for id, target in (self.commands | self._queries).items()
+        }
+
+    def observe(self, reads: set[Any] | None, changed: set[Any] | None) -> None:
+        self.context._reads, self.context._changes = reads, changed
+
+    # Commands
+
+    def _execute(self, target: Target, key: bytes, message: object) -> Answer:
+        try:
+            reply_id, body = self._transact(target, key, message)
+        except BaseException as error:  # noqa: BLE001 (the handler's, whatever it is)
+            return self._end(error, target, key)
+        if len(body) > self._limits.reply_bytes_max:
+            return Status.REPLY_TOO_LARGE, 0, b"the reply has %d bytes" % len(body)
+        return OK, reply_id, body
+
+    def _execute_without_reply(self, target: Target, key: bytes, message: Any) -> Failure | None:
+        try:
+            if type(message) is bytes:
+                message = self._decode(target, message)
+            self._transact(target, key, message)
+        except FATAL:
+            raise
+        except Rejected:
+            pass
+        except BaseException as error:  # noqa: BLE001 (the handler's, whatever it is)
+            return self._record(error, target, key, is_parked=True)
+        return None
+
+    def _transact(self, target: Target, key: bytes, message: object) -> tuple[int, bytes]:
+        """Commit a handler's work, and return its reply; or roll it back, and raise."""
+        transaction = self._transaction
+        transaction.begin(False)
+        try:
+            reply = transaction.run(self._numbers[target.route], key, message)
+            reply_id = target.replies[type(reply)]
+            # Before the sends, which may change what the reply refers to.
+            body = encode_body(reply) if reply_id else b""
+            del reply  # The commit copies whatever has a second reference.
+            transaction.prepare()
+        except BaseException:
+            transaction.roll_back()
+            if self._strict:
+                self._check_unchanged("was changed in a way that cannot be rolled back")
+            raise
+        try:
+            transaction.commit()
+            self.commit()
+        except FATAL:
+            raise
+        except Exception as error:
+            raise MemoryError("a commit has failed, and the state is unusable") from error
+        finally:
+            self.outputs.clear()
+            touched, self.context._before = self.context._before, {}
+        if self._strict:
+            strict_mode.check_committed(self._app, self._state, touched, reply_id, body)
+        return reply_id, body
+
+    def end_command(self, error: BaseException, id: int, key: bytes) -> Answer:
+        return self._end(error, self.commands[id], key)
+
+    def _end(self, error: BaseException, target: Target, key: bytes) -> Answer:
+        """The answer to a command that was rolled back."""
+        if isinstance(error, FATAL):
+            raise error
+        if isinstance(error, Rejected):
+            return self._text(Status.REJECTED, error.reason)
+        if isinstance(error, NoTimersLeft | NoHoldsLeft):
+            return self._text(Status.REJECTED, f"{error}: try again later")
+        failure = self._record(error, target, key, is_parked=False)
+        return self._text(Status.FAILED, failure.replicated)
+
+    def _record(self, error: BaseException, target: Target, key: bytes, is_parked: bool) -> Failure:
+        position, delivering = self.context.position, self._transaction.delivering()
+        if isinstance(error, RefusedCall):
+            self.refused_lines.append((position, error.line))
+        if self._strict:
+            self.last_error = error
+        name = (target if delivering is None else self._routes[delivering]).route.method.name
+        code = CODES.get(type(error), Code.RAISED)
+        return self._failures.add(position, code, name, target.actor, key, error, is_parked)
+
+    # Queries
+
+    def _answer_query(self, target: Target, key: bytes, message: object) -> Answer:
+        def run() -> tuple[int, bytes]:
+            reply = self._transaction.run(self._numbers[target.route], key, message)
+            reply_id = target.replies[type(reply)]
+            return reply_id, encode_body(reply) if reply_id else b""
+
+        try:
+            reply_id, body = self._read(run, target.route.method.name)
+        except BaseException as error:  # noqa: BLE001 (the handler's, whatever it is)
+            return self.end_query(error, target.route.message_id)
+        if len(body) > self._limits.reply_bytes_max:
+            return self.refuse_answer(len(body))
+        return OK, reply_id, body
+
+    def read(self, function: Callable[[], T]) -> T:
+        return self._read(lambda: self._transaction.read(function), function.__qualname__)
+
+    def _read(self, run: Callable[[], T], name: str) -> T:
+        try:
+            self._transaction.begin(True)
+            result = run()
+            if self._strict:
+                self._check_unchanged(
+                    f"was changed by {name}, which is a query", only_existing=True
+                )
+            return result
+        finally:
+            self._transaction.roll_back()
+            self.context._before.clear()
+
+    def _check_unchanged(self, what: str, only_existing: bool = False) -> None:
+        before, self.context._before = self.context._before, {}
+        for (actor, key), body in before.items():
+            instance = self._state.actors[actor.id].get(key)
+            if (body or not only_existing) and strict_mode.encoded(actor, key, instance) != body:
+                raise StrictViolation(f"{actor.name} {key!r} {what}")
+
+
+def _describe_route(target: Target, actors_number: int) -> tuple[Any, ...]:
+    """A `struct route`."""
+    route, kind = target.route, target.route.method.kind
+    codec = codec_for(route.message)
+    row = target.row
+    return actors_number, target.call, route.replies, codec, row, kind == "query", kind == "handler"

@@ -1,0 +1,228 @@
+/* Makes a value a part of the state: exactly what a snapshot would give back, and tracked; see shape.h.
+ *
+ * It runs when no log is active. Values are passed as borrowed references, so a count of 1 means that only their place
+ * refers to them. A shallow copy gives everything inside a second reference, so one rule copies at all depths.
+ */
+#include "shape.h"
+
+#include "tracked.h"
+
+int ignore_wrong_value(void)
+{
+    if (!PyErr_ExceptionMatches(PyExc_Exception) || PyErr_ExceptionMatches(PyExc_MemoryError))
+        return 0;
+    PyErr_Clear();
+    return 1;
+}
+
+int adopt_field(PyObject *object, const struct part *field, size_t depth)
+{
+    PyObject *value = get_field(object, field), *new_value;
+    if (!value)
+        return 1;
+    return adopt_value(field->shape, value, depth, &new_value) && (!new_value || set_field(object, field, new_value));
+}
+
+int adopt_items(const struct shape *place, PyObject *list, Py_ssize_t start, Py_ssize_t end, size_t depth)
+{
+    for (Py_ssize_t at = start; at < end && at < Py_SIZE(list); at++) {
+        PyObject *new_item;
+        if (!adopt_value(place, PyList_GetItem(list, at), depth, &new_item) ||
+            (new_item && PyList_SetItem(list, at, new_item) < 0))
+            return 0;
+    }
+    return 1;
+}
+
+int adopt_entry(const struct shape *place, PyObject *mapping, PyObject *key, size_t depth)
+{
+    int is_dict = PyDict_Check(mapping);
+    PyObject *value = is_dict ? Py_XNewRef(PyDict_GetItemWithError(mapping, key)) : table_value(mapping, key), *new_value;
+    if (!value)
+        return !PyErr_Occurred();
+    /* A Table keeps small integers without an object, so this may be their only reference. */
+    int is_plain = kind_of(value) != 0;
+    if (!is_plain)
+        Py_DECREF(value);
+    int done = adopt_value(place, value, depth, &new_value);
+    if (is_plain)
+        Py_DECREF(value);
+    if (done && new_value)
+        done = (is_dict ? PyDict_SetItem(mapping, key, new_value) : PyObject_SetItem(mapping, key, new_value)) == 0;
+    Py_XDECREF(new_value);
+    return done;
+}
+
+/* Of a dict, Table or set. Keys that have to be converted are rare, so the container is then filled again. */
+static int adopt_keys(const struct shape *shape, PyObject *container, size_t depth)
+{
+    PyObject *new_keys = PySequence_List(container), *new_adopted = new_keys ? PySequence_List(new_keys) : NULL;
+    int done = new_adopted && (shape->kind == TABLE || adopt_items(shape->parts[0].shape, new_adopted, 0, PY_SSIZE_T_MAX, depth));
+    int differs = 0;
+    for (Py_ssize_t at = 0; done && at < Py_SIZE(new_keys); at++) {
+        PyObject *key = PyList_GetItem(new_keys, at);
+        differs |= key != PyList_GetItem(new_adopted, at);
+        done = shape->kind == SET || adopt_entry(shape->parts[1].shape, container, key, depth);
+    }
+    for (Py_ssize_t at = 0; done && differs && at < Py_SIZE(new_keys); at++) {
+        PyObject *key = PyList_GetItem(new_keys, at), *adopted = PyList_GetItem(new_adopted, at);
+        done = shape->kind == SET ? PySet_Discard(container, key) >= 0 && PySet_Add(container, adopted) == 0
+                                  : move_key_to_end(container, key, adopted);
+    }
+    Py_XDECREF(new_keys);
+    Py_XDECREF(new_adopted);
+    return done;
+}
+
+static PyObject *copy_object(const struct shape *shape, PyObject *object)
+{
+    PyObject *new_copy = PyObject_CallMethod((PyObject *)&PyBaseObject_Type, "__new__", "O", shape->type);
+    for (Py_ssize_t at = 0; new_copy && at < shape->count; at++) {
+        PyObject *value = get_field(object, &shape->parts[at]);
+        if (value && !set_field(new_copy, &shape->parts[at], Py_NewRef(value)))
+            Py_CLEAR(new_copy);
+    }
+    return new_copy;
+}
+
+static PyObject *copy_of(const struct shape *shape, PyObject *value)
+{
+    switch (shape->kind) {
+    case LIST:
+        return PyList_GetSlice(value, 0, PY_SSIZE_T_MAX);
+    case DICT:
+        return PyDict_Copy(value);
+    case SET:
+        return PySet_New(value);
+    case TABLE:
+        return table_copy(value, NULL);
+    default:
+        return copy_object(shape, value);
+    }
+}
+
+/* A tuple or a frozenset is replaced if one of its items is. */
+static int adopt_frozen(const struct shape *shape, PyObject *value, size_t depth, PyObject **new_value)
+{
+    int is_tuple = shape->kind != FROZENSET, is_shared = Py_REFCNT(value) > 1;
+    if (shape->kind == TUPLE && Py_SIZE(value) != shape->count)
+        return 1;
+    /* The list gives the items of a shared tuple their second reference. */
+    PyObject *new_items = is_tuple && !(is_shared && shape->flags & IS_MUTABLE) ? NULL : PySequence_List(value);
+    int done = !PyErr_Occurred(), differs = 0;
+    for (Py_ssize_t at = 0; done && at < Py_SIZE(is_tuple ? value : new_items); at++) {
+        PyObject *new_item, *item = is_tuple ? PyTuple_GetItem(value, at) : PyList_GetItem(new_items, at);
+        done = adopt_value(shape->parts[shape->kind == TUPLE ? at : 0].shape, item, depth, &new_item);
+        if (!new_item)
+            continue;
+        if (!is_shared && is_tuple) {
+            done = PyTuple_SetItem(value, at, new_item) == 0;
+        } else if (new_items || (new_items = PySequence_List(value))) {
+            done = differs = PyList_SetItem(new_items, at, new_item) == 0;
+        } else {
+            Py_DECREF(new_item);
+            done = 0;
+        }
+    }
+    if (done && differs)
+        done = (*new_value = is_tuple ? PyList_AsTuple(new_items) : PyFrozenSet_New(new_items)) != NULL;
+    Py_XDECREF(new_items);
+    return done;
+}
+
+static void set_tracked(const struct shape *shape, PyObject *container, int tracks)
+{
+    if (shape->kind == TABLE)
+        set_table_shape(container, tracks ? (struct shape *)shape : NULL);
+    else if (shape->tracked)
+        set_class(container, tracks ? shape->tracked : shape->type);
+}
+
+/* Only its place refers to the value. */
+static int adopt_inside(const struct shape *shape, PyObject *value, size_t depth)
+{
+    int done = 1;
+    if (shape->kind == OBJECT) {
+        for (Py_ssize_t at = 0; done && at < shape->count; at++)
+            done = adopt_field(value, &shape->parts[at], depth);
+        return done;
+    }
+    if (shape->kind == TABLE ? ((struct table *)value)->shape == shape : Py_TYPE(value) == shape->tracked)
+        return 1;
+    set_tracked(shape, value, 0);
+    if (shape->kind == LIST)
+        done = adopt_items(shape->parts[0].shape, value, 0, PY_SSIZE_T_MAX, depth);
+    else if (!has_only_settled_entries(shape, value))
+        done = adopt_keys(shape, value, depth);
+    set_tracked(shape, value, 1);
+    return done;
+}
+
+int adopt_value(const struct shape *place, PyObject *value, size_t depth, PyObject **new_value)
+{
+    *new_value = NULL;
+    if (is_settled(place, value) || place->kind == ANYTHING || depth >= DEPTH_MAX)
+        return 1;
+    const struct shape *shape = shape_for(place, value);
+    if (!shape) {
+        PyObject *new_converted = convert_value(place, value);
+        if (!new_converted) /* it was written to an object that has left the state since */
+            return ignore_wrong_value();
+        if (new_converted == value) {
+            Py_DECREF(new_converted);
+            return 1;
+        }
+        int done = !shape_for(place, new_converted) || adopt_value(place, new_converted, depth, new_value);
+        if (done && !*new_value)
+            *new_value = new_converted;
+        else
+            Py_DECREF(new_converted);
+        return done;
+    }
+    if (shape->kind == LEAF)
+        return 1;
+    if (shape->kind == TUPLE || shape->kind == SEQUENCE || shape->kind == FROZENSET)
+        return adopt_frozen(shape, value, depth + 1, new_value);
+    if (Py_REFCNT(value) > 1 && !(value = *new_value = copy_of(shape, value)))
+        return 0;
+    if (adopt_inside(shape, value, depth + 1))
+        return 1;
+    Py_CLEAR(*new_value);
+    return 0;
+}
+
+/* Tracking alone */
+
+static int track_place(const struct shape *place, PyObject *value, int tracks, size_t depth)
+{
+    const struct shape *shape = value && place->flags & HAS_CONTAINERS ? shape_for(place, value) : NULL;
+    return !shape || depth >= DEPTH_MAX || set_tracking(shape, value, tracks, depth + 1);
+}
+
+int set_tracking(const struct shape *shape, PyObject *value, int tracks, size_t depth)
+{
+    int done = 1;
+    set_tracked(shape, value, tracks);
+    if (shape->kind == OBJECT) {
+        for (Py_ssize_t at = 0; done && at < shape->count; at++)
+            done = track_place(shape->parts[at].shape, get_field(value, &shape->parts[at]), tracks, depth);
+    } else if (shape->kind == TUPLE) {
+        for (Py_ssize_t at = 0; done && at < shape->count && at < Py_SIZE(value); at++)
+            done = track_place(shape->parts[at].shape, PyTuple_GetItem(value, at), tracks, depth);
+    } else if (!shape->count || !(shape->parts[shape->count - 1].shape->flags & HAS_CONTAINERS)) {
+        return 1;
+    } else if (shape->kind == DICT) {
+        PyObject *key, *item;
+        for (Py_ssize_t at = 0; done && PyDict_Next(value, &at, &key, &item);)
+            done = track_place(shape->parts[1].shape, item, tracks, depth);
+    } else if (shape->kind == TABLE) {
+        const struct hash_table *items = items_of(value);
+        for (uint32_t at = items->first; done && at < items->end; at++)
+            done = track_place(shape->parts[1].shape, object_in(items->records[at].value), tracks, depth);
+    } else if (shape->kind == LIST || shape->kind == SEQUENCE) {
+        for (Py_ssize_t at = 0; done && at < Py_SIZE(value); at++)
+            done = track_place(shape->parts[0].shape,
+                               shape->kind == LIST ? PyList_GetItem(value, at) : PyTuple_GetItem(value, at), tracks, depth);
+    }
+    return done;
+}

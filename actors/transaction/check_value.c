@@ -1,0 +1,129 @@
+/* Decides whether a snapshot can hold a value in the place that it was written to; see shape.h.
+ *
+ * The verdict is replicated state. It depends on the value alone, and on whether its containers are in the state, which
+ * is the same on every replica. A tracked container of the right shape is not looked into: its writes were logged.
+ */
+#include "shape.h"
+
+PyObject *convert_value(const struct shape *place, PyObject *value)
+{
+    if (PyLong_CheckExact(value) && place->holds & HOLDS_FLOAT && !(place->holds & HOLDS_INT)) {
+        double number = PyLong_AsDouble(value);
+        return number == -1 && PyErr_Occurred() ? NULL : PyFloat_FromDouble(number);
+    }
+    return PyObject_Vectorcall(place->function, &value, 1, NULL);
+}
+
+int check_length(const struct shape *shape, PyObject *container)
+{
+    if (!shape->length_min && shape->length_max == PY_SSIZE_T_MAX)
+        return 1;
+    Py_ssize_t length = PyObject_Size(container);
+    if (length >= shape->length_min && length <= shape->length_max)
+        return 1;
+    PyErr_Format(PyExc_TypeError, "its declared type does not allow %zd items", length);
+    return 0;
+}
+
+int validate_object(struct check *check, const struct shape *shape, PyObject *object)
+{
+    if (!shape->function || !check->validates)
+        return 1;
+    PyObject *new_none = PyObject_Vectorcall(shape->function, &object, 1, NULL);
+    Py_XDECREF(new_none);
+    return new_none != NULL;
+}
+
+/* A step is the name of a field, or a key or an index in a tuple. */
+static int failed_at(struct check *check, const char *format, ...)
+{
+    if (!check->path)
+        return 0;
+    PyObject *new_type, *new_error, *new_traceback;
+    PyErr_Fetch(&new_type, &new_error, &new_traceback);
+    va_list values;
+    va_start(values, format);
+    PyObject *new_step = Py_VaBuildValue(format, values);
+    va_end(values);
+    if (!new_step || PyList_Append(check->path, new_step) < 0)
+        PyErr_Clear();
+    Py_XDECREF(new_step);
+    PyErr_Restore(new_type, new_error, new_traceback);
+    return 0;
+}
+
+int check_object(struct check *check, const struct shape *shape, PyObject *object, size_t depth)
+{
+    for (Py_ssize_t at = 0; at < shape->count; at++) {
+        const struct part *field = &shape->parts[at];
+        PyObject *value = get_field(object, field);
+        if (!value) {
+            PyErr_Format(PyExc_TypeError, "the field %U is missing", field->name);
+            return 0;
+        }
+        if (!check_value(check, field->shape, value, depth))
+            return failed_at(check, "O", field->name);
+    }
+    return validate_object(check, shape, object);
+}
+
+/* The items of a list, tuple or set, or the keys and values of a dict or a Table. */
+static int check_items(struct check *check, const struct shape *shape, PyObject *container, size_t depth)
+{
+    int is_mapping = shape->kind == DICT || shape->kind == TABLE, is_valid = 1;
+    PyObject *new_iterator = PyObject_GetIter(container), *new_item;
+    for (Py_ssize_t at = 0; is_valid && new_iterator && (new_item = PyIter_Next(new_iterator)); at++) {
+        const struct shape *place = shape->parts[shape->kind == TUPLE ? at : 0].shape;
+        is_valid = check_value(check, place, new_item, depth);
+        if (is_valid && is_mapping) {
+            PyObject *new_value = PyObject_GetItem(container, new_item);
+            is_valid = new_value && check_value(check, shape->parts[1].shape, new_value, depth);
+            Py_XDECREF(new_value);
+        }
+        if (!is_valid && is_mapping)
+            failed_at(check, "(O)", new_item);
+        else if (!is_valid && !PyAnySet_Check(container))
+            failed_at(check, "(n)", at);
+        Py_DECREF(new_item);
+    }
+    Py_XDECREF(new_iterator);
+    return !PyErr_Occurred();
+}
+
+static int is_in_state(const struct shape *shape, PyObject *container)
+{
+    return shape->kind == TABLE ? ((struct table *)container)->shape == shape : Py_TYPE(container) == shape->tracked;
+}
+
+static int check_inside(struct check *check, const struct shape *shape, PyObject *value, size_t depth)
+{
+    if (shape->kind == LEAF)
+        return 1;
+    if (++depth > DEPTH_MAX) {
+        PyErr_Format(PyExc_OverflowError, "the state is nested more than %d levels deep, or holds itself", DEPTH_MAX);
+        return 0;
+    }
+    if (depth > check->height)
+        check->height = depth;
+    if (shape->kind == OBJECT)
+        return check_object(check, shape, value, depth);
+    if (!check->is_whole && !(shape->flags & IS_RECURSIVE) && is_in_state(shape, value))
+        return 1;
+    return check_length(shape, value) && check_items(check, shape, value, depth);
+}
+
+int check_value(struct check *check, const struct shape *place, PyObject *value, size_t depth)
+{
+    if (is_settled(place, value) || place->kind == ANYTHING)
+        return 1;
+    const struct shape *shape = shape_for(place, value);
+    /* A validator may replace the value. */
+    PyObject *new_value = shape ? Py_NewRef(value) : convert_value(place, value);
+    if (!new_value)
+        return 0;
+    if (!shape)
+        shape = shape_for(place, new_value);
+    int is_valid = !shape || check_inside(check, shape, new_value, depth);
+    Py_DECREF(new_value);
+    return is_valid;
+}

@@ -1,0 +1,110 @@
+/* Lets a savepoint cover the containers that entered the state earlier in its transaction.
+ *
+ * A commit makes new containers tracked. Until then a rollback needs nothing of them, since it undoes the write that
+ * put them there. But a rollback to a later savepoint keeps that write. So a savepoint tracks them provisionally, in
+ * place and without a declared type, until the transaction ends. Each is visited once.
+ */
+#include "tracked.h"
+
+static struct shape *provisional[TABLE + 1]; /* by kind; shapes.py sets them */
+
+static int stop_tracking(struct change *change)
+{
+    if (PyObject_TypeCheck(change->owner, table_type))
+        set_table_shape(change->owner, NULL);
+    else
+        set_class(change->owner, shape_of(change->owner)->type);
+    return 1;
+}
+
+static int track(struct undo_log *log, PyObject *value, size_t depth);
+
+static int track_all(struct undo_log *log, PyObject *items, size_t depth)
+{
+    int done = 1;
+    if (PyDict_Check(items)) {
+        PyObject *key, *item;
+        for (Py_ssize_t at = 0; done && PyDict_Next(items, &at, &key, &item);)
+            done = track(log, item, depth);
+    } else if (PyList_Check(items) || PyTuple_Check(items)) {
+        for (Py_ssize_t at = 0; done && at < Py_SIZE(items); at++)
+            done = track(log, PyList_Check(items) ? PyList_GetItem(items, at) : PyTuple_GetItem(items, at), depth);
+    } else if (!PyAnySet_Check(items)) {
+        const struct hash_table *table = items_of(items);
+        for (uint32_t at = table->first; done && at < table->end; at++)
+            done = track(log, object_in(table->records[at].value), depth);
+    }
+    return done;
+}
+
+static int track(struct undo_log *log, PyObject *value, size_t depth)
+{
+    static const struct change_kind tracked = {.undo = stop_tracking, .finish = stop_tracking};
+    if (!value || kind_of(value))
+        return 1;
+    if (++depth > DEPTH_MAX) {
+        PyErr_Format(PyExc_OverflowError, "the state is nested more than %d levels deep, or holds itself", DEPTH_MAX);
+        return 0;
+    }
+    if (PyTuple_Check(value))
+        return track_all(log, value, depth);
+    int is_table = PyObject_TypeCheck(value, table_type) && !((struct table *)value)->shape;
+    struct shape *shape = provisional[PyList_CheckExact(value)   ? LIST
+                                      : PyDict_CheckExact(value) ? DICT
+                                      : PySet_CheckExact(value)  ? SET
+                                      : is_table                 ? TABLE
+                                                                 : ANYTHING];
+    if (shape) {
+        if (!log_change(log, &tracked, value))
+            return 0;
+        if (is_table)
+            set_table_shape(value, shape);
+        else
+            set_class(value, shape->tracked);
+        return track_all(log, value, depth);
+    }
+    shape = class_shape(log, Py_TYPE(value));
+    for (Py_ssize_t at = 0; shape && at < shape->count; at++)
+        if (!track(log, get_field(value, &shape->parts[at]), depth))
+            return 0;
+    return 1;
+}
+
+int track_new_containers(struct undo_log *log)
+{
+    for (; log->covered < log->count; log->covered++) {
+        const struct change *change = &log->changes[log->covered];
+        if (change->value && !track(log, change->value, 0))
+            return 0;
+    }
+    return 1;
+}
+
+static PyObject *set_provisional_shape(PyObject *module, PyObject *shape)
+{
+    (void)module;
+    enum shape_kind kind = Py_TYPE(shape) == shape_type ? ((struct shape *)shape)->kind : ANYTHING;
+    if (kind != LIST && kind != DICT && kind != SET && kind != TABLE)
+        return PyErr_Format(PyExc_TypeError, "it takes the shape of a mutable container");
+    provisional[kind] = (struct shape *)Py_NewRef(shape);
+    Py_RETURN_NONE;
+}
+
+static PyObject *track_table(PyObject *module, PyObject *table)
+{
+    (void)module;
+    if (!PyObject_TypeCheck(table, table_type))
+        return PyErr_Format(PyExc_TypeError, "it takes a Table");
+    set_table_shape(table, provisional[TABLE]);
+    Py_RETURN_NONE;
+}
+
+int add_savepoint_functions(PyObject *module)
+{
+    static PyMethodDef functions[] = {
+        {"set_provisional_shape", set_provisional_shape, METH_O, "The shape of new containers of its kind."},
+        {"track_table", track_table, METH_O, "Log the writes to a Table of the machine's own, and check none."},
+        {NULL, NULL, 0, NULL},
+    };
+    return PyModule_AddFunctions(module, functions) == 0;
+}

@@ -1,0 +1,274 @@
+/* The class of shapes, and the classes of tracked containers; see shape.h.
+ *
+ * A list, dict or set becomes tracked in place: its class is replaced by a subclass with the same layout. So nothing is
+ * copied, it takes no more memory, and local variables keep referring to it. Each shape has a subclass of its own, which
+ * is how a container knows its declared type. To programs the subclass looks like its base, except under `type()`.
+ */
+#include "shape.h"
+
+#include "tracked.h"
+
+/* Tracked classes */
+
+static PyObject *plain_class(PyObject *self, void *unused)
+{
+    (void)unused;
+    return Py_NewRef((PyObject *)shape_of(self)->type);
+}
+
+static PyGetSetDef tracked_attributes[] = {{"__class__", plain_class, NULL, NULL, NULL}, {NULL, NULL, NULL, NULL, NULL}};
+
+/* `type(items)()` makes an ordinary container: only a commit makes tracked ones. */
+static PyObject *new_plain(PyTypeObject *type, PyObject *arguments, PyObject *names)
+{
+    return PyObject_Call(PyType_GetSlot(type, Py_tp_base), arguments, names);
+}
+
+int is_tracked(PyObject *value) { return PyType_GetSlot(Py_TYPE(value), Py_tp_getset) == tracked_attributes; }
+
+PyObject *new_tracked_class(struct shape *shape, PyType_Slot *slots, size_t count, const PyMethodDef *methods)
+{
+    for (size_t at = 0; methods[at].ml_name; at++)
+        shape->methods[at] = methods[at];
+    slots[count++] = (PyType_Slot){Py_tp_methods, shape->methods};
+    slots[count++] = (PyType_Slot){Py_tp_getset, tracked_attributes};
+    slots[count++] = (PyType_Slot){Py_tp_new, new_plain};
+    PyType_Spec spec = {.name = "builtins.tracked", .flags = Py_TPFLAGS_DEFAULT, .slots = slots};
+    PyObject *new_class = PyType_FromSpecWithBases(&spec, (PyObject *)shape->type);
+    if (new_class && PyObject_SetAttrString(new_class, "__shape__", (PyObject *)shape) < 0)
+        Py_CLEAR(new_class);
+    return new_class;
+}
+
+void set_class(PyObject *container, PyTypeObject *type)
+{
+    PyTypeObject *before = Py_TYPE(container);
+    if (PyType_GetFlags(type) & Py_TPFLAGS_HEAPTYPE)
+        Py_INCREF((PyObject *)type);
+    else if (type == &PyDict_Type)
+        forget_key_order(container);
+    Py_SET_TYPE(container, type);
+    if (PyType_GetFlags(before) & Py_TPFLAGS_HEAPTYPE)
+        Py_DECREF((PyObject *)before);
+}
+
+/* Lookups */
+
+struct shape *find_class_shape(struct undo_log *log, PyTypeObject *type)
+{
+    struct shape *shape = (struct shape *)PyDict_GetItem(log->classes, (PyObject *)type);
+    if (shape) {
+        size_t at = (uintptr_t)type % CLASS_CACHE_SIZE;
+        log->class_cache[at].type = type;
+        log->class_cache[at].shape = shape;
+    }
+    return shape;
+}
+
+struct shape *shape_for(const struct shape *place, PyObject *value)
+{
+    PyTypeObject *type = Py_TYPE(value);
+    for (Py_ssize_t at = 0; at < place->count; at++) {
+        struct shape *shape = place->parts[at].shape;
+        if (shape->type != type && shape->tracked != type &&
+            !(shape->tracked && is_tracked(value) && shape_of(value)->type == shape->type))
+            continue;
+        if (shape->kind != LEAF || !shape->function || PySet_Contains(shape->function, value) == 1)
+            return shape;
+    }
+    return NULL;
+}
+
+PyObject *get_field(PyObject *object, const struct part *field)
+{
+    if (field->offset)
+        return *(PyObject **)((char *)object + field->offset);
+    PyObject *new_fields = PyObject_GenericGetDict(object, NULL);
+    PyObject *value = new_fields ? PyDict_GetItem(new_fields, field->name) : NULL;
+    Py_XDECREF(new_fields);
+    PyErr_Clear();
+    return value;
+}
+
+int set_field(PyObject *object, const struct part *field, PyObject *new_value)
+{
+    if (field->offset) {
+        PyObject **place = (PyObject **)((char *)object + field->offset), *before = *place;
+        *place = new_value;
+        Py_XDECREF(before);
+        return 1;
+    }
+    PyObject *new_fields = PyObject_GenericGetDict(object, NULL);
+    int done = new_fields && (new_value ? PyDict_SetItem(new_fields, field->name, new_value)
+                                        : PyDict_DelItem(new_fields, field->name)) == 0;
+    Py_XDECREF(new_fields);
+    Py_XDECREF(new_value);
+    return done;
+}
+
+/* The class */
+
+static int read_part(struct part *part, PyObject *description)
+{
+    PyObject *owner;
+    if (!PyArg_ParseTuple(description, "O!UO", shape_type, &part->shape, &part->name, &owner))
+        return 0;
+    if (owner == Py_None)
+        return 1;
+    const char *name = PyUnicode_AsUTF8AndSize(part->name, NULL);
+    return name && (part->offset = slot_offset((PyTypeObject *)owner, name)) != 0;
+}
+
+/* Shapes are defined after they were made, since a class may hold itself. */
+static PyObject *shape_define(PyObject *object, PyObject *arguments)
+{
+    struct shape *self = (struct shape *)object;
+    PyObject *type, *function, *parts;
+    if (self->owned)
+        return PyErr_Format(PyExc_ValueError, "the shape is defined already");
+    if (!PyArg_ParseTuple(arguments, "iIOOnnO!", &self->kind, &self->holds, &type, &function, &self->length_min,
+                          &self->length_max, &PyTuple_Type, &parts))
+        return NULL;
+    self->owned = Py_NewRef(arguments);
+    self->type = PyType_Check(type) ? (PyTypeObject *)type : NULL;
+    self->function = function == Py_None ? NULL : function;
+    if (!(self->parts = calloc((size_t)PyTuple_Size(parts) + 1, sizeof *self->parts)))
+        return PyErr_NoMemory();
+    for (; self->count < PyTuple_Size(parts); self->count++)
+        if (!read_part(&self->parts[self->count], PyTuple_GetItem(parts, self->count)))
+            return NULL;
+    if (self->kind != LIST && self->kind != DICT && self->kind != SET)
+        Py_RETURN_NONE;
+    self->tracked = (PyTypeObject *)(self->kind == LIST   ? new_list_class(self)
+                                     : self->kind == DICT ? new_dict_class(self)
+                                                          : new_set_class(self));
+    return Py_XNewRef((PyObject *)self->tracked);
+}
+
+static PyObject *shape_set_flags(PyObject *self, PyObject *flags)
+{
+    ((struct shape *)self)->flags = (unsigned int)PyLong_AsUnsignedLong(flags);
+    return PyErr_Occurred() ? NULL : Py_NewRef(Py_None);
+}
+
+static int is_instance(const struct shape *self, PyObject *object)
+{
+    if (self->kind == OBJECT && Py_TYPE(object) == self->type)
+        return 1;
+    PyErr_SetString(PyExc_TypeError, "an object of another class");
+    return 0;
+}
+
+static PyObject *shape_check(PyObject *object, PyObject *arguments)
+{
+    struct shape *self = (struct shape *)object;
+    struct check check = {.validates = 1, .is_whole = 1};
+    PyObject *value;
+    if (!PyArg_ParseTuple(arguments, "O|O!", &value, &PyList_Type, &check.path))
+        return NULL;
+    int is_valid = self->kind == PLACE ? check_value(&check, self, value, 0)
+                                       : is_instance(self, value) && check_object(&check, self, value, 0);
+    return is_valid ? PyLong_FromSize_t(check.height) : NULL;
+}
+
+static PyObject *shape_adopt(PyObject *object, PyObject *instance)
+{
+    struct shape *self = (struct shape *)object;
+    struct undo_log *log = active_log;
+    int done = is_instance(self, instance);
+    active_log = NULL;
+    for (Py_ssize_t at = 0; done && at < self->count; at++)
+        done = adopt_field(instance, &self->parts[at], 0);
+    active_log = log;
+    return done ? Py_NewRef(Py_None) : NULL;
+}
+
+static PyObject *shape_adopt_all(PyObject *object, PyObject *instances)
+{
+    if (!PyObject_TypeCheck(instances, table_type))
+        return PyErr_Format(PyExc_TypeError, "it takes a Table");
+    const struct hash_table *items = items_of(instances);
+    PyObject *new_wrong = PyList_New(0);
+    for (uint32_t at = items->first; new_wrong && at < items->end; at++) {
+        struct check check = {.validates = 1, .is_whole = 1};
+        PyObject *instance = object_in(items->records[at].value), *new_done = NULL;
+        if (!instance)
+            continue;
+        if (is_instance((struct shape *)object, instance) && check_object(&check, (struct shape *)object, instance, 0)) {
+            new_done = shape_adopt(object, instance);
+        } else if (ignore_wrong_value() && (new_done = key_object(&items->records[at].key)) &&
+                   PyList_Append(new_wrong, new_done) < 0) {
+            Py_CLEAR(new_done);
+        }
+        if (!new_done)
+            Py_CLEAR(new_wrong);
+        Py_XDECREF(new_done);
+    }
+    return new_wrong;
+}
+
+static PyObject *shape_track(PyObject *object, PyObject *arguments)
+{
+    struct shape *self = (struct shape *)object;
+    PyObject *instances;
+    int tracks;
+    if (!PyArg_ParseTuple(arguments, "O!p", table_type, &instances, &tracks))
+        return NULL;
+    const struct hash_table *items = items_of(instances);
+    for (uint32_t at = items->first; self->flags & HAS_CONTAINERS && at < items->end; at++) {
+        PyObject *instance = object_in(items->records[at].value);
+        if (instance && !(is_instance(self, instance) && set_tracking(self, instance, tracks, 0)))
+            return NULL;
+    }
+    Py_RETURN_NONE;
+}
+
+static int shape_traverse(PyObject *object, visitproc visit, void *arg)
+{
+    struct shape *self = (struct shape *)object;
+    Py_VISIT(Py_TYPE(object));
+    Py_VISIT(self->owned);
+    Py_VISIT((PyObject *)self->tracked);
+    return 0;
+}
+
+/* There is no tp_clear: a container that is collected together with its shape still needs the shape. Clearing the
+ * classes breaks the cycles. */
+static void shape_end(PyObject *object)
+{
+    struct shape *self = (struct shape *)object;
+    PyObject_GC_UnTrack(object);
+    free(self->parts);
+    Py_XDECREF(self->owned);
+    Py_XDECREF((PyObject *)self->tracked);
+    end_instance(object);
+}
+
+static PyMethodDef methods[] = {
+    {"define", shape_define, METH_VARARGS,
+     "(kind, holds, class, function, least length, greatest length, ((shape, name, class with its slot), ...)): the "
+     "tracked class, if it has one."},
+    {"set_flags", shape_set_flags, METH_O, "What is known of everything inside."},
+    {"check", shape_check, METH_VARARGS, "(value[, list for the path]): its height; raises if no snapshot can hold it."},
+    {"adopt", shape_adopt, METH_O, "Adopt the fields of an actor."},
+    {"adopt_all", shape_adopt_all, METH_O, "(actors by key): check and adopt each; the keys of the wrong ones."},
+    {"track", shape_track, METH_VARARGS, "(actors by key, whether): track their containers as they are, or stop."},
+    {NULL, NULL, 0, NULL},
+};
+
+static PyType_Slot parts[] = {
+    {Py_tp_doc, "A declared type."},
+    {Py_tp_new, PyType_GenericNew},
+    {Py_tp_dealloc, shape_end},
+    {Py_tp_traverse, shape_traverse},
+    {Py_tp_methods, methods},
+    {0, NULL},
+};
+
+PyTypeObject *shape_type;
+PyType_Spec shape_spec = {
+    .name = "leftfold.actors._native.Shape",
+    .basicsize = sizeof(struct shape),
+    .flags = Py_TPFLAGS_DEFAULT | Py_TPFLAGS_HAVE_GC | Py_TPFLAGS_IMMUTABLETYPE,
+    .slots = parts,
+};

@@ -1,0 +1,110 @@
+/* A declared type, in the form in which C checks values against it; shapes.py builds these from the classes.
+ *
+ * A value enters the state in two steps. `check_value` says whether a snapshot can hold it, and changes nothing.
+ * `adopt_value` then makes it what a snapshot would give back: it converts what has another type than declared, copies
+ * what is mutable and has a second reference, and makes lists, dicts, sets and Tables tracked.
+ *
+ * A copy is invisible to a deterministic program, so it does not matter that replicas may count references differently.
+ */
+#pragma once
+#include "message_codec.h"
+#include "undo_log.h"
+
+/* Levels of containers and objects within an actor. It is replicated state: a change is a new rule. */
+enum { DEPTH_MAX = 8000, TRACKED_METHODS_MAX = 12 };
+
+/* A PLACE is a field, an item or a key: its parts are the kinds of values that it may hold. */
+enum shape_kind { ANYTHING, PLACE, LEAF, LIST, DICT, SET, FROZENSET, TABLE, TUPLE, SEQUENCE, OBJECT };
+
+enum {
+    IS_MUTABLE = 1,     /* it or something inside can change */
+    HAS_CONTAINERS = 2, /* it or something inside has to be tracked */
+    IS_RECURSIVE = 4,   /* a class inside holds itself, so its depth has no bound */
+};
+
+struct shape {
+    PyObject_HEAD
+    enum shape_kind kind;
+    unsigned int flags;
+    unsigned int holds;    /* of a PLACE: the plain values that need no further check (message_codec.h) */
+    PyTypeObject *type;    /* the class of the values, as a snapshot gives them back */
+    PyTypeObject *tracked; /* the class of a list, dict or set while it is in the state */
+    PyObject *function;    /* PLACE: converts a value, or raises. OBJECT: validates one. LEAF: the allowed values */
+    Py_ssize_t length_min, length_max, count;
+    struct part {
+        struct shape *shape;
+        PyObject *name; /* of a field */
+        size_t offset;  /* of its slot; 0: it is in the object's __dict__ */
+    } *parts;
+    PyObject *owned;                           /* everything above points into this */
+    PyMethodDef methods[TRACKED_METHODS_MAX]; /* those of `tracked`, by whose address it finds its shape */
+};
+
+extern PyTypeObject *shape_type;
+extern PyType_Spec shape_spec;
+
+/* Of a list, dict or set that is known to be tracked. */
+static inline struct shape *shape_of(PyObject *container)
+{
+    return (struct shape *)((char *)PyType_GetSlot(Py_TYPE(container), Py_tp_methods) - offsetof(struct shape, methods));
+}
+
+int is_tracked(PyObject *value);
+/* Make the class of a container's shape. `slots` has room for three more; `methods` ends with NULL. */
+PyObject *new_tracked_class(struct shape *shape, PyType_Slot *slots, size_t count, const PyMethodDef *methods);
+/* Give a list, dict or set another class with the same layout. */
+void set_class(PyObject *container, PyTypeObject *type);
+
+static inline int is_utf8(PyObject *text)
+{
+    if (PyUnicode_AsUTF8AndSize(text, NULL))
+        return 1;
+    PyErr_Clear();
+    return 0;
+}
+
+/* Whether a commit has nothing to do for this value in this place. */
+static inline int is_settled(const struct shape *place, PyObject *value)
+{
+    unsigned int kind = kind_of(value) & place->holds;
+    return kind && (kind != HOLDS_STR || is_utf8(value));
+}
+
+/* NULL: the class is not part of the state. */
+struct shape *find_class_shape(struct undo_log *log, PyTypeObject *type);
+
+static inline struct shape *class_shape(struct undo_log *log, PyTypeObject *type)
+{
+    size_t at = (uintptr_t)type % CLASS_CACHE_SIZE;
+    return log->class_cache[at].type == type ? log->class_cache[at].shape : find_class_shape(log, type);
+}
+
+/* The part of a place that describes this value; NULL: it has to be converted. */
+struct shape *shape_for(const struct shape *place, PyObject *value);
+/* Borrowed; NULL, without an exception: the field is not set. */
+PyObject *get_field(PyObject *object, const struct part *field);
+/* Takes the reference. */
+int set_field(PyObject *object, const struct part *field, PyObject *new_value);
+
+/* check_value.c */
+
+int check_value(struct check *check, const struct shape *place, PyObject *value, size_t depth);
+int check_length(const struct shape *shape, PyObject *container);
+/* The fields of an object, and its validators. */
+int check_object(struct check *check, const struct shape *shape, PyObject *object, size_t depth);
+int validate_object(struct check *check, const struct shape *shape, PyObject *object);
+/* The value as a snapshot would give it back, as a new reference. */
+PyObject *convert_value(const struct shape *place, PyObject *value);
+
+/* adopt_value.c */
+
+/* Clear the exception, unless it concerns the process and not the value. */
+int ignore_wrong_value(void);
+/* `value` is borrowed from its place. Sets `*new_value` if that is to replace it. A wrong value stays as it is. */
+int adopt_value(const struct shape *place, PyObject *value, size_t depth, PyObject **new_value);
+int adopt_field(PyObject *object, const struct part *field, size_t depth);
+int adopt_items(const struct shape *place, PyObject *list, Py_ssize_t start, Py_ssize_t end, size_t depth);
+/* What a dict or a Table has under this key, if anything. */
+int adopt_entry(const struct shape *place, PyObject *mapping, PyObject *key, size_t depth);
+/* Track the containers in an object that was just decoded, or stop tracking those of one in the state. */
+int set_tracking(const struct shape *shape, PyObject *value, int tracks, size_t depth);

@@ -1,0 +1,333 @@
+"""Describes an app's declared types to C (shape.h), and makes the fields of its classes tracked.
+
+msgspec defines what a snapshot can hold. A shape lists the values that are known to survive as they
+are. Any other value is encoded and decoded, which converts it or says what is wrong with it.
+"""
+
+import dataclasses
+from collections.abc import Callable, Iterable
+from datetime import UTC, date, datetime, timedelta
+from decimal import Decimal
+from enum import IntEnum
+from functools import cache
+from sys import intern, maxsize
+from types import MemberDescriptorType, NoneType
+from typing import Annotated, Any, Literal, Union, cast, get_args, get_origin
+from uuid import UUID
+
+import attrs
+import msgspec
+from msgspec import inspect
+
+from .. import _native
+from .._native import Shape
+from ..codec.integers import decoder, encode
+from ..codec.message_codec import KINDS
+from ..errors import DefinitionError
+from ..protocol.plain_text import shown
+from ..schema.default_values import DefaultValue
+from ..table import Table, table_hint
+from . import tracked
+
+Kind = IntEnum(
+    "Kind", "ANYTHING PLACE LEAF LIST DICT SET FROZENSET TABLE TUPLE SEQUENCE OBJECT", start=0
+)
+IS_MUTABLE, HAS_CONTAINERS, IS_RECURSIVE = 1, 2, 4
+CONTAINERS: dict[type, Kind] = {list: Kind.LIST, dict: Kind.DICT, set: Kind.SET, Table: Kind.TABLE}
+SCALARS: dict[type, type] = {
+    inspect.NoneType: NoneType,
+    inspect.BoolType: bool,
+    inspect.IntType: int,
+    inspect.FloatType: float,
+    inspect.StrType: str,
+    inspect.BytesType: bytes,
+    inspect.DateType: date,
+    inspect.DateTimeType: datetime,
+    inspect.TimeDeltaType: timedelta,
+    inspect.UUIDType: UUID,
+    inspect.DecimalType: Decimal,
+}
+LIMITS = ("gt", "ge", "lt", "le", "multiple_of", "min_length", "max_length", "pattern")
+HOOKS = ("__attrs_post_init__", "__post_init__")
+
+Part = tuple[Shape, str, type | None]
+"""What is inside of a shape; for a field also its name, and the class that has its slot."""
+
+
+class Shapes:
+    """The shapes of some classes and of all that they hold. Equal types share one shape, so a
+    container can move between two fields without being looked into."""
+
+    def __init__(self, classes: Iterable[type]) -> None:
+        self.classes: dict[type, Shape] = {}
+        self._known: dict[object, Shape] = {}
+        self._inside: dict[Shape, list[Shape]] = {}
+        self._flags: dict[Shape, int] = {}
+        self._fields: dict[type, list[Part]] = {}
+        for info in inspect.multi_type_info(list(classes)):
+            self._value(info)
+        self._spread_flags()
+
+    def is_recursive(self, cls: type) -> bool:
+        """Whether its instances can be nested to any depth."""
+        return bool(self._flags[self.classes[cls]] & IS_RECURSIVE)
+
+    def check_defaults(self, actor: type) -> None:
+        """Refuse an actor class whose actors would begin with a wrong value."""
+        for place, name, _ in self._fields[actor]:
+            default = attrs.fields_dict(actor)[name].default
+            factory = getattr(default, "factory", None)
+            if factory is not None and not isinstance(factory, DefaultValue):
+                continue  # Its code runs in a command, whose commit checks the value.
+            value = default if factory is None else factory.original
+            try:
+                place.check(value)
+            except Exception as error:
+                kind = type(value).__name__
+                remedy = "give it a default of its declared type, or declare `| None`"
+                if isinstance(value, dataclasses.Field):
+                    remedy = "write the default itself, such as `= []`: each actor gets a copy"
+                raise DefinitionError(
+                    f"{actor.__qualname__}.{name}: the default is of type {kind}; {remedy}"
+                ) from error
+
+    def track_fields(self) -> None:
+        """Log writes to the fields of all these classes from now on, in the whole process."""
+        for cls, fields in self._fields.items():
+            for place, name, owner in fields:
+                is_watched = bool(self._flags[place] & IS_MUTABLE) and _is_validated(cls, name)
+                track_field(cls, name, owner, is_watched)
+
+    def _place(self, info: inspect.Type) -> Shape:
+        hint = hint_of(info)
+        if (Kind.PLACE, hint) in self._known:
+            return self._known[Kind.PLACE, hint]
+        place = self._known[Kind.PLACE, hint] = Shape()
+        holds, values = 0, list[Shape]()
+        for one in info.types if isinstance(info, inspect.UnionType) else (info,):
+            cls = SCALARS.get(type(one))
+            if cls is datetime or (cls is not None and _limits(one)):
+                continue  # Each value is converted, which checks it.
+            if cls in KINDS:
+                holds |= KINDS[cls]
+            elif isinstance(one, inspect.LiteralType):
+                for kind in dict.fromkeys(map(type, one.values)):
+                    allowed = frozenset(value for value in one.values if type(value) is kind)
+                    values.append(self._define(Shape(), Kind.LEAF, kind, holds=1, function=allowed))
+            else:
+                values.append(self._value(one))
+        parts: list[Part] = [(value, "", None) for value in values]
+        return self._define(place, Kind.PLACE, None, parts, holds, _converter(hint))
+
+    def _value(self, info: inspect.Type) -> Shape:
+        hint = hint_of(info)
+        if hint in self._known:
+            return self._known[hint]
+        shape = self._known[hint] = Shape()
+        if isinstance(info, inspect.DataclassType):
+            cls = get_origin(info.cls) or info.cls
+            self.classes[cls] = shape
+            fields = self._fields[cls] = [
+                (self._place(field.type), intern(field.name), slot_owner(cls, field.name))
+                for field in info.fields
+            ]
+            return self._define(shape, Kind.OBJECT, cls, fields, function=_validator(cls))
+        if cls := info.cls if isinstance(info, inspect.EnumType) else SCALARS.get(type(info)):
+            # `holds` says here whether equal values are alike in all respects.
+            return self._define(shape, Kind.LEAF, cls, holds=cls is not Decimal)
+        kind, cls, inside = _container(info)
+        parts: list[Part] = [(self._place(one), "", None) for one in inside]
+        lengths = getattr(info, "min_length", None) or 0, getattr(info, "max_length", None)
+        if kind is Kind.TUPLE:
+            lengths = len(parts), len(parts)
+        return self._define(shape, kind, cls, parts, lengths=lengths)
+
+    def _define(
+        self,
+        shape: Shape,
+        kind: Kind,
+        cls: type | None,
+        parts: Iterable[Part] = (),
+        holds: int = 0,
+        function: object = None,
+        lengths: tuple[int, int | None] = (0, None),
+    ) -> Shape:
+        parts = tuple(parts)
+        _define(shape, kind, cls, parts, holds, function, lengths)
+        self._inside[shape] = [part for part, _, _ in parts]
+        self._flags[shape] = IS_MUTABLE | HAS_CONTAINERS if cls in CONTAINERS else 0
+        if kind is Kind.OBJECT:
+            self._flags[shape] = IS_MUTABLE
+        return shape
+
+    def _spread_flags(self) -> None:
+        """A shape has the flags of everything inside it."""
+        below = {shape: self._below(shape) for shape in self._inside}
+        own = {
+            shape: flags | (IS_RECURSIVE if shape in below[shape] else 0)
+            for shape, flags in self._flags.items()
+        }
+        for shape, others in below.items():
+            for other in (shape, *others):
+                self._flags[shape] |= own[other]
+            shape.set_flags(self._flags[shape])
+
+    def _below(self, shape: Shape) -> set[Shape]:
+        found, waiting = set[Shape](), [shape]
+        while waiting:
+            new = set(self._inside[waiting.pop()]) - found
+            found |= new
+            waiting += new
+        return found
+
+
+def _define(
+    shape: Shape,
+    kind: Kind,
+    cls: type | None,
+    parts: tuple[Part, ...] = (),
+    holds: int = 0,
+    function: object = None,
+    lengths: tuple[int, int | None] = (0, None),
+) -> Shape:
+    least, most = lengths
+    made = shape.define(kind, holds, cls, function, least, maxsize if most is None else most, parts)
+    if made is not None and cls is not None:
+        tracked.complete(made, cls)
+    return shape
+
+
+@cache
+def prepare_process() -> None:
+    """What all transactions of a process share."""
+    tracked.intercept_libraries()
+    anything: Part = _define(Shape(), Kind.ANYTHING, None, holds=sum(KINDS.values())), "", None
+    for cls, kind in CONTAINERS.items():
+        _native.set_provisional_shape(_define(Shape(), kind, cls, (anything, anything)))
+
+
+def _container(info: inspect.Type) -> tuple[Kind, type, tuple[inspect.Type, ...]]:
+    if hint := table_hint(info):
+        return Kind.TABLE, Table, inspect.multi_type_info(list(get_args(hint)))
+    match info:
+        case inspect.ListType():
+            return Kind.LIST, list, (info.item_type,)
+        case inspect.SetType():
+            return Kind.SET, set, (info.item_type,)
+        case inspect.FrozenSetType():
+            return Kind.FROZENSET, frozenset, (info.item_type,)
+        case inspect.VarTupleType():
+            return Kind.SEQUENCE, tuple, (info.item_type,)
+        case inspect.TupleType():
+            return Kind.TUPLE, tuple, info.item_types
+        case inspect.DictType():
+            return Kind.DICT, dict, (info.key_type, info.value_type)
+        case _:
+            raise AssertionError(f"a field of type {info!r} passed the checks")
+
+
+def _limits(info: inspect.Type) -> dict[str, Any]:
+    return {name: limit for name in LIMITS if (limit := getattr(info, name, None)) is not None}
+
+
+def hint_of(info: inspect.Type) -> Any:
+    """The type hint that msgspec describes in this way."""
+    hint: Any
+    if items := table_hint(info):
+        return cast(Any, Table)[get_args(items)]
+    if isinstance(info, inspect.UnionType):
+        return cast(Any, Union)[tuple(map(hint_of, info.types))]
+    if isinstance(info, inspect.LiteralType):
+        return cast(Any, Literal)[info.values]
+    if isinstance(info, inspect.DataclassType | inspect.EnumType):
+        return info.cls
+    if type(info) in SCALARS:
+        hint = SCALARS[type(info)]
+    else:
+        kind, cls, inside = _container(info)
+        arguments = (*map(hint_of, inside), *([...] if kind is Kind.SEQUENCE else []))
+        hint = cast(Any, cls)[arguments]
+    limits = _limits(info)
+    return Annotated[hint, msgspec.Meta(**limits)] if limits else hint
+
+
+def _converter(hint: Any) -> Callable[[Any], Any]:
+    """Gives a value as a snapshot would give it back: the value itself, if that is the same."""
+    decode = cache(lambda: decoder(hint))  # Most places never need one.
+
+    def convert(value: Any) -> Any:
+        try:
+            decoded = decode()(encode(value))
+        except (msgspec.MsgspecError, TypeError, ValueError, OverflowError) as error:
+            kind = type(value).__name__
+            raise TypeError(f"{shown(value)}, of type {kind}, does not fit: {error}") from None
+        if type(decoded) is datetime:
+            if decoded.tzinfo is None:
+                raise TypeError(f"{shown(value)} has no time zone: use context.now, or add tzinfo")
+            return value if type(value) is datetime and value.tzinfo is UTC else decoded
+        return value if type(decoded) is type(value) and type(value) in KINDS else decoded
+
+    return convert
+
+
+def field_names(cls: type) -> list[str]:
+    """Of an attrs class or a dataclass."""
+    fields = attrs.fields(cls) if attrs.has(cls) else dataclasses.fields(cast(Any, cls))
+    return [field.name for field in fields]
+
+
+def _is_validated(cls: type, name: str) -> bool:
+    """Whether code of the class may look at this field when an instance is decoded. A validator is
+    taken to look at its own field only."""
+    has_validator = attrs.has(cls) and attrs.fields_dict(cls)[name].validator is not None
+    return has_validator or any(hasattr(cls, hook) for hook in HOOKS)
+
+
+def _validator(cls: type) -> Callable[[Any], None] | None:
+    """Runs the code that decoding an instance would run."""
+    names = field_names(cls)
+    if not any(_is_validated(cls, name) for name in names):
+        return None
+    hook = next((getattr(cls, name) for name in HOOKS if hasattr(cls, name)), None)
+
+    def validate(instance: Any) -> None:
+        if attrs.has(cls):
+            attrs.validate(instance)
+        if hook is None:
+            return
+        # It may compute fields from others. Then a second run must change nothing.
+        for _ in range(2):
+            before = [getattr(instance, name) for name in names]
+            hook(instance)
+            if before == [getattr(instance, name) for name in names]:
+                return
+        raise TypeError(f"{hook.__qualname__} changes the object each time that it is decoded")
+
+    return validate
+
+
+def slot_owner(cls: type, name: str) -> type | None:
+    """The class that has the slot of this field; None if the field is in a `__dict__`."""
+    for base in cls.__mro__:
+        found = vars(base).get(name)
+        if isinstance(found, MemberDescriptorType):
+            return found.__objclass__
+        if name in vars(base).get("__watched_slots__", {}):
+            return vars(base)["__watched_slots__"][name]
+    return None
+
+
+def track_field(cls: type, name: str, owner: type | None, is_watched: bool = False) -> None:
+    """Log the writes to a field; if it is watched, its reads too."""
+    found = vars(cls).get(name)
+    if isinstance(found, _native.TrackedAttribute):
+        return
+    if owner is not None and not is_watched:
+        slot = next(vars(base)[name] for base in cls.__mro__ if name in vars(base))
+        if isinstance(slot, MemberDescriptorType):
+            _native.track_slot(slot)
+        return
+    if owner is not None:
+        cls.__watched_slots__ = {**vars(cls).get("__watched_slots__", {}), name: owner}  # type: ignore[attr-defined]
+    default = [getattr(cls, name)] if owner is None and hasattr(cls, name) else []
+    setattr(cls, name, _native.TrackedAttribute(name, owner, is_watched, *default))

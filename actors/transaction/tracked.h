@@ -1,0 +1,35 @@
+/* The fields and containers whose writes go into the undo log (undo_log.h). Each kind has a file tracked_*.c. */
+#pragma once
+#include "shape.h"
+
+/* tracked_list.c */
+
+PyObject *new_list_class(struct shape *shape);
+/* Before a check: move the ranges of pending changes to where later changes have shifted their items. */
+int follow_shifts(struct undo_log *log);
+int add_list_functions(PyObject *module);
+
+/* tracked_dict.c */
+
+PyObject *new_dict_class(struct shape *shape);
+/* The dict is no longer tracked, or its keys have changed outside of the log. */
+void forget_key_order(PyObject *dict);
+/* Put the value of `key` under `replacement`, as the newest item. */
+int move_key_to_end(PyObject *dict, PyObject *key, PyObject *replacement);
+/* Whether it is a dict in which a commit has nothing to do. */
+int has_only_settled_entries(const struct shape *shape, PyObject *container);
+
+/* tracked_set.c */
+
+PyObject *new_set_class(struct shape *shape);
+
+/* tracked_fields.c */
+
+extern const struct change_kind field_written;
+int add_tracked_fields(PyObject *module);
+
+/* savepoint.c */
+
+/* Track the containers that have entered the state in this transaction, so that a rollback to here covers them. */
+int track_new_containers(struct undo_log *log);
+int add_savepoint_functions(PyObject *module);

@@ -1,0 +1,135 @@
+"""The methods of tracked lists, dicts and sets that need no speed, built from those that C logs; and
+the functions of the standard library that would write past the undo log."""
+
+import decimal
+import heapq
+from collections.abc import Callable, Iterable
+from functools import cache
+from types import BuiltinFunctionType
+from typing import Any, Self, cast
+
+from .. import _native
+
+HEAP_FUNCTIONS = ("heappush", "heappop", "heapreplace", "heappushpop", "heapify")
+
+
+class _Any:
+    def __reduce_ex__(self, protocol: object) -> tuple[Any, ...]:
+        plain: Any = self.__class__
+        return plain, (plain(self),)
+
+    def __init__(self, *arguments: Any, **named: Any) -> None:
+        raise TypeError("a container in the state cannot be initialized again")
+
+
+class _List(list[Any]):
+    def clear(self) -> None:
+        del self[:]
+
+    def remove(self, value: Any, /) -> None:
+        del self[self.index(value)]
+
+    def reverse(self) -> None:
+        self[:] = self[::-1]
+
+    def sort(self, **options: Any) -> None:
+        self[:] = sorted(self, **options)
+
+    def __imul__(self, times: Any, /) -> Self:
+        self[:] = self * times
+        return self
+
+
+class _Dict(dict[Any, Any]):
+    def update(self, items: Any = (), /, **named: Any) -> None:
+        for key, value in dict[Any, Any](items, **named).items():
+            self[key] = value
+
+    def __ior__(self, items: Any, /) -> Self:  # type: ignore[override]
+        self.update(items)
+        return self
+
+
+class _Set(set[Any]):
+    def remove(self, member: Any, /) -> None:
+        if member not in self:
+            raise KeyError(member)
+        self.discard(member)
+
+    def pop(self) -> Any:
+        for member in self:
+            self.discard(member)
+            return member
+        raise KeyError("pop from an empty set")
+
+    def clear(self) -> None:
+        self.difference_update(self)
+
+    def update(self, *others: Iterable[Any]) -> None:
+        for member in set[Any]().union(*others):
+            self.add(member)
+
+    def difference_update(self, *others: Iterable[Any]) -> None:
+        for member in set[Any]().union(*others):
+            self.discard(member)
+
+    def intersection_update(self, *others: Iterable[Any]) -> None:
+        self.difference_update(self - self.intersection(*others))
+
+    def symmetric_difference_update(self, other: Iterable[Any], /) -> None:
+        for member in set(other):
+            (self.discard if member in self else self.add)(member)
+
+    def __repr__(self) -> str:
+        return f"{{{', '.join(map(repr, self))}}}" if self else "set()"
+
+
+def _in_place(method: Callable[[Any, Any], None]) -> Callable[[Any, Any], Any]:
+    def operator(self: Any, other: Any) -> Any:
+        if not isinstance(other, set | frozenset):
+            return NotImplemented
+        method(self, other)
+        return self
+
+    return operator
+
+
+METHODS: dict[type, dict[str, Any]] = {
+    list: {**vars(_Any), **vars(_List)},
+    dict: {**vars(_Any), **vars(_Dict)},
+    set: {
+        **vars(_Any),
+        **vars(_Set),
+        "__ior__": _in_place(_Set.update),
+        "__iand__": _in_place(_Set.intersection_update),
+        "__isub__": _in_place(_Set.difference_update),
+        "__ixor__": _in_place(_Set.symmetric_difference_update),
+    },
+}
+
+
+def complete(tracked: type, plain: type) -> None:
+    """Give a class that C has made its remaining methods, and the name of its base."""
+    tracked.__name__ = tracked.__qualname__ = plain.__name__
+    for name, method in METHODS[plain].items():
+        if callable(method) and not name.startswith("__annotate"):
+            setattr(tracked, name, method)
+
+
+@cache
+def intercept_libraries() -> None:
+    """Outside of transactions, these functions do what they did."""
+    for name in HEAP_FUNCTIONS:
+        for variant in (name, f"{name}_max", f"_{name}_max"):
+            _intercept(getattr(heapq, variant, None), _native.call_heapq)
+    _intercept(decimal.setcontext, _set_decimal_context)
+
+
+def _intercept(function: object, substitute: Callable[..., Any]) -> None:
+    if isinstance(function, BuiltinFunctionType):
+        _native.intercept(function, _native.TRACKED_WRITES, substitute)
+
+
+def _set_decimal_context(original: Callable[[Any], None], context: object) -> None:
+    _native.on_rollback(original, cast(object, decimal.getcontext()), True)
+    original(context)

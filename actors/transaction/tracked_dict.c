@@ -1,0 +1,370 @@
+/* A dict in the state. A write costs amortized O(1), and a rollback restores the order of the keys too.
+ *
+ * A dict cannot put a key back in its place, and does not tell where that was. A small one is searched for it. A larger
+ * one gets a key order at its first deletion: a list of its keys, to which every later insertion appends, so that the
+ * last occurrence of each key gives its place. Only the rollback of a deletion reads that list, and costs O(n).
+ * A key order is no state: replicas need not agree on which dicts have one. tracked.py adds the methods that need no speed.
+ */
+#include "tracked.h"
+
+#define FAST(function) ((PyCFunction)(void (*)(void))(function))
+
+enum { SMALL_MAX = 16, SPARSE_PLACES = 64 };
+/* In place of the rank of a deleted key. */
+enum { IN_KEY_ORDER = -1, WAS_LAST = -2 };
+
+/* Key orders */
+
+static struct hash_table key_orders; /* by the address of the dict; tracked dicts have no room for a pointer */
+static PyObject *disordered;         /* during a rollback: the dicts that got a key back, by address */
+
+static struct record *find_key_order(PyObject *dict, struct key *key)
+{
+    make_key(key, KEY_INT, &dict, sizeof dict);
+    return hash_table_find(&key_orders, key);
+}
+
+static PyObject *key_order_of(PyObject *dict)
+{
+    struct key key;
+    const struct record *record = key_orders.count ? find_key_order(dict, &key) : NULL;
+    return record ? object_in(record->value) : NULL;
+}
+
+void forget_key_order(PyObject *dict)
+{
+    struct key key;
+    struct record *record = key_orders.count ? find_key_order(dict, &key) : NULL;
+    if (record) {
+        PyObject *keys = object_in(record->value);
+        hash_table_remove(&key_orders, record);
+        Py_DECREF(keys);
+    }
+}
+
+int move_key_to_end(PyObject *dict, PyObject *key, PyObject *replacement)
+{
+    PyObject *new_value = Py_XNewRef(PyDict_GetItemWithError(dict, key));
+    int done = new_value ? PyDict_DelItem(dict, key) == 0 && PyDict_SetItem(dict, replacement, new_value) == 0
+                         : !PyErr_Occurred();
+    Py_XDECREF(new_value);
+    return done;
+}
+
+/* Fill the dict again, in the order of the last occurrences of its keys. */
+static int reorder(PyObject *dict)
+{
+    PyObject *keys = key_order_of(dict);
+    if (!keys)
+        return 1;
+    PyObject *new_items = PyList_New(0);
+    int done = new_items != NULL;
+    for (Py_ssize_t at = Py_SIZE(keys) - 1; done && at >= 0 && PyDict_Size(dict); at--) {
+        PyObject *key = PyList_GetItem(keys, at), *value = PyDict_GetItemWithError(dict, key);
+        done = value ? PyList_Append(new_items, value) == 0 && PyList_Append(new_items, key) == 0 && PyDict_DelItem(dict, key) == 0
+                     : !PyErr_Occurred();
+    }
+    if (done && !PyDict_Size(dict))
+        PyDict_Clear(dict); /* gives up the places of the deleted keys */
+    for (Py_ssize_t at = done ? Py_SIZE(new_items) - 1 : 0; done && at > 0; at -= 2)
+        done = PyDict_SetItem(dict, PyList_GetItem(new_items, at), PyList_GetItem(new_items, at - 1)) == 0;
+    Py_XDECREF(new_items);
+    return done;
+}
+
+static int reorder_all(void)
+{
+    PyObject *address, *dict, *new_dicts = disordered;
+    int done = 1;
+    disordered = NULL;
+    for (Py_ssize_t at = 0; done && new_dicts && PyDict_Next(new_dicts, &at, &address, &dict);)
+        done = reorder(dict);
+    Py_XDECREF(new_dicts);
+    return done;
+}
+
+static int undo_key_order(struct change *change)
+{
+    ((struct undo_log *)change->at)->uncounted--;
+    int done = reorder(change->owner);
+    forget_key_order(change->owner);
+    return done;
+}
+
+static int start_key_order(struct undo_log *log, PyObject *dict)
+{
+    static const struct change_kind started = {.undo = undo_key_order};
+    struct key key;
+    PyObject *new_keys = PyDict_Keys(dict);
+    if (!new_keys)
+        return 0;
+    log->uncounted++;
+    struct change *change = log_change(log, &started, dict);
+    find_key_order(dict, &key);
+    if (change)
+        change->at = (Py_ssize_t)log;
+    else
+        log->uncounted--;
+    if (change && hash_table_append(&key_orders, &key, (uintptr_t)new_keys))
+        return 1;
+    Py_DECREF(new_keys);
+    return change && PyErr_NoMemory();
+}
+
+/* Once most of a key order is out of date it is dropped, and the dict loses the places of its deleted keys. */
+static int limit_key_order(struct change *change)
+{
+    PyObject *dict = change->owner, *keys = key_order_of(dict);
+    if (!keys || Py_SIZE(keys) <= 2 * PyDict_Size(dict) + SMALL_MAX)
+        return 1;
+    forget_key_order(dict);
+    PyObject *new_copy = PyDict_Copy(dict);
+    if (new_copy)
+        PyDict_Clear(dict);
+    int done = new_copy && PyDict_Update(dict, new_copy) == 0;
+    Py_XDECREF(new_copy);
+    return done;
+}
+
+/* Changes */
+
+static int undo_write(struct change *change)
+{
+    if (change->old)
+        return PyDict_SetItem(change->owner, change->key, change->old) == 0;
+    PyObject *keys = key_order_of(change->owner);
+    return PyDict_DelItem(change->owner, change->key) == 0 &&
+           (!keys || PyList_SetSlice(keys, Py_SIZE(keys) - 1, Py_SIZE(keys), NULL) == 0);
+}
+
+static int check_entry(struct check *check, struct change *change)
+{
+    const struct shape *shape = shape_of(change->owner);
+    PyObject *value = change->key ? PyDict_GetItemWithError(change->owner, change->key) : NULL;
+    if (value && !(check_value(check, shape->parts[1].shape, value, 0) &&
+                   (!change->added || check_value(check, shape->parts[0].shape, change->key, 0))))
+        return 0;
+    return !PyErr_Occurred() && check_length(shape, change->owner);
+}
+
+/* Give a key its declared type. The keys after it, which are as new, move to the end again. */
+static int replace_key(PyObject *dict, PyObject *key, PyObject *replacement)
+{
+    PyObject *new_later = PyList_New(0), *new_item = NULL;
+    int is_found = 0;
+    forget_key_order(dict);
+    while (new_later && !is_found && (new_item = PyObject_CallMethod((PyObject *)&PyDict_Type, "popitem", "O", dict))) {
+        is_found = PyObject_RichCompareBool(PyTuple_GetItem(new_item, 0), key, Py_EQ);
+        if (is_found < 0 || PyList_Append(new_later, new_item) < 0)
+            is_found = -1;
+        Py_DECREF(new_item);
+    }
+    int done = is_found == 1;
+    for (Py_ssize_t at = done ? Py_SIZE(new_later) - 1 : -1; done && at >= 0; at--) {
+        PyObject *item = PyList_GetItem(new_later, at);
+        done = PyDict_SetItem(dict, at == Py_SIZE(new_later) - 1 ? replacement : PyTuple_GetItem(item, 0), PyTuple_GetItem(item, 1)) == 0;
+    }
+    Py_XDECREF(new_later);
+    return done;
+}
+
+static int adopt_written(struct undo_log *log, struct change *change)
+{
+    (void)log;
+    if (!change->key || !is_tracked(change->owner))
+        return 1;
+    const struct shape *shape = shape_of(change->owner);
+    PyObject *new_key = NULL;
+    int done = adopt_entry(shape->parts[1].shape, change->owner, change->key, 0) &&
+               (!change->added || adopt_value(shape->parts[0].shape, change->key, 0, &new_key));
+    if (done && new_key && PyDict_Contains(change->owner, change->key) == 1)
+        done = replace_key(change->owner, change->key, new_key);
+    Py_XDECREF(new_key);
+    return done && !PyErr_Occurred();
+}
+
+static int undo_deletion(struct change *change)
+{
+    PyObject *dict = change->owner, *new_keys = change->at >= 0 ? PyDict_Keys(dict) : NULL;
+    int done = (change->at < 0 || new_keys) && PyDict_SetItem(dict, change->key, change->old) == 0;
+    for (Py_ssize_t at = change->at; done && new_keys && at < Py_SIZE(new_keys); at++)
+        done = move_key_to_end(dict, PyList_GetItem(new_keys, at), PyList_GetItem(new_keys, at));
+    Py_XDECREF(new_keys);
+    if (!done || change->at != IN_KEY_ORDER)
+        return done;
+    ((struct undo_log *)change->removed)->after_rollback = reorder_all;
+    PyObject *new_address = PyLong_FromVoidPtr(dict);
+    done = new_address && (disordered || (disordered = PyDict_New())) && PyDict_SetItem(disordered, new_address, dict) == 0;
+    Py_XDECREF(new_address);
+    return done;
+}
+
+static int undo_clear(struct change *change) { return PyDict_Update(change->owner, change->old) == 0; }
+
+static const struct change_kind written = {.undo = undo_write, .check = check_entry, .adopt = adopt_written};
+static const struct change_kind deleted = {undo_deletion, check_entry, adopt_written, limit_key_order};
+static const struct change_kind cleared = {undo_clear, check_entry, adopt_written, limit_key_order};
+
+int has_only_settled_entries(const struct shape *shape, PyObject *container)
+{
+    PyObject *key, *value;
+    for (Py_ssize_t at = 0; shape->kind == DICT && PyDict_Next(container, &at, &key, &value);)
+        if (!is_settled(shape->parts[0].shape, key) || !is_settled(shape->parts[1].shape, value))
+            return 0;
+    return shape->kind == DICT || !PyObject_Size(container);
+}
+
+/* `old` is the key's value, or NULL if it has none. */
+static int write_entry(PyObject *dict, PyObject *key, PyObject *old, PyObject *value)
+{
+    struct undo_log *log = active_log;
+    if (!log) {
+        forget_key_order(dict);
+        return PyDict_SetItem(dict, key, value) == 0;
+    }
+    if (old == value)
+        return 1;
+    const struct shape *shape = shape_of(dict);
+    struct change *change = log_change(log, &written, dict);
+    if (!change)
+        return 0;
+    change->key = Py_NewRef(key);
+    change->old = Py_XNewRef(old);
+    change->added = !old;
+    if (!is_settled(shape->parts[1].shape, value) ||
+        (!old && (!is_settled(shape->parts[0].shape, key) || shape->length_max != PY_SSIZE_T_MAX)))
+        set_pending(change, value);
+    PyObject *keys = old ? NULL : key_order_of(dict);
+    return PyDict_SetItem(dict, key, value) == 0 && (!keys || PyList_Append(keys, key) == 0);
+}
+
+static int log_deletion(struct undo_log *log, PyObject *dict, PyObject *key, PyObject *value, Py_ssize_t rank)
+{
+    struct change *change = log_change(log, &deleted, dict);
+    if (change) {
+        change->key = Py_NewRef(key);
+        change->old = Py_NewRef(value);
+        change->at = rank;
+        change->removed = (Py_ssize_t)log;
+        change->is_pending = shape_of(dict)->length_min != 0;
+    }
+    return change != NULL;
+}
+
+/* The key is in the dict, with this value. */
+static int delete_entry(PyObject *dict, PyObject *key, PyObject *value)
+{
+    struct undo_log *log = active_log;
+    if (!log) {
+        forget_key_order(dict);
+        return PyDict_DelItem(dict, key) == 0;
+    }
+    if (!key_order_of(dict)) {
+        PyObject *stored, *its_value;
+        Py_ssize_t place = 0, is_small = PyDict_Size(dict) <= SMALL_MAX;
+        for (Py_ssize_t rank = 0; is_small && PyDict_Next(dict, &place, &stored, &its_value) && place < SPARSE_PLACES; rank++) {
+            int is_equal = its_value == value ? PyObject_RichCompareBool(stored, key, Py_EQ) : 0;
+            if (is_equal)
+                return is_equal > 0 && log_deletion(log, dict, stored, value, rank) && PyDict_DelItem(dict, key) == 0;
+        }
+        if (!start_key_order(log, dict))
+            return 0;
+    }
+    return log_deletion(log, dict, key, value, IN_KEY_ORDER) && PyDict_DelItem(dict, key) == 0;
+}
+
+/* Methods */
+
+static int dict_assign(PyObject *self, PyObject *key, PyObject *value)
+{
+    PyObject *old = PyDict_GetItemWithError(self, key);
+    if (!old && PyErr_Occurred())
+        return -1;
+    if (!old && !value)
+        return PyDict_DelItem(self, key); /* for its KeyError */
+    return (value ? write_entry(self, key, old, value) : delete_entry(self, key, old)) ? 0 : -1;
+}
+
+static PyObject *dict_setdefault(PyObject *self, PyObject *const *arguments, Py_ssize_t count)
+{
+    if (count < 1 || count > 2)
+        return PyErr_Format(PyExc_TypeError, "setdefault takes a key, and may take a default");
+    PyObject *value = PyDict_GetItemWithError(self, arguments[0]);
+    if (value || PyErr_Occurred())
+        return Py_XNewRef(value);
+    value = count == 2 ? arguments[1] : Py_None;
+    return write_entry(self, arguments[0], NULL, value) ? Py_NewRef(value) : NULL;
+}
+
+static PyObject *dict_pop(PyObject *self, PyObject *const *arguments, Py_ssize_t count)
+{
+    if (count < 1 || count > 2)
+        return PyErr_Format(PyExc_TypeError, "pop takes a key, and may take a default");
+    PyObject *new_value = Py_XNewRef(PyDict_GetItemWithError(self, arguments[0]));
+    if (!new_value && !PyErr_Occurred() && count == 2)
+        return Py_NewRef(arguments[1]);
+    if (!new_value && !PyErr_Occurred())
+        PyDict_DelItem(self, arguments[0]); /* for its KeyError */
+    if (new_value && !delete_entry(self, arguments[0], new_value))
+        Py_CLEAR(new_value);
+    return new_value;
+}
+
+static PyObject *dict_popitem(PyObject *self, PyObject *unused)
+{
+    (void)unused;
+    struct undo_log *log = active_log;
+    if (!log)
+        forget_key_order(self);
+    else if (!grow_log(log)) /* so that logging cannot fail afterwards */
+        return NULL;
+    PyObject *new_item = PyObject_CallMethod((PyObject *)&PyDict_Type, "popitem", "O", self);
+    if (new_item && log && !log_deletion(log, self, PyTuple_GetItem(new_item, 0), PyTuple_GetItem(new_item, 1), WAS_LAST))
+        Py_CLEAR(new_item);
+    return new_item;
+}
+
+static PyObject *dict_clear(PyObject *self, PyObject *unused)
+{
+    (void)unused;
+    if (!active_log) {
+        forget_key_order(self);
+    } else if (PyDict_Size(self)) {
+        PyObject *new_copy = PyDict_Copy(self);
+        struct change *change = new_copy ? log_change(active_log, &cleared, self) : NULL;
+        if (!change) {
+            Py_XDECREF(new_copy);
+            return NULL;
+        }
+        change->old = new_copy;
+        change->is_pending = shape_of(self)->length_min != 0;
+    }
+    PyDict_Clear(self);
+    Py_RETURN_NONE;
+}
+
+static void dict_end(PyObject *self)
+{
+    PyTypeObject *type = Py_TYPE(self);
+    PyObject_GC_UnTrack(self);
+    forget_key_order(self);
+    ((destructor)PyType_GetSlot(&PyDict_Type, Py_tp_dealloc))(self);
+    Py_DECREF((PyObject *)type);
+}
+
+PyObject *new_dict_class(struct shape *shape)
+{
+    static const PyMethodDef methods[] = {
+        {"setdefault", FAST(dict_setdefault), METH_FASTCALL, NULL},
+        {"pop", FAST(dict_pop), METH_FASTCALL, NULL},
+        {"popitem", dict_popitem, METH_NOARGS, NULL},
+        {"clear", dict_clear, METH_NOARGS, NULL},
+        {NULL, NULL, 0, NULL},
+    };
+    PyType_Slot slots[7] = {
+        {Py_mp_ass_subscript, dict_assign},
+        {Py_mp_subscript, PyType_GetSlot(&PyDict_Type, Py_mp_subscript)},
+        {Py_tp_dealloc, dict_end},
+    };
+    return new_tracked_class(shape, slots, 3, methods);
+}

@@ -1,0 +1,248 @@
+/* The fields of actors and of the objects in their state.
+ *
+ * A slot keeps its descriptor, so reading it stays as fast as ever. The descriptor is marked read-only, which stops the
+ * interpreter from writing to the slot directly, and the function by which descriptors write is replaced by one that
+ * logs the marked ones. So every route is covered, `object.__setattr__` too. The stable ABI can read these two places
+ * and cannot write them: this file compares what it finds there with what the ABI says before it writes.
+ *
+ * A field in an object's __dict__ gets a descriptor of its own. So does a mutable field that a validator may look into:
+ * nothing inside it knows its owner, but whoever changes it has read the field first, and that is logged.
+ */
+#include "tracked.h"
+
+#include <structmember.h>
+
+#include "type_object.h"
+
+/* Changes */
+
+static struct part place_of_change(const struct change *change)
+{
+    return (struct part){.name = change->key, .offset = (size_t)change->at};
+}
+
+static int undo_write(struct change *change)
+{
+    struct part field = place_of_change(change);
+    return (!change->old && !get_field(change->owner, &field)) || set_field(change->owner, &field, Py_XNewRef(change->old));
+}
+
+static inline const struct part *find_field(const struct shape *shape, const struct change *change)
+{
+    for (const struct part *field = shape->parts; field < shape->parts + shape->count; field++)
+        if (change->at ? field->offset == (size_t)change->at : field->name == change->key)
+            return field;
+    return NULL;
+}
+
+static int check_field(struct check *check, struct change *change)
+{
+    const struct shape *shape = class_shape(check->log, Py_TYPE(change->owner));
+    const struct part *field = shape ? find_field(shape, change) : NULL;
+    PyObject *value = field ? get_field(change->owner, field) : NULL;
+    if (field && !value) {
+        PyErr_Format(PyExc_TypeError, "the field %U is missing", field->name);
+        return 0;
+    }
+    change->is_pending = field && (shape->function || !is_settled(field->shape, value));
+    return !change->is_pending || (check_value(check, field->shape, value, 0) && validate_object(check, shape, change->owner));
+}
+
+static int adopt_written(struct undo_log *log, struct change *change)
+{
+    const struct shape *shape = class_shape(log, Py_TYPE(change->owner));
+    const struct part *field = shape ? find_field(shape, change) : NULL;
+    return !field || adopt_field(change->owner, field, 0);
+}
+
+static int undo_read(struct change *change)
+{
+    (void)change;
+    return 1;
+}
+
+static int check_read(struct check *check, struct change *change)
+{
+    const struct shape *shape = class_shape(check->log, Py_TYPE(change->owner));
+    change->is_pending = 0;
+    return !shape || validate_object(check, shape, change->owner);
+}
+
+const struct change_kind field_written = {.undo = undo_write, .check = check_field, .adopt = adopt_written};
+static const struct change_kind field_read = {.undo = undo_read, .check = check_read, .adopt = adopt_written};
+
+static int log_read(struct undo_log *log, PyObject *object)
+{
+    const struct change *last = log->count ? &log->changes[log->count - 1] : NULL;
+    struct change *change = NULL;
+    if (last && last->owner == object && last->kind == &field_read)
+        return 1;
+    if ((change = log_change(log, &field_read, object)))
+        change->is_pending = 1;
+    return change != NULL;
+}
+
+static inline int write_field(PyObject *object, const struct part *field, PyObject *old, PyObject *value)
+{
+    struct undo_log *log = active_log;
+    if (!old && !value) {
+        PyErr_SetString(PyExc_AttributeError, "the field is not set");
+        return -1;
+    }
+    /* A field that is not set belongs to an object under construction, or was deleted, which is logged. */
+    if (log && old && old != value) {
+        struct change *change = log->count > log->floor ? &log->changes[log->count - 1] : NULL;
+        int is_repeated = change && change->owner == object && change->kind == &field_written && field->offset &&
+                          (size_t)change->at == field->offset && change->is_pending && !change->value && value && kind_of(value);
+        if (!is_repeated) {
+            if (!(change = log_change(log, &field_written, object)))
+                return -1;
+            change->key = Py_XNewRef(field->name);
+            change->at = (Py_ssize_t)field->offset;
+            change->old = Py_NewRef(old);
+            set_pending(change, value && !kind_of(value) ? value : NULL);
+        }
+    }
+    return set_field(object, field, Py_XNewRef(value)) ? 0 : -1;
+}
+
+/* Slots */
+
+struct member_descriptor {
+    PyObject_HEAD
+    PyTypeObject *owner;
+    PyObject *name, *qualified_name;
+    PyMemberDef *member;
+};
+
+static const char IS_TRACKED[] = "A field whose writes are logged.";
+static descrsetfunc original_set;
+
+static int set_member(PyObject *descriptor, PyObject *object, PyObject *value)
+{
+    const struct member_descriptor *parts = (struct member_descriptor *)descriptor;
+    if (parts->member->doc != IS_TRACKED || !PyObject_TypeCheck(object, parts->owner))
+        return original_set(descriptor, object, value);
+    struct part field = {.offset = (size_t)parts->member->offset};
+    PyObject *old = *(PyObject **)((char *)object + field.offset);
+    if (!old && !value) {
+        PyErr_SetObject(PyExc_AttributeError, parts->name);
+        return -1;
+    }
+    return write_field(object, &field, old, value);
+}
+
+static PyObject *track_slot(PyObject *module, PyObject *descriptor)
+{
+    (void)module;
+    struct member_descriptor *parts = (struct member_descriptor *)descriptor;
+    void *volatile type = &PyMemberDescr_Type; /* volatile: the compiler must assume nothing about its layout */
+    struct type_object *of_descriptors = type;
+    if (Py_TYPE(descriptor) != type)
+        return PyErr_Format(PyExc_TypeError, "it takes the descriptor of a slot");
+    if (of_descriptors->instance_bytes != sizeof *parts || (void *)of_descriptors->set != PyType_GetSlot(type, Py_tp_descr_set) ||
+        parts->member->type != T_OBJECT_EX)
+        return PyErr_Format(PyExc_RuntimeError, "leftfold cannot track %R in this Python: use an older one", descriptor);
+    if (parts->member->doc == IS_TRACKED)
+        Py_RETURN_NONE;
+    /* The class frees its slots by its own definitions, and would leave out a read-only one. */
+    PyMemberDef *member = malloc(sizeof *member);
+    if (!member)
+        return PyErr_NoMemory();
+    *member = *parts->member;
+    member->flags |= READONLY;
+    member->doc = IS_TRACKED;
+    parts->member = member;
+    if (!original_set) {
+        original_set = of_descriptors->set;
+        of_descriptors->set = set_member;
+    }
+    PyType_Modified(parts->owner); /* code that has run may write to the slot directly */
+    Py_RETURN_NONE;
+}
+
+/* Fields with a descriptor of their own */
+
+struct attribute {
+    PyObject_HEAD
+    struct part field;
+    PyObject *default_value; /* what the class had under this name, or NULL */
+    PyTypeObject *owner;     /* borrowed: the class with the slot, which is only compared; NULL without one */
+    int logs_reads;
+};
+
+static int applies_to(const struct attribute *self, PyObject *instance)
+{
+    if (self->owner && !PyObject_TypeCheck(instance, self->owner))
+        PyErr_SetString(PyExc_TypeError, "a field of another class");
+    return !PyErr_Occurred();
+}
+
+static PyObject *attribute_get(PyObject *object, PyObject *instance, PyObject *class)
+{
+    (void)class;
+    struct attribute *self = (struct attribute *)object;
+    if (!instance && self->owner)
+        return Py_NewRef(object);
+    if (instance && (!applies_to(self, instance) || (self->logs_reads && active_log && !log_read(active_log, instance))))
+        return NULL;
+    PyObject *value = instance ? get_field(instance, &self->field) : NULL;
+    if (!value && !self->default_value)
+        PyErr_SetObject(PyExc_AttributeError, self->field.name);
+    return Py_XNewRef(value ? value : self->default_value);
+}
+
+static int attribute_set(PyObject *object, PyObject *instance, PyObject *value)
+{
+    const struct part *field = &((struct attribute *)object)->field;
+    return applies_to((struct attribute *)object, instance) ? write_field(instance, field, get_field(instance, field), value) : -1;
+}
+
+static PyObject *attribute_new(PyTypeObject *type, PyObject *arguments, PyObject *names)
+{
+    (void)names;
+    PyObject *name, *owner, *default_value = NULL;
+    int logs_reads;
+    if (!PyArg_ParseTuple(arguments, "UOp|O", &name, &owner, &logs_reads, &default_value))
+        return NULL;
+    size_t offset = 0;
+    if (PyType_Check(owner) && !(offset = slot_offset((PyTypeObject *)owner, PyUnicode_AsUTF8AndSize(name, NULL))))
+        return NULL;
+    struct attribute *self = new_instance(type);
+    if (self) {
+        self->field = (struct part){.name = Py_NewRef(name), .offset = offset};
+        PyUnicode_InternInPlace(&self->field.name);
+        self->default_value = Py_XNewRef(default_value);
+        self->owner = offset ? (PyTypeObject *)owner : NULL;
+        self->logs_reads = logs_reads;
+    }
+    return (PyObject *)self;
+}
+
+static void attribute_end(PyObject *object)
+{
+    Py_XDECREF(((struct attribute *)object)->field.name);
+    Py_XDECREF(((struct attribute *)object)->default_value);
+    end_instance(object);
+}
+
+int add_tracked_fields(PyObject *module)
+{
+    static PyType_Slot parts[] = {
+        {Py_tp_doc, "(name, class with its slot or None, whether reads are logged[, default]): a tracked field."},
+        {Py_tp_new, attribute_new},
+        {Py_tp_dealloc, attribute_end},
+        {Py_tp_descr_get, attribute_get},
+        {Py_tp_descr_set, attribute_set},
+        {0, NULL},
+    };
+    static PyType_Spec spec = {"leftfold.actors._native.TrackedAttribute", sizeof(struct attribute), 0, Py_TPFLAGS_DEFAULT, parts};
+    static PyMethodDef functions[] = {
+        {"track_slot", track_slot, METH_O, "(descriptor): from now on, writes to this slot are logged."},
+        {NULL, NULL, 0, NULL},
+    };
+    PyObject *new_type = PyType_FromSpec(&spec);
+    int done = new_type && PyModule_AddType(module, (PyTypeObject *)new_type) == 0 && PyModule_AddFunctions(module, functions) == 0;
+    Py_XDECREF(new_type);
+    return done;
+}

@@ -1,0 +1,353 @@
+/* A list in the state. Every change is a splice: at `at`, `removed` items made way for `added` others.
+ *
+ * The log holds what was removed, so a change costs as much again as it did before, whatever the length of the list.
+ * heapq's C functions write to a list's memory, past any subclass, so they have replacements here. tracked.py adds the
+ * methods that need no speed.
+ */
+#include "tracked.h"
+#include "type_object.h"
+
+#define FAST(function) ((PyCFunction)(void (*)(void))(function))
+
+/* Changes */
+
+/* `old` is the item itself if one was removed, and a list if several were. */
+static int undo_splice(struct change *change)
+{
+    if (change->removed == 1 && change->added == 1)
+        return PyList_SetItem(change->owner, change->at, Py_NewRef(change->old)) == 0;
+    PyObject *several = change->removed > 1 ? change->old : NULL;
+    return PyList_SetSlice(change->owner, change->at, change->at + change->added, several) == 0 &&
+           (change->removed != 1 || PyList_Insert(change->owner, change->at, change->old) == 0);
+}
+
+/* The range of a pending change is in a change of its own, since `follow_shifts` moves it. */
+static int check_range(struct check *check, struct change *change)
+{
+    const struct shape *shape = shape_of(change->owner);
+    for (Py_ssize_t at = change->at; at < change->at + change->added && at < Py_SIZE(change->owner); at++)
+        if (!check_value(check, shape->parts[0].shape, PyList_GetItem(change->owner, at), 0))
+            return 0;
+    return check_length(shape, change->owner);
+}
+
+static int adopt_range(struct undo_log *log, struct change *change)
+{
+    (void)log;
+    return !is_tracked(change->owner) ||
+           adopt_items(shape_of(change->owner)->parts[0].shape, change->owner, change->at, change->at + change->added, 0);
+}
+
+static int undo_nothing(struct change *change)
+{
+    (void)change;
+    return 1;
+}
+
+static const struct change_kind splice = {.undo = undo_splice};
+static const struct change_kind range = {.undo = undo_nothing, .check = check_range, .adopt = adopt_range};
+
+/* `written` is the new item, or a list of them; NULL if there are none, or if the items only change places. */
+static int log_splice(PyObject *list, Py_ssize_t at, Py_ssize_t removed, Py_ssize_t added, PyObject *written, int is_one)
+{
+    struct undo_log *log = active_log;
+    if (!log || (!removed && !added))
+        return 1;
+    PyObject *new_old = removed > 1    ? PyList_GetSlice(list, at, at + removed)
+                        : removed == 1 ? Py_NewRef(PyList_GetItem(list, at))
+                                       : NULL;
+    const struct shape *shape = shape_of(list);
+    int is_pending = removed != added && (shape->length_min || shape->length_max != PY_SSIZE_T_MAX);
+    for (Py_ssize_t item = 0; written && !is_pending && item < added; item++)
+        is_pending = !is_settled(shape->parts[0].shape, is_one ? written : PyList_GetItem(written, item));
+    /* The range comes first, so that a failure to log it leaves no splice that was not made. */
+    struct change *change = (removed && !new_old) ? NULL : log_change(log, is_pending ? &range : &splice, list);
+    if (change && is_pending) {
+        change->at = at;
+        change->added = added;
+        set_pending(change, written);
+        change = log_change(log, &splice, list);
+    }
+    if (!change) {
+        Py_XDECREF(new_old);
+        return 0;
+    }
+    change->old = new_old;
+    change->at = at;
+    change->added = added;
+    change->removed = removed;
+    change->shifts = removed == added ? added > 1 : at + removed < Py_SIZE(list);
+    log->has_shifts |= change->shifts;
+    return 1;
+}
+
+static int by_list_and_age(const void *one, const void *other)
+{
+    const struct change *left = *(struct change *const *)one, *right = *(struct change *const *)other;
+    if (left->owner != right->owner)
+        return (uintptr_t)left->owner < (uintptr_t)right->owner ? -1 : 1;
+    return left < right ? -1 : 1;
+}
+
+static void follow_shift(struct change *written, const struct change *shift)
+{
+    Py_ssize_t end = written->at + written->added, distance = shift->added - shift->removed;
+    if (written->at >= shift->at + shift->removed) {
+        written->at += distance;
+    } else if (end > shift->at) {
+        end = end + distance > shift->at + shift->added ? end + distance : shift->at + shift->added;
+        written->at = written->at < shift->at ? written->at : shift->at;
+        written->added = end - written->at;
+    }
+}
+
+/* Ranges times shifts for each list, which is what those shifts have cost already. */
+int follow_shifts(struct undo_log *log)
+{
+    if (!log->has_shifts)
+        return 1;
+    log->has_shifts = 0;
+    size_t count = 0, ranges = 0;
+    for (size_t at = 0; at < log->count; at++)
+        ranges += log->changes[at].kind == &range;
+    if (!ranges)
+        return 1;
+    struct change **changes = malloc(log->count * sizeof *changes);
+    if (!changes) {
+        PyErr_NoMemory();
+        return 0;
+    }
+    for (size_t at = 0; at < log->count; at++)
+        if (log->changes[at].kind == &range || log->changes[at].shifts)
+            changes[count++] = &log->changes[at];
+    qsort(changes, count, sizeof *changes, by_list_and_age);
+    /* The ranges of the current list gather at the front. */
+    PyObject *list = NULL;
+    for (size_t at = 0; at < count; at++) {
+        struct change *change = changes[at];
+        if (change->owner != list)
+            ranges = 0;
+        list = change->owner;
+        if (change->kind == &range)
+            changes[ranges++] = change;
+        for (size_t earlier = 0; change->shifts && earlier < ranges; earlier++)
+            if (changes[earlier] + 1 != change) /* not by its own splice */
+                follow_shift(changes[earlier], change);
+        change->shifts = 0;
+    }
+    free(changes);
+    return 1;
+}
+
+/* Methods */
+
+static int set_item(PyObject *list, Py_ssize_t at, PyObject *item)
+{
+    PyObject *before = PyList_GetItem(list, at);
+    return before && (before == item || (log_splice(list, at, 1, 1, item, 1) && PyList_SetItem(list, at, Py_NewRef(item)) == 0));
+}
+
+/* `items` may be NULL. */
+static int set_slice(PyObject *list, Py_ssize_t start, Py_ssize_t end, PyObject *items)
+{
+    PyObject *new_items = items ? PySequence_List(items) : NULL;
+    if (items && !new_items)
+        return 0;
+    start = start < Py_SIZE(list) ? start : Py_SIZE(list);
+    end = end < start ? start : end < Py_SIZE(list) ? end : Py_SIZE(list);
+    int done = log_splice(list, start, end - start, new_items ? Py_SIZE(new_items) : 0, new_items, 0) &&
+               PyList_SetSlice(list, start, end, new_items) == 0;
+    Py_XDECREF(new_items);
+    return done;
+}
+
+static int list_assign(PyObject *self, PyObject *index, PyObject *value)
+{
+    objobjargproc assign = (objobjargproc)PyType_GetSlot(&PyList_Type, Py_mp_ass_subscript);
+    if (PyIndex_Check(index)) {
+        Py_ssize_t at = PyNumber_AsSsize_t(index, PyExc_IndexError);
+        if (at == -1 && PyErr_Occurred())
+            return -1;
+        at += at < 0 ? Py_SIZE(self) : 0;
+        if (at >= 0 && at < Py_SIZE(self))
+            return (value ? set_item(self, at, value) : set_slice(self, at, at + 1, NULL)) ? 0 : -1;
+        PyErr_SetString(PyExc_IndexError, "list assignment index out of range");
+        return -1;
+    }
+    Py_ssize_t start, end, step;
+    if (PySlice_Check(index) && PySlice_Unpack(index, &start, &end, &step) < 0)
+        return -1;
+    if (PySlice_Check(index) && step == 1) {
+        PySlice_AdjustIndices(Py_SIZE(self), &start, &end, step);
+        return set_slice(self, start, end, value) ? 0 : -1;
+    }
+    PyObject *new_copy = PyList_GetSlice(self, 0, PY_SSIZE_T_MAX);
+    int done = new_copy && assign(new_copy, index, value) == 0 && set_slice(self, 0, PY_SSIZE_T_MAX, new_copy);
+    Py_XDECREF(new_copy);
+    return done ? 0 : -1;
+}
+
+static int list_assign_item(PyObject *self, Py_ssize_t at, PyObject *value)
+{
+    PyObject *new_index = PyLong_FromSsize_t(at < 0 ? PY_SSIZE_T_MAX : at);
+    int result = new_index ? list_assign(self, new_index, value) : -1;
+    Py_XDECREF(new_index);
+    return result;
+}
+
+static PyObject *list_append(PyObject *self, PyObject *item)
+{
+    return log_splice(self, Py_SIZE(self), 0, 1, item, 1) && PyList_Append(self, item) == 0 ? Py_NewRef(Py_None) : NULL;
+}
+
+static PyObject *list_extend(PyObject *self, PyObject *items)
+{
+    return set_slice(self, PY_SSIZE_T_MAX, PY_SSIZE_T_MAX, items) ? Py_NewRef(Py_None) : NULL;
+}
+
+static PyObject *list_concatenate(PyObject *self, PyObject *items)
+{
+    return set_slice(self, PY_SSIZE_T_MAX, PY_SSIZE_T_MAX, items) ? Py_NewRef(self) : NULL;
+}
+
+static PyObject *list_insert(PyObject *self, PyObject *const *arguments, Py_ssize_t count)
+{
+    if (count != 2)
+        return PyErr_Format(PyExc_TypeError, "insert expected 2 arguments, got %zd", count);
+    Py_ssize_t at = PyNumber_AsSsize_t(arguments[0], PyExc_OverflowError), length = Py_SIZE(self);
+    if (at == -1 && PyErr_Occurred())
+        return NULL;
+    at = at >= length ? length : at >= 0 ? at : at >= -length ? at + length : 0;
+    return log_splice(self, at, 0, 1, arguments[1], 1) && PyList_Insert(self, at, arguments[1]) == 0 ? Py_NewRef(Py_None) : NULL;
+}
+
+static PyObject *list_pop(PyObject *self, PyObject *const *arguments, Py_ssize_t count)
+{
+    if (count > 1)
+        return PyErr_Format(PyExc_TypeError, "pop expected at most 1 argument, got %zd", count);
+    Py_ssize_t at = count ? PyNumber_AsSsize_t(arguments[0], PyExc_OverflowError) : -1;
+    if (at == -1 && PyErr_Occurred())
+        return NULL;
+    at += at < 0 ? Py_SIZE(self) : 0;
+    if (at < 0 || at >= Py_SIZE(self))
+        return PyErr_Format(PyExc_IndexError, Py_SIZE(self) ? "pop index out of range" : "pop from empty list");
+    PyObject *new_item = Py_NewRef(PyList_GetItem(self, at));
+    if (!set_slice(self, at, at + 1, NULL))
+        Py_CLEAR(new_item);
+    return new_item;
+}
+
+PyObject *new_list_class(struct shape *shape)
+{
+    static const PyMethodDef methods[] = {
+        {"append", list_append, METH_O, NULL},
+        {"extend", list_extend, METH_O, NULL},
+        {"insert", FAST(list_insert), METH_FASTCALL, NULL},
+        {"pop", FAST(list_pop), METH_FASTCALL, NULL},
+        {NULL, NULL, 0, NULL},
+    };
+    PyType_Slot slots[7] = {
+        {Py_mp_ass_subscript, list_assign},
+        {Py_sq_ass_item, list_assign_item},
+        {Py_sq_inplace_concat, list_concatenate},
+    };
+    return new_tracked_class(shape, slots, 3, methods);
+}
+
+/* heapq. The items must end up where CPython's functions put them. */
+
+/* Whether one item is less than another; -1: an exception is set. */
+static int is_less(PyObject *heap, Py_ssize_t one, Py_ssize_t other)
+{
+    PyObject *new_one = Py_XNewRef(PyList_GetItem(heap, one)), *new_other = Py_XNewRef(PyList_GetItem(heap, other));
+    int is_less = new_one && new_other ? PyObject_RichCompareBool(new_one, new_other, Py_LT) : -1;
+    Py_XDECREF(new_one);
+    Py_XDECREF(new_other);
+    return is_less;
+}
+
+static int swap(PyObject *heap, Py_ssize_t one, Py_ssize_t other)
+{
+    PyObject *new_one = Py_XNewRef(PyList_GetItem(heap, one)), *item = PyList_GetItem(heap, other);
+    int done = new_one && item && set_item(heap, one, item) && set_item(heap, other, new_one);
+    Py_XDECREF(new_one);
+    return done;
+}
+
+static int move_toward_root(PyObject *heap, Py_ssize_t at)
+{
+    for (; at > 0; at = (at - 1) / 2) {
+        int goes_first = is_less(heap, at, (at - 1) / 2);
+        if (goes_first <= 0)
+            return !goes_first;
+        if (!swap(heap, at, (at - 1) / 2))
+            return 0;
+    }
+    return 1;
+}
+
+/* Put an item at the root, move it down to a leaf along the smaller children, and then up to where it belongs. */
+static PyObject *replace_root(PyObject *heap, PyObject *item)
+{
+    PyObject *new_root = Py_XNewRef(PyList_GetItem(heap, 0));
+    int done = new_root && set_item(heap, 0, item);
+    Py_ssize_t at = 0;
+    for (Py_ssize_t child = 1; done && child < Py_SIZE(heap); at = child, child = 2 * at + 1) {
+        int is_left = child + 1 < Py_SIZE(heap) ? is_less(heap, child, child + 1) : 1;
+        child += !is_left;
+        done = is_left >= 0 && swap(heap, at, child);
+    }
+    if (!done || !move_toward_root(heap, at))
+        Py_CLEAR(new_root);
+    return new_root;
+}
+
+/* (original function, its arguments): what a handler's call of heapq is answered with. */
+static PyObject *call_heapq(PyObject *module, PyObject *const *arguments, Py_ssize_t count)
+{
+    (void)module;
+    if (count < 1 || !PyCFunction_Check(arguments[0]))
+        return PyErr_Format(PyExc_TypeError, "it takes a function of heapq");
+    PyObject *heap = count > 1 ? arguments[1] : Py_None;
+    if (!PyList_Check(heap) || !is_tracked(heap))
+        return PyObject_Vectorcall(arguments[0], arguments + 1, (size_t)count - 1, NULL);
+    const char *name = ((struct function_object *)arguments[0])->definition->ml_name;
+    if (count == 3 && strcmp(name, "heappush") == 0) {
+        PyObject *new_none = list_append(heap, arguments[2]);
+        if (new_none && !move_toward_root(heap, Py_SIZE(heap) - 1))
+            Py_CLEAR(new_none);
+        return new_none;
+    }
+    if (count == 2 && Py_SIZE(heap) && strcmp(name, "heappop") == 0) {
+        PyObject *new_last = list_pop(heap, NULL, 0);
+        if (!new_last || !Py_SIZE(heap))
+            return new_last;
+        PyObject *new_root = replace_root(heap, new_last);
+        Py_DECREF(new_last);
+        return new_root;
+    }
+    if (count == 3 && Py_SIZE(heap) && strcmp(name, "heapreplace") == 0)
+        return replace_root(heap, arguments[2]);
+    if (count == 3 && Py_SIZE(heap) && strcmp(name, "heappushpop") == 0) {
+        PyObject *new_root = Py_NewRef(PyList_GetItem(heap, 0));
+        int replaces = PyObject_RichCompareBool(new_root, arguments[2], Py_LT);
+        Py_DECREF(new_root);
+        return replaces < 0 ? NULL : replaces ? replace_root(heap, arguments[2]) : Py_NewRef(arguments[2]);
+    }
+    /* heapify, and the functions for max-heaps: they work on a copy. */
+    PyObject *new_copy = PyList_GetSlice(heap, 0, PY_SSIZE_T_MAX), *item = count > 2 ? arguments[2] : NULL;
+    PyObject *new_result = new_copy ? PyObject_CallFunctionObjArgs(arguments[0], new_copy, item, NULL) : NULL;
+    if (new_result && !set_slice(heap, 0, PY_SSIZE_T_MAX, new_copy))
+        Py_CLEAR(new_result);
+    Py_XDECREF(new_copy);
+    return new_result;
+}
+
+int add_list_functions(PyObject *module)
+{
+    static PyMethodDef functions[] = {
+        {"call_heapq", FAST(call_heapq), METH_FASTCALL, "(function of heapq, its arguments): call it, with its writes logged."},
+        {NULL, NULL, 0, NULL},
+    };
+    return PyModule_AddFunctions(module, functions) == 0;
+}

@@ -1,0 +1,100 @@
+/* A set in the state. `add` and `discard` are logged here, and tracked.py builds the other methods from them. */
+#include "tracked.h"
+
+static int undo_addition(struct change *change) { return PySet_Discard(change->owner, change->key) >= 0; }
+static int undo_removal(struct change *change) { return PySet_Add(change->owner, change->key) == 0; }
+
+static int check_member(struct check *check, struct change *change)
+{
+    const struct shape *shape = shape_of(change->owner);
+    int is_there = change->added ? PySet_Contains(change->owner, change->key) : 0;
+    return is_there >= 0 && (!is_there || check_value(check, shape->parts[0].shape, change->key, 0)) &&
+           check_length(shape, change->owner);
+}
+
+static int adopt_member(struct undo_log *log, struct change *change)
+{
+    (void)log;
+    PyObject *set = change->owner, *new_member = NULL;
+    int done = !change->added || !is_tracked(set) || adopt_value(shape_of(set)->parts[0].shape, change->key, 0, &new_member);
+    int was_there = new_member ? PySet_Discard(set, change->key) : 0;
+    done = done && was_there >= 0 && (!was_there || PySet_Add(set, new_member) == 0);
+    Py_XDECREF(new_member);
+    return done;
+}
+
+static const struct change_kind added = {.undo = undo_addition, .check = check_member, .adopt = adopt_member};
+static const struct change_kind removed = {.undo = undo_removal, .check = check_member, .adopt = adopt_member};
+
+static PyObject *set_add(PyObject *self, PyObject *member)
+{
+    int is_there = PySet_Contains(self, member);
+    if (!is_there && active_log) {
+        const struct shape *shape = shape_of(self);
+        struct change *change = log_change(active_log, &added, self);
+        if (!change)
+            return NULL;
+        change->key = Py_NewRef(member);
+        change->added = 1;
+        change->is_pending = !is_settled(shape->parts[0].shape, member) || shape->length_max != PY_SSIZE_T_MAX;
+    }
+    return is_there >= 0 && PySet_Add(self, member) == 0 ? Py_NewRef(Py_None) : NULL;
+}
+
+/* Whether every value of this place that equals this one is the same in all respects. 1.0 equals 1, for example. */
+static int is_canonical(const struct shape *place, PyObject *value)
+{
+    if (kind_of(value) & place->holds & (HOLDS_NONE | HOLDS_STR | HOLDS_BYTES))
+        return 1;
+    if (PyLong_CheckExact(value))
+        return (place->holds & (HOLDS_INT | HOLDS_BOOL | HOLDS_FLOAT)) == HOLDS_INT && !place->count;
+    const struct shape *shape = place->kind == PLACE ? shape_for(place, value) : NULL;
+    if (shape && shape->kind == TUPLE && Py_SIZE(value) == shape->count) {
+        for (Py_ssize_t at = 0; at < shape->count; at++)
+            if (!is_canonical(shape->parts[at].shape, PyTuple_GetItem(value, at)))
+                return 0;
+        return 1;
+    }
+    return shape && shape->kind == LEAF && shape->holds;
+}
+
+/* The member that equals this value, as a new reference. */
+static PyObject *stored_member(PyObject *set, PyObject *value)
+{
+    if (is_canonical(shape_of(set)->parts[0].shape, value))
+        return Py_NewRef(value);
+    PyObject *new_iterator = PyObject_GetIter(set), *new_member = NULL;
+    while (new_iterator && (new_member = PyIter_Next(new_iterator)) && !PyObject_RichCompareBool(new_member, value, Py_EQ))
+        Py_DECREF(new_member);
+    Py_XDECREF(new_iterator);
+    if (PyErr_Occurred())
+        Py_CLEAR(new_member);
+    return new_member || PyErr_Occurred() ? new_member : Py_NewRef(value);
+}
+
+static PyObject *set_discard(PyObject *self, PyObject *value)
+{
+    int is_there = PySet_Contains(self, value);
+    if (is_there > 0 && active_log) {
+        PyObject *new_member = stored_member(self, value);
+        struct change *change = new_member ? log_change(active_log, &removed, self) : NULL;
+        if (!change) {
+            Py_XDECREF(new_member);
+            return NULL;
+        }
+        change->key = new_member;
+        change->is_pending = shape_of(self)->length_min != 0;
+    }
+    return is_there >= 0 && PySet_Discard(self, value) >= 0 ? Py_NewRef(Py_None) : NULL;
+}
+
+PyObject *new_set_class(struct shape *shape)
+{
+    static const PyMethodDef methods[] = {
+        {"add", set_add, METH_O, NULL},
+        {"discard", set_discard, METH_O, NULL},
+        {NULL, NULL, 0, NULL},
+    };
+    PyType_Slot slots[4] = {{0, NULL}};
+    return new_tracked_class(shape, slots, 0, methods);
+}

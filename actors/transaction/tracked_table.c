@@ -1,0 +1,127 @@
+/* A Table in the state: table/table.c tells this file of each change before it makes it.
+ *
+ * A removed record leaves a hole, and the table keeps all records in their places until the transaction ends. So even
+ * the rollback of a removal costs O(1).
+ */
+#include "shape.h"
+
+void set_table_shape(PyObject *table, struct shape *shape)
+{
+    PyObject *before = (PyObject *)((struct table *)table)->shape;
+    ((struct table *)table)->shape = (struct shape *)Py_XNewRef((PyObject *)shape);
+    Py_XDECREF(before);
+}
+
+/* The old value of a change is `old`; or, if it is a small integer, `added`, as a record holds it. */
+static PyObject *old_value(const struct change *change)
+{
+    return change->old ? Py_NewRef(change->old) : PyLong_FromLongLong((int64_t)change->added >> 1);
+}
+
+static int undo_write(struct change *change)
+{
+    if (!change->old && !change->added)
+        return PyObject_DelItem(change->owner, change->key) == 0;
+    PyObject *new_value = old_value(change);
+    int done = new_value && PyObject_SetItem(change->owner, change->key, new_value) == 0;
+    Py_XDECREF(new_value);
+    return done;
+}
+
+static int check_entry(struct check *check, struct change *change)
+{
+    const struct shape *shape = ((struct table *)change->owner)->shape;
+    PyObject *new_value = table_value(change->owner, change->key);
+    int is_valid = new_value ? check_value(check, shape->parts[1].shape, new_value, 0) : !PyErr_Occurred();
+    Py_XDECREF(new_value);
+    if (new_value && is_valid && change->removed) {
+        PyErr_SetString(PyExc_TypeError, "a key has another type than declared");
+        return 0;
+    }
+    return is_valid;
+}
+
+static int adopt_written(struct undo_log *log, struct change *change)
+{
+    (void)log;
+    const struct shape *shape = ((struct table *)change->owner)->shape;
+    return !shape || adopt_entry(shape->parts[1].shape, change->owner, change->key, 0);
+}
+
+static int release_places(struct change *change)
+{
+    hash_table_release_places(items_of(change->owner));
+    return 1;
+}
+
+static int undo_removal(struct change *change)
+{
+    PyObject *new_value = old_value(change);
+    int done = new_value && table_restore(change->owner, change->key, new_value, (uint32_t)change->at);
+    Py_XDECREF(new_value);
+    return done && (!change->removed || release_places(change));
+}
+
+static int undo_clear(struct change *change)
+{
+    table_swap(change->owner, change->old);
+    return 1;
+}
+
+static const struct change_kind written = {.undo = undo_write, .check = check_entry, .adopt = adopt_written};
+static const struct change_kind removed = {.undo = undo_removal, .finish = release_places};
+static const struct change_kind cleared = {.undo = undo_clear};
+
+static struct change *log_record(const struct change_kind *kind, PyObject *table, PyObject *key, struct record *record)
+{
+    PyObject *new_old = record && !(record->value & 1) ? record_value(table, record) : NULL;
+    struct change *change = record && !(record->value & 1) && !new_old ? NULL : log_change(active_log, kind, table);
+    if (!change) {
+        Py_XDECREF(new_old);
+        return NULL;
+    }
+    change->key = Py_NewRef(key);
+    change->old = new_old;
+    change->added = record && !new_old ? (Py_ssize_t)record->value : 0;
+    return change;
+}
+
+int log_table_write(PyObject *table, PyObject *key, unsigned int key_kind, struct record *record, PyObject *value)
+{
+    static const unsigned int kinds[] = {
+        [KEY_STR] = HOLDS_STR, [KEY_BYTES] = HOLDS_BYTES, [KEY_INT] = HOLDS_INT, [KEY_LARGE_INT] = HOLDS_INT};
+    if (record && object_in(record->value) == value)
+        return 1;
+    const struct shape *shape = ((struct table *)table)->shape;
+    struct change *change = log_record(&written, table, key, record);
+    if (!change)
+        return 0;
+    change->removed = !(kinds[key_kind] & shape->parts[0].shape->holds); /* the key is wrong */
+    if (change->removed || !is_settled(shape->parts[1].shape, value))
+        set_pending(change, value);
+    return 1;
+}
+
+int log_table_removal(PyObject *table, PyObject *key, struct record *record)
+{
+    struct hash_table *items = items_of(table);
+    struct change *change = log_record(&removed, table, key, record);
+    if (!change)
+        return 0;
+    change->at = record - items->records;
+    change->removed = !items->keeps_places; /* it is the first */
+    items->keeps_places = 1;
+    return 1;
+}
+
+int log_table_clear(PyObject *table)
+{
+    PyObject *new_before = new_instance(Py_TYPE(table));
+    struct change *change = new_before ? log_change(active_log, &cleared, table) : NULL;
+    if (!change) {
+        Py_XDECREF(new_before);
+        return 0;
+    }
+    table_swap(table, change->old = new_before);
+    return 1;
+}

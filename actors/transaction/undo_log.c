@@ -1,0 +1,130 @@
+/* See undo_log.h. */
+#include "undo_log.h"
+
+enum { CAPACITY_FIRST = 64, CAPACITY_KEPT = 1 << 16 };
+
+__thread struct undo_log *active_log;
+
+int grow_log(struct undo_log *log)
+{
+    if (log->count >= CHANGES_MAX + log->uncounted) {
+        PyErr_Format(PyExc_OverflowError, "one command makes at most %d changes: split the work with timers", CHANGES_MAX);
+        return 0;
+    }
+    if (log->count < log->capacity)
+        return 1;
+    size_t capacity = log->capacity ? 2 * log->capacity : CAPACITY_FIRST;
+    struct change *changes = realloc(log->changes, capacity * sizeof *changes);
+    if (!changes) {
+        PyErr_NoMemory();
+        return 0;
+    }
+    log->changes = changes;
+    log->capacity = capacity;
+    return 1;
+}
+
+static inline void release(struct change *change)
+{
+    Py_CLEAR(change->old);
+    Py_CLEAR(change->value);
+    Py_CLEAR(change->key);
+    Py_CLEAR(change->owner);
+}
+
+static void reset(struct undo_log *log)
+{
+    log->count = log->floor = log->covered = log->uncounted = 0;
+    log->has_shifts = 0;
+    if (log->capacity > CAPACITY_KEPT) {
+        free(log->changes);
+        log->changes = NULL;
+        log->capacity = 0;
+    }
+}
+
+static int call_back(struct change *change)
+{
+    PyObject *new_result = PyObject_Vectorcall(change->owner, &change->key, 1, NULL);
+    Py_XDECREF(new_result);
+    return new_result != NULL;
+}
+
+int log_callback(struct undo_log *log, PyObject *function, PyObject *argument, int also_at_commit)
+{
+    static const struct change_kind at_rollback = {.undo = call_back}, always = {.undo = call_back, .finish = call_back};
+    struct change *change = log_change(log, also_at_commit ? &always : &at_rollback, function);
+    if (change)
+        change->key = Py_NewRef(argument);
+    return change != NULL;
+}
+
+int roll_back_to(struct undo_log *log, size_t mark)
+{
+    struct undo_log *active = active_log;
+    int done = 1;
+    active_log = NULL;
+    while (log->count > mark) {
+        struct change *change = &log->changes[--log->count];
+        done = done && change->kind->undo(change);
+        release(change);
+    }
+    if (log->after_rollback) {
+        done = done && log->after_rollback();
+        log->after_rollback = NULL;
+    }
+    if (log->covered > mark)
+        log->covered = mark;
+    if (!mark)
+        reset(log);
+    active_log = active;
+    return done;
+}
+
+int check_changes(struct undo_log *log, size_t *height)
+{
+    /* A hook may write too. Its writes are checked, and do not run the hooks again. */
+    size_t written = log->count;
+    for (size_t at = 0; at < log->count; at++) {
+        if (!log->changes[at].is_pending)
+            continue;
+        struct change change = log->changes[at]; /* the log may move */
+        struct check check = {.log = log, .validates = at < written};
+        int is_valid = change.kind->check(&check, &change);
+        log->changes[at].is_pending = change.is_pending;
+        *height += check.height;
+        if (!is_valid)
+            return 0;
+    }
+    return 1;
+}
+
+int commit_changes(struct undo_log *log)
+{
+    /* Adoption copies whatever has a second reference. So the log first gives up all of its own that it can. */
+    int done = 1;
+    size_t pending = 0;
+    for (size_t at = log->count; at-- > 0;) {
+        struct change *change = &log->changes[at];
+        if (change->kind->finish)
+            done = done && change->kind->finish(change);
+        if (change->is_pending) {
+            pending++;
+            Py_CLEAR(change->old);
+            Py_CLEAR(change->value);
+        } else {
+            release(change);
+        }
+    }
+    for (size_t at = 0; pending; at++) {
+        struct change *change = &log->changes[at];
+        if (change->is_pending) {
+            pending--;
+            /* An owner to which only the log refers has left the state. */
+            done = done && (Py_REFCNT(change->owner) == 1 || change->kind->adopt(log, change));
+            release(change);
+        }
+    }
+    reset(log);
+    return done;
+}

@@ -1,0 +1,89 @@
+/* The undo log: every write to the state that the running transaction has made, oldest first.
+ *
+ * Tracked fields and containers log a change before they make it. A rollback undoes the changes newest first. A commit
+ * checks what was written against its declared type, and then adopts it into the state (shape.h). The log knows no kind
+ * of change itself: each tracked_*.c brings its own.
+ *
+ * Functions that return int return 0 with a Python exception set.
+ */
+#pragma once
+#include "objects.h"
+
+/* A transaction that writes more often than this fails. It is replicated state: a change is a new rule. */
+enum { CHANGES_MAX = 20000000, CLASS_CACHE_SIZE = 31 };
+
+struct undo_log;
+struct change;
+struct shape;
+
+/* What a check has seen. */
+struct check {
+    struct undo_log *log;
+    int validates;   /* whether validators and hooks run */
+    int is_whole;    /* whether it also looks into containers that were in the state already */
+    size_t height;   /* the deepest level that it has reached */
+    PyObject *path;  /* a list that gets the way to a wrong value, innermost step first; or NULL */
+};
+
+struct change_kind {
+    int (*undo)(struct change *);
+    /* For pending changes: check the place that was written, as it is now, and adopt what it holds. */
+    int (*check)(struct check *, struct change *);
+    int (*adopt)(struct undo_log *, struct change *);
+    /* After a commit; may be NULL. */
+    int (*finish)(struct change *);
+};
+
+struct change {
+    const struct change_kind *kind;
+    PyObject *owner, *key, *old; /* references, or NULL */
+    PyObject *value;             /* a reference to what a pending change wrote, for savepoints */
+    Py_ssize_t at, added, removed;
+    uint8_t is_pending; /* what it wrote is not known to be an immutable value of the declared type */
+    uint8_t shifts;     /* it moved the later items of a list */
+};
+
+struct undo_log {
+    struct change *changes;
+    size_t count, capacity;
+    size_t floor;     /* the innermost savepoint: changes before it are not merged with later ones */
+    size_t covered;   /* the containers that changes before this one have written are tracked */
+    size_t uncounted; /* changes that depend on this process's history, and so do not count against the limit */
+    int has_shifts;
+    int (*after_rollback)(void); /* set by a change that leaves work until all are undone */
+    PyObject *classes;           /* the shape of each class in the state */
+    struct {
+        PyTypeObject *type;
+        struct shape *shape;
+    } class_cache[CLASS_CACHE_SIZE];
+};
+
+/* NULL outside of a transaction: nothing is logged then. */
+extern __thread struct undo_log *active_log;
+
+int grow_log(struct undo_log *log);
+
+/* A new change, with a reference to its owner. It is valid until Python code runs. NULL: an exception is set. */
+static inline struct change *log_change(struct undo_log *log, const struct change_kind *kind, PyObject *owner)
+{
+    if ((log->count == log->capacity || log->count >= CHANGES_MAX) && !grow_log(log))
+        return NULL;
+    struct change *change = &log->changes[log->count++];
+    *change = (struct change){.kind = kind, .owner = Py_NewRef(owner)};
+    return change;
+}
+
+static inline void set_pending(struct change *change, PyObject *value)
+{
+    change->is_pending = 1;
+    change->value = Py_XNewRef(value);
+}
+
+/* Call `function(argument)` at a rollback, and with `also_at_commit` at a commit too. */
+int log_callback(struct undo_log *log, PyObject *function, PyObject *argument, int also_at_commit);
+/* Undo the changes from `mark` on. No exception may be set. After a failure the state is unusable. */
+int roll_back_to(struct undo_log *log, size_t mark);
+/* Whether all pending changes have written values of the declared types. Adds up their heights. */
+int check_changes(struct undo_log *log, size_t *height);
+/* Adopt what was written, and forget all changes. After a failure the state is unusable. */
+int commit_changes(struct undo_log *log);

@@ -1,0 +1,69 @@
+"""Whatever handlers write, and wherever they fail, a failed command leaves the same bytes behind."""
+
+import os
+from collections import Counter
+from random import Random
+
+import pytest
+import random_writes
+from random_writes import KEYS, Peek, Scribble, app
+
+from leftfold import Folded
+from leftfold.actors.machine.machine import Machine
+from leftfold.actors.protocol.slot_layout import REPLY, EntryKind, Status
+from leftfold.actors.schema.routes import encode_body
+from leftfold.actors.testing import slots_of
+
+
+def actors_of(machine):
+    state = machine.state
+    timers = [*state.timers.by_id.values()], state.timers.next_id
+    return encode_body([[*state.actors[1].items()], state.actors_count, timers])
+
+
+def restored(machine):
+    """A machine that runs every command in Python, from a verified snapshot."""
+    return Machine.restore(app, machine.limits, machine.seed, machine.snapshot(), watch=int)
+
+
+def run_commands(seed, count):
+    """The fast path runs on and on. The other machine is restored now and then, which gives it no
+    shared objects, no holes and no converted values that the first one might have."""
+    rng, fold, statuses = Random(seed), Folded(app, strict=False), Counter()
+    fast, slow = fold.machine, restored(fold.machine)
+    for number in range(count):
+        before, key = actors_of(fast), rng.choice(KEYS)
+        if number % 10 == 0:
+            slot = fold.slot(key, Peek(number))
+            assert fast.query(slot, 0) == slow.query(slot, 0)
+            assert actors_of(fast) == before
+        kind, body = EntryKind.COMMANDS, fold.slot(key, Scribble(rng.getrandbits(32)))
+        if number % 200 == 199:
+            kind, body, fold.time_ns = EntryKind.TIME, b"", fold.time_ns + 10**12
+        else:
+            fold._requests[""] += 1
+        outputs = fold.apply(kind, body)
+        assert slow.apply_entry(fast.state.index, fold.time_ns, kind, body) == outputs, number
+        assert not random_writes.DIFFERENCES, f"a call left something behind in command {number}"
+        if kind == EntryKind.COMMANDS:
+            *events, reply = slots_of(outputs)
+            status = Status(REPLY.unpack_from(reply)[7])
+            statuses[status] += 1
+            assert status == Status.OK or (actors_of(fast) == before and not events), number
+        if number % 50 == 0:
+            assert actors_of(slow) == actors_of(fast), number
+            slow = restored(fast)
+    assert not fast.state.quarantined
+    assert set(statuses) == {Status.OK, Status.REJECTED, Status.FAILED}
+    assert statuses[Status.OK] > count // 2
+
+
+@pytest.mark.parametrize("seed", range(2))
+def test_a_failed_command_or_call_leaves_nothing_behind(seed):
+    run_commands(seed, int(os.environ.get("LEFTFOLD_COMMANDS", "1500")))
+
+
+@pytest.mark.campaign
+@pytest.mark.parametrize("seed", range(2, 12))
+def test_the_same_for_a_hundred_thousand_commands(seed):
+    run_commands(seed, 10_000)
