@@ -64,6 +64,9 @@ class CommandFailed(ActorsError):
         self.status = status
         self.text = self.reason = text
 
+    def __str__(self) -> str:
+        return self.args[0]  # Not the wording of the client's class.
+
 
 @cache
 def _error_class(status: int) -> type[CommandFailed]:

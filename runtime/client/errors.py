@@ -3,8 +3,8 @@
 Rejected                  the handler said no, with a reason; nothing changed
 ClientError
 ├── RequestFailed         the request was answered with an error
-│   ├── ActorFailed       the handler raised: nothing changed, and the actor is quarantined
-│   ├── Quarantined       an earlier command had quarantined the actor
+│   ├── ActorFailed       the handler raised: nothing changed
+│   ├── Quarantined       the actor is out of service, since the replicas disagreed about it
 │   └── RequestRefused    the cluster could not take it, or a limit was passed:
 │                         UnknownMessage, BadRequest, OutOfOrder, NoSuchActor, ReplyTooLarge …
 ├── SessionExpired        the session is gone, and with it what became of unknown requests
@@ -123,11 +123,12 @@ class RequestFailed(ClientError):
 
 
 class ActorFailed(RequestFailed):
-    """The handler raised. The command changed nothing; the actors it touched are quarantined."""
+    """A handler raised, or stored a value of the wrong type. The command was rolled back, and its
+    actors stay in service. (Up to cluster version 5 they were quarantined.)"""
 
 
 class Quarantined(RequestFailed):
-    """The actor failed earlier and takes no commands."""
+    """The actor takes no commands: the replicas disagreed about it, or it failed in an older log."""
 
 
 class RequestRefused(RequestFailed):

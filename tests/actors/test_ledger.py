@@ -208,7 +208,7 @@ def test_an_account_refuses_and_keeps_what_it_has(command: Command[Any], reason:
 def test_a_payment_to_a_quarantined_account_is_refused_before_the_debit(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    fold = Folded(app)
+    fold = Folded(app, rules=5)
     fold.ask("ann", PayIn(100))
     fold.ask("bob", PayIn(100))
 

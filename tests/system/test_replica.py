@@ -494,18 +494,19 @@ def test_an_endless_handler_is_reported_during_the_replay(directory: Path) -> No
         assert total_of(client.ask(1, ADD, "b", amount=1))["value"] == 1
 
 
-def test_an_actor_whose_handler_raises_stays_quarantined_after_restarts(directory: Path) -> None:
+def test_an_actor_whose_handler_raises_stays_in_service(directory: Path) -> None:
     with replica(directory) as running, connected(running) as client:
         client.ask(1, ADD, "a", amount=1)
         failed = client.ask(2, FAIL, "a")
         assert failed.status == Status.FAILED
-        assert client.ask(3, ADD, "a", amount=1).status == Status.QUARANTINED
+        assert failed.body.endswith(b"RuntimeError: as asked")
+        assert total_of(client.ask(3, ADD, "a", amount=1))["value"] == 2
         assert total_of(client.ask(4, ADD, "b", amount=1))["value"] == 1
         assert running.events("died") == []
         running.kill("consensus")
         running.wait_for("ready", generation=2)
         with connected(running, client.session) as again:
-            assert again.ask(5, ADD, "a", amount=1).status == Status.QUARANTINED
+            assert total_of(again.ask(5, ADD, "a", amount=1))["value"] == 3
             assert total_of(again.ask(6, ADD, "b", amount=1))["value"] == 2
 
 

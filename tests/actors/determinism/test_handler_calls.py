@@ -155,8 +155,8 @@ def test_sends_timers_and_defaults_are_checked_and_queries_are_not() -> None:
     with pytest.raises(CommandFailed, match="uses the clock"):
         fold.ask("a", Begin("send"))
     fold.ask("b", Begin("timer"))
-    fold.advance(seconds=1)
-    assert "time() at helpers.py:2" in str(fold.quarantine(Worker, "b"))
+    with pytest.raises(CommandFailed, match=r"time\(\) at helpers.py:2"):
+        fold.advance(seconds=1)
 
     @actor(id=1, key=str)
     class Stamped:

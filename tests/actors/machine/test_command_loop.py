@@ -231,7 +231,7 @@ def test_the_logs_of_the_comparison_reach_every_status() -> None:
                 for slot in slots_of(bytes(outputs.egress))
                 if slot[4] == SlotType.REPLY
             }
-    never = {Status.NO_SUCH_ACTOR, Status.TOO_MANY_ACTORS}
+    never = {Status.NO_SUCH_ACTOR, Status.TOO_MANY_ACTORS, Status.FORBIDDEN}
     assert seen >= set(Status) - never, {Status(n).name for n in set(Status) - never - seen}
 
 

@@ -19,6 +19,7 @@ from paths import INCLUDE_FLAGS, ROOT, TESTS, c_sources
 pytestmark = pytest.mark.campaign
 
 ACTORS_TESTS = TESTS / "actors"
+LONG = "tests/actors/transaction/test_random_rollbacks.py::test_the_same_for_a_hundred"
 
 FLAGS = ["-std=gnu11", "-O1", "-g", "-fno-omit-frame-pointer", "-Wall", "-Wextra", "-Werror"]
 SANITIZE = ["-fsanitize=address,undefined", "-fno-sanitize-recover=all"]
@@ -73,6 +74,7 @@ def run_tests(module: Path, *arguments: str) -> subprocess.CompletedProcess[str]
     environment = {
         **os.environ,
         "LD_PRELOAD": preload,
+        "LEFTFOLD_COMMANDS": "300" if SHORT else "5000",
         "PYTHONMALLOC": "malloc",
         # The interpreter itself leaves memory to the end of the process.
         # To note a stack for each of Python's allocations would take much of the time.
@@ -107,6 +109,7 @@ def test_the_sanitizers_report_nothing(tmp_path: Path) -> None:
         "test_cache_plain_sets.py",
         "machine/test_message_reuse.py",
         "test_shipped_tables.py",
+        "transaction",
     )
     # The longest cases, which the suite runs without the sanitizers.
     fewer = (
@@ -117,7 +120,9 @@ def test_the_sanitizers_report_nothing(tmp_path: Path) -> None:
         if SHORT
         else ()
     )
-    found = run_tests(module, *fewer, *(str(ACTORS_TESTS / name) for name in driving))
+    found = run_tests(
+        module, *fewer, *(str(ACTORS_TESTS / name) for name in driving), "--deselect", LONG
+    )
 
     assert found.returncode == 0, found.stdout[-3_000:] + found.stderr[-6_000:]
     assert " passed" in found.stdout

@@ -138,7 +138,7 @@ def test_after_a_restore_old_causes_have_their_keys_and_new_commands_have_others
 
 
 def test_a_failed_command_starts_nothing_and_a_result_waits_for_its_quarantined_actor():
-    fold, key = started()
+    fold, key = started(rules=5)
     with pytest.raises(CommandFailed):
         fold.ask("a", Crash())
     assert ready(fold) == [key] and finish(fold, key, "kept") and not finish(fold, key, "again")

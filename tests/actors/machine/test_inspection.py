@@ -93,7 +93,7 @@ def test_looking_changes_nothing() -> None:
 
 
 def test_a_quarantined_actor_shows_why_and_what_no_snapshot_could_hold() -> None:
-    bank = Folded(bank_app, strict=False)
+    bank = Folded(bank_app, strict=False, rules=5)
     bank.machine.check_calls(False)  # So that the wrong value gets in.
     bank.ask("bad", Misbehave("big state"))
     with pytest.raises(CommandFailed):

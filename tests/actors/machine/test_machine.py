@@ -1,4 +1,7 @@
-"""How commands end: answered, rejected or quarantined. No bytes of a client end the machine."""
+"""How commands end: answered, rejected or failed. No bytes of a client end the machine.
+
+Up to cluster version 5 a failure quarantines its actors. ../transaction/ tests what happens since.
+"""
 
 import random
 from zlib import crc32
@@ -115,7 +118,7 @@ FAILURES = {
 
 @pytest.mark.parametrize("how", FAILURES)
 def test_any_other_exception_quarantines_the_actor_and_drops_its_outputs(how: str) -> None:
-    bank = Folded(app, limits=LIMITS)
+    bank = Folded(app, limits=LIMITS, rules=5)
     bank.ask("a", Deposit(10))
     with pytest.raises(CommandFailed) as failed:
         bank.ask("a", Misbehave(how, "b"))
@@ -134,7 +137,7 @@ def test_any_other_exception_quarantines_the_actor_and_drops_its_outputs(how: st
 def test_a_failure_of_a_receiver_quarantines_everyone_the_command_touched(
     cents: int, code: str
 ) -> None:
-    bank = Folded(app)
+    bank = Folded(app, rules=5)
     bank.ask("a", Deposit(100))
     bank.ask("bystander", Deposit(1))
     with pytest.raises(CommandFailed, match=f"FAILED: {code} Account.credit"):
@@ -147,7 +150,7 @@ def test_a_failure_of_a_receiver_quarantines_everyone_the_command_touched(
 
 
 def test_a_failure_does_not_reach_into_the_commands_that_follow() -> None:
-    bank = Folded(app)
+    bank = Folded(app, rules=5)
     for key in "abc":
         bank.ask(key, Deposit(100))
     with pytest.raises(CommandFailed):
@@ -160,7 +163,7 @@ def test_a_failure_does_not_reach_into_the_commands_that_follow() -> None:
 
 
 def test_sends_that_send_end_at_the_limit_of_depth() -> None:
-    bank = Folded(app, limits=Limits(send_depth_max=3))
+    bank = Folded(app, limits=Limits(send_depth_max=3), rules=5)
     bank.ask("a", Deposit(100))
     with pytest.raises(CommandFailed, match="LimitExceeded: sends are nested deeper than 3"):
         bank.ask("a", Transfer("b", 15))
@@ -169,7 +172,7 @@ def test_sends_that_send_end_at_the_limit_of_depth() -> None:
 
 
 def test_sending_to_a_quarantined_actor_is_refused_and_spreads_nothing() -> None:
-    bank = Folded(app)
+    bank = Folded(app, rules=5)
     bank.ask("a", Deposit(100))
     with pytest.raises(CommandFailed):
         bank.ask("b", Misbehave("raise"))
@@ -210,11 +213,11 @@ def test_a_query_may_reject_and_may_not_leave_a_trace() -> None:
 
 def test_strict_mode_reports_a_query_and_a_rejection_that_change_the_actor() -> None:
     for key in ("old", "new"):
-        bank = Folded(app)
+        bank = Folded(app, rules=5)
         bank.ask("old", Deposit(1))
         with pytest.raises(StrictViolation, match="misbehave changed its actor, then rejected"):
             bank.ask(key, Misbehave("mutate and reject"))
-    bank = Folded(app)
+    bank = Folded(app, rules=5)
     bank.ask("old", Deposit(1))
     with pytest.raises(StrictViolation, match="misbehave_query is a query and changed"):
         bank.ask("old", MisbehaveQuery("mutate"))
@@ -230,7 +233,7 @@ def test_strict_mode_reports_a_query_and_a_rejection_that_change_the_actor() -> 
 )
 def test_strict_mode_reports_state_that_would_not_survive_a_snapshot(how: str, what: str) -> None:
     with pytest.raises(StrictViolation, match=what):
-        Folded(app).ask("a", Misbehave(how))
+        Folded(app, rules=5).ask("a", Misbehave(how))
 
 
 def test_a_command_for_a_wrong_message_or_key_or_body_is_answered() -> None:

@@ -87,8 +87,9 @@ def mend(fold: Folded, rules: int = NEWEST) -> None:
     fold.apply(EntryKind.UPGRADE, BuildRecord("mended", rules, b"sources").encode())
 
 
-def test_a_new_build_gets_quarantined_actors_back_with_their_timers() -> None:
-    fold = folded()
+@pytest.mark.parametrize("rules", [5, NEWEST])
+def test_a_new_build_gets_quarantined_actors_back_with_their_timers(rules: int) -> None:
+    fold = folded(rules=5)
     fold.ask("a", Add(5))
     with pytest.raises(CommandFailed):
         fold.ask("a", Break(""))
@@ -96,7 +97,7 @@ def test_a_new_build_gets_quarantined_actors_back_with_their_timers() -> None:
     with pytest.raises(CommandFailed, match="A101"):
         fold.ask("a", Add(1))
 
-    mend(fold)
+    mend(fold, rules)
 
     assert fold.ask("a", Add(1)) == Total(6)
     fold.advance(seconds=0)
@@ -104,7 +105,7 @@ def test_a_new_build_gets_quarantined_actors_back_with_their_timers() -> None:
 
 
 def test_an_actor_whose_state_no_snapshot_can_hold_does_not_come_back_empty() -> None:
-    fold = folded()
+    fold = folded(rules=5)
     fold.ask("a", Add(5))
     with pytest.raises(CommandFailed, match="A106"):
         fold.ask("a", Break("state"))

@@ -342,7 +342,7 @@ def test_a_replica_that_restored_a_snapshot_just_before_an_upgrade_is_as_the_oth
 
     assert folded(other, log) == expected[at:]
     assert other.state_digest() == machine.state_digest()
-    assert machine.state.quarantined, "some handlers failed"
+    assert machine.state.quarantined or machine.failures.counts, "some handlers failed"
 
 
 def with_upgrades(seed: int) -> list[Entry]:

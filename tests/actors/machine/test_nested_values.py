@@ -1,4 +1,4 @@
-"""A wrong value inside of a field fails the command that brought it, also without strict mode."""
+"""Cluster version 5 looks at samples of a field, and fails the command that brought a wrong value."""
 
 from decimal import Decimal
 from typing import Literal
@@ -40,7 +40,7 @@ class Store:
 
 
 def folded() -> Folded:
-    return Folded(App(actors=[Store]), strict=False)
+    return Folded(App(actors=[Store]), strict=False, rules=5)
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,7 @@ from leftfold import App, Command, Context, Folded, Rejected, actor, handler, me
 from leftfold.actors import Returned, on_returned
 from leftfold.actors.limits import HOLDS_MAX, Limits
 from leftfold.actors.protocol.build_record import BuildRecord
-from leftfold.actors.protocol.rules import SHARED_LIMITS_REFUSED
+from leftfold.actors.protocol.rules import NEWEST, SHARED_LIMITS_REFUSED
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.actors.testing import CommandFailed
 
@@ -57,10 +57,10 @@ class Clerk:
     def returned(self, command: Greet, why: Returned, context: Context) -> None: ...
 
 
-def filled(command: Do, strict: bool = False) -> Folded:
+def filled(command: Do, strict: bool = False, rules: int = NEWEST) -> Folded:
     """The limit that this command needs is reached."""
     limits = Limits(timers_max=4, timers_per_entry=4)
-    fold = Folded(App(actors=[Clerk]), limits=limits, strict=strict)
+    fold = Folded(App(actors=[Clerk]), limits=limits, strict=strict, rules=rules)
     fold.ask("a", Do(via="b"))
     for number in range(HOLDS_MAX if command.cluster else 4):
         fold.ask("x", Do(timers=1, cluster=command.cluster and str(number)))
@@ -70,10 +70,11 @@ def filled(command: Do, strict: bool = False) -> Folded:
 COMMANDS = [Do(timers=1), Do("bnab", timers=1), Do(cluster="new"), Do("nbn", cluster="new")]
 
 
+@pytest.mark.parametrize("rules", [SHARED_LIMITS_REFUSED, NEWEST])
 @pytest.mark.parametrize("strict", [False, True])
 @pytest.mark.parametrize("command", COMMANDS)
-def test_the_command_is_refused_and_leaves_nothing(command: Do, strict: bool) -> None:
-    fold = filled(command, strict)
+def test_the_command_is_refused_and_leaves_nothing(command: Do, strict: bool, rules: int) -> None:
+    fold = filled(command, strict, rules)
     with pytest.raises(Rejected, match="try again later"):
         fold.ask("a", command)
     fold.ask("a", Do(via="b"))
@@ -91,7 +92,7 @@ def test_by_older_rules_it_fails(command: Do) -> None:
 
 
 def test_large_actors_and_timers_have_the_reserve() -> None:
-    fold = filled(Do())
+    fold = filled(Do(), rules=SHARED_LIMITS_REFUSED)
     fold.ask("a", Do(notes=1_000))
     for _ in range(2):
         fold.ask("a", Do("b", timers=1))

@@ -126,7 +126,7 @@ def test_more_due_timers_than_one_entry_may_fire_ask_for_another_entry_at_once()
 
 def test_a_failing_timer_quarantines_its_actor_alone() -> None:
     for how, code in (("alarm", "A101 Account.alarm"), ("alarm to reject", "A103 Account.alarm")):
-        fold = Folded(app)
+        fold = Folded(app, rules=5)
         fold.ask("a", Deposit(1))
         fold.ask("b", Misbehave(how))
         fold.advance(seconds=2)
@@ -137,7 +137,7 @@ def test_a_failing_timer_quarantines_its_actor_alone() -> None:
 
 
 def test_timers_of_a_quarantined_actor_are_dropped_when_due() -> None:
-    fold = Folded(app)
+    fold = Folded(app, rules=5)
     fold.ask("a", Misbehave("alarm"))
     fold.ask("a", Misbehave("alarm"))
     fold.advance(seconds=5)
@@ -151,7 +151,7 @@ FULL = Limits(timers_max=2, timers_per_entry=1)
 
 @pytest.mark.parametrize("strict", [False, True])
 def test_who_finds_no_room_for_a_timer_is_refused_and_goes_on(strict: bool) -> None:
-    fold = Folded(app, limits=FULL, strict=strict)
+    fold = Folded(app, limits=FULL, strict=strict, rules=5)
     fold.ask("old", Deposit(5))
     for _ in range(2):
         fold.ask("a", Misbehave("alarm"))

@@ -150,7 +150,7 @@ def test_a_field_added_later_takes_its_default() -> None:
 
 @pytest.mark.parametrize("how", ["big state", "true state", "shared"])
 def test_state_that_cannot_be_carried_is_refused_by_name_and_stays_usable(how: str) -> None:
-    bank = Folded(app, strict=False)
+    bank = Folded(app, strict=False, rules=5)
     bank.machine.check_calls(False)  # So that the wrong value gets in.
     bank.ask("ok", Deposit(5))
     bank.ask("bad", Misbehave(how))
@@ -161,7 +161,7 @@ def test_state_that_cannot_be_carried_is_refused_by_name_and_stays_usable(how: s
 
 
 def test_a_command_that_replaces_what_no_snapshot_holds_is_the_way_out() -> None:
-    bank = Folded(app, strict=False)
+    bank = Folded(app, strict=False, rules=5)
     bank.machine.check_calls(False)  # So that the wrong value gets in.
     bank.ask("bad", Misbehave("true state"))
     with pytest.raises(
@@ -174,7 +174,7 @@ def test_a_command_that_replaces_what_no_snapshot_holds_is_the_way_out() -> None
 
 
 def test_the_state_of_a_quarantined_actor_cannot_hinder_a_snapshot() -> None:
-    bank = Folded(app, strict=False)
+    bank = Folded(app, strict=False, rules=5)
     bank.machine.check_calls(False)  # So that the wrong value gets in.
     bank.ask("bad", Misbehave("big state"))
     with pytest.raises(CommandFailed):
@@ -188,7 +188,7 @@ def test_the_state_of_a_quarantined_actor_cannot_hinder_a_snapshot() -> None:
 @pytest.mark.parametrize("how", ["big state", "true state", "shared"])
 def test_the_bytes_are_the_same_with_and_without_verifying(how: str) -> None:
     """A quarantined actor that would not come back is written as a fresh one in both."""
-    bank = Folded(app, strict=False)
+    bank = Folded(app, strict=False, rules=5)
     bank.machine.check_calls(False)  # So that the wrong value gets in.
     bank.ask("ok", Deposit(5))
     bank.ask("bad", Misbehave(how))

@@ -23,7 +23,7 @@ class Bank:
 
     def __init__(self, path: Any) -> None:
         Counters.create(path, schema())
-        self.folded = Folded(app)
+        self.folded = Folded(app, rules=5)  # Later, only a divergence quarantines.
         self.now_ns = 0
         self.told: list[dict[str, Any]] = []
         self.counters = Counters.attach(path, "logic")  # It owns the mapped word.

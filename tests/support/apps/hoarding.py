@@ -45,8 +45,7 @@ class Hoard:
 
     @handler
     def spoil(self, command: Spoil, context: Context) -> Kept:
-        self.texts.append(object())  # type: ignore[arg-type]
-        self.texts += [""] * 8  # Now only a snapshot finds it.
+        list.append(self.texts, object())  # It bypasses the undo log: only a snapshot finds it.
         return self.kept()
 
     @query

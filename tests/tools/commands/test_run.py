@@ -13,9 +13,10 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+import counting
 import pytest
 from replica import APPS, DEADLINE_S, leavings, wait_until
-from wire_clients import FAIL, FrameConnection
+from written_log import WrittenLog
 
 from leftfold.tools.cli import call
 from leftfold.tools.commands.run import Display
@@ -353,19 +354,16 @@ def test_an_overrun_of_the_replay_is_told_with_the_ways_out(
     assert "start with --skip 7.1" in capsys.readouterr().err.splitlines()[-1]
 
 
-def test_a_quarantine_is_told_when_it_happens_and_to_who_asks_for_the_status(
+def test_a_quarantine_is_told_at_each_start_and_to_who_asks_for_the_status(
     directory: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Actor, key, handler, place and reason: by `run`, by `status` and by `stat`, and again after a
-    start."""
+    """Actor, key, handler, place and reason: by `run`, by `status` and by `stat`. The log is of
+    cluster version 1, in which an exception quarantined."""
+    with contextlib.closing(WrittenLog.begun(directory, counting.app, "counting:app")) as log:
+        log.commands(log.command("alice", counting.Fail()))
     running = Run(directory, app="counting:app")
     running.wait_for("Ready on")
-    with contextlib.closing(FrameConnection(status_of(directory, capsys)["port"])) as client:
-        failed = client.ask(1, FAIL, "alice")
-    said = (
-        f"Counter 'alice' is quarantined: Counter.fail failed at {failed.index}.{failed.ordinal}: "
-    )
-    said += "RuntimeError: as asked (A101)"
+    said = "Counter 'alice' is quarantined: Counter.fail failed at 3.0: RuntimeError: as asked (A10"
     wait_until(lambda: said in running.err.read_text(), "the quarantine is told")
     report = status_of(directory, capsys)
     running.process.terminate()

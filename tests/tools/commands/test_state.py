@@ -178,7 +178,7 @@ def test_a_running_replica_is_asked_and_its_log_does_not_grow(directory: Path) -
 
         by_directory = shown("Counter", "a", "--dir", directory, cwd=APPS)
         by_address = shown("Counter", "a", "--address", address)
-        quarantined = shown("Counter", "b", "--address", address)
+        rolled_back = state("Counter", "b", "--address", address)
         misspelt = state("Countre", "a", "--dir", directory, cwd=APPS)
         unknown = state("Nothing", "a", "--address", address)
         missing = state("Counter", "nobody", "--address", address)
@@ -186,7 +186,7 @@ def test_a_running_replica_is_asked_and_its_log_does_not_grow(directory: Path) -
         assert by_directory["state"] == {"value": 5, "commands": 1}
         assert by_directory == by_address
         assert by_address["index"] >= before
-        assert "RuntimeError" in quarantined["quarantine"]
+        assert "no command has reached counter 'b'" in rolled_back.stderr.lower()
         assert "did you mean Counter?" in misspelt.stderr
         assert "the App has Counter" in unknown.stderr
         assert "no command has reached counter 'nobody'" in missing.stderr.lower()
