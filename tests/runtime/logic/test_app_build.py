@@ -118,7 +118,7 @@ SHIPPED_CODE = {
     "ledger": "a03ca2e022b80db3",
     "tickets": "98b88bde0b85fff7",
     "exchange": "c5b79c564aeb90fa",
-    "cache": "363619ee67a2305b",
+    "cache": "8928ff843e5a7f06",
 }
 
 
