@@ -6,6 +6,7 @@ is killed if the statement exceeds its time or memory limit, whatever DuckDB is 
 
 import os
 import select
+import shutil
 import signal
 import subprocess
 import tempfile
@@ -131,9 +132,14 @@ def export_sql(
     app: str | None = None,
     limits: SqlLimits = DEFAULT_LIMITS,
 ) -> Result:
-    """Like `run_sql`, but write all rows to a file or pipe. A statement that fails writes nothing."""
+    """Like `run_sql`, but write all rows to a binary stream. A statement that fails writes nothing."""
     job = Job(str(directory), statement, _absolute(at), _absolute(since), app, limits.memory_bytes)
-    return _run(evolve(job, format=format), output, limits)
+    with tempfile.TemporaryFile() as written:
+        result = _run(evolve(job, format=format), written, limits)
+        written.seek(0)
+        shutil.copyfileobj(written, output)
+    output.flush()
+    return result
 
 
 def _absolute(moment: str | None) -> str | None:
@@ -149,15 +155,15 @@ def _run(job: Job, output: IO[bytes], limits: SqlLimits) -> Result:
     job = evolve(job, output=output.fileno(), reports=writing, parent=os.getpid())
     # The job goes through a file: an argument would show the statement to every user of the machine.
     with open(reports, "rb", buffering=0) as reader, tempfile.TemporaryFile() as request:
-        with open(writing, "wb"), open(os.dup(job.output), "wb") as copy:
-            request.write(_encode(evolve(job, output=copy.fileno())))
+        with open(writing, "wb"):
+            request.write(_encode(job))
             request.seek(0)
             worker = subprocess.Popen(
                 command_for("worker", "sql"),
                 env=environment | {"PYTHONDONTWRITEBYTECODE": "1"},
                 stdin=request,
                 stdout=2,  # What replayed handlers print is no part of the result.
-                pass_fds=(writing, copy.fileno()),
+                pass_fds=(writing, job.output),
                 process_group=0,
             )
         try:
@@ -192,8 +198,6 @@ def _supervise(worker: "subprocess.Popen[bytes]", reports: IO[bytes], limits: Sq
         line = reports.readline()
         if not line:
             code = worker.wait()
-            if code == -signal.SIGPIPE:
-                raise BrokenPipeError
             if code == -signal.SIGKILL:
                 raise OperatorError("The SQL worker was killed: the machine may be out of memory.")
             raise OperatorError(f"The SQL worker exited with code {code}.")

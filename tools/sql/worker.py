@@ -8,7 +8,6 @@ import contextlib
 import gc
 import os
 import re
-import signal
 import sys
 from bisect import bisect_left
 from pathlib import Path
@@ -52,7 +51,6 @@ def main() -> int:
     """Do the job on stdin."""
     job = msgspec.json.decode(sys.stdin.buffer.read(), type=Job)
     die_with_parent(job.parent)
-    signal.signal(signal.SIGPIPE, signal.SIG_DFL)
     # This process holds a second copy of the state: if memory runs out, a replica must not die.
     with contextlib.suppress(OSError):
         Path("/proc/self/oom_score_adj").write_text("1000")
@@ -67,7 +65,8 @@ def main() -> int:
     except OperatorError as error:
         outcome = Report("failed", error=str(error))
     except OSError as error:
-        outcome = Report("failed", error=f"Cannot write the result: {error.strerror or error}.")
+        why = f"Cannot write the result to the temporary directory: {error.strerror or error}."
+        outcome = Report("failed", error=f"{why} Set TMPDIR to another one.")
     sys.stdout.flush()
     _report(job, outcome)
     os._exit(0)  # Freeing a large state would take seconds.
