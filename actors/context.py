@@ -10,6 +10,7 @@ There is one context for each machine, and it is set anew for each handler. Do n
 
 from collections import Counter
 from collections.abc import Callable, Iterable
+from datetime import datetime, timedelta
 from hashlib import blake2b
 from random import Random
 from typing import Any, Literal, TypeVar, cast
@@ -19,6 +20,7 @@ import attrs
 from attrs import define, setters
 
 from .app import App
+from .clock.instants import datetime_of, duration_ns, instant_ns
 from .codec.integers import encode_64_bits
 from .effect import Effect, options_of
 from .errors import ContextMisuse, LimitExceeded, NoHoldsLeft, NoTimersLeft, TargetQuarantined
@@ -147,6 +149,13 @@ class Context:
         return self._index, self._position[1]
 
     @property
+    def now(self) -> datetime:
+        """Log time as a datetime in UTC: `time_ns`, rounded down to a microsecond."""
+        if not self._rules.calendar_time:
+            raise self._needs_transactions("now")
+        return datetime_of(self.time_ns)
+
+    @property
     def key(self) -> Key:
         """The key of this actor."""
         assert self._actor is not None
@@ -245,12 +254,28 @@ class Context:
         self._put(EmitTo(output, audience))
 
     def set_timer(
-        self, message: object, *, at_ns: int | None = None, after_ns: int | None = None
+        self,
+        message: object,
+        *,
+        at_ns: int | None = None,
+        after_ns: int | None = None,
+        at: datetime | None = None,
+        after: timedelta | None = None,
     ) -> int:
-        """Have this actor's @on_timer method for the message called at a log time.
+        """Have this actor's @on_timer method for the message called once: `at` an aware datetime or
+        `after` a timedelta, or the same in nanoseconds. A time in the past is due at once.
 
         Returns the timer's id, for `cancel_timer`.
         """
+        if self._rules.calendar_time:
+            if [at, after, at_ns, after_ns].count(None) != 3:
+                raise ContextMisuse("set_timer takes exactly one of at, after, at_ns and after_ns")
+            at_ns = at_ns if at is None else instant_ns(at, "at")
+            after_ns = after_ns if after is None else duration_ns(after, "after")
+        elif at is not None or after is not None:
+            # What older releases answer.
+            name = "after" if at is None else "at"
+            raise TypeError(f"Context.set_timer() got an unexpected keyword argument '{name}'")
         self._check_handler("set_timer")
         actor = self._actor
         assert actor is not None

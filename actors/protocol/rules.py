@@ -75,6 +75,8 @@ class Rules:
     a replica without peers did."""
     effects_cancelled = Rule(6)
     """A handler can cancel an effect by its key. Before, `cancel_timer` ignored such a key."""
+    calendar_time = Rule(6)
+    """The context has `now`, timers by datetime and timedelta, and schedules."""
     private_events = Rule(6)
     """An event may be addressed to callers (private_events.py). Before, every subscriber received it."""
     transactions = Rule(6)

@@ -1,0 +1,32 @@
+"""Converts between log time, in nanoseconds since 1970, and `datetime` and `timedelta`.
+
+Only integers are used, so the results are exact and the same on every replica.
+"""
+
+from datetime import UTC, datetime, timedelta
+
+from ..errors import ContextMisuse
+
+EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+MICROSECOND = timedelta(microseconds=1)
+
+
+def datetime_of(time_ns: int) -> datetime:
+    """In UTC, rounded down to a microsecond."""
+    return EPOCH + time_ns // 1_000 * MICROSECOND
+
+
+def instant_ns(moment: object, name: str) -> int:
+    """The log time of an aware datetime. `name` is the argument's, for the error."""
+    if not isinstance(moment, datetime):
+        raise ContextMisuse(f"`{name}` takes a datetime, not {type(moment).__name__}")
+    if moment.utcoffset() is None:
+        raise ContextMisuse(f"`{name}` has no time zone: start from context.now, or add tzinfo")
+    return (moment - EPOCH) // MICROSECOND * 1_000
+
+
+def duration_ns(duration: object, name: str) -> int:
+    """The length of a timedelta. `name` is the argument's, for the error."""
+    if not isinstance(duration, timedelta):
+        raise ContextMisuse(f"`{name}` takes a timedelta, not {type(duration).__name__}")
+    return duration // MICROSECOND * 1_000
