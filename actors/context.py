@@ -27,6 +27,7 @@ from .errors import ContextMisuse, LimitExceeded, NoHoldsLeft, NoTimersLeft, Tar
 from .limits import HOLDS_MAX, OUTSIDE_BYTES_MAX, SECOND_NS, Limits
 from .machine_state.pending_effects import EFFECT, NEVER_NS, PendingEffect
 from .machine_state.state import State
+from .machine_state.wills import OnBehalf
 from .message import Command, message_id
 from .post import CLUSTER_NAME, CLUSTER_NAME_RULE, KEY_TYPES, EncodedCommand, Post, hold_name
 from .private_events import AUDIENCE_BYTES_MAX, encode_audience
@@ -167,6 +168,8 @@ class Context:
         and in timers. Handlers that `send` leads to have the same caller."""
         if self._mode == "query" and self._asking is not None:
             return self._asking or None
+        if type(self._cause) is OnBehalf:
+            return self._cause.caller or None
         return self._state.sessions.table.caller
 
     @property

@@ -107,11 +107,15 @@ def _version() -> str:
 
 
 def _settings(app: App, commands: tuple[str, ...], arguments: ArgumentCollection) -> None:
-    """Add what the environment and leftfold.toml say to the flags of `leftfold run`."""
+    """Add what the environment and leftfold.toml say to the flags of `leftfold run` and `web`."""
     if commands == ("run",):
         from .replicas.run_settings import fill_in
 
         fill_in(arguments)
+    elif commands == ("web",):
+        from .replicas.run_settings import fill_in_web
+
+        fill_in_web(arguments)
 
 
 cli = App(

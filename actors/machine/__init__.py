@@ -11,6 +11,7 @@ entry_loop.c      one entry of commands after the other, from an entry_source.h
 targets.py        for each message: its decoder, its method and its checks
 quarantines.py    quarantines for different results, and when quarantines end
 system.py         requests for the machine itself; effects.py and imports.py carry out theirs
+web_requests.py   idempotency keys, presence and live queries, for web servers
 build_change.py   gives the state to another build of the App
 session_slots.py  opens and closes sessions
 prefetch.c        fetches what the next commands will read

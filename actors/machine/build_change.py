@@ -54,6 +54,7 @@ def convert(
         state,
         sessions=writer.empty(limits).sessions,
         events=writer.empty(limits).events,
+        receipts=writer.empty(limits).receipts,
         actors={
             id: Table[bytes, Any]() if id in moved else found for id, found in state.actors.items()
         },
@@ -63,6 +64,7 @@ def convert(
     chunks = writer.write(old, rest, seed, chunk_bytes=chunk_bytes, verify=False)
     _, converted = reader.read(new, limits, seed, chunks)
     converted.sessions, converted.events = state.sessions, state.events
+    converted.receipts = state.receipts
     converted.actors |= moved
     converted.actors_count = state.actors_count
     return converted

@@ -44,6 +44,7 @@ static int take(struct command_loop *self, struct execution *execution, PyObject
     if (verdict != VERDICT_APPLY)
         return refuse(self, execution, statuses[verdict]);
     int is_system_request = !command->tag && command->version; /* execution.py decides what of it is skipped */
+    self->ran_system_request |= is_system_request;
     int skipped = is_system_request ? 0 : is_skipped(execution, skips);
     if (skipped)
         return skipped < 0 ? 0 : answer_fixed(self, execution, STATUS_SKIPPED);

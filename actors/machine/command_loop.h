@@ -52,6 +52,7 @@ struct command_loop {
     Py_ssize_t timers_max, holds_max;
     int slow;                    /* every command in Python, for strict mode and for whoever watches */
     int has_failures;            /* a reply of this entry says FAILED */
+    int ran_system_request;      /* it may have set a deadline (entry_loop.c) */
     int running;                 /* an entry is being applied */
     const struct target *context_target; /* whose actor and ... */
     PyObject *context_key;               /* ... which key the context holds; NULL: unknown */

@@ -70,6 +70,8 @@ static int find_deadline(struct entry_loop *loop)
     const struct session *oldest = sessions_oldest(&sessions->table);
     int is_of_sessions = oldest && !PyDict_Size(loop->commands->timers);
     int64_t expiry_ns = oldest ? session_expiry_ns(oldest, sessions->timeout_ns) : 0;
+    loop->knows_deadline &= !loop->commands->ran_system_request;
+    loop->commands->ran_system_request = 0;
     if (is_of_sessions && loop->knows_deadline && expiry_ns >= loop->expiry_ns &&
         expiry_ns <= loop->source->deadline_ns - loop->jumps_ns)
         return 1;

@@ -42,6 +42,7 @@ from .failures import Failures
 from .quarantining import QuarantiningExecutor
 from .session_slots import SessionSlots
 from .transactions import TransactionExecutor
+from .web_requests import WebRequests
 
 T = TypeVar("T")
 REFUSALS = {
@@ -193,6 +194,8 @@ class Machine:
         elif kind == EntryKind.TIME:
             state.sessions.expire(state.clock_ns)
             self._fire_timers()
+            state.receipts.expire(state.clock_ns)
+            WebRequests(self.app, state, self._executor).run_wills(len(self.fired))
         elif kind in (EntryKind.TERM_START, EntryKind.UPGRADE):
             self._change_build(kind, bytes(body))
             if self.active_rules.differences_settled:
@@ -403,6 +406,9 @@ class Machine:
         """The log time at which a TIME entry is wanted; None if never."""
         state = self.state
         timer = state.timers.next_deadline_ns
+        if state.wills.by_owner and (will := state.wills.next_deadline_ns) is not None:
+            will += state.jumps_ns
+            timer = will if timer is None else min(timer, will)
         check = state.sessions.next_check_ns
         if check is None:
             return timer

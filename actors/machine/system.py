@@ -19,6 +19,7 @@ from ..machine_state.state import State
 from ..machine_state.streams import Hold
 from ..post import EncodedCommand
 from ..protocol import system_requests as requests
+from ..protocol import web_requests
 from ..protocol.failure import shortened
 from ..protocol.slot_layout import Status
 from ..protocol.system_requests import SYSTEM, Done
@@ -26,6 +27,7 @@ from ..schema.routes import encode_body
 from .effects import Effects
 from .execution import Answer, Executor
 from .imports import Imports, check_name
+from .web_requests import WebRequests
 
 DECODERS: dict[int, Callable[[bytes], Any]] = {
     number: msgspec.msgpack.Decoder(cls).decode for number, cls in requests.REQUESTS.items()
@@ -75,14 +77,16 @@ def _decoder(number: int, version: int) -> Callable[[bytes], Any]:
 
 
 def inner_command(id: int, version: int | None, body: bytes) -> EncodedCommand | None:
-    """The application's command that a request of an importer holds, for those who show the log."""
-    if id != SYSTEM or not version or requests.REQUESTS.get(version) is not requests.ImportMessage:
+    """The application's command within a request of an importer, or one with an idempotency key,
+    for those who show the log."""
+    wrappers = requests.ImportMessage, web_requests.RunOnce
+    if id != SYSTEM or not version or requests.REQUESTS.get(version) not in wrappers:
         return None
     try:
-        request: requests.ImportMessage = DECODERS[version](body)
+        request: requests.ImportMessage | web_requests.RunOnce = DECODERS[version](body)
     except (ValueError, RecursionError):
         return None
-    if request.post is None:
+    if isinstance(request, web_requests.RunOnce) or request.post is None:
         return request.command
     return request.post.command if request.post.failure is None else None
 
@@ -157,7 +161,9 @@ class Keys:
         return Done(route is not None)
 
 
-Methods = dict[type, tuple[type[Effects | Imports | Keys] | None, Callable[[Any, Any], object]]]
+Methods = dict[
+    type, tuple[type[Effects | Imports | Keys | WebRequests] | None, Callable[[Any, Any], object]]
+]
 """By request: the class and the method that answer it, or None and a function of the state. The
 instance lives for one request: a lasting one and the executor would refer to each other, and a
 machine that is replaced has to be freed without a garbage collection."""
@@ -175,8 +181,15 @@ COMMANDS: Methods = {
     requests.ForgetSource: (Imports, Imports.forget),
     requests.Denied: (None, _deny),
     requests.Fence: (None, _fence),
+    web_requests.RunOnce: (WebRequests, WebRequests.run_once),
+    web_requests.SetWill: (WebRequests, WebRequests.set_will),
+    web_requests.KeepPresent: (WebRequests, WebRequests.keep_present),
 }
 QUERIES: Methods = {
+    web_requests.TrackQuery: (WebRequests, WebRequests.track_query),
+    web_requests.ReadChanges: (WebRequests, WebRequests.read_changes),
+    web_requests.ReadBuild: (WebRequests, WebRequests.read_build),
+    web_requests.FindActor: (WebRequests, WebRequests.find_actor),
     requests.ReadyEffects: (Effects, Effects.ready),
     requests.ListEffects: (Effects, Effects.rows),
     requests.ReadEvents: (None, _read_events),

@@ -7,10 +7,12 @@ snapshot can write and rebuild it.
 from attrs import Factory, define, field, frozen
 
 from ..table import Table
+from .receipts import Receipts
 from .retained_events import RetainedEvents
 from .sessions import Sessions
 from .streams import Streams
 from .timers import Timers
+from .wills import Wills
 
 
 @frozen
@@ -55,6 +57,8 @@ class State:
     streams: Streams = field(factory=Streams, repr=False)
     # The name of the build that was in force before calls were checked (rules.py), if it stayed.
     unchecked_build: str = field(default="", repr=False)
+    receipts: Receipts = field(factory=Receipts, repr=False)
+    wills: Wills = field(factory=Wills, repr=False)
 
     @property
     def clock_ns(self) -> int:

@@ -29,7 +29,7 @@ REQUESTS: dict[int, type] = {}
 """By number."""
 FIRST_VERSIONS: dict[int, int] = {}
 """By number: the cluster version that introduced a request, unless it is one of the first."""
-Role = Literal["read", "worker", "operator"]
+Role = Literal["read", "gateway", "worker", "operator"]
 ROLES: dict[int, Role] = {}
 """By number: the role that a token needs for a request (runtime/gateway/tokens.py). For those that
 are not listed, a query needs `read` and a command `operator`."""

@@ -20,6 +20,7 @@ from zlib import crc32
 from attrs import define, evolve, field, frozen
 
 from ..app import App
+from ..machine_state.receipts import Receipts
 from ..machine_state.retained_events import RetainedEvents
 from ..machine_state.sessions import Sessions
 from ..machine_state.state import State
@@ -90,6 +91,7 @@ def _digest(app: App, state: State, seed: int) -> bytes:
         events=RetainedEvents(1, 1),
         timers=_timers(state),
         streams=Streams(),
+        receipts=Receipts(),
     )
     for record in Writer(app, bare, seed, False).records():
         found.add(record)

@@ -15,6 +15,8 @@
     TIMERS       a msgpack array of `Timer`, pending effects among them
     PARKED       a msgpack array of `Parked`; from cluster version 6 on
     STREAMS      a msgpack map: `Streams`; missing if it is empty
+    RECEIPTS     a msgpack array of `Receipt`, oldest first; from cluster version 6 on
+    WILLS        a msgpack array of `Testator`; from cluster version 6 on
     EVENTS       a msgpack array of EVENT slots
     END          the number of records before it, and BLAKE2b over them
 
@@ -38,9 +40,11 @@ import msgspec
 from attrs import frozen
 
 from ..errors import SnapshotRefused
+from ..machine_state.receipts import Receipt
 from ..machine_state.state import Quarantine
 from ..machine_state.streams import Streams
 from ..machine_state.timers import Parked, Timer
+from ..machine_state.wills import Testator
 from ..schema.routes import encode_body
 
 FORMAT = 2
@@ -78,9 +82,19 @@ class Kind(IntEnum):
     END = 8
     STREAMS = 9
     PARKED = 16
+    RECEIPTS = 20
+    WILLS = 21
 
 
-ORDER: tuple[int, ...] = (*range(Kind.EVENTS), Kind.PARKED, Kind.STREAMS, Kind.EVENTS, Kind.END)
+ORDER: tuple[int, ...] = (
+    *range(Kind.EVENTS),
+    Kind.PARKED,
+    Kind.STREAMS,
+    Kind.RECEIPTS,
+    Kind.WILLS,
+    Kind.EVENTS,
+    Kind.END,
+)
 """Holds come before the events, since they say how many of them are kept."""
 
 
@@ -152,6 +166,8 @@ decode_sessions = msgspec.msgpack.Decoder(list[SessionFields]).decode
 decode_timers = msgspec.msgpack.Decoder(list[Timer]).decode
 decode_parked = msgspec.msgpack.Decoder(list[Parked]).decode
 decode_streams = msgspec.msgpack.Decoder(Streams).decode
+decode_receipts = msgspec.msgpack.Decoder(list[Receipt]).decode
+decode_wills = msgspec.msgpack.Decoder(list[Testator]).decode
 decode_events = msgspec.msgpack.Decoder(list[bytes]).decode
 _decode_header = msgspec.msgpack.Decoder(Header).decode
 

@@ -106,6 +106,8 @@ class Reader:
             Kind.TIMERS: self._timers,
             Kind.PARKED: self._parked,
             Kind.STREAMS: self._streams,
+            Kind.RECEIPTS: self._receipts,
+            Kind.WILLS: self._wills,
             Kind.EVENTS: self._events,
             Kind.END: self._end,
         }
@@ -253,6 +255,14 @@ class Reader:
         self.state.streams = records.decode_streams(payload)
         # There are no events yet, so a hold keeps all that come. `_end` puts it in its place.
         self.state.streams.protect(self.state.events)
+
+    def _receipts(self, payload: memoryview) -> None:
+        for receipt in records.decode_receipts(payload):
+            self.state.receipts.add(receipt)
+
+    def _wills(self, payload: memoryview) -> None:
+        for testator in records.decode_wills(payload):
+            self.state.wills.restore(testator)
 
     def _events(self, payload: memoryview) -> None:
         for slot in records.decode_events(payload):

@@ -141,6 +141,10 @@ class Writer:
         yield from self._items(Kind.PARKED, state.timers.parked.values(), records.decode_parked)
         if state.streams != Streams():
             yield records.record(Kind.STREAMS, encode_body(state.streams))
+        yield from self._items(
+            Kind.RECEIPTS, state.receipts.by_key.values(), records.decode_receipts
+        )
+        yield from self._items(Kind.WILLS, state.wills.by_owner.values(), records.decode_wills)
         yield from self._items(Kind.EVENTS, state.events.all(), records.decode_events)
 
     def header(self) -> Header:

@@ -34,7 +34,12 @@ RIGHTS = {
     "gateway": lib.RIGHT_COMMANDS | lib.RIGHT_CALLERS,
     "operator": ALL_RIGHTS,
 }
-NEEDS = {"read": 0, "worker": lib.RIGHT_WORK, "operator": lib.RIGHT_OPERATE}
+NEEDS = {
+    "gateway": lib.RIGHT_CALLERS,
+    "read": 0,
+    "worker": lib.RIGHT_WORK,
+    "operator": lib.RIGHT_OPERATE,
+}
 """The right that a system request needs, by the role that its class names."""
 CONTROLS = {
     value: name.removeprefix("CONTROL_").lower()

@@ -1,7 +1,8 @@
-"""leftfold.toml: finds the file, reads its two tables, and says in which line a name stands.
+"""leftfold.toml: finds the file, reads its tables, and says in which line a name stands.
 
     [run]    options of `leftfold run`; tools/replicas/run_settings.py checks them
     [app]    the application's own settings (actors/settings.py)
+    [web]    options of `leftfold web`
 
 Every mistake is an OperatorError with the file and the line.
 """
@@ -21,7 +22,7 @@ from ..errors import OperatorError
 
 FILE_NAME = "leftfold.toml"
 FILE_VARIABLE = "LEFTFOLD_CONFIG"
-TABLES = ("run", "app")
+TABLES = ("run", "app", "web")
 KEY = re.compile(r"""\s*(\[*)([\w\s."'-]+)[=\]]""")
 
 

@@ -1,23 +1,30 @@
 """The web server: browsers as clients of a cluster. A process of its own, on any machine, and an
 ordinary client of the replicas.
 
-process.py             the process: the listening socket, the pages, and what browsers share
+process.py             the process: its ports, and what all browsers share
 config.py              its options and limits
+routes.py              which request goes where; CORS
 browser_connection.py  one WebSocket: what the browser may send, and how fast
-cluster_link.py        the connection to the leader, which all browsers share
-event_stream.py        the events of one actor class, kept for browsers that come late
-live_queries.py        queries that are asked again whenever the state has changed
 browser_protocol.py    what browser and web server send each other
-web_schema.py          the messages that `App(web=[...])` lists, as the script reads them
-http_api.py            plain HTTP, for programs without a WebSocket
-openapi.py             what it offers, for other tools
+websocket.py           writes to a WebSocket without waiting
+http_api.py            commands, queries and events as JSON; json_requests.py validates them
+openapi.py             the description of that API
 static_files.py        the application's own pages
-certificate.py         its certificate, read again when it is renewed
+logins.py              who is calling, and until when
+quotas.py              what each caller has used
 origins.py             which web pages may connect
-leftfold.js            the client in the browser
+certificate.py         its certificate, read again when it is renewed
+cluster_link.py        the connection to the leader, which all browsers share
+cluster_calls.py       the web server's own requests on it
+active_build.py        follows the cluster to a new build of the app
+exposure.py            what of a build browsers may send and see; web_schema.py describes it
+event_feed.py          the subscriptions to the cluster; event_stream.py keeps their events
+live_queries.py        queries that are rerun when an actor that they read has changed
+presence.py            tells the cluster who is connected
+leftfold.js            the client in the browser; leftfold.d.ts has its types, react.js its hooks
 leftfold-session.js    what of its session outlives a reload
 leftfold-values.js     its values as bytes
 
 Begin with process.py. A command of a browser is the same bytes in the WebSocket message as on the
-connection to the cluster: the web server checks each, and changes none.
+connection to the cluster: the web server checks each, and changes only its session.
 """

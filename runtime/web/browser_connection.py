@@ -1,408 +1,412 @@
 """One browser's WebSocket.
 
 Guarantees: nothing reaches the cluster that the App does not list, that belongs to another session,
-or that the cluster would not take for a valid frame. What breaks a rule is answered with a sentence,
-and the connection is closed. A browser that sends too fast is read more slowly. One that reads too
-slowly gets no more events until it has caught up, and is not read meanwhile; events are not queued
-for it (event_stream.py), and what it asked for is limited by the cluster's window.
+or that the cluster would not take for a valid frame. A request beyond a limit fails alone; a message
+that /leftfold.js would never send closes the connection, with the reason. A browser that sends too
+fast is read more slowly. One that reads too slowly gets no more events until it has caught up, and is
+not read meanwhile; events are not queued for it (event_stream.py), and what it asked for is limited
+by the cluster's window.
 """
 
 import asyncio
+import contextlib
 from hashlib import blake2b
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any, NamedTuple, cast
 
 import msgspec
-from picows import WSCloseCode, WSFrame, WSListener, WSMsgType, WSTransport
+from aiohttp import WSCloseCode, WSMsgType
 
-from ...actors.protocol.slot_layout import CALLER_FOLLOWS, HEADER, SlotType
+from ...actors.message import message_version
+from ...actors.post import EncodedCommand
+from ...actors.protocol.slot_layout import COMMAND, HEADER, REPLY, SlotType, Status
+from ...actors.protocol.system_requests import NO_KEY, SYSTEM
+from ...actors.protocol.web_requests import SetWill
+from ...actors.schema.routes import encode_body
 from .._native import lib
 from ..protocol import client_frames as frames
 from .browser_protocol import (
-    CLOSE_REASON_BYTES_MAX,
+    CANCEL_WILL,
     EVENTS,
     EVENTS_HEAD,
     LIVE,
+    TOO_MANY_REQUESTS,
     VERSION,
+    WILL,
     Behind,
+    Failed,
     FromBrowser,
     Hello,
     Refused,
+    Renew,
     Stop,
     Subscribe,
     Subscribed,
+    Sync,
+    Synced,
+    Token,
     decode_text,
     text_of,
 )
-from .config import WebLimits
-from .event_stream import Cursor, EventStream
-from .live_queries import LiveQueries
+from .event_stream import Cursor
+from .live_queries import WRAPPER_BYTES, Request
+from .logins import LoginFailed, LoginRequest, LoginWatch
+from .presence import owner_of
+from .websocket import WebSocket
+
+if TYPE_CHECKING:
+    from .process import WebServer
 
 SESSION = slice(8, 24)
 RUN_BYTES_MAX = 64 * 1024
 """Events that are sent at once. The next follow when the browser has room."""
-
-OWN_FRAMES = (SlotType.OPEN, SlotType.CLOSE)
-
-
-class Shared(Protocol):
-    """What all connections of a web server have in common."""
-
-    @property
-    def limits(self) -> WebLimits: ...
-    def caller(self, token: str) -> str | None:
-        """Who has this token: a name, or an empty text if nobody is told apart. None: the token is
-        not accepted."""
-        ...
-
-    @property
-    def commands(self) -> dict[int, str]:
-        """The names of the commands that may pass, by id."""
-        ...
-
-    @property
-    def queries(self) -> dict[int, str]: ...
-    @property
-    def streams(self) -> dict[int, EventStream]: ...
-    @property
-    def live(self) -> LiveQueries: ...
-    @property
-    def frame_bytes_max(self) -> int:
-        """The longest frame that the cluster takes."""
-        ...
-
-    @property
-    def is_writable(self) -> bool:
-        """Whether the cluster takes more requests now."""
-        ...
-
-    def send(self, data: bytes) -> None:
-        """Send frames to the cluster."""
-        ...
-
-    def name_of(self, id: int) -> str:
-        """The name of a message, for a sentence."""
-        ...
-
-    def opened(self) -> None:
-        """There is one more WebSocket."""
-        ...
-
-    def greeted(self, connection: "BrowserConnection") -> None:
-        """The browser has said its session."""
-        ...
-
-    def closed(self, connection: "BrowserConnection") -> None:
-        """The connection is gone."""
-        ...
-
-    def flush_soon(self, connection: "BrowserConnection") -> None:
-        """Call `flush` when all that has just come is handled."""
-        ...
+FRAMES_PER_STEP = 256
+SCANNED_PER_REQUEST = 2_000
+"""A subscription that goes back this many events counts as one more request."""
+FAILURES_MAX = 4_096
+CHECKED_AS = {LIVE: SlotType.QUERY, WILL: SlotType.COMMAND, CANCEL_WILL: SlotType.COMMAND}
+TOO_LARGE = "the request is too large"
 
 
-class BrowserConnection(WSListener):
-    """The listener of one WebSocket."""
+class Frame(NamedTuple):
+    """A valid request of the page."""
 
-    def __init__(self, shared: Shared, refusal: str = "", *, again: bool = False) -> None:
-        """`refusal`: why the browser is turned away as soon as it can be told."""
-        self.shared = shared
-        self._refusal, self._again = refusal, again
+    kind: int
+    message_id: int
+    number: int
+    unanswered: int
+    version: int
+    key: bytes
+    body: bytes
+
+
+class Violation(Exception):
+    """The browser has broken the protocol."""
+
+
+class BrowserConnection:
+    """Serves one WebSocket."""
+
+    def __init__(self, server: "WebServer", socket: WebSocket, request: LoginRequest) -> None:
+        self.server, self.socket, self._request = server, socket, request
+        socket.on_writable = self._flush_soon
         self.session = b""
         """Empty until Hello."""
         self.address = b""
-        """The session in the cluster. It is another one for each caller, so that who logs in on
-        somebody else's page does not go on with that one's session."""
+        """The session in the cluster. It is another one for each caller, so that a user who logs in
+        on somebody else's page does not continue that user's session."""
         self.caller = b""
         self.subscriptions: dict[int, Cursor] = {}
         self.live: set[int] = set()
-        self._transport: WSTransport | None = None
-        self._message = bytearray()
-        self._kind = WSMsgType.BINARY
+        self._quota = server.quotas.of("")
+        self._login: LoginWatch | None = None
         self._out: list[bytes] = []
         self._answers: dict[int, bytes] = {}
         """The newest answers of live queries."""
-        self._writable = True
+        self._failures: dict[int, tuple[int, str]] = {}
+        """Status and reason of the commands that were not passed on, by number."""
+        self._sync: tuple[int, int] | None = None
+        """The lowest and the highest index that the page waits for."""
         self._behind = False
-        self._reading = True
-        self._throttled = False
-        self._allowance = float(shared.limits.requests_burst_max)
-        self._allowed_s = 0.0
-        self._timer: asyncio.TimerHandle | None = None
+        self._closing: tuple[WSCloseCode, str] | None = None
+        self._reading: asyncio.Timeout | None = None
 
-    # The socket
+    async def serve(self) -> None:
+        """Read until the connection ends, or is refused."""
+        with contextlib.suppress(TimeoutError), contextlib.ExitStack() as cleanup:
+            cleanup.callback(setattr, self, "_reading", None)
+            async with asyncio.timeout(None) as self._reading:
+                try:
+                    if self._closing is None and await self._greet(cleanup):
+                        await self._read()
+                except Violation as violation:
+                    self.refuse(str(violation))
+        await self.socket.close(*(self._closing or (WSCloseCode.OK, "")))
 
-    def on_ws_connected(self, transport: WSTransport) -> None:
-        """A browser has connected; it has some seconds to say who it is."""
-        self._transport = transport
-        self.shared.opened()
-        if self._refusal:
-            self.refuse(self._refusal, again=self._again)
-            return
-        limits = self.shared.limits
-        transport.underlying_transport.set_write_buffer_limits(high=limits.output_bytes_max)
-        loop = asyncio.get_running_loop()
-        self._allowed_s = loop.time()
-        self._timer = loop.call_later(
-            limits.hello_s_max, self.refuse, "The browser did not say which session it is."
+    def refuse(self, why: str, *, again: bool = False) -> None:
+        """Close the connection, and say why. With `again` the page connects again."""
+        if self._closing is None:
+            self.give_text(Refused(why, "later" if again else "never"))
+            self._closing = (
+                WSCloseCode.TRY_AGAIN_LATER if again else WSCloseCode.POLICY_VIOLATION,
+                why,
+            )
+            if self._reading is not None:
+                self._reading.reschedule(0)
+
+    # The greeting
+
+    async def _greet(self, cleanup: contextlib.ExitStack) -> bool:
+        """Take the Hello; whether the page is served."""
+        server, loop = self.server, asyncio.get_running_loop()
+        late = "The browser did not say which session it is."
+        timer = loop.call_later(server.limits.hello_s_max, lambda: self.refuse(late, again=True))
+        cleanup.callback(timer.cancel)
+        first = await self._receive()
+        timer.cancel()
+        if first is None:
+            return False
+        hello, session = _hello_of(first)
+        try:
+            login = await server.logins.check(hello.token, self._request)
+        except LoginFailed as failed:
+            self.refuse(str(failed), again=True)
+            return False
+        if login is None:
+            raise Violation("The token is not accepted." if hello.token else "A token is needed.")
+        quota = server.quotas.connect(login.caller)
+        if quota is None:
+            self.refuse("This user has too many connections.", again=True)
+            return False
+        cleanup.callback(server.quotas.disconnect, login.caller, quota)
+        if not quota.take_session(session, loop.time()):
+            self.refuse("This user has opened too many pages within an hour.", again=True)
+            return False
+        self._quota, self.caller = quota, login.caller.encode()
+        self.session = self.address = session
+        if self.caller:
+            self.address = blake2b(session + self.caller, digest_size=16).digest()
+        self._login = LoginWatch(
+            server.logins,
+            hello.token,
+            self._request,
+            login,
+            lambda why: self.refuse(why, again=True),
+            lambda: self.give_text(Renew()),
         )
+        self._login.start()
+        cleanup.callback(self._login.stop)
+        cleanup.callback(self._leave)
+        server.greeted(self)
+        return True
 
-    def on_ws_disconnected(self, transport: WSTransport) -> None:
-        """It has gone."""
-        del transport
-        self._stop_timer()
-        self._transport = None
-        for number in [*self.subscriptions]:
-            self._unsubscribe(number)
-        for number in self.live:
-            self.shared.live.unwatch((self, number))
-        self.live.clear()
-        self.shared.closed(self)
+    @property
+    def owner(self) -> bytes:
+        """Of the page's wills."""
+        return owner_of(self.caller, self.session)
 
-    def pause_writing(self) -> None:
-        """The browser does not read what it is sent."""
-        self._writable = False
-        self._stop_timer()
-        self._timer = asyncio.get_running_loop().call_later(
-            self.shared.limits.slow_s_max, self._give_up
-        )
-        self.update_reading()
-
-    def resume_writing(self) -> None:
-        """It has read."""
-        self._writable = True
-        self._stop_timer()
-        self.update_reading()
-        self.shared.flush_soon(self)
-
-    def update_reading(self) -> None:
-        """Read the browser only while everybody has room for what it asks."""
-        reading = self._writable and self.shared.is_writable and not self._throttled
-        if self._transport is None or reading == self._reading:
-            return
-        self._reading = reading
-        underlying = self._transport.underlying_transport
-        if reading:
-            underlying.resume_reading()
-        else:
-            underlying.pause_reading()
-
-    def _give_up(self) -> None:
-        if self._transport is not None:
-            self._transport.disconnect(graceful=False)
-
-    def _stop_timer(self) -> None:
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
+    def _leave(self) -> None:
+        for number in [*self.subscriptions, *self.live]:
+            self._stop(number)
+        self.server.closed(self)
 
     # What comes
 
-    def on_ws_frame(self, transport: WSTransport, frame: WSFrame) -> None:
-        """Take a part of a message; a browser may cut a long one into several."""
-        kind = frame.msg_type
-        if kind == WSMsgType.CLOSE:
-            transport.disconnect()
-            return
-        if kind in (WSMsgType.PING, WSMsgType.PONG) or transport.is_close_frame_sent:
-            return
-        if kind != WSMsgType.CONTINUATION:
-            self._kind = kind
-            self._message.clear()
-        self._message += frame.get_payload_as_bytes()
-        if len(self._message) > self.shared.limits.message_bytes_max:
-            self.refuse(f"A message has more than {self.shared.limits.message_bytes_max} bytes.")
-        elif frame.fin:
-            message = bytes(self._message)
-            self._message.clear()
-            if self._kind == WSMsgType.TEXT:
-                self._take_text(message)
-            elif not self.session:
-                self.refuse("The first message must say the session: use /leftfold.js.")
-            else:
-                self._take_frames(message)
+    async def _receive(self) -> str | bytes | None:
+        message = await self.socket.response.receive()
+        is_data = message.type in (WSMsgType.TEXT, WSMsgType.BINARY)
+        return message.data if is_data and self._closing is None else None
 
-    def _take_text(self, text: bytes) -> None:
-        try:
-            message = decode_text(text)
-        except (msgspec.DecodeError, UnicodeDecodeError) as error:
-            self.refuse(f"This is no message of /leftfold.js: {error}.")
-            return
-        if isinstance(message, Hello) != (not self.session):
-            self.refuse("The first message, and no other, says the session: use /leftfold.js.")
-        else:
-            self._take_message(message)
+    async def _read(self) -> None:
+        while (message := await self._receive()) is not None:
+            if isinstance(message, str):
+                await self._spend(self._take_text(message))
+                continue
+            requests = self._frames_of(message)
+            for at in range(0, len(requests), FRAMES_PER_STEP):
+                await self._take_frames(requests[at : at + FRAMES_PER_STEP])
+            if not requests:
+                await self._spend(1)
 
-    def _take_message(self, message: FromBrowser) -> None:
-        match message:
-            case Hello():
-                self._greet(message)
+    async def _spend(self, count: int) -> None:
+        """Count requests, and wait until the caller, the browser and the cluster have room for more."""
+        if wait_s := self._quota.requests.borrow(count, asyncio.get_running_loop().time()):
+            await asyncio.sleep(wait_s)
+        if self.socket.draining is not None:
+            await asyncio.shield(self.socket.draining)
+        await self.server.writable.wait()
+
+    def _take_text(self, text: str) -> int:
+        """Returns how many requests it counts as."""
+        match message := _decoded(text):
             case Subscribe():
-                self._subscribe(message)
+                return 1 + self._subscribe(message) // SCANNED_PER_REQUEST
             case Stop(number):
-                if number in self.subscriptions:
-                    self._unsubscribe(number)
-                elif number in self.live:
-                    self.live.discard(number)
-                    self._answers.pop(number, None)
-                    self.shared.live.unwatch((self, number))
+                self._stop(number)
+            case Token(token):
+                assert self._login is not None
+                self._login.renew(token)
+            case Sync(index):
+                low, high = self._sync or (index, index)
+                self._sync = min(low, index), max(high, index)
+                self.server.syncing.add(self)
+                self.server.poll_soon()
+                self._flush_soon()
+            case Hello():
+                raise Violation(
+                    "The first message, and no other, says the session: use /leftfold.js."
+                )
+        return 1
 
-    def _greet(self, hello: Hello) -> None:
-        caller = self.shared.caller(hello.token)
-        try:
-            session = bytes.fromhex(hello.session)
-        except ValueError:
-            session = b""
-        if hello.version != VERSION:
-            self.refuse(
-                "This page has another version of /leftfold.js than the web server: reload it."
-            )
-        elif caller is None:
-            self.refuse("The token is not accepted." if hello.token else "A token is needed.")
-        elif len(caller.encode()) > frames.CALLER_BYTES_MAX:
-            self.refuse(f"The caller's name has more than {frames.CALLER_BYTES_MAX} bytes.")
-        elif len(session) != 16 or not any(session):
-            self.refuse("A session is 32 hexadecimal digits, and not all 0.")
-        else:
-            self._stop_timer()
-            self.session = self.address = session
-            self.caller = caller.encode()
-            if caller:
-                self.address = blake2b(session + self.caller, digest_size=16).digest()
-            self.shared.greeted(self)
-
-    def _take_frames(self, message: bytes) -> None:
-        passing: list[bytes] = []
-        at = count = 0
+    def _frames_of(self, message: bytes) -> list[Frame]:
+        """The requests in a message. Raises Violation."""
+        calls, requests, at = self.server.calls, list[Frame](), 0
+        bytes_max = calls.frame_bytes_max - len(self.caller)
         while at < len(message):
-            end = at
-            why = "This is no frame of leftfold's."
-            if len(message) - at >= HEADER.size:
-                length, kind, tag = HEADER.unpack_from(message, at)
-                end = at + length
-                frame = message[at:end]
-                if HEADER.size <= length == len(frame):
-                    why = self._take_frame(kind, tag, frame, passing)
-            if why:
-                self.refuse(why)
-                return
-            at = end
-            count += 1
-        if passing:
-            self.shared.send(b"".join(passing))
-        self._spend(count)
+            length, kind, tag = HEADER.unpack_from(
+                message[at : at + HEADER.size].ljust(HEADER.size)
+            )
+            frame = message[at : at + length]
+            checked = frame
+            if kind in CHECKED_AS:
+                checked = HEADER.pack(length, CHECKED_AS[kind], tag) + frame[HEADER.size :]
+            is_whole = HEADER.size <= length == len(frame)
+            if not is_whole or lib.wire_check(checked, length, bytes_max, calls.key_bytes_max):
+                raise Violation(
+                    f"This is no frame of leftfold's, or it has more than {bytes_max} bytes."
+                )
+            at += length
+            if kind == SlotType.PING:
+                requests.append(Frame(kind, tag, 0, 0, 0, b"", frame[HEADER.size :]))
+                continue
+            if kind not in CHECKED_AS and not SlotType.OPEN <= kind <= SlotType.QUERY:
+                raise Violation("Browsers do not send such frames.")
+            _, _, _, session, number, unanswered, key_bytes, version = COMMAND.unpack_from(frame)
+            if session != self.session:
+                raise Violation("A page speaks for its own session only.")
+            body_at = COMMAND.size + key_bytes
+            key, body = frame[COMMAND.size : body_at], frame[body_at:]
+            requests.append(Frame(kind, tag, number, unanswered, version, key, body))
+        return requests
 
-    def _take_frame(self, kind: int, tag: int, frame: bytes, passing: list[bytes]) -> str:
-        """Take one whole frame. Returns why it is refused, or an empty text."""
-        checked = frame
-        if kind == LIVE:  # But for the type it is a query.
-            checked = HEADER.pack(len(frame), SlotType.QUERY, tag) + frame[HEADER.size :]
-        bytes_max = self.shared.frame_bytes_max - len(self.caller)
-        key_bytes_max = min(frames.KEY_BYTES_MAX, bytes_max // 4)
-        wrong = lib.wire_check(checked, len(frame), bytes_max, key_bytes_max)
-        if wrong:
-            return f"This is no frame of leftfold's, or it has more than {bytes_max} bytes."
+    async def _take_frames(self, requests: list[Frame]) -> None:
+        server = self.server
+        denied: set[tuple[int, bytes]] = set()
+        if self.caller:
+            commands = server.exposure.commands
+            actors = {
+                (commands[frame.message_id].actor.id, frame.key)
+                for frame in requests
+                if frame.kind in (SlotType.COMMAND, WILL) and frame.message_id in commands
+            }
+            denied = await server.deny_new_actors(self._quota, actors)
+        if self._closing is None:
+            server.link.send(b"".join([self._pass_on(frame, denied) for frame in requests]))
+        await self._spend(len(requests))
+
+    def _pass_on(self, frame: Frame, denied: set[tuple[int, bytes]]) -> bytes:
+        """What the cluster gets of a request. The caller is named here, whatever the browser says."""
+        kind, id, number, _, version, key, body = frame
         if kind == SlotType.PING:
-            self.give(HEADER.pack(len(frame), SlotType.PONG, tag) + frame[HEADER.size :])
-            return ""
-        if kind not in (*OWN_FRAMES, SlotType.COMMAND, SlotType.QUERY, LIVE):
-            return "Browsers do not send such frames."
-        if frame[SESSION] != self.session:
-            return "A page speaks for its own session only."
-        what, listed = "query", self.shared.queries
-        if kind == SlotType.COMMAND:
-            what, listed = "command", self.shared.commands
-        if kind not in OWN_FRAMES and tag not in listed:
-            name = self.shared.name_of(tag)
-            return f"The app does not let the {what} {name} pass: App(web=[...])."
-        if kind == LIVE:
-            return self._watch(self._addressed(kind, frame))
-        passing.append(self._addressed(kind, frame))
-        return ""
-
-    def _addressed(self, kind: int, frame: bytes) -> bytes:
-        """The frame for the cluster. Who is calling is said here, whatever the browser says."""
-        if kind == SlotType.OPEN:
+            self.give(HEADER.pack(HEADER.size + len(body), SlotType.PONG, id) + body)
+        elif kind == SlotType.OPEN:
             return frames.open_session(self.address, self.caller)
-        if kind == SlotType.CLOSE:
+        elif kind == SlotType.CLOSE:
             return frames.close_session(self.address)
-        if kind == SlotType.COMMAND:
-            return frame[:8] + self.address + frame[24:]
-        head = HEADER.pack(
-            len(frame) + len(self.caller), kind, int.from_bytes(frame[6:8], "little")
-        )
-        asks = (CALLER_FOLLOWS + len(self.caller)).to_bytes(4, "little")
-        return head + self.address + frame[24:32] + asks + frame[36:] + self.caller
+        elif kind not in (SlotType.QUERY, LIVE):
+            return self._command(frame, denied)
+        elif id not in self.server.exposure.queries:
+            self._fail_query(frame, Status.UNKNOWN_MESSAGE, self._unlisted("query", id))
+        elif kind == LIVE:
+            self._watch(frame)
+        else:
+            return frames.query(id, self.address, number, key, body, version, self.caller)
+        return b""
 
-    def _spend(self, count: int) -> None:
-        """Count requests, and read no more for a while if there were too many."""
-        limits = self.shared.limits
-        loop = asyncio.get_running_loop()
-        now_s = loop.time()
-        earned = (now_s - self._allowed_s) * limits.requests_per_s_max
-        self._allowance = min(limits.requests_burst_max, self._allowance + earned) - count
-        self._allowed_s = now_s
-        if self._allowance < 0 and not self._throttled:
-            self._throttled = True
-            self.update_reading()
-            loop.call_later(-self._allowance / limits.requests_per_s_max, self._allow)
+    def _command(self, frame: Frame, denied: set[tuple[int, bytes]]) -> bytes:
+        kind, id, number, unanswered, version, key, body = frame
+        route = self.server.exposure.commands.get(id)
+        if route is None:
+            return self._fail_command(frame, Status.UNKNOWN_MESSAGE, self._unlisted("command", id))
+        if (route.actor.id, key) in denied:
+            why = "this user has created too many actors: try again later"
+            return self._fail_command(frame, TOO_MANY_REQUESTS, why)
+        if kind != SlotType.COMMAND:
+            command = EncodedCommand(cast(Any, route.actor.key.__name__), key, id, version, body)
+            will = SetWill(self.owner, self.server.presence.grace_ns, command, kind == CANCEL_WILL)
+            id, version, key, body = SYSTEM, message_version(SetWill), NO_KEY, encode_body(will)
+            if COMMAND.size + len(body) > self.server.calls.frame_bytes_max:
+                return self._fail_command(frame, Status.BAD_REQUEST, TOO_LARGE)
+        return frames.command(id, self.address, number, unanswered, key, body, version)
 
-    def _allow(self) -> None:
-        self._throttled = False
-        self.update_reading()
+    def _fail_command(self, frame: Frame, status: int, why: str) -> bytes:
+        """A session's numbers have no gaps, so an empty command takes this one's place. If another
+        web server has passed the real one on before, the cluster repeats its reply."""
+        if len(self._failures) >= FAILURES_MAX:
+            del self._failures[next(iter(self._failures))]
+        self._failures[frame.number] = status, why
+        return frames.command(SYSTEM, self.address, frame.number, frame.unanswered, NO_KEY, b"")
+
+    def _fail_query(self, frame: Frame, status: int, why: str) -> None:
+        kind = LIVE if frame.kind == LIVE else SlotType.ANSWER
+        self.give(reply_frame(kind, frame.number, (0, 0), status, 0, 0, why.encode()))
+
+    def _unlisted(self, what: str, id: int) -> str:
+        name = self.server.exposure.name_of(id)
+        return f"The app does not let the {what} {name} pass: App(web=[...])."
 
     # Subscriptions
 
-    @property
-    def _is_full(self) -> bool:
-        return len(self.subscriptions) + len(self.live) >= self.shared.limits.subscriptions_max
-
-    def _watch(self, frame: bytes) -> str:
-        number = int.from_bytes(frame[24:32], "little")
-        if self._is_full:
-            return f"A page has at most {self.shared.limits.subscriptions_max} subscriptions and live queries."
+    def _lacks_room(self, number: int) -> str:
+        """Why the page may not subscribe to more, if it may not. Raises Violation."""
         if number in self.live or number in self.subscriptions:
-            return "A number belongs to one subscription only."
-        if not self.shared.live.watch((self, number), frame):
-            return "The web server has too many live queries: try again later."
-        self.live.add(number)
+            raise Violation("A number belongs to one subscription only.")
+        count_max = self.server.limits.subscriptions_max
+        if len(self.subscriptions) + len(self.live) >= count_max:
+            return f"A page has at most {count_max} subscriptions and live queries."
         return ""
 
-    def _subscribe(self, message: Subscribe) -> None:
-        stream = self.shared.streams.get(message.actor)
+    def _watch(self, frame: Frame) -> None:
+        server, number = self.server, frame.number
+        request = Request(
+            frame.message_id, frame.version, frame.key, frame.body, self.caller.decode()
+        )
+        size = COMMAND.size + len(frame.key) + len(frame.body) + len(self.caller) + WRAPPER_BYTES
+        count_max = server.limits.caller_live_queries_max
+        if size > server.calls.frame_bytes_max:
+            self._fail_query(frame, Status.BAD_REQUEST, TOO_LARGE)
+        elif why := self._lacks_room(number):
+            self._fail_query(frame, TOO_MANY_REQUESTS, why)
+        elif self._quota.live_queries >= count_max:
+            self._fail_query(
+                frame, TOO_MANY_REQUESTS, f"A user has at most {count_max} live queries."
+            )
+        elif not server.live.watch((self, number), request):
+            self._fail_query(frame, TOO_MANY_REQUESTS, "The web server has too many live queries.")
+        else:
+            self.live.add(number)
+            self._quota.live_queries += 1
+            server.poll_soon()
+
+    def _subscribe(self, message: Subscribe) -> int:
+        """Returns how many kept events the subscription has to look at."""
+        stream = self.server.feed.streams.get(message.actor)
         try:
             key = None if message.key is None else bytes.fromhex(message.key)
         except ValueError:
-            self.refuse("The key of a subscription is written in hexadecimal digits.")
-            return
+            raise Violation("The key of a subscription is written in hexadecimal digits.") from None
         if stream is None or message.message not in stream.listed:
-            name = self.shared.name_of(message.message)
-            self.refuse(f"The app does not let the event {name} pass: App(web=[...]).")
-        elif self._is_full:
-            count = self.shared.limits.subscriptions_max
-            self.refuse(f"A page has at most {count} subscriptions and live queries.")
-        elif message.number in self.live or message.number in self.subscriptions:
-            self.refuse("A number belongs to one subscription only.")
+            why = self._unlisted("event", message.message)
+            self.give_text(Failed(message.number, "UnknownMessage", why))
+            return 0
+        if len(key or b"") > frames.KEY_BYTES_MAX:
+            self.give_text(Failed(message.number, "BadRequest", "the key is too long"))
+            return 0
+        if why := self._lacks_room(message.number):
+            self.give_text(Failed(message.number, "TooManyRequests", why))
+            return 0
+        topic, after = (message.message, key), message.after
+        if after is None:
+            serial = stream.serial_of_last(max(0, message.last), topic, self.caller)
+            cursor = Cursor(stream, topic, serial, caller=self.caller)
         else:
-            topic = (message.message, key)
-            after = message.after
-            if after is None:
-                cursor = Cursor(stream, topic, stream.serial_of_last(max(0, message.last), topic))
-            else:
-                cursor = Cursor.behind(stream, topic, after)
-            gap = cursor.skip_gap()
-            self.subscriptions[message.number] = cursor
-            stream.wake.setdefault(topic, {})[cursor] = self._flush_soon
-            if after is None or gap:
-                after = stream.position_before(cursor.serial)
-            self.give_text(Subscribed(message.number, after, gap))
-            self._flush_soon()
+            cursor = Cursor.behind(stream, topic, after, self.caller)
+        gap = cursor.skip_gap()
+        self.subscriptions[message.number] = cursor
+        cursor.watch(self._flush_soon)
+        if after is None or gap:
+            after = stream.position_before(cursor.serial)
+        self.give_text(Subscribed(message.number, after, gap))
+        self._flush_soon()
+        return stream.end - cursor.serial
 
-    def _unsubscribe(self, number: int) -> None:
-        cursor = self.subscriptions.pop(number)
-        waiting = cursor.stream.wake[cursor.topic]
-        del waiting[cursor]
-        if not waiting:
-            del cursor.stream.wake[cursor.topic]
+    def _stop(self, number: int) -> None:
+        if number in self.subscriptions:
+            self.subscriptions.pop(number).close()
+        elif number in self.live:
+            self.live.remove(number)
+            self._quota.live_queries -= 1
+            self._answers.pop(number, None)
+            self.server.live.unwatch((self, number))
 
     # What goes
 
@@ -410,6 +414,17 @@ class BrowserConnection(WSListener):
         """Send a frame with the next flush."""
         self._out.append(frame)
         self._flush_soon()
+
+    def give_reply(self, frame: bytes) -> None:
+        """Send the reply to a command; in place of an empty one's, why the real one was held back."""
+        if self._failures:
+            _, _, _, _, number, index, ordinal, status, _ = REPLY.unpack_from(frame)
+            if status == Status.UNKNOWN_MESSAGE and number in self._failures:
+                status, why = self._failures[number]
+                frame = reply_frame(
+                    SlotType.REPLY, number, (index, ordinal), status, 0, 0, why.encode()
+                )
+        self.give(frame)
 
     def give_answer(self, number: int, frame: bytes) -> None:
         """Send the answer of a live query with the next flush, unless a newer one comes first."""
@@ -421,33 +436,34 @@ class BrowserConnection(WSListener):
         self._send_out()
         self._send(WSMsgType.TEXT, text_of(message))
 
-    def refuse(self, why: str, *, again: bool = False) -> None:
-        """Close the connection, and say why."""
-        if self._transport is None or self._transport.is_close_frame_sent:
-            return
-        self.give_text(Refused(why, "later" if again else "never"))
-        reason = why.encode()[:CLOSE_REASON_BYTES_MAX].decode(errors="ignore").encode()
-        code = WSCloseCode.TRY_AGAIN_LATER if again else WSCloseCode.POLICY_VIOLATION
-        self._transport.send_close(code, reason)
-        self._transport.disconnect()
-
     def flush(self) -> None:
         """Send what was given, and events as far as the browser has room for them."""
         self._send_out()
-        if not self._writable or self._transport is None:
-            self._note_behind()
+        if self.socket.draining is not None:
+            if not self._behind and self._has_more:
+                self._behind = True
+                self.give_text(Behind(True))
             return
         if self._answers:
             self._send(WSMsgType.BINARY, b"".join(self._answers.values()))
             self._answers.clear()
+        if self._sync is not None:
+            self._send_synced(*self._sync)
         for number, cursor in [*self.subscriptions.items()]:
-            if not self._writable:
-                break
-            if cursor.has_more:
+            if cursor.has_more and self._has_room:
                 self._send_events(number, cursor)
-        if self._behind and self._writable and not self._has_more:
+        if self._behind and self._has_room and not self._has_more:
             self._behind = False
             self.give_text(Behind(False))
+
+    def _send_synced(self, low: int, high: int) -> None:
+        indexes = (self.server.live.valid_until((self, number)) for number in self.live)
+        valid = min(indexes, default=high)
+        if valid >= low:
+            self.give_text(Synced(valid))
+            self._sync = (valid + 1, high) if valid < high else None
+        if self._sync is None:
+            self.server.syncing.discard(self)
 
     def _send_events(self, number: int, cursor: Cursor) -> None:
         if cursor.skip_gap():
@@ -461,13 +477,12 @@ class BrowserConnection(WSListener):
             self._flush_soon()
 
     @property
-    def _has_more(self) -> bool:
-        return any(one.has_more for one in self.subscriptions.values())
+    def _has_room(self) -> bool:
+        return self.socket.draining is None
 
-    def _note_behind(self) -> None:
-        if not self._behind and self._has_more and self._transport is not None:
-            self._behind = True
-            self.give_text(Behind(True))
+    @property
+    def _has_more(self) -> bool:
+        return any(cursor.has_more for cursor in self.subscriptions.values())
 
     def _send_out(self) -> None:
         if self._out:
@@ -475,11 +490,45 @@ class BrowserConnection(WSListener):
             self._send(WSMsgType.BINARY, b"".join(out))
 
     def _send(self, kind: WSMsgType, message: bytes) -> None:
-        transport = self._transport
-        if transport is not None and not (
-            transport.is_close_frame_sent or transport.is_disconnected
-        ):
-            transport.send(kind, message)
+        if self._closing is None:
+            self.socket.send(kind, message)
 
     def _flush_soon(self) -> None:
-        self.shared.flush_soon(self)
+        self.server.flush_soon(self)
+
+
+def reply_frame(
+    kind: int,
+    number: int,
+    position: tuple[int, int],
+    status: int,
+    id: int,
+    version: int,
+    body: bytes,
+) -> bytes:
+    """A REPLY, ANSWER or LIVE for a page, which does not look at the session."""
+    length = REPLY.size + len(body)
+    return REPLY.pack(length, kind, id, bytes(16), number, *position, status, version) + body
+
+
+def _decoded(text: str) -> FromBrowser:
+    try:
+        return decode_text(text)
+    except (msgspec.DecodeError, RecursionError) as error:
+        raise Violation(f"This is no message of /leftfold.js: {error}.") from None
+
+
+def _hello_of(message: str | bytes) -> tuple[Hello, bytes]:
+    """The first message, and its session. Raises Violation."""
+    hello = _decoded(message) if isinstance(message, str) else None
+    if not isinstance(hello, Hello):
+        raise Violation("The first message must say the session: use /leftfold.js.")
+    if hello.version != VERSION:
+        raise Violation(
+            "This page has another version of /leftfold.js than the web server: reload it."
+        )
+    with contextlib.suppress(ValueError):
+        session = bytes.fromhex(hello.session)
+        if len(session) == 16 and any(session):
+            return hello, session
+    raise Violation("A session is 32 hexadecimal digits, and not all 0.")

@@ -9,17 +9,23 @@ Bytes are one or more frames, as clients and replicas exchange them (actors/prot
 
     from the browser  OPEN, CLOSE, COMMAND, QUERY, of its own session; PING
                       LIVE: as QUERY, answered again whenever the answer has changed, until Stop
+                      WILL, CANCEL_WILL: as COMMAND, to be run when the user has left
     to the browser    REPLY, ANSWER, REFUSED, PONG
                       LIVE: as ANSWER, for a live query
                       EVENTS: the EVENT frames for one subscription
+
+A web server that names the caller in its Welcome also knows Token, Sync and wills. The script ignores
+texts that it does not know.
 """
 
 from struct import Struct
-from typing import Any, Literal
+from typing import Annotated, Any, Literal
 
 import msgspec
 
 from ..protocol.client_frames import Position
+
+Number = Annotated[int, msgspec.Meta(ge=0, lt=1 << 32)]
 
 VERSION = 1
 PATH = "/leftfold"
@@ -27,6 +33,10 @@ PATH = "/leftfold"
 
 LIVE = 64
 EVENTS = 65
+WILL = 66
+CANCEL_WILL = 67
+TOO_MANY_REQUESTS = 429
+"""The status of a request that exceeds a limit of the web server."""
 EVENTS_HEAD = Struct("<IHHII")
 """length, type, 0, number of the subscription, count of the frames that follow."""
 
@@ -46,7 +56,7 @@ class Subscribe(msgspec.Struct, tag="subscribe", forbid_unknown_fields=True):
     """Send the events of this message class from actors of this type: behind a position, or the
     last ones that there are, and then each that comes."""
 
-    number: int
+    number: Number
     actor: int
     message: int
     key: str | None = None
@@ -61,7 +71,19 @@ class Stop(msgspec.Struct, tag="stop", forbid_unknown_fields=True):
     number: int
 
 
-FromBrowser = Hello | Subscribe | Stop
+class Token(msgspec.Struct, tag="token", forbid_unknown_fields=True):
+    """The answer to Renew."""
+
+    token: str
+
+
+class Sync(msgspec.Struct, tag="sync", forbid_unknown_fields=True):
+    """Send Synced once all live queries of the page reflect the log up to this index."""
+
+    index: int
+
+
+FromBrowser = Hello | Subscribe | Stop | Token | Sync
 decode_text = msgspec.json.Decoder(FromBrowser).decode
 encode_text = msgspec.json.Encoder().encode
 
@@ -74,7 +96,26 @@ class Welcome(msgspec.Struct, tag="welcome"):
     """How many commands may be without an answer."""
     frame_bytes_max: int
     schema: msgspec.Raw | None = None
-    """The messages (web_schema.py); only in the first Welcome."""
+    """The messages (web_schema.py)."""
+    caller: str = ""
+
+
+class Renew(msgspec.Struct, tag="renew"):
+    """The token expires soon."""
+
+
+class Synced(msgspec.Struct, tag="synced"):
+    """The answers that were sent for live queries are valid up to this index."""
+
+    index: int
+
+
+class Failed(msgspec.Struct, tag="failed"):
+    """A subscription was not started."""
+
+    number: int
+    name: str
+    why: str
 
 
 class Lost(msgspec.Struct, tag="lost"):

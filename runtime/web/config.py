@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 from pathlib import Path
+from typing import Any
 
 from attrs import field, frozen
 
@@ -11,22 +12,38 @@ from ..replica.host_address import is_loopback
 
 KIB = 1024
 MIB = 1024 * KIB
+DEFAULT_WEB_PORT = 8080
 
 
 @frozen(kw_only=True)
 class WebLimits:
-    """What one browser, and all of them, may use."""
+    """What one browser, one caller and all of them may use. Anonymous pages cannot be told apart,
+    so each counts as a caller of its own."""
 
     connections_max: int = 10_000
     requests_per_s_max: int = 200
-    """Of one browser. A faster one is read more slowly; nothing is refused."""
+    """Of one caller. A faster page is read more slowly; a faster HTTP client gets 429."""
     requests_burst_max: int = 400
     message_bytes_max: int = 1 * MIB
     """A WebSocket message, which may hold many requests."""
     subscriptions_max: int = 64
     """Subscriptions and live queries of one browser."""
-    live_queries_max: int = 4_096
+    live_queries_max: int = 200_000
     """Different ones, of all browsers."""
+    caller_connections_max: int = 64
+    """WebSockets and event streams."""
+    caller_live_queries_max: int = 512
+    caller_sessions_per_hour_max: int = 1_000
+    """The cluster keeps a session for an hour."""
+    caller_actors_per_hour_max: int = 1_000
+    caller_keys_max: int = 10_000
+    """Idempotency keys within an hour, counted by the cluster."""
+    anonymous_keys_max: int = 200_000
+    """Of all anonymous clients together."""
+    body_bytes_max: int = 64 * KIB
+    """Of an HTTP request."""
+    login_s_max: float = 10.0
+    """How long the caller function may take."""
     output_bytes_max: int = 256 * KIB
     """Queued for one browser, before it gets no more events and is not read until it has room."""
     slow_s_max: float = 60.0
@@ -45,15 +62,23 @@ class WebConfig:
     app: str
     connect: str = "127.0.0.1:7700"
     host: str = "127.0.0.1"
-    port: int = 8080
+    port: int = DEFAULT_WEB_PORT
     http_port: int | None = None
-    """For plain HTTP (http_api.py); None: no such port."""
+    """A second port that serves only the HTTP API."""
     static: Path | None = None
+    single_page: bool = False
+    """Answer a navigation to a path without a file with index.html."""
+    prefix: str = ""
+    """The path below which a proxy forwards requests, such as /shop."""
     origins: tuple[str, ...] = ()
     tokens: tuple[str, ...] = ()
     """Each browser must send one of these. If there are none, every browser is accepted."""
-    caller_of: Callable[[str], str | None] | None = None
-    """Tells from a browser's token who is calling; None: the browser is refused."""
+    caller_of: Callable[..., Any] | None = None
+    """The application's function that says who is calling (logins.py)."""
+    recheck_s: float = 30.0
+    """How often that function is asked again about an open connection."""
+    grace_s: float = 10.0
+    """How long a user may be disconnected without having left."""
     tls_certificate: str = ""
     tls_key: str = ""
     insecure: bool = False
@@ -75,5 +100,7 @@ class WebConfig:
             raise OperatorError(
                 f"There is no directory {self.static}: name the one with the pages."
             )
+        if self.prefix and not self.prefix.startswith("/"):
+            raise OperatorError(f"A prefix begins with a slash: write --prefix /{self.prefix}.")
         if not all(self.tokens):
             raise OperatorError("An empty --token lets everybody in: leave it out, or choose one.")

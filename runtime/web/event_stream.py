@@ -2,7 +2,7 @@
 
 The web server subscribes once, however many browsers there are. It keeps what the cluster keeps, so
 a browser that comes back gets what it has missed from here. Every browser reads at its own place and
-its own pace, and nothing is queued for it.
+its own pace, and nothing is queued for it. A private event is given only to the callers that it names.
 
 An event is known by its position in the log, and here by its serial number, which has no gaps.
 """
@@ -13,6 +13,7 @@ from typing import Any
 
 from attrs import define, field
 
+from ...actors.private_events import may_receive
 from ..protocol import client_frames as frames
 from ..protocol.client_frames import BEFORE_ALL, Position
 
@@ -46,16 +47,18 @@ class EventStream:
     live: bool = False
     wake: dict[Topic, dict[Any, Callable[[], Any]]] = field(factory=dict[Topic, dict[Any, Any]])
     """Who wants to know of new events, and how to tell."""
-    _events: list[tuple[Position, int, bytes, bytes]] = field(
-        factory=list[tuple[Position, int, bytes, bytes]], init=False
+    _events: list[tuple[Position, int, bytes, bytes, bytes]] = field(
+        factory=list[tuple[Position, int, bytes, bytes, bytes]], init=False
     )
-    """Position, message id, key, frame."""
+    """Position, message id, key, frame without its audience, audience."""
     _bytes: int = field(default=0, init=False)
+    _last_private: int = field(default=-1, init=False)
+    """The serial number of the newest private event."""
     _touched: set[Topic] = field(factory=set[Topic], init=False)
     _untold: int = field(default=0, init=False)
     _untold_bytes: int = field(default=0, init=False)
     """Events since everybody was woken."""
-    _read: tuple[tuple[Topic, int, int, int], tuple[bytes, int, int]] | None = field(
+    _read: tuple[tuple[Topic, int, int, int, bytes], tuple[bytes, int, int]] | None = field(
         default=None, init=False
     )
 
@@ -73,12 +76,14 @@ class EventStream:
         self.position = event.position
         if event.message_id not in self.listed:
             return
-        self._events.append((event.position, event.message_id, event.key, frame))
-        self._bytes += len(frame)
+        if event.audience:
+            self._last_private = self.end
+        self._events.append((event.position, event.message_id, event.key, frame, event.audience))
+        self._bytes += len(frame) + len(event.audience)
         self._touched.add((event.message_id, event.key))
         self._touched.add((event.message_id, None))
         self._untold += 1
-        self._untold_bytes += len(frame)
+        self._untold_bytes += len(frame) + len(event.audience)
         if (
             self._untold * SPARE_SHARE >= self.kept_max
             or self._untold_bytes * SPARE_SHARE >= self.kept_bytes_max
@@ -117,9 +122,9 @@ class EventStream:
 
     def _trim(self) -> None:
         gone = max(0, len(self._events) - self.kept_max)
-        size = self._bytes - sum(len(event[3]) for event in self._events[:gone])
+        size = self._bytes - sum(len(event[3]) + len(event[4]) for event in self._events[:gone])
         while size > self.kept_bytes_max:
-            size -= len(self._events[gone][3])
+            size -= len(self._events[gone][3]) + len(self._events[gone][4])
             gone += 1
         self.floor = self._events[gone - 1][0]
         self.first += gone
@@ -132,12 +137,12 @@ class EventStream:
         """The first event behind a position."""
         return self.first + bisect_right(self._events, position, key=lambda event: event[0])
 
-    def serial_of_last(self, count: int, topic: Topic) -> int:
+    def serial_of_last(self, count: int, topic: Topic, caller: bytes = b"") -> int:
         """Where to begin, to get this many events that there are."""
         at = len(self._events)
         while at and count:
             at -= 1
-            count -= self._is_of(at, topic)
+            count -= self._is_of(at, topic, caller)
         return self.first + at
 
     def position_before(self, serial: int) -> Position:
@@ -147,12 +152,20 @@ class EventStream:
             return max(self.position, self.floor)
         return self._events[at - 1][0] if at > 0 else self.floor
 
-    def read(self, topic: Topic, serial: int, bytes_max: int) -> tuple[bytes, int, int]:
+    def read(
+        self, topic: Topic, serial: int, bytes_max: int, caller: bytes = b""
+    ) -> tuple[bytes, int, int]:
         """The frames of a topic from a serial number on, their count, and where to read on.
 
         Most browsers are at the same place, so the last answer is kept.
         """
-        asked = (topic, serial, self.end, bytes_max)
+        asked = (
+            topic,
+            serial,
+            self.end,
+            bytes_max,
+            caller if serial <= self._last_private else b"",
+        )
         if self._read is not None and self._read[0] == asked:
             return self._read[1]
         found: list[bytes] = []
@@ -160,7 +173,7 @@ class EventStream:
         at = max(0, serial - self.first)
         limit = min(len(self._events), at + SCANNED_MAX)
         while at < limit and size < bytes_max:
-            if self._is_of(at, topic):
+            if self._is_of(at, topic, caller):
                 found.append(self._events[at][3])
                 size += len(found[-1])
             at += 1
@@ -168,9 +181,9 @@ class EventStream:
         self._read = (asked, answer)
         return answer
 
-    def _is_of(self, at: int, topic: Topic) -> bool:
-        _, message_id, key, _ = self._events[at]
-        return message_id == topic[0] and topic[1] in (None, key)
+    def _is_of(self, at: int, topic: Topic, caller: bytes) -> bool:
+        _, message_id, key, _, audience = self._events[at]
+        return message_id == topic[0] and topic[1] in (None, key) and may_receive(audience, caller)
 
 
 @define(eq=False)
@@ -183,11 +196,14 @@ class Cursor:
     _after: Position | None = None
     """The position that the reader asked for, until the stream has reached it: another web server,
     or the answer to a query, may have been ahead of this stream."""
+    caller: bytes = b""
 
     @classmethod
-    def behind(cls, stream: EventStream, topic: Topic, after: Position) -> "Cursor":
+    def behind(
+        cls, stream: EventStream, topic: Topic, after: Position, caller: bytes = b""
+    ) -> "Cursor":
         """For the events behind a position."""
-        return cls(stream, topic, stream.serial_after(after), after)
+        return cls(stream, topic, stream.serial_after(after), after, caller)
 
     @property
     def has_more(self) -> bool:
@@ -208,5 +224,18 @@ class Cursor:
 
     def read(self, bytes_max: int) -> tuple[bytes, int]:
         """The next frames, and their count."""
-        events, count, self.serial = self.stream.read(self.topic, self.serial, bytes_max)
+        events, count, self.serial = self.stream.read(
+            self.topic, self.serial, bytes_max, self.caller
+        )
         return events, count
+
+    def watch(self, wake: Callable[[], Any]) -> None:
+        """Call `wake` whenever there may be more to read, until `close`."""
+        self.stream.wake.setdefault(self.topic, {})[self] = wake
+
+    def close(self) -> None:
+        """Stop watching."""
+        waiting = self.stream.wake[self.topic]
+        del waiting[self]
+        if not waiting:
+            del self.stream.wake[self.topic]

@@ -3,45 +3,55 @@
     POST /ask/OrderBook/BTC/Limit      the fields as JSON; the reply
     GET  /query/OrderBook/BTC/DepthOf  the fields as parameters; the answer
     GET  /events/OrderBook/BTC/Traded  server-sent events; without the key, those of all actors
-    GET  /openapi.json                 all of it, for other tools
 
-What an `Idempotency-Key` header names is carried out once: it stands for a session with one request,
-whose reply the cluster keeps. So it does not matter which web server gets the second try. Errors are
-problem+json (RFC 9457).
+A command with an `Idempotency-Key` runs once: the cluster keeps the key, a fingerprint of the request
+and the reply (actors/machine_state/receipts.py), so any web server may get the second attempt.
 """
 
 import asyncio
-import secrets
+import contextlib
 from hashlib import blake2b
 from http import HTTPStatus
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any, NamedTuple, cast
+from urllib.parse import unquote
 
 import msgspec
 from aiohttp import web
-from attrs import define, field
 
-from ...actors.app import App
-from ...actors.protocol.slot_layout import REPLY, SlotType, Status
-from ...actors.schema.routes import Key, Route, encode_key
+from ...actors.post import EncodedCommand
+from ...actors.protocol.slot_layout import Status
+from ...actors.protocol.web_requests import KEY_REUSED, NO_KEYS_LEFT, Outcome, RunOnce
+from ...actors.schema.routes import Route
 from ..protocol import client_frames as frames
-from ..protocol.client_frames import Position
+from ..protocol.client_frames import BEFORE_ALL, Position
 from .browser_connection import RUN_BYTES_MAX
-from .event_stream import Cursor, EventStream
+from .cluster_calls import Response, TooLarge, system_reply
+from .event_stream import Cursor
+from .exposure import Unreadable
+from .json_requests import (
+    Problem,
+    bad_request,
+    key_of,
+    message_of_body,
+    message_of_parameters,
+    too_many,
+)
+from .logins import Login, LoginFailed, LoginRequest, LoginWatch
 from .openapi import openapi
 
-AGAIN_S = 0.25
-"""After what time a request is sent again that the cluster refused for now."""
+if TYPE_CHECKING:
+    from .process import WebServer
+
 ANSWER_S_MAX = 30.0
 WAITING_MAX = 10_000
 """Calls without an answer."""
 QUIET_S = 15.0
-"""After so long without an event a comment is sent: only a write shows that the reader has left."""
+"""After so long without an event a comment is sent, so that proxies keep the connection."""
 GAP = b"event: gap\ndata: null\n\n"
 
 STATUSES: dict[int, HTTPStatus] = {
     Status.REJECTED: HTTPStatus.CONFLICT,
     Status.BAD_REQUEST: HTTPStatus.BAD_REQUEST,
-    Status.FORBIDDEN: HTTPStatus.FORBIDDEN,
     Status.NO_SUCH_ACTOR: HTTPStatus.NOT_FOUND,
     Status.UNKNOWN_MESSAGE: HTTPStatus.NOT_FOUND,
     Status.TOO_MANY_SESSIONS: HTTPStatus.SERVICE_UNAVAILABLE,
@@ -50,291 +60,268 @@ STATUSES: dict[int, HTTPStatus] = {
 """All others are the application's or the cluster's failure."""
 
 
-class Problem(Exception):
-    """A request that is not carried out."""
+class Client(NamedTuple):
+    """Who has sent a request."""
 
-    def __init__(self, status: HTTPStatus, title: str, detail: str) -> None:
-        super().__init__(detail)
-        self.status, self.title, self.detail = status, title, detail
-
-    def response(self) -> web.Response:
-        """As the client gets it."""
-        body = {"title": self.title, "status": self.status, "detail": self.detail}
-        encoded = msgspec.json.encode(body)
-        return web.Response(
-            body=encoded, status=self.status, content_type="application/problem+json"
-        )
+    token: str
+    login: Login
 
 
-class Shared(Protocol):
-    """What the HTTP interface has in common with the browsers' connections."""
-
-    app: App
-    streams: dict[int, EventStream]
-    calls: dict[bytes, "HttpCall"]
-    caught_up: asyncio.Event
-
-    def send(self, data: bytes) -> None:
-        """Send frames to the cluster."""
-        ...
-
-    def caller(self, token: str) -> str | None:
-        """Who has this token; None if it is not accepted."""
-        ...
-
-    def may_ask(self, origin: str | None, host: str | None) -> bool:
-        """Whether a request with these headers may come from where it does."""
-        ...
-
-    @property
-    def cluster(self) -> str:
-        """The cluster's id; empty as long as none has answered."""
-        ...
+def login_request(request: web.Request) -> LoginRequest:
+    """What a caller function may see of a request."""
+    return LoginRequest(request.cookies, request.headers)
 
 
-@define(eq=False)
-class HttpCall:
-    """A request that waits for its answer, sent again on each new connection to the cluster."""
-
-    shared: Shared
-    request: bytes
-    answer: "asyncio.Future[bytes]" = field(
-        factory=lambda: asyncio.get_running_loop().create_future()
-    )
-
-    def send(self) -> None:
-        """Send it, perhaps again."""
-        if not self.answer.done():
-            self.shared.send(self.request)
-
-    def give(self, frame: bytes) -> None:
-        """Take what the cluster answers. The reply that a session is open says nothing."""
-        kind = int.from_bytes(frame[4:6], "little")
-        if kind == SlotType.REFUSED:
-            asyncio.get_running_loop().call_later(AGAIN_S, self.send)
-            return
-        _, _, _, _, number, _, _, status, _ = REPLY.unpack_from(frame)
-        if (number or status) and not self.answer.done():
-            self.answer.set_result(frame)
-
-
-@define(eq=False)
 class HttpApi:
-    """The handlers of all paths."""
+    """The handlers. All raise Problem."""
 
-    shared: Shared
+    def __init__(self, server: "WebServer") -> None:
+        self._server = server
+        self._document: tuple[object, bytes] = None, b""
 
-    def application(self) -> web.Application:
-        """What aiohttp serves."""
-        made = web.Application(middlewares=[_problems], client_max_size=64 * 1024)
-        made.add_routes(
-            [
-                web.post("/ask/{actor}/{key}/{message}", self.ask),
-                web.get("/query/{actor}/{key}/{message}", self.query),
-                web.get("/events/{actor}/{message}", self.events),
-                web.get("/events/{actor}/{key}/{message}", self.events),
-                web.get("/openapi.json", self.describe),
-            ]
-        )
-        return made
+    def describe(self) -> web.Response:
+        """The OpenAPI document."""
+        exposure = self._server.exposure
+        if self._document[0] is not exposure:
+            self._document = exposure, msgspec.json.encode(openapi(exposure, self._server.config))
+        return web.json_response(body=self._document[1])
 
-    def _caller(self, request: web.Request) -> bytes:
-        """Who is asking. Raises Problem if nobody may ask from there, or with that token."""
-        headers = request.headers
-        if not self.shared.may_ask(headers.get("Origin"), headers.get("Host")):
-            raise Problem(
-                HTTPStatus.FORBIDDEN,
-                "Forbidden",
-                "Web pages from elsewhere may not ask: start the web server with --origin.",
-            )
-        token = headers.get("Authorization", "").removeprefix("Bearer ")
-        caller = self.shared.caller(token)
-        if caller is None:
-            raise Problem(
-                HTTPStatus.UNAUTHORIZED, "Unauthorized", "Send Authorization: Bearer TOKEN."
-            )
-        return caller.encode()
-
-    def _route(self, request: web.Request, kind: str) -> tuple[Route, bytes]:
-        """Where the message goes, and the actor's key as bytes. Raises Problem."""
-        app, named = self.shared.app, request.match_info
-        for cls in app.web:
-            if cls.__name__ != named["message"] or cls in _events_of(app):
-                continue
-            route = app.route_for(cls)
-            if route.method.kind == kind and route.actor.cls.__name__ == named["actor"]:
-                return route, encode_key(route.actor.key, _key(route.actor.key, named["key"]))
-        what = "command" if kind == "handler" else "query"
-        detail = f"{named['actor']} takes no {what} {named['message']}: see /openapi.json."
-        raise Problem(HTTPStatus.NOT_FOUND, "NoSuchMessage", detail)
-
-    async def ask(self, request: web.Request) -> web.Response:
-        """A command."""
-        caller = self._caller(request)
-        route, key = self._route(request, "handler")
+    async def _client(self, request: web.Request) -> Client:
+        """Check the token and the caller's rate."""
+        header = request.headers.get("Authorization", "")
+        scheme, _, rest = header.partition(" ")
+        token = rest.strip() if scheme.lower() == "bearer" else header
         try:
-            message = msgspec.json.decode(await request.read() or b"{}", type=_class_of(route))
-        except (msgspec.MsgspecError, ValueError, TypeError) as error:
-            raise Problem(HTTPStatus.BAD_REQUEST, "BadRequest", f"{error}") from None
-        named = request.headers.get("Idempotency-Key", "")
-        session = secrets.token_bytes(16)
-        if named:
-            session = blake2b(named.encode() + b"\0" + caller, digest_size=16).digest()
-        id, body = self.shared.app.encode(message)
-        version = self.shared.app.versions.get(id, 0)
-        opening = frames.open_session(session, caller)
-        sent = frames.command(id, session, 1, 1, key, body, version)
-        try:
-            return await self._call(session, opening + sent)
-        finally:
-            if not named:
-                self.shared.send(frames.close_session(session))
+            login = await self._server.logins.check(token, login_request(request))
+        except LoginFailed as failed:
+            raise _busy(str(failed)) from None
+        if login is None:
+            detail, headers = "Send Authorization: Bearer TOKEN.", {"WWW-Authenticate": "Bearer"}
+            raise Problem(HTTPStatus.UNAUTHORIZED, "Unauthorized", detail, headers)
+        now_s = asyncio.get_running_loop().time()
+        if login.caller and not self._server.quotas.of(login.caller).requests.take(now_s):
+            rate = self._server.limits.requests_per_s_max
+            raise too_many(f"A caller may send {rate} requests a second.", 1)
+        return Client(token, login)
 
-    async def query(self, request: web.Request) -> web.Response:
-        """A query."""
-        caller = self._caller(request)
-        route, key = self._route(request, "query")
-        try:
-            given = dict(request.query)
-            message = msgspec.convert(given, _class_of(route), strict=False)
-        except (msgspec.MsgspecError, ValueError, TypeError) as error:
-            raise Problem(HTTPStatus.BAD_REQUEST, "BadRequest", f"{error}") from None
-        id, body = self.shared.app.encode(message)
-        session, version = secrets.token_bytes(16), self.shared.app.versions.get(id, 0)
-        return await self._call(session, frames.query(id, session, 1, key, body, version, caller))
-
-    async def _call(self, session: bytes, sent: bytes) -> web.Response:
-        """Wait for the answer. Two requests with the same key wait for the same one."""
-        calls = self.shared.calls
-        call = calls.get(session)
-        if call is None:
-            if len(calls) >= WAITING_MAX:
-                raise Problem(HTTPStatus.SERVICE_UNAVAILABLE, "Busy", "Too many requests wait.")
-            call = calls[session] = HttpCall(self.shared, sent)
-            call.send()
+    async def _wait_for_cluster(self) -> None:
         try:
             async with asyncio.timeout(ANSWER_S_MAX):
-                frame = await asyncio.shield(call.answer)
+                await self._server.caught_up.wait()
+        except TimeoutError:
+            raise _busy(
+                f"There is no connection to the cluster: {self._server.link.why}."
+            ) from None
+
+    # Commands and queries
+
+    async def call(self, request: web.Request, verb: str, names: list[str]) -> web.Response:
+        """A command if the verb is "ask", else a query."""
+        server = self._server
+        if (request.content_length or 0) > server.limits.body_bytes_max:
+            raise _too_large(f"A request has at most {server.limits.body_bytes_max} bytes.")
+        client = await self._client(request)
+        body = await request.read() or b"{}"
+        await self._wait_for_cluster()
+        if len(server.calls) >= WAITING_MAX or not server.writable.is_set():
+            raise _busy("Too many requests wait.")
+        route = self._route(verb, names)
+        key = key_of(route.actor.key, names[1])
+        try:
+            async with asyncio.timeout(ANSWER_S_MAX):
+                if verb == "ask":
+                    idempotency_key = request.headers.get("Idempotency-Key", "")
+                    index, outcome = await self._ask(client, route, key, body, idempotency_key)
+                else:
+                    message = message_of_parameters(route.message, request.query.items())
+                    command = self._encoded(route, key, message)
+                    asked = command.message_id, command.version, key, command.body
+                    caller = client.login.caller.encode()
+                    index, outcome = _outcome(await server.calls.query(*asked, caller))
+                return await self._respond(index, outcome)
+        except TooLarge as error:
+            raise _too_large(str(error)) from None
         except TimeoutError:
             raise Problem(
                 HTTPStatus.GATEWAY_TIMEOUT,
                 "Unknown",
-                "The cluster has not answered in time. A command may have been carried out: ask again with the "
-                "same Idempotency-Key.",
+                "The cluster has not answered in time. A command may have been carried out: ask "
+                "again with the same Idempotency-Key.",
             ) from None
-        finally:
-            if calls.get(session) is call:
-                del calls[session]
-        _, _, id, _, _, _, _, status, version = REPLY.unpack_from(frame)
-        body = frame[REPLY.size :]
-        if status != Status.OK:
-            title = "".join(word.title() for word in Status(status).name.split("_"))
-            found = STATUSES.get(status, HTTPStatus.INTERNAL_SERVER_ERROR)
-            raise Problem(found, title, body.decode(errors="replace"))
-        reply = self.shared.app.decode(id, body, version)
-        return web.json_response(body=msgspec.json.encode(reply))
 
-    async def events(self, request: web.Request) -> web.StreamResponse:
-        """Server-sent events, from now on or behind the last one that the client has."""
-        self._caller(request)
-        app, named = self.shared.app, request.match_info
-        for stream in self.shared.streams.values():
-            actor = app.actor_types[stream.actor_type]
-            for id in stream.listed:
-                if (actor.cls.__name__, app.messages[id].__name__) == (
-                    named["actor"],
-                    named["message"],
-                ):
-                    key = named.get("key")
-                    encoded = None if key is None else encode_key(actor.key, _key(actor.key, key))
-                    return await self._stream(request, stream, (id, encoded))
-        detail = f"{named['actor']} has no event {named['message']}: see /openapi.json."
-        raise Problem(HTTPStatus.NOT_FOUND, "NoSuchMessage", detail)
+    def _route(self, verb: str, names: list[str]) -> Route:
+        exposure = self._server.exposure
+        actor, message = unquote(names[0]), unquote(names[-1])
+        route = exposure.routes.get((actor, message))
+        listed = exposure.commands if verb == "ask" else exposure.queries
+        if len(names) != 3 or route is None or route.message_id not in listed:
+            what = "command" if verb == "ask" else "query"
+            detail = f"{actor} takes no {what} {message}: see /openapi.json."
+            raise Problem(HTTPStatus.NOT_FOUND, "NoSuchMessage", detail)
+        return route
 
-    async def _stream(
-        self, request: web.Request, stream: EventStream, topic: tuple[int, bytes | None]
-    ) -> web.StreamResponse:
-        response = web.StreamResponse(
-            headers={"Content-Type": "text/event-stream", "Cache-Control": "no-cache"}
-        )
-        await self.shared.caught_up.wait()
-        after = _position(request.headers.get("Last-Event-ID", ""), self.shared.cluster)
-        cursor = Cursor.behind(stream, topic, stream.position if after is None else after)
-        await response.prepare(request)
-        came = asyncio.Event()
-        stream.wake.setdefault(topic, {})[cursor] = came.set
+    def _encoded(self, route: Route, key: bytes, message: object) -> EncodedCommand:
         try:
-            await response.write(GAP if cursor.skip_gap() else b": connected\n\n")
+            id, body = self._server.exposure.app.encode(message)
+        except (OverflowError, UnicodeError, RecursionError) as error:
+            raise bad_request(str(error)) from None
+        key_type = cast(Any, route.actor.key.__name__)
+        return EncodedCommand(key_type, key, id, route.versions.current, body)
+
+    async def _ask(
+        self, client: Client, route: Route, key: bytes, body: bytes, idempotency_key: str
+    ) -> tuple[int, Outcome]:
+        server, name = self._server, client.login.caller
+        message, given = message_of_body(route.message, body)
+        command, caller = self._encoded(route, key, message), name.encode()
+        if name and await server.deny_new_actors(server.quotas.of(name), {(route.actor.id, key)}):
+            raise too_many("This caller has created too many actors.", 60)
+        plain = command.message_id, command.version, key, command.body, caller
+        if not idempotency_key:
+            return _outcome(await server.calls.command(*plain))
+        digest = _digest(idempotency_key.encode(errors="surrogateescape") + b"\0" + caller)
+        # Programs with different shared tokens have one space of keys. The token is in the
+        # fingerprint, so that none of them is given another's reply.
+        token = client.token if server.config.tokens and not name else ""
+        request = route.actor.id, key, command.message_id, given, token
+        fingerprint = _digest(msgspec.json.encode(request, order="sorted"))
+        keys_max = server.limits.caller_keys_max if name else server.limits.anonymous_keys_max
+        reply = await server.calls.system_command(
+            RunOnce(digest, fingerprint, keys_max, command), caller
+        )
+        if reply.status in (Status.UNKNOWN_MESSAGE, Status.FORBIDDEN):
+            # Before cluster version 6, a key is a session with one request.
+            return _outcome(await server.calls.command(*plain, session=digest))
+        outcome = system_reply(RunOnce, reply)
+        return _outcome(reply) if outcome is None else (reply.index, outcome)
+
+    async def _respond(self, index: int, outcome: Outcome) -> web.Response:
+        server, status = self._server, outcome.status
+        if status == KEY_REUSED:
+            detail = "This Idempotency-Key was used for another request: choose a new one."
+            raise Problem(HTTPStatus.UNPROCESSABLE_ENTITY, "IdempotencyKeyReused", detail)
+        if status == NO_KEYS_LEFT:
+            raise too_many("This caller has used too many idempotency keys within an hour.", 60)
+        if status != Status.OK:
+            title = Status(status).name.title().replace("_", "")
+            detail = server.reason(status, outcome.body).decode(errors="replace")
+            raise Problem(STATUSES.get(status, HTTPStatus.INTERNAL_SERVER_ERROR), title, detail)
+        reply = outcome.message_id, outcome.version, outcome.body
+        try:
+            try:
+                server.exposure.current(*reply)
+            except Unreadable:
+                await server.check_build(index)
+            return web.json_response(body=msgspec.json.encode(server.exposure.decode(*reply)))
+        except Unreadable as error:
+            server.may_skip(index, error)
+            detail = "The request was executed, but the web server cannot decode the reply."
+            raise Problem(HTTPStatus.BAD_GATEWAY, "Unreadable", detail) from None
+
+    # Events
+
+    async def events(self, request: web.Request, names: list[str]) -> web.StreamResponse:
+        """Server-sent events, from now on or after the last one that the client has."""
+        server = self._server
+        token, login = await self._client(request)
+        await self._wait_for_cluster()
+        cursor, after = self._cursor(request, names, login.caller.encode())
+        headers = {"Content-Type": "text/event-stream", "X-Accel-Buffering": "no"}
+        response = web.StreamResponse(headers=headers)
+        if request.method == "HEAD":
+            return response
+        quota = server.quotas.connect(login.caller)
+        if quota is None:
+            raise too_many("This caller has too many connections.", 5)
+        with contextlib.suppress(TimeoutError, ConnectionError), contextlib.ExitStack() as cleanup:
+            cleanup.callback(server.quotas.disconnect, login.caller, quota)
+            async with asyncio.timeout(None) as streaming:
+
+                def end(_why: str = "") -> None:
+                    if not streaming.expired():
+                        streaming.reschedule(0)
+
+                watch = LoginWatch(server.logins, token, login_request(request), login, end)
+                watch.start()
+                cleanup.callback(watch.stop)
+                server.streams.add(end)
+                cleanup.callback(server.streams.remove, end)
+                await response.prepare(request)
+                await self._stream(response, cursor, after)
+        if request.transport is not None and request.transport.get_write_buffer_size():
+            request.transport.abort()  # The client does not read.
+        return response
+
+    def _cursor(
+        self, request: web.Request, names: list[str], caller: bytes
+    ) -> tuple[Cursor, Position]:
+        server = self._server
+        actor, event = unquote(names[0]), unquote(names[-1])
+        if len(names) not in (2, 3) or (actor, event) not in server.exposure.events:
+            detail = f"{actor} has no event {event}: see /openapi.json."
+            raise Problem(HTTPStatus.NOT_FOUND, "NoSuchMessage", detail)
+        actor_type, id = server.exposure.events[actor, event]
+        kind = server.exposure.app.actor_types[actor_type].key
+        key = key_of(kind, names[1]) if len(names) == 3 else None
+        stream = server.feed.streams[actor_type]
+        after = (
+            _position(request.headers.get("Last-Event-ID", ""), server.cluster) or stream.position
+        )
+        return Cursor.behind(stream, (id, key), after, caller), after
+
+    async def _stream(self, response: web.StreamResponse, cursor: Cursor, after: Position) -> None:
+        came = asyncio.Event()
+        cursor.watch(came.set)
+        try:
+            # The browser remembers an id without data, so it resumes here even before any event.
+            text = b": connected\n" + self._id(after) + b"\n"
             while True:
                 came.clear()
-                gap = GAP if cursor.skip_gap() else b""
-                run, _ = cursor.read(RUN_BYTES_MAX)
-                if gap or run:
-                    await response.write(gap + self._texts(run))
-                elif not cursor.has_more:
+                if cursor.skip_gap():
+                    text += self._id(cursor.stream.floor) + GAP
+                text += self._texts(cursor.read(RUN_BYTES_MAX)[0])
+                if text:
+                    await asyncio.wait_for(response.write(text), self._server.limits.slow_s_max)
+                    text = b""
+                elif cursor.has_more:
+                    await asyncio.sleep(0)
+                else:
                     try:
                         await asyncio.wait_for(came.wait(), QUIET_S)
                     except TimeoutError:
-                        await response.write(b":\n\n")
-        except ConnectionError:
-            return response
+                        text = b":\n\n"
         finally:
-            del stream.wake[topic][cursor]
-            if not stream.wake[topic]:
-                del stream.wake[topic]
+            cursor.close()
+
+    def _id(self, position: Position) -> bytes:
+        return b"id: %s:%d.%d.%d\n" % (self._server.cluster[:8].encode(), *position)
 
     def _texts(self, run: bytes) -> bytes:
-        """Events as the client reads them; `id` is where it goes on after a break."""
-        app, texts = self.shared.app, list[bytes]()
+        exposure, texts = self._server.exposure, list[bytes]()
         for event in frames.Decoder().receive(run):
             assert isinstance(event, frames.EventFrame)
-            place = ".".join(map(str, event.position))
-            key = app.decode_key(event.actor_type, event.key)
-            message = app.decode(event.message_id, event.body, event.version)
+            key = exposure.app.decode_key(event.actor_type, event.key)
+            message = exposure.decode(event.message_id, event.version, event.body)
             data = msgspec.json.encode({"key": key, "event": message})
-            texts.append(
-                b"id: %s:%s\ndata: %s\n\n"
-                % (self.shared.cluster[:8].encode(), place.encode(), data)
-            )
+            texts.append(self._id(event.position) + b"data: %s\n\n" % data)
         return b"".join(texts)
 
-    async def describe(self, request: web.Request) -> web.Response:
-        """The OpenAPI document."""
-        del request
-        return web.json_response(body=msgspec.json.encode(openapi(self.shared.app)))
+
+def _outcome(response: Response) -> tuple[int, Outcome]:
+    outcome = Outcome(response.status, response.message_id, response.version, response.body)
+    return response.index, outcome
 
 
-@web.middleware
-async def _problems(request: web.Request, handler: Any) -> web.StreamResponse:
-    try:
-        return await handler(request)
-    except Problem as problem:
-        return problem.response()
-    except web.HTTPException as error:
-        return Problem(HTTPStatus(error.status), error.reason, error.text or "").response()
+def _digest(data: bytes) -> bytes:
+    return blake2b(data, digest_size=16).digest()
 
 
-def _class_of(route: Route) -> type[object]:
-    return route.message
+def _busy(detail: str) -> Problem:
+    return Problem(HTTPStatus.SERVICE_UNAVAILABLE, "Busy", detail, {"Retry-After": "1"})
 
 
-def _events_of(app: App) -> set[type]:
-    """The listed classes that are events and nothing else."""
-    emitted = {event for actor in app.actor_types.values() for event in actor.emits}
-    taken = {route.message for route in (*app.commands.values(), *app.queries.values())}
-    return emitted - taken
-
-
-def _key(kind: type, text: str) -> Key:
-    """A key as it is written in a path; bytes are hexadecimal. Raises Problem."""
-    try:
-        return bytes.fromhex(text) if kind is bytes else kind(text)
-    except ValueError:
-        raise Problem(
-            HTTPStatus.BAD_REQUEST,
-            "BadRequest",
-            f"{text!r} is no key: it has to be {kind.__name__}.",
-        ) from None
+def _too_large(detail: str) -> Problem:
+    return Problem(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, "TooLarge", detail)
 
 
 def _position(text: str, cluster: str) -> Position | None:
@@ -344,4 +331,4 @@ def _position(text: str, cluster: str) -> Position | None:
         index, ordinal, number = map(int, place.split("."))
     except ValueError:
         return None
-    return (index, ordinal, number) if named == cluster[:8] else (0, 0, 0)
+    return (index, ordinal, number) if named == cluster[:8] else BEFORE_ALL

@@ -11,6 +11,7 @@
  * Each command is carried out once, whatever happens to the network, the web server or the leader: it
  * has a number in the page's session, and is sent again with that number until it is answered. The
  * session, and commands without an answer, outlive a reload of the page (on https and on localhost).
+ * A session belongs to one caller, and its commands are never sent under another one's login.
  *
  * The web server says which messages there are and of what types. Values arrive as what they are: an
  * integer that a number cannot hold is an error, unless connect({ bigint: true }) asks for BigInt.
@@ -23,7 +24,7 @@ const PATH = "/leftfold";
 const VERSION = 1;
 
 const TYPE = { OPEN: 2, COMMAND: 3, CLOSE: 4, QUERY: 5, PING: 8, REPLY: 17, ANSWER: 18, EVENT: 19, REFUSED: 22,
-  LIVE: 64, EVENTS: 65 };
+  LIVE: 64, EVENTS: 65, WILL: 66, CANCEL_WILL: 67 };
 
 // Where the fields of frames are, as in actors/protocol/slot_layout.py.
 const COMMAND = { session: 8, request: 24, unanswered: 32, key_length: 36, version: 38, size: 40 };
@@ -34,16 +35,21 @@ const EVENTS = { number: 8, size: 16 };
 
 const STATUS = ["", "Rejected", "ActorFailed", "Quarantined", "OutOfOrder", "SessionExpired", "UnknownMessage",
   "BadRequest", "WindowExceeded", "TooManySessions", "NoSuchActor", "AnswerForgotten", "ReplyTooLarge", "Skipped",
-  "TooManyActors"];
+  "TooManyActors", "Forbidden"];
+
+const TOO_MANY_REQUESTS = 429;          // the web server's own status
 
 const PAUSE_MS = [50, 2_000];           // before the next try to connect: the first and the longest
 const ATTEMPT_MS = 5_000;
 const PATIENCE_MS = { asking: 2_000, idle: 15_000 };
+const SLOW_BYTES_PER_MS = 2;            // a ping waits behind what was sent before it, on a line as slow as this
+const SLOWNESS_MAX = 16;
 const AGAIN_MS = 250;                   // before what the cluster refused for now is sent again
 const KEY_BYTES_MAX = 1024;
 const CALLER_BYTES_MAX = 256;           // the web server adds the caller's name to a request
 const JOINED_BYTES = 256 * 1024;        // of commands in one WebSocket message, and one more
 const END = 0xffffffff;
+const ALL_KEYS = Symbol("all keys");
 
 /** A call that ended without a reply. `name` says why: Rejected (the handler said no), Unknown (nobody can tell
  *  whether it was carried out), ActorFailed, BadRequest and the other errors of leftfold's clients. */
@@ -63,7 +69,7 @@ class Client {
   why = "";
   watchers = new Set();
   early = [];                   // what was asked before the schema was known
-  session = null;               // { id, opened, last, at }: `at` is where in the log the last answer was
+  session = null;               // { id, caller, opened, last, at }: `at` is where in the log the last answer was
   commands = new Map();         // without an answer, by number, in order
   next = 1;                     // the next command to send on this connection
   queries = new Map();
@@ -74,10 +80,16 @@ class Client {
   tries = 0;
   behind = false;
   heard_ms = 0;
+  slowness = 1;                 // doubles the patience after each connection that fell silent
+  caller = undefined;           // as the web server names it; undefined until it has, and with an older one
+  identified = false;           // whether it is known for whom a new request is made
+  token = undefined;            // of the last attempt to connect
+  written = 0;                  // the log index of the newest reply to a command
+  syncs = [];                   // { index, resolve, reject }
 
   constructor(options) {
     this.options = options;
-    this.urls = [options.url ?? new URL(PATH, location.href).href.replace(/^http/, "ws")].flat();
+    this.urls = [options.url ?? defaultUrls()].flat();
     this.store = new SessionStore(this.urls[0]);
     this.begin();
   }
@@ -93,6 +105,7 @@ class Client {
     } else {
       this.session = { id: await this.store.begin(), opened: false, last: 0, at: [0, 0] };
     }
+    if (this.state === "lost") return;
     this.connect();
     this.looking = setInterval(() => this.look(), PATIENCE_MS.asking / 2);
     globalThis.addEventListener?.("online", () => {
@@ -106,17 +119,36 @@ class Client {
 
   // Connecting
 
-  connect() {
+  /** The token to log in with now. */
+  async currentToken() {
+    const { token } = this.options;
+    return (typeof token === "function" ? await token() : token) ?? "";
+  }
+
+  async connect() {
     if (this.state === "lost") return;
+    const attempt = this.attempt = {};
+    let token;
+    try {
+      token = this.keepsToken ? this.token : await this.currentToken();
+      this.keepsToken = false;
+    } catch (error) {
+      if (this.attempt === attempt) this.retry(`there is no token: ${error?.message ?? error}`);
+      return;
+    }
+    if (this.attempt !== attempt || this.state === "lost") return;
+    // Requests were made under a token that no web server has seen, so the new one may be another user's.
+    if (!this.identified && this.token !== undefined && token !== this.token) this.dropEarlyCommands();
+    this.token = token;
     const socket = this.socket = new WebSocket(this.urls[this.tries % this.urls.length]);
     socket.binaryType = "arraybuffer";
     this.heard_ms = this.began_ms = Date.now();
     this.fresh = true;          // it has no subscriptions yet
     const mine = action => event => { if (this.socket === socket) action(event); };
-    socket.onopen = mine(() => this.text({ type: "hello", version: VERSION, session: this.session.id,
-      token: this.options.token ?? "" }));
+    socket.onopen = mine(() => this.text({ type: "hello", version: VERSION, session: this.session.id, token }));
     socket.onmessage = mine(({ data }) => {
       this.heard_ms = Date.now();
+      if (this.heard_ms - this.pinged_ms < PATIENCE_MS.asking) this.slowness = 1;
       this.pinged_ms = 0;
       if (typeof data === "string") this.control(JSON.parse(data));
       else this.frames(new Uint8Array(data));
@@ -131,10 +163,40 @@ class Client {
     this.ready = this.behind = false;
     this.pinged_ms = 0;
     old.close();
+    this.retry(why);
+  }
+
+  retry(why) {
+    if (this.state === "lost") return;
     this.become("reconnecting", why);
+    clearTimeout(this.waiting);
     const pause = Math.min(PAUSE_MS[0] * 1.5 ** this.tries, PAUSE_MS[1]) * (0.5 + Math.random() / 2);
     this.tries++;
     this.waiting = setTimeout(() => this.connect(), pause);
+  }
+
+  /** The page says that its login has changed. New requests wait until the web server has named the caller. */
+  renew() {
+    if (!this.identified) this.dropEarlyCommands();
+    this.identified = false;
+    this.token = this.attempt = undefined;
+    this.keepsToken = false;
+    this.tries = 0;
+    if (this.socket) this.reconnect("the login has changed");
+    else if (this.session) this.retry("the login has changed");
+  }
+
+  dropEarlyCommands() {
+    const error = new LeftfoldError("CallerChanged", "the login changed before this command was sent");
+    for (const { isCommand, reject } of this.early) if (isCommand) reject(error);
+    this.early = this.early.filter(({ isCommand }) => !isCommand);
+  }
+
+  /** The token expires soon. If there is no new one, the web server closes the connection then. */
+  async sendNewToken() {
+    const { socket } = this;
+    const token = await this.currentToken().catch(() => this.token);
+    if (this.socket === socket && token !== this.token) this.text({ type: "token", token: this.token = token });
   }
 
   /** A browser notices very late that the network is gone: ask the web server. */
@@ -146,7 +208,11 @@ class Client {
     if (this.socket.readyState === WebSocket.CONNECTING) {
       if (now - this.began_ms > ATTEMPT_MS) this.reconnect("no answer in time");
     } else if (this.pinged_ms) {
-      if (now - this.pinged_ms > PATIENCE_MS.asking) this.reconnect("the web server is silent");
+      const bytes = [...this.commands.values(), ...this.queries.values()].reduce((sum, { body }) => sum + body.length, 0);
+      if (now - this.pinged_ms > PATIENCE_MS.asking * this.slowness + bytes / SLOW_BYTES_PER_MS) {
+        this.slowness = Math.min(2 * this.slowness, SLOWNESS_MAX);
+        this.reconnect("the web server is silent");
+      }
     } else if (now - this.heard_ms > patience) {
       this.pinged_ms = now;
       this.send(new Uint8Array([16, 0, 0, 0, TYPE.PING, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]));
@@ -175,6 +241,14 @@ class Client {
         if (found) this.subscribed(found, message);
         break;
       }
+      case "failed":
+        this.subscriptions.get(message.number)?.fail(new LeftfoldError(message.name, message.why));
+        break;
+      case "renew": this.sendNewToken(); break;
+      case "synced":
+        for (const { index, resolve } of this.syncs) if (index <= message.index) resolve();
+        this.syncs = this.syncs.filter(({ index }) => index > message.index);
+        break;
       case "refused":
         if (message.again === "later") this.reconnect(message.why);
         else this.end(message.why);
@@ -186,18 +260,36 @@ class Client {
       // Another cluster, restored from a backup perhaps: it knows nothing of this session.
       for (const one of this.subscriptions.values()) one.after = null;
       this.cluster = message.cluster;
+      this.written = 0;
+      for (const sync of this.syncs) sync.index = 0;
       this.expire("it is another cluster", true);
       return;
     }
+    if (this.isOfAnotherCaller(message.caller)) {
+      for (const command of this.commands.values()) {
+        command.reject?.(command.sent
+          ? new LeftfoldError("Unknown", "another user has logged in: nobody can tell whether this was carried out")
+          : new LeftfoldError("CallerChanged", "another user logged in before this command was sent"));
+      }
+      this.commands.clear();
+      this.session.caller = message.caller;
+      this.identified = false;
+      this.keepsToken = true;   // What was asked meanwhile was asked under this one.
+      this.expire("another user has logged in");
+      return;
+    }
+    this.caller = this.session.caller = message.caller;
+    this.identified = true;
     this.cluster = message.cluster;
     this.window = message.window;
     this.bytes_max = message.frame_bytes_max - COMMAND.size - CALLER_BYTES_MAX;
     this.schema = { ...message.schema, made: {} };
     this.ready = true;
     this.tries = 0;
-    if (this.fresh) for (const one of this.subscriptions.values()) one.begin();
+    if (this.fresh) for (const one of [...this.subscriptions.values()]) this.start(one);
     this.fresh = false;
     for (const query of this.queries.values()) this.send(query.frame());
+    for (const { index } of this.syncs) this.text({ type: "sync", index });
     this.become(this.behind ? "behind" : "live");
     this.again();
     const early = this.early;
@@ -205,12 +297,20 @@ class Client {
     for (const { run } of early) run();
   }
 
+  isOfAnotherCaller(caller) {
+    const { session } = this;
+    if (caller === undefined) return false;
+    // An older script has stored no caller. If it has opened the session, the cluster knows whose that is.
+    if (session.caller === undefined) return caller !== "" && !session.opened && this.commands.size > 0;
+    return session.caller !== caller;
+  }
+
   /** Nothing can be asked any more. What was never sent is forgotten; of the rest nobody can tell. */
   end(why) {
     this.become("lost", why);
     clearInterval(this.looking);
     const error = new LeftfoldError("Disconnected", why);
-    for (const { reject } of [...this.early, ...this.queries.values()]) reject(error);
+    for (const { reject } of [...this.early, ...this.queries.values(), ...this.syncs.splice(0)]) reject(error);
     for (const { number, sent, reject } of [...this.commands.values()]) {
       reject?.(sent ? new LeftfoldError("Unknown", `${why}: nobody can tell whether this was carried out`) : error);
       if (!sent) {
@@ -218,7 +318,7 @@ class Client {
         this.session.last--;
       }
     }
-    this.save();
+    if (this.session) this.save();
     this.early = [];
     this.queries.clear();
     this.socket?.close();
@@ -252,12 +352,12 @@ class Client {
 
   // Asking
 
-  /** Run this as soon as the schema is known: at once, or after the first connection. */
-  known(action, reject) {
+  /** Run this as soon as the schema and the caller are known: at once, or after the next connection. */
+  known(action, reject, isCommand = false) {
     const run = () => { try { action(); } catch (error) { reject(error); } };
     if (this.state === "lost") reject(new LeftfoldError("Disconnected", this.why));
-    else if (this.schema) run();
-    else this.early.push({ run, reject });
+    else if (this.identified) run();
+    else this.early.push({ run, reject, isCommand });
   }
 
   encode(kind, actor, key, name, fields) {
@@ -279,10 +379,28 @@ class Client {
     return call;
   }
 
-  ask(actor, key, name, fields = {}) {
+  ask(actor, key, name, fields = {}, type = TYPE.COMMAND) {
     return new Promise((resolve, reject) => this.known(() => {
-      this.number({ ...this.encode("command", actor, key, name, fields), sent: 0, resolve, reject });
+      if (type !== TYPE.COMMAND) this.require("onLeave");
+      this.number({ ...this.encode("command", actor, key, name, fields), type, sent: 0, resolve, reject });
+    }, reject, true));
+  }
+
+  async onLeave(actor, key, name, fields) {
+    await this.ask(actor, key, name, fields, TYPE.WILL);
+    return async () => { await this.ask(actor, key, name, fields, TYPE.CANCEL_WILL); };
+  }
+
+  synced() {
+    return new Promise((resolve, reject) => this.known(() => {
+      this.require("synced");
+      this.syncs.push({ index: this.written, resolve, reject });
+      if (this.ready) this.text({ type: "sync", index: this.written });
     }, reject));
+  }
+
+  require(feature) {
+    if (this.caller === undefined) throw new LeftfoldError("Unsupported", `${feature} needs a newer web server`);
   }
 
   number(command) {
@@ -296,7 +414,7 @@ class Client {
       const call = this.encode("query", actor, key, name, fields);
       const number = ++this.numbers;
       const frame = () => this.request(TYPE.QUERY, call.id, number, call);
-      this.queries.set(number, { frame, resolve, reject });
+      this.queries.set(number, { frame, body: call.body, resolve, reject });
       if (this.ready) this.send(frame());
     }, reject));
   }
@@ -314,8 +432,8 @@ class Client {
   }
 
   save() {
-    const waiting = [...this.commands.values()].map(({ number, id, version, key, body }) =>
-      ({ number, id, version, key: hex(key), body: hex(body) }));
+    const waiting = [...this.commands.values()].map(({ number, type, id, version, key, body }) =>
+      ({ number, type, id, version, key: hex(key), body: hex(body) }));
     this.store.save({ ...this.session, cluster: this.cluster, waiting });
   }
 
@@ -335,7 +453,7 @@ class Client {
     for (const command of this.commands.values()) {
       if (command.number < this.next || command.number > answered + this.window) continue;
       const unanswered = command.number - Math.min(answered, command.number - 1);
-      frames.push(this.request(TYPE.COMMAND, command.id, command.number, { ...command, unanswered }));
+      frames.push(this.request(command.type ?? TYPE.COMMAND, command.id, command.number, { ...command, unanswered }));
       command.sent++;
       this.next = command.number + 1;
       bytes += frames.at(-1).length;
@@ -376,7 +494,8 @@ class Client {
     const id = view.getUint16(6, true);
     const number = Number(view.getBigUint64(REPLY.request, true));
     const at = [Number(view.getBigUint64(REPLY.index, true)), view.getUint32(REPLY.ordinal, true)];
-    const status = STATUS[view.getUint16(REPLY.status, true)] ?? "RequestRefused";
+    const code = view.getUint16(REPLY.status, true);
+    const status = code === TOO_MANY_REQUESTS ? "TooManyRequests" : STATUS[code] ?? "RequestRefused";
     const body = frame.subarray(REPLY.size);
     const error = status && new LeftfoldError(status, new TextDecoder().decode(body));
     const read = () => new Reader(body, this.schema, this.options.bigint).message(id);
@@ -417,9 +536,10 @@ class Client {
       this.againLater();        // An earlier command has to come first.
     } else {
       if (isNews) this.session.at = at;
+      this.written = Math.max(this.written, at[0]);
       this.commands.delete(number);
       if (!command.resumed) settle(command, error, read);
-      else if (status !== "AnswerForgotten") {
+      else if (status !== "AnswerForgotten" && (command.type ?? TYPE.COMMAND) === TYPE.COMMAND) {
         const { name } = this.schema.messages[command.id] ?? {};
         if (this.options.resumed) settle({
           resolve: reply => guarded(() => this.options.resumed(name, reply, null)),
@@ -459,44 +579,55 @@ class Client {
     const id = await this.store.begin();
     const since = [...this.commands.values()];
     this.commands.clear();
-    this.session = { id, opened: false, last: 0, at: [0, 0] };
+    this.session = { id, caller: this.session.caller, opened: false, last: 0, at: [0, 0] };
     for (const one of [...moving, ...since]) this.number({ ...one, sent: 0 });
     this.reconnect(why);
   }
 
   // Subscriptions
 
-  live(actor, key, name, fields, draw) {
+  live(actor, key, name, fields, draw, { error } = {}) {
     const number = ++this.numbers;
-    this.known(() => {
-      const call = this.encode("query", actor, key, name, fields);
-      this.subscribe(number, {
-        begin: () => this.send(this.request(TYPE.LIVE, call.id, number, call)),
-        draw: (error, read, at) => {
-          if (error?.name === "NoSuchActor") guarded(() => draw(null, at));
-          else guarded(() => { if (error) throw error; draw(read(), at); });
-        },
-      });
-    }, error => guarded(() => { throw error; }));
+    const fail = reporter(error);
+    this.known(() => this.subscribe(number, {
+      fail,
+      begin: () => {
+        const call = this.encode("query", actor, key, name, fields ?? {});
+        this.send(this.request(TYPE.LIVE, call.id, number, call));
+      },
+      draw: (failure, read, at) => {
+        if (failure?.name === "NoSuchActor") guarded(() => draw(null, at));
+        else settle({ resolve: answer => guarded(() => draw(answer, at)), reject: fail }, failure, read);
+      },
+    }), fail);
     return () => this.stop(number);
   }
 
-  on(actor, key, name, take, { after = null, last = 0, gap } = {}) {
+  on(actor, key, name, take, { after = null, last = 0, gap, error } = {}) {
     const number = ++this.numbers;
+    const fail = reporter(error);
     this.known(() => {
-      const found = Object.entries(this.schema.messages).find(([, one]) => one.name === name && one.emitted?.includes(actor));
-      if (!found) throw new TypeError(`${actor} has no event ${name} for browsers: see App(web=[...])`);
-      const { id, key: kind } = this.schema.actors[actor];
-      const one = { after: null, last, take, gap, name, kind };
+      const one = { after: null, last, take, gap, name, fail };
       const from = after && /^([0-9a-f]+):(\d+)\.(\d+)\.(\d+)$/.exec(after);
       if (after && !from) throw new TypeError(`${after} is no position: pass on what a callback was given`);
       if (from && this.cluster.startsWith(from[1])) one.after = from.slice(2).map(Number);
       else if (from) guarded(() => gap?.());
-      one.begin = () => this.text({ type: "subscribe", number, actor: id, message: Number(found[0]),
-        key: key === undefined ? null : hex(encodeKey(kind, key, actor)), after: one.after, last: one.last });
+      one.begin = () => {
+        const found = Object.entries(this.schema.messages).find(([, each]) => each.name === name && each.emitted?.includes(actor));
+        if (!found) throw new TypeError(`${actor} has no event ${name} for browsers: see App(web=[...])`);
+        const { id, key: kind } = this.schema.actors[actor];
+        one.kind = kind;
+        this.text({ type: "subscribe", number, actor: id, message: Number(found[0]),
+          key: key === ALL_KEYS ? null : hex(encodeKey(kind, key, actor)), after: one.after, last: one.last });
+      };
       this.subscribe(number, one);
-    }, error => guarded(() => { throw error; }));
+    }, fail);
     return () => this.stop(number);
+  }
+
+  /** Names are looked up on each connection, since the app may have been upgraded. */
+  start(subscription) {
+    try { subscription.begin(); } catch (error) { subscription.fail(error); }
   }
 
   /** Whether the web server has the page's subscriptions. It keeps them while it looks for a new leader. */
@@ -505,7 +636,7 @@ class Client {
   subscribe(number, one) {
     if (this.stopped?.delete(number)) return;
     this.subscriptions.set(number, one);
-    if (this.subscribing) one.begin();
+    if (this.subscribing) this.start(one);
   }
 
   stop(number) {
@@ -515,10 +646,8 @@ class Client {
 
   subscribed(one, { after, gap }) {
     one.after = after;
-    if (gap) guarded(() => {
-      if (!one.gap) throw new LeftfoldError("EventsLost", `${one.name}: some events are no longer kept`);
-      one.gap();
-    });
+    if (gap && one.gap) guarded(one.gap);
+    else if (gap) one.fail(new LeftfoldError("EventsLost", `${one.name}: some events are no longer kept`));
   }
 
   position(place) { return `${this.cluster.slice(0, 8)}:${place.join(".")}`; }
@@ -533,10 +662,10 @@ class Client {
       const key = frames.subarray(at + EVENT.size, body);
       const rest = frames.subarray(body, at + view.getUint32(at, true));
       one.after = place;
-      guarded(() => {
-        const event = new Reader(rest, this.schema, this.options.bigint).message(view.getUint16(at + 6, true));
-        one.take(event, this.position(place), decodeKey(one.kind, key, this.options.bigint));
-      });
+      settle({
+        resolve: event => guarded(() => one.take(event, this.position(place), decodeKey(one.kind, key, this.options.bigint))),
+        reject: one.fail,
+      }, null, () => new Reader(rest, this.schema, this.options.bigint).message(view.getUint16(at + 6, true)));
     }
   }
 }
@@ -557,22 +686,38 @@ function guarded(action) {
   try { action(); } catch (error) { (globalThis.reportError ?? console.error)(error); }
 }
 
+/** Gives an error to the page's callback, or shows it as any other if there is none. */
+function reporter(callback) {
+  return error => guarded(() => {
+    if (!callback) throw error;
+    callback(error);
+  });
+}
+
+/** Next to this script, if the page's own server has served it, so that a path prefix works. Else at the root. */
+function defaultUrls() {
+  const script = new URL(import.meta.url, location.href);
+  const isServed = script.origin === location.origin && /^(?!.*\/(node_modules|@fs)\/).*\/leftfold\.js$/.test(script.pathname);
+  const paths = new Set([isServed ? script.pathname.slice(0, -".js".length) : PATH, PATH]);
+  return [...paths].map(path => new URL(path, location.href).href.replace(/^http/, "ws"));
+}
+
 // What pages use
 
 function actorOf(client, name) {
   const actor = key => ({
     ask: (command, fields) => client.ask(name, key, command, fields),
     query: (query, fields) => client.query(name, key, query, fields),
-    live: (query, fields, draw) => client.live(name, key, query, fields, draw),
+    live: (query, fields, draw, options) => client.live(name, key, query, fields, draw, options),
+    onLeave: (command, fields) => client.onLeave(name, key, command, fields),
     on: (event, take, options) => client.on(name, key, event, take, options),
   });
-  actor.on = (event, take, options) => client.on(name, undefined, event, take, options);
+  actor.on = (event, take, options) => client.on(name, ALL_KEYS, event, take, options);
   return actor;
 }
 
 /** Connect to the web server that the page came from, or to `url` (one, or several that serve the same cluster).
- *  `token`: what the web server asks for. `bigint`: integers are BigInt. `resumed(name, reply, error)`: how a
- *  command ended that the page had sent before it was reloaded. */
+ *  leftfold.d.ts describes the options and the result. */
 export function connect(options = {}) {
   const client = new Client(options);
   const known = {
@@ -582,10 +727,13 @@ export function connect(options = {}) {
       watcher(client.state, client.why);
       return () => client.watchers.delete(watcher);
     },
+    get caller() { return client.identified && client.caller || null; },
+    renew: () => client.renew(),
+    synced: () => client.synced(),
     close: () => client.close(),
     actor: name => actorOf(client, name),
   };
   return new Proxy(known, {
-    get: (own, name) => own[name] ?? (/^[A-Z]/.test(String(name)) ? actorOf(client, name) : undefined),
+    get: (own, name) => (typeof name === "string" && /^[A-Z]/.test(name) ? actorOf(client, name) : own[name]),
   });
 }

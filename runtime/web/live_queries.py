@@ -1,151 +1,230 @@
-"""Live queries: asked again whenever the state has changed. No I/O.
+"""Live queries: rerun when an actor that they read has changed. No I/O.
 
-Browsers that ask the same share one query, and get an answer only when it differs from the last one.
+Pages of one caller that ask the same share a query, and get an answer only when it differs from the
+last. The cluster reports what each run has read, and which actors have changed since an index
+(actors/protocol/web_requests.py), so an idle query costs nothing. Of a cluster that reports neither,
+every query depends on everything.
 
-An answer is the state at an index of the log. Replies, events and answers all carry an index, so the
-highest that was seen says which answers may be out of date. If nothing is seen, one query is asked
-now and then, for its index. So a cluster at rest answers four queries a second, however many there
-are, and a busy one no more than ASKED_PER_TURN_MAX in each TURN_S.
+All answers arrive on one connection, in the order of their indexes. So a query that is answered after
+a report of changes has seen them, and one that was answered before is compared with them.
 """
 
-from collections.abc import Callable
-from typing import Any
+from collections.abc import Callable, Iterable
+from typing import Any, NamedTuple
 
 from attrs import define, field
 
-from ...actors.protocol.slot_layout import COMMAND, HEADER, REPLY, SlotType
-from .browser_protocol import LIVE
+from ...actors.message import message_version
+from ...actors.protocol.slot_layout import Status
+from ...actors.protocol.system_requests import NO_KEY, SYSTEM
+from ...actors.protocol.web_requests import Changes, Outcome, TrackQuery
+from ...actors.schema.routes import encode_body
+from ..protocol import client_frames as frames
+from .cluster_calls import AGAIN_S, system_reply
+from .quotas import Bucket
 
-TURN_S = 0.05
-PROBE_S = 0.25
-ASKED_PER_TURN_MAX = 64
-PATIENCE_S = 3.0
-"""After this time without an answer a query is asked again."""
+INTERVAL_S = 0.05
+"""The least time between two runs of one query."""
+CLOCK_S = 1.0
+"""How often a query is rerun that reads the time."""
+IN_FLIGHT_MAX = 128
+RUNS_PER_S_MAX = 10_000
+WRAPPER_BYTES = 80
+"""What TrackQuery adds to a query, at most."""
 
 Watcher = tuple[Any, int]
 """A browser's connection, and its number for the query."""
+Dependency = tuple[str, int]
+"""("actor", its hash); ("type", id) for any actor of a type; ("near", id) for a query that read
+single actors of that type; ANYTHING; or TIME."""
+ANYTHING, TIME = ("anything", 0), ("time", 0)
+
+
+class Request(NamedTuple):
+    """What makes two queries the same."""
+
+    message_id: int
+    version: int
+    key: bytes
+    body: bytes
+    caller: str
 
 
 @define(eq=False)
 class LiveQuery:
-    """One query, and who wants to know."""
+    """One query, and who wants its answers."""
 
     number: int
-    request: bytes
-    """The frame from its message id on, without session and number."""
+    request: Request
     watchers: dict[Watcher, None] = field(factory=dict[Watcher, None])
-    answer: bytes = b""
-    """Message id, status, version and body of the last answer."""
+    outcome: Outcome | None = None
     index: int = -1
     """Of the last answer."""
-    asked_s: float = float("-inf")
-    in_flight: bool = False
+    reads: tuple[Dependency, ...] = ()
+    due_s: float = 0.0
 
 
 @define(eq=False)
 class LiveQueries:
-    """All of them. `send` takes frames for the cluster, and `give` an answer for a browser."""
+    """All of them. `send` takes frames for the cluster, and `give` an answer and its index."""
 
     session: bytes
-    """The web server's own."""
     send: Callable[[bytes], Any]
-    give: Callable[[Any, int, bytes], Any]
+    give: Callable[[Watcher, Outcome, int], Any]
     count_max: int
     index: int = 0
-    """The highest index that was seen."""
-    _by_request: dict[bytes, LiveQuery] = field(factory=dict[bytes, LiveQuery], init=False)
-    _by_number: dict[int, LiveQuery] = field(factory=dict[int, LiveQuery], init=False)
-    """The one that was asked longest ago is the first."""
+    """Changes are known up to here."""
+    _is_tracking: bool = field(default=True, init=False)
+    _by_request: dict[Request, LiveQuery] = field(factory=dict[Request, LiveQuery], init=False)
     _watched: dict[Watcher, LiveQuery] = field(factory=dict[Watcher, LiveQuery], init=False)
+    _readers: dict[Dependency, set[LiveQuery]] = field(
+        factory=dict[Dependency, set[LiveQuery]], init=False
+    )
+    _stale: dict[LiveQuery, None] = field(factory=dict[LiveQuery, None], init=False)
+    """Those to be run, longest waiting first."""
+    _in_flight: dict[int, tuple[LiveQuery, bool]] = field(
+        factory=dict[int, tuple[LiveQuery, bool]], init=False
+    )
+    """By number, with whether the run is tracked."""
+    _runs: Bucket = field(factory=lambda: Bucket(RUNS_PER_S_MAX / 10, RUNS_PER_S_MAX), init=False)
     _last_number: int = field(default=0, init=False)
-    _probed_s: float = field(default=0.0, init=False)
+    _ticked_s: float = field(default=0.0, init=False)
 
     def __len__(self) -> int:
-        return len(self._by_number)
+        return len(self._by_request)
 
-    def watch(self, watcher: Watcher, frame: bytes) -> bool:
-        """Begin to tell a browser the answers; False: there are too many queries."""
-        request = frame[:8] + frame[32:]
+    @property
+    def has_stale(self) -> bool:
+        """Whether a query waits for its turn."""
+        return bool(self._stale)
+
+    def watch(self, watcher: Watcher, request: Request) -> bool:
+        """Start giving a page the answers; False if there are too many queries."""
         query = self._by_request.get(request)
         if query is None:
-            if len(self._by_number) >= self.count_max:
+            if len(self) >= self.count_max:
                 return False
             self._last_number += 1
-            query = LiveQuery(self._last_number, request)
-            self._by_request[request] = self._by_number[query.number] = query
+            query = self._by_request[request] = LiveQuery(self._last_number, request)
+            self._stale[query] = None
         query.watchers[watcher] = None
         self._watched[watcher] = query
-        if query.answer:
-            self._give(query, [watcher])
+        if query.outcome is not None:
+            self.give(watcher, query.outcome, self.valid_until(watcher))
         return True
 
     def unwatch(self, watcher: Watcher) -> None:
-        """The browser does not want to know any more."""
-        query = self._watched.pop(watcher, None)
-        if query is not None:
-            del query.watchers[watcher]
-            if not query.watchers:
-                del self._by_number[query.number], self._by_request[query.request]
+        """Stop giving them."""
+        query = self._watched.pop(watcher)
+        del query.watchers[watcher]
+        if not query.watchers:
+            del self._by_request[query.request]
+            self._stale.pop(query, None)
+            self._set_reads(query, ())
 
-    def turn(self, now_s: float) -> None:
-        """Ask what may have changed. To be called every TURN_S."""
-        due = [
-            query
-            for query in self._by_number.values()
-            if (now_s - query.asked_s > PATIENCE_S if query.in_flight else query.index < self.index)
-        ][:ASKED_PER_TURN_MAX]
-        if not due and now_s - self._probed_s >= PROBE_S:
-            due = [query for query in self._by_number.values() if not query.in_flight][:1]
-        if due:
-            self._probed_s = now_s
-        for query in due:
-            query.asked_s, query.in_flight = now_s, True
-            self._by_number[query.number] = self._by_number.pop(query.number)
-            head, rest = query.request[:8], query.request[8:]
-            length, _, message_id = HEADER.unpack(head)
-            self.send(
-                HEADER.pack(length, SlotType.QUERY, message_id)
-                + self.session
-                + query.number.to_bytes(8, "little")
-                + rest
-            )
+    def valid_until(self, watcher: Watcher) -> int:
+        """The index up to which the answer that the page was given is known to be right."""
+        query = self._watched[watcher]
+        is_stale = query in self._stale or query.number in self._in_flight
+        return query.index if is_stale else max(query.index, self.index)
 
-    def answered(self, frame: bytes) -> None:
-        """Take an ANSWER for the web server's own session."""
-        _, _, message_id, _, number, index, _, status, version = REPLY.unpack_from(frame)
-        self.index = max(self.index, index)
-        query = self._by_number.get(number)
-        if query is None or index < query.index:
+    def changed(self, index: int, changes: Changes | None) -> None:
+        """Take the changes between `self.index` and `index`; None if they are unknown."""
+        if index == self.index:
             return
-        query.index, query.in_flight = index, False
-        answer = HEADER.pack(message_id, status, version) + frame[REPLY.size :]
-        if answer != query.answer:
-            query.answer = answer
-            self._give(query, [*query.watchers])
+        self.index = index
+        if changes is None:
+            self._invalidate(self._by_request.values(), index)
+            return
+        touched = [ANYTHING, *(("type", id) for id in changes.actor_types)]
+        if changes.actors is None:
+            touched += (("near", id) for id in changes.actor_types)
+        else:
+            touched += (("actor", actor) for actor in changes.actors)
+        for dependency in touched:
+            self._invalidate(self._readers.get(dependency, ()), index)
 
-    def refused(self, number: int) -> None:
-        """The cluster does not answer now: the query is asked again later."""
-        query = self._by_number.get(number)
-        if query is not None:
-            query.in_flight, query.index = False, -1
+    def _invalidate(self, queries: Iterable[LiveQuery], index: float) -> None:
+        for query in queries:
+            if query.index < index and query.number not in self._in_flight:
+                self._stale[query] = None
 
-    def disconnected(self) -> None:
-        """There is no connection to the cluster: all are to be asked again on the next one."""
-        for query in self._by_number.values():
-            query.in_flight, query.index = False, -1
+    def restart(self) -> None:
+        """Rerun all, on a new connection or with a new build."""
+        self._is_tracking = True
+        self._in_flight.clear()
+        self._stale = dict.fromkeys(self._by_request.values())
+        for query in self._stale:
+            self._last_number += 1
+            query.number = self._last_number
 
-    def forget(self) -> None:
-        """It is another cluster."""
-        self.index = 0
-        self.disconnected()
+    def run_due(self, now_s: float) -> None:
+        """Run the stale queries that may run now."""
+        if now_s - self._ticked_s >= CLOCK_S:
+            self._ticked_s = now_s
+            self._invalidate(self._readers.get(TIME, ()), float("inf"))
+        due: list[LiveQuery] = []
+        for query in self._stale:
+            if query.due_s > now_s:
+                continue
+            if len(self._in_flight) + len(due) >= IN_FLIGHT_MAX or not self._runs.take(now_s):
+                break
+            due.append(query)
+        for query in due:
+            del self._stale[query]
+            query.due_s = now_s + INTERVAL_S
+            self._in_flight[query.number] = query, self._is_tracking
+        if due:
+            self.send(b"".join(map(self._frame, due)))
 
-    def _give(self, query: LiveQuery, watchers: list[Watcher]) -> None:
-        message_id, status, version = HEADER.unpack_from(query.answer)
-        body = query.answer[HEADER.size :]
-        for connection, number in watchers:
-            length = REPLY.size + len(body)
-            fields = (self.session, number, max(query.index, 0), 0, status, version)
-            self.give(connection, number, REPLY.pack(length, LIVE, message_id, *fields) + body)
+    def _frame(self, query: LiveQuery) -> bytes:
+        id, version, key, body, caller = query.request
+        if self._is_tracking:
+            id, version, key, caller = SYSTEM, message_version(TrackQuery), NO_KEY, ""
+            body = encode_body(TrackQuery(*query.request))
+        return frames.query(id, self.session, query.number, key, body, version, caller.encode())
 
+    def take(self, frame: frames.Frame, now_s: float) -> None:
+        """Take an answer or a refusal."""
+        assert isinstance(frame, frames.Answer | frames.Refused)
+        query, is_tracked = self._in_flight.pop(frame.request, (None, False))
+        if query is None or not query.watchers:
+            return
+        if isinstance(frame, frames.Refused):
+            self._stale[query], query.due_s = None, now_s + AGAIN_S
+            return
+        outcome = Outcome(frame.status, frame.message_id, frame.version, frame.body)
+        reads = [ANYTHING] if is_tracked else [ANYTHING, TIME]
+        if is_tracked and frame.status in (Status.UNKNOWN_MESSAGE, Status.FORBIDDEN):
+            self._is_tracking = False
+            self._stale[query], query.due_s = None, now_s
+            return
+        if is_tracked and (tracked := system_reply(TrackQuery, frame)) is not None:
+            outcome = tracked.outcome
+            reads = [("actor", actor) for actor in tracked.actors]
+            reads += (("near", id) for id in tracked.actor_types)
+            reads += (("type", id) for id in tracked.whole_types)
+            reads += [TIME] * tracked.reads_time
+        self._set_reads(query, tuple(dict.fromkeys(reads)))
+        query.index = frame.index
+        if outcome != query.outcome:
+            query.outcome = outcome
+            for watcher in [*query.watchers]:
+                self.give(watcher, outcome, frame.index)
 
-assert COMMAND.size == 40, "session and number are bytes 8 to 32 of a request"
+    def repeat_answers(self) -> None:
+        """Give every page its last answers again."""
+        for watcher, query in [*self._watched.items()]:
+            if query.outcome is not None:
+                self.give(watcher, query.outcome, query.index)
+
+    def _set_reads(self, query: LiveQuery, reads: tuple[Dependency, ...]) -> None:
+        if reads == query.reads:
+            return
+        for dependency in query.reads:
+            self._readers[dependency].remove(query)
+            if not self._readers[dependency]:
+                del self._readers[dependency]
+        query.reads = reads
+        for dependency in reads:
+            self._readers.setdefault(dependency, set()).add(query)

@@ -1,71 +1,129 @@
-"""The OpenAPI document of an app's commands and queries (http_api.py), for tools that make clients."""
+"""The OpenAPI document of the HTTP API (http_api.py), for tools that generate clients."""
 
+from collections import Counter
 from typing import Any
 
 import msgspec
 
-from ...actors.app import App
-from ...actors.schema.routes import Route
+from ...actors.schema.routes import ActorType, Route
+from .config import WebConfig
+from .exposure import Exposure
 
 VERSION = "3.1.0"
+PROBLEM = {
+    "type": "object",
+    "properties": {
+        "title": {"type": "string"},
+        "status": {"type": "integer"},
+        "detail": {"type": "string"},
+    },
+}
+FAILURES = {
+    "400": "A key or a field is not valid",
+    "401": "The token is missing or not accepted",
+    "429": "The caller has exceeded a limit; see Retry-After",
+    "default": "Not carried out",
+}
+COMMAND_FAILURES = {
+    "409": "The handler rejected the command",
+    "413": "The request is too large",
+    "422": "The Idempotency-Key was used for another request",
+    "504": "The outcome is unknown; retry with the same Idempotency-Key",
+}
 
 
-def openapi(app: App) -> dict[str, Any]:
+def openapi(exposure: Exposure, config: WebConfig) -> dict[str, Any]:
     """The document as plain values."""
-    routes = [
-        route
-        for route in (*app.commands.values(), *app.queries.values())
-        if route.message in app.web and not route.method.internal
-    ]
+    app = exposure.app
     classes = dict.fromkeys(
-        cls for route in routes for cls in (route.message, *route.replies) if cls is not type(None)
+        cls for route in exposure.routes.values() for cls in (route.message, *route.replies)
     )
+    classes |= dict.fromkeys(app.messages[id] for _, id in exposure.events.values())
     found, components = msgspec.json.schema_components(
         classes, ref_template="#/components/schemas/{name}"
     )
     schemas = dict(zip(classes, found, strict=True))
-    schemas[type(None)] = {"type": "null"}
-    problem: dict[str, Any] = {"properties": {name: {} for name in ("title", "status", "detail")}}
-    return {
+    paths: dict[str, Any] = {}
+    uses = Counter(name for _, name in exposure.routes)
+    for (actor, name), route in exposure.routes.items():
+        operation = _operation(route, name if uses[name] == 1 else f"{actor}_{name}", schemas)
+        if route.message_id in exposure.queries:
+            operation["parameters"] += _parameters(schemas[route.message], components)
+            paths[f"/query/{actor}/{{key}}/{name}"] = {"get": operation}
+        else:
+            operation["parameters"].append(_header("Idempotency-Key"))
+            operation["requestBody"] = {"content": _json(schemas[route.message])}
+            operation["responses"] |= _problems(COMMAND_FAILURES)
+            paths[f"/ask/{actor}/{{key}}/{name}"] = {"post": operation}
+    for (actor, name), (actor_type, id) in exposure.events.items():
+        events = app.actor_types[actor_type], name, schemas[app.messages[id]]
+        paths[f"/events/{actor}/{{key}}/{name}"] = {"get": _events(*events, by_key=True)}
+        paths[f"/events/{actor}/{name}"] = {"get": _events(*events, by_key=False)}
+    document: dict[str, Any] = {
         "openapi": VERSION,
         "info": {"title": app.name, "version": app.build or "1"},
-        "paths": dict(_path(route, schemas, components) for route in routes),
-        "components": {"schemas": components | {"Problem": problem}},
+        "servers": [{"url": "."}],
+        "paths": paths,
+        "components": {"schemas": components | {"Problem": PROBLEM}},
     }
+    if config.tokens or config.caller_of:
+        document["components"]["securitySchemes"] = {"token": {"type": "http", "scheme": "bearer"}}
+        document["security"] = [{"token": []}]
+    return document
 
 
-def _path(
-    route: Route, schemas: dict[type, Any], components: dict[str, Any]
-) -> tuple[str, dict[str, Any]]:
-    name, actor = route.message.__name__, route.actor.cls.__name__
-    key = {"type": "integer" if route.actor.key is int else "string"}
-    parameters: list[Any] = [{"name": "key", "in": "path", "required": True, "schema": key}]
+def _operation(route: Route, id: str, schemas: dict[type, Any]) -> dict[str, Any]:
     replies = {"anyOf": [schemas[reply] for reply in route.replies]}
-    problem = {"$ref": "#/components/schemas/Problem"}
-    operation: dict[str, Any] = {
-        "operationId": name,
-        "summary": (route.message.__doc__ or name).partition("\n")[0],
-        "parameters": parameters,
-        "responses": {
-            "200": {"description": "The reply", "content": _json(replies)},
-            "default": {
-                "description": "Not carried out",
-                "content": {"application/problem+json": {"schema": problem}},
-            },
-        },
+    return {
+        "operationId": id,
+        "summary": (route.message.__doc__ or id).partition("\n")[0],
+        "parameters": [_key(route.actor)],
+        "responses": {"200": {"description": "The reply", "content": _json(replies)}}
+        | _problems(FAILURES),
     }
-    if route.method.kind == "query":
-        fields = components[schemas[route.message]["$ref"].rpartition("/")[2]]
-        required = fields.get("required", [])
-        parameters += [
-            {"name": field, "in": "query", "required": field in required, "schema": schema}
-            for field, schema in fields.get("properties", {}).items()
-        ]
-        return f"/query/{actor}/{{key}}/{name}", {"get": operation}
-    header = {"name": "Idempotency-Key", "in": "header", "schema": {"type": "string"}}
-    parameters.append(header)
-    operation["requestBody"] = {"content": _json(schemas[route.message])}
-    return f"/ask/{actor}/{{key}}/{name}", {"post": operation}
+
+
+def _parameters(schema: dict[str, Any], components: dict[str, Any]) -> list[dict[str, Any]]:
+    def resolved(schema: dict[str, Any]) -> dict[str, Any]:
+        return components[schema["$ref"].rpartition("/")[2]] if "$ref" in schema else schema
+
+    fields = resolved(schema)
+    return [
+        {"name": name, "in": "query", "required": name in fields.get("required", ())}
+        | ({"content": _json(kind)} if resolved(kind).get("type") == "object" else {"schema": kind})
+        for name, kind in fields.get("properties", {}).items()
+    ]
+
+
+def _events(actor: ActorType, name: str, schema: Any, *, by_key: bool) -> dict[str, Any]:
+    data = {"type": "object", "properties": {"key": _key(actor)["schema"], "event": schema}}
+    stream = {
+        "description": "Server-sent events, each with this data. The event `gap` says that some "
+        "are no longer retained.",
+        "content": {"text/event-stream": {"schema": data}},
+    }
+    return {
+        "operationId": f"{'on' if by_key else 'onAny'}{actor.cls.__name__}{name}",
+        "summary": f"{name} of {'one' if by_key else 'every'} {actor.cls.__name__}",
+        "parameters": [_key(actor)] * by_key + [_header("Last-Event-ID")],
+        "responses": {"200": stream} | _problems(FAILURES),
+    }
+
+
+def _key(actor: ActorType) -> dict[str, Any]:
+    schema = {"type": "integer" if actor.key is int else "string"}
+    return {"name": "key", "in": "path", "required": True, "schema": schema}
+
+
+def _header(name: str) -> dict[str, Any]:
+    return {"name": name, "in": "header", "schema": {"type": "string"}}
+
+
+def _problems(descriptions: dict[str, str]) -> dict[str, Any]:
+    content = {"application/problem+json": {"schema": {"$ref": "#/components/schemas/Problem"}}}
+    return {
+        status: {"description": text, "content": content} for status, text in descriptions.items()
+    }
 
 
 def _json(schema: Any) -> dict[str, Any]:

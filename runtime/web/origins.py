@@ -19,19 +19,20 @@ DEFAULT_PORTS = {"http": 80, "https": 443}
 
 
 def normal_origin(text: str) -> str:
-    """An origin as browsers write it: `https://play.example`. Raises OperatorError."""
+    """An origin as browsers write it: `https://play.example`, or an installed app's
+    `capacitor://localhost`. Raises OperatorError."""
     found = urlsplit(text)
     try:
         port = found.port
     except ValueError:
         port = 0
     extra = found.path.strip("/") or found.query or found.fragment or found.username
-    if found.scheme not in DEFAULT_PORTS or not found.hostname or port == 0 or extra:
+    if found.scheme in ("", "ws", "wss") or not found.hostname or port == 0 or extra:
         raise OperatorError(
             f"{text!r} is no origin: write scheme, host and port, as in https://play.example or http://10.0.0.1:8080."
         )
     host = f"[{found.hostname}]" if ":" in found.hostname else found.hostname
-    shown = "" if port in (None, DEFAULT_PORTS[found.scheme]) else f":{port}"
+    shown = "" if port in (None, DEFAULT_PORTS.get(found.scheme)) else f":{port}"
     return f"{found.scheme}://{host}{shown}"
 
 

@@ -1,167 +1,107 @@
-"""The web server's process: one event loop, the listening socket, and what all browsers share.
+"""The web server's process: one event loop, its ports, and what all browsers share.
 
-`serve(config, ready)` runs until it is cancelled. GET / and below are the application's own files,
-/leftfold.js the client for the browser, /leftfold the WebSocket, and /healthz tells a load balancer
-whether there is a connection to the cluster.
+`WebServer.run` serves until it is cancelled; routes.py says what. One task polls the cluster for
+changes, at once after a reply or an event and otherwise at an interval. Its answer says which live
+queries to rerun, and whether another build of the app is active.
 """
 
 import asyncio
-import hmac
+import contextlib
+import logging
 import secrets
 import ssl
 import sys
+from collections import OrderedDict
 from collections.abc import Callable
-from http import HTTPStatus
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import msgspec
-from attrs import define, field
-from picows import (
-    WSListener,
-    WSUpgradeRequest,
-    WSUpgradeResponse,
-    WSUpgradeResponseWithListener,
-    ws_create_server,  # pyright: ignore[reportUnknownVariableType]
-)
+from aiohttp import web
 
 from ...actors.app import App
-from ...actors.protocol.slot_layout import EVENT, REPLY, SlotType
+from ...actors.protocol.slot_layout import REPLY, SlotType, Status
+from ...actors.protocol.web_requests import FindActor, Outcome, ReadChanges
 from ..client.reconnect import Addresses, parse
 from ..errors import OperatorError
 from ..protocol import client_frames as frames
-from .browser_connection import SESSION, BrowserConnection
-from .browser_protocol import PATH, Lost, Welcome
+from .active_build import ActiveBuild
+from .browser_connection import SESSION, BrowserConnection, reply_frame
+from .browser_protocol import LIVE, Lost, Welcome
 from .certificate import Certificate
+from .cluster_calls import ClusterCalls
 from .cluster_link import ClusterLink
-from .config import WebConfig, WebLimits
-from .event_stream import EventStream
-from .live_queries import TURN_S, LiveQueries
-from .origins import may_connect, normal_origin
-from .static_files import Page, not_found, read_page
-from .web_schema import web_schema
+from .config import WebConfig
+from .event_feed import EventFeed
+from .exposure import INTERNAL_ERROR, Exposure, Unreadable, is_internal
+from .live_queries import INTERVAL_S, LiveQueries, Watcher
+from .logins import Logins
+from .presence import Presence
+from .quotas import Bucket, Quota, Quotas
+from .routes import Routes
 
-if TYPE_CHECKING:
-    from aiohttp import web
-
-    from .http_api import HttpCall
-
-SCRIPTS = ("/leftfold.js", "/leftfold-session.js", "/leftfold-values.js")
-REPLY_VERSION = slice(46, 48)
-EVENT_VERSION = slice(28, 32)
-
-assert REPLY.size == 48 and EVENT.size == 40, "versions are where slot_layout.py has them"
+POLL_MIN_S, POLL_STALE_S, POLL_IDLE_S = 0.004, 0.01, 0.25
+"""Between two polls: at least; at most while a live query waits; at most without live queries."""
+KNOWN_ACTORS_MAX = 100_000
+FIND_ACTORS_S = 1.0
+UNREADABLE = b"the web server cannot decode the reply: restart it with the active build of the app"
 
 
-@define(eq=False)
 class WebServer:
     """What all browsers share: the connection to the cluster, the events, the live queries."""
 
-    config: WebConfig
-    app: App
-    schema: bytes = field(init=False)
-    commands: dict[int, str] = field(factory=dict[int, str], init=False)
-    queries: dict[int, str] = field(factory=dict[int, str], init=False)
-    streams: dict[int, EventStream] = field(factory=dict[int, EventStream], init=False)
-    live: LiveQueries = field(init=False)
-    link: ClusterLink = field(init=False)
-    welcome: frames.Welcome | None = field(default=None, init=False)
-    """Of the last connection to the cluster."""
-    caught_up: asyncio.Event = field(factory=asyncio.Event, init=False)
-    """Set once the events that the cluster kept before this start are here. Browsers wait for it:
-    to one that subscribes from now on they would look new."""
-    is_writable: bool = field(default=True, init=False)
-    browsers: dict[bytes, BrowserConnection] = field(
-        factory=dict[bytes, BrowserConnection], init=False
-    )
-    """By session in the cluster."""
-    calls: dict[bytes, "HttpCall"] = field(factory=dict[bytes, "HttpCall"], init=False)
-    """Those of plain HTTP, by session."""
-    _connections: int = field(default=0, init=False)
-    _origins: frozenset[str] = field(init=False)
-    _session: bytes = field(factory=lambda: secrets.token_bytes(16), init=False)
-    _retained: EventStream | None = field(default=None, init=False)
-    _retained_left: int = field(default=0, init=False)
-    _retained_partial: bool = field(default=False, init=False)
-    _last_number: int = field(default=0, init=False)
-    _to_flush: dict[BrowserConnection, None] = field(
-        factory=dict[BrowserConnection, None], init=False
-    )
-
-    def __attrs_post_init__(self) -> None:
-        schema = web_schema(self.app)
-        self.schema = msgspec.json.encode(schema)
-        for id, message in schema["messages"].items():
-            if "kind" in message:
-                table = self.commands if message["kind"] == "command" else self.queries
-                table[int(id)] = message["name"]
-        limits = self.config.limits
-        for actor in self.app.actor_types.values():
-            listed = frozenset(id for event, id in actor.emits.items() if event in self.app.web)
-            if listed:
-                self.streams[actor.id] = EventStream(
-                    actor.id, listed, limits.events_kept_max, limits.events_kept_bytes_max
-                )
-        self._origins = frozenset(map(normal_origin, self.config.origins))
-        addresses = Addresses([*parse(self.config.connect)])
-        self.link = ClusterLink(addresses, self.config.credentials, self)
+    def __init__(self, config: WebConfig, app: App) -> None:
+        """Raises OperatorError."""
+        self.config, self.limits = config, config.limits
+        self.exposure = Exposure(app)
+        self.link = ClusterLink(Addresses([*parse(config.connect)]), config.credentials, self)
+        self.calls = ClusterCalls(self.link.send)
+        self.feed = EventFeed(self.exposure, config, self.link.send, self.may_skip, self._caught_up)
         self.live = LiveQueries(
-            self._session, self.link.send, BrowserConnection.give_answer, limits.live_queries_max
+            secrets.token_bytes(16), self.link.send, self._give_live, self.limits.live_queries_max
         )
+        self.logins = Logins(config, self.warn)
+        self.quotas = Quotas(self.limits)
+        self.presence = Presence(self.calls, config.grace_s)
+        self.welcome: frames.Welcome | None = None
+        """Of the last connection to the cluster."""
+        self.caught_up = asyncio.Event()
+        """Set once the events that the cluster has retained are here. Browsers wait for it: to one
+        that subscribes from now on they would look new."""
+        self.writable = asyncio.Event()
+        """Set while the cluster takes more requests."""
+        self.writable.set()
+        self.browsers: dict[bytes, BrowserConnection] = {}
+        """By session in the cluster."""
+        self.syncing: set[BrowserConnection] = set()
+        """Those that wait for their live queries to reach an index."""
+        self.streams: set[Callable[[], None]] = set()
+        """What ends each open stream of server-sent events."""
+        self._builds = ActiveBuild(app, config.app, self.calls)
+        self._build: int | None = None
+        """The checksum of the build that was active at `_checked_index`."""
+        self._checked_index = 0
+        self._has_withheld = False
+        """Whether a reply was dropped because a newer build may have written it."""
+        self._unreadable: set[str] = set()
+        self._known_actors = OrderedDict[tuple[int, bytes], None]()
+        self._poll = asyncio.Event()
+        self._polled = asyncio.Event()
+        self._warnings = Bucket(20, 1)
+        self._to_flush: dict[BrowserConnection, None] = {}
+        self._routes = Routes(self)
 
-    # For the connections
-
-    @property
-    def limits(self) -> WebLimits:
-        """The limits."""
-        return self.config.limits
-
-    def caller(self, token: str) -> str | None:
-        """Who has this token; None if it is not accepted."""
-        config = self.config
-        if config.caller_of is not None:
-            try:
-                return config.caller_of(token) or None
-            except Exception as error:  # noqa: BLE001 (it is the application's)
-                print(f"--caller failed on a token: {error!r}", file=sys.stderr, flush=True)
-                return None
-        given = token.encode()
-        found = sum(hmac.compare_digest(given, one.encode()) for one in config.tokens)
-        return "" if found or not config.tokens else None
-
-    @property
-    def frame_bytes_max(self) -> int:
-        """The longest frame that the cluster takes. Before it has said so, it gets none."""
-        return self.welcome.frame_bytes_max if self.welcome else self.limits.message_bytes_max
-
-    def send(self, data: bytes) -> None:
-        """Send frames of a browser to the cluster."""
-        self.link.send(data)
+    def warn(self, message: str) -> None:
+        """Tell the operator, but not so often that clients could fill the log."""
+        if self._warnings.take(asyncio.get_running_loop().time()):
+            with contextlib.suppress(OSError):
+                print(message, file=sys.stderr, flush=True)
 
     @property
     def cluster(self) -> str:
         """The cluster's id; empty as long as none has answered."""
         return self.welcome.cluster_id.hex() if self.welcome else ""
 
-    def may_ask(self, origin: str | None, host: str | None) -> bool:
-        """Whether a plain request may come from where it does. A page that is not from here sends
-        its origin, or lets a name of its own point here; but it knows no token."""
-        is_closed = bool(self.config.tokens or self.config.caller_of)
-        if origin is None and (is_closed or host is None):
-            return True
-        return any(
-            may_connect(origin or f"{scheme}://{host}", host, self._origins)
-            for scheme in ("http", "https")
-        )
-
-    def name_of(self, id: int) -> str:
-        """The name of a message, for a sentence."""
-        found = self.app.messages.get(id)
-        return f"{id}" if found is None else found.__name__
-
-    def opened(self) -> None:
-        """There is one more WebSocket."""
-        self._connections += 1
+    # For the connections
 
     def greeted(self, connection: BrowserConnection) -> None:
         """A browser has said its session; if another connection has it, that one is over."""
@@ -169,19 +109,21 @@ class WebServer:
         if earlier is not None:
             earlier.refuse("This session goes on in another connection.")
         self.browsers[connection.address] = connection
+        self.presence.connect(connection.owner)
         if not self.link.connected:
             connection.give_text(Lost(self.link.why))
         elif self.caught_up.is_set():
-            connection.give_text(self._welcome(msgspec.Raw(self.schema)))
+            self._send_welcome(connection)
 
     def closed(self, connection: BrowserConnection) -> None:
-        """A WebSocket is gone."""
-        self._connections -= 1
+        """A connection that was greeted is gone."""
+        self.presence.disconnect(connection.owner)
+        self.syncing.discard(connection)
         if self.browsers.get(connection.address) is connection:
             del self.browsers[connection.address]
 
     def flush_soon(self, connection: BrowserConnection) -> None:
-        """Send at the end of this turn of the event loop what a browser is given in it."""
+        """Send at the end of this loop iteration what a browser is given in it."""
         if not self._to_flush:
             asyncio.get_running_loop().call_soon(self._flush)
         self._to_flush[connection] = None
@@ -191,264 +133,277 @@ class WebServer:
         for connection in waiting:
             connection.flush()
 
+    def poll_soon(self) -> None:
+        """Ask the cluster for changes without waiting for the interval."""
+        self._poll.set()
+
+    async def deny_new_actors(
+        self, quota: Quota, actors: set[tuple[int, bytes]]
+    ) -> set[tuple[int, bytes]]:
+        """Charge a caller for those of the actors that do not exist. Returns those beyond the quota."""
+        unknown = [actor for actor in actors if actor not in self._known_actors]
+        denied: set[tuple[int, bytes]] = set()
+        if not unknown or not self.link.connected:
+            return denied
+        try:
+            async with asyncio.timeout(FIND_ACTORS_S):
+                asked = (self.calls.system_query(FindActor(*actor)) for actor in unknown)
+                exists = [
+                    found is None or found.exists for _, found in await asyncio.gather(*asked)
+                ]
+        except TimeoutError:  # There is no leader, and the commands will be sent again.
+            return denied
+        now_s = asyncio.get_running_loop().time()
+        for actor, is_there in zip(unknown, exists, strict=True):
+            if not is_there and not quota.actors.take(now_s):
+                denied.add(actor)
+                continue
+            self._known_actors[actor] = None
+            if len(self._known_actors) > KNOWN_ACTORS_MAX:
+                self._known_actors.popitem(last=False)
+        return denied
+
+    # Replies as clients may see them
+
+    def reason(self, status: int, text: bytes) -> bytes:
+        """Why a request failed. The text of an exception goes to the operator instead."""
+        if not is_internal(status, text):
+            return text
+        self.warn(f"A request failed: {text.decode(errors='replace')!r}")
+        return INTERNAL_ERROR
+
+    def may_skip(self, index: int, error: Unreadable) -> bool:
+        """Whether something unreadable of this index stays so. If not, the build is checked now."""
+        if index > self._checked_index:
+            self._has_withheld = True
+            self.poll_soon()
+            return False
+        if str(error) not in self._unreadable:
+            self._unreadable.add(str(error))
+            self.warn(
+                f"Message {error} cannot be decoded here, so pages do not get it. If the app was "
+                "upgraded, restart the web server with its new code."
+            )
+        return True
+
+    async def check_build(self, index: int) -> None:
+        """Wait until the build is loaded that was active at this index, if it can be."""
+        while index > self._checked_index:
+            self.poll_soon()
+            await self._polled.wait()
+
+    def _visible(
+        self, kind: int, number: int, position: tuple[int, int], outcome: Outcome
+    ) -> bytes | None:
+        """A reply for a page; None if it has to wait for a newer build."""
+        status, id, body = outcome.status, outcome.message_id, outcome.body
+        try:
+            body = (
+                self.reason(status, body)
+                if status
+                else self.exposure.current(id, outcome.version, body)
+            )
+        except Unreadable as error:
+            if not self.may_skip(position[0], error):
+                return None
+            status, id, body = Status.ANSWER_FORGOTTEN, 0, UNREADABLE
+        version = self.exposure.app.versions.get(id, 0)
+        return reply_frame(kind, number, position, status, id, version, body)
+
+    def _give_live(self, watcher: Watcher, outcome: Outcome, index: int) -> None:
+        connection, number = watcher
+        if frame := self._visible(LIVE, number, (index, 0), outcome):
+            connection.give_answer(number, frame)
+
     # From the cluster
 
     def cluster_connected(self, welcome: frames.Welcome) -> None:
-        """Go on with everything on the new connection."""
-        is_other = self.welcome is not None and self.welcome.cluster_id != welcome.cluster_id
-        self.welcome, self.is_writable = welcome, True
-        self._retained, self._retained_left = None, 0
-        if is_other:
-            self.live.forget()
-        for stream in self.streams.values():
-            if is_other:
-                stream.forget()
-            self._ask_events(stream)
-        if self.caught_up.is_set() or not self.streams:
+        """Continue everything on the new connection."""
+        if self.welcome is not None and self.welcome.cluster_id != welcome.cluster_id:
+            self._checked_index = self.live.index = 0
+            self._known_actors.clear()
+            self._start_over(self.exposure, "It is another cluster.")
+        self.welcome, self.calls.frame_bytes_max = welcome, welcome.frame_bytes_max
+        self.writable.set()
+        self.live.restart()
+        self.calls.send_all()
+        self.feed.reconnected()
+        self.poll_soon()
+        if self.caught_up.is_set():
             self._welcome_all()
-        for call in [*self.calls.values()]:
-            call.send()
+
+    def _caught_up(self) -> None:
+        if not self.caught_up.is_set():
+            self.caught_up.set()
+            self._welcome_all()
 
     def _welcome_all(self) -> None:
-        self.caught_up.set()
-        schema = msgspec.Raw(self.schema)
         for connection in [*self.browsers.values()]:
-            connection.give_text(self._welcome(schema))
-            connection.update_reading()
+            self._send_welcome(connection)
 
-    def _welcome(self, schema: msgspec.Raw) -> Welcome:
+    def _send_welcome(self, connection: BrowserConnection) -> None:
         assert self.welcome is not None
-        found = self.welcome
-        return Welcome(found.cluster_id.hex(), found.window, found.frame_bytes_max, schema)
+        limits = self.welcome.window, self.welcome.frame_bytes_max
+        schema, caller = msgspec.Raw(self.exposure.schema), connection.caller.decode()
+        connection.give_text(Welcome(self.cluster, *limits, schema, caller))
 
     def cluster_lost(self, why: str) -> None:
         """There is no connection to the cluster."""
-        self.live.disconnected()
+        self.writable.set()
         for connection in [*self.browsers.values()]:
             connection.give_text(Lost(why))
 
     def cluster_writable(self, writable: bool) -> None:
         """Read browsers only while the cluster takes what they ask."""
-        self.is_writable = writable
-        for connection in [*self.browsers.values()]:
-            connection.update_reading()
+        if writable:
+            self.writable.set()
+        else:
+            self.writable.clear()
 
     def cluster_sent(self, received: list[tuple[int, bytes]]) -> None:
-        """Give each frame to the browser that it is for."""
+        """Give each frame to whoever it is for."""
+        now_s = asyncio.get_running_loop().time()
+        has_changed = has_live_answers = False
         for kind, frame in received:
-            match kind:
-                case SlotType.EVENT:
-                    self._take_event(frame)
-                case SlotType.SUBSCRIBED | SlotType.EVENTS_LOST:
-                    self._take_subscribed(frame)
-                case _ if frame[SESSION] == self._session:
-                    self._take_own(kind, frame)
-                case _:
-                    if kind == SlotType.REPLY:
-                        self.live.index = max(self.live.index, REPLY.unpack_from(frame)[5])
-                    session = frame[SESSION]
-                    asking = self.browsers.get(session) or self.calls.get(session)
-                    if asking is not None:
-                        asking.give(frame if kind == SlotType.REFUSED else self._lifted(frame))
-        for stream in self.streams.values():
+            session = frame[SESSION]
+            has_changed |= kind in (SlotType.EVENT, SlotType.REPLY)
+            if kind == SlotType.EVENT or session == self.feed.session:
+                self.feed.take(*frames.Decoder().receive(frame))
+            elif session == self.live.session:
+                self.live.take(frames.Decoder().receive(frame)[0], now_s)
+                has_live_answers = True
+            elif (connection := self.browsers.get(session)) is None:
+                self.calls.take(kind, frame)
+            elif kind == SlotType.REFUSED:
+                connection.give(frame)
+            else:
+                self._give_reply(connection, kind, frame)
+        for stream in self.feed.streams.values():
             stream.tell()
+        if has_live_answers:
+            self._run_live()
+        if has_changed and self.live:
+            self.poll_soon()
 
-    def _take_own(self, kind: int, frame: bytes) -> None:
-        if kind == SlotType.ANSWER:
-            self.live.answered(self._lifted(frame))
-        elif kind == SlotType.REFUSED:
-            (refused,) = frames.Decoder().receive(frame)
-            assert isinstance(refused, frames.Refused)
-            if refused.refused_type == SlotType.QUERY:
-                self.live.refused(refused.request)
-            else:  # It has no events yet.
-                for stream in self.streams.values():
-                    if stream.number == refused.request:
-                        loop = asyncio.get_running_loop()
-                        loop.call_later(self.link.addresses.pause_s(), self._ask_again, stream)
+    def _give_reply(self, connection: BrowserConnection, kind: int, frame: bytes) -> None:
+        _, _, id, _, number, index, ordinal, status, version = REPLY.unpack_from(frame)
+        outcome = Outcome(status, id, version, frame[REPLY.size :])
+        if visible := self._visible(kind, number, (index, ordinal), outcome):
+            (connection.give_reply if kind == SlotType.REPLY else connection.give)(visible)
 
-    def _lifted(self, frame: bytes) -> bytes:
-        """A reply as the present version of its message writes it. The script knows no other."""
-        version = int.from_bytes(frame[REPLY_VERSION], "little")
-        id = int.from_bytes(frame[6:8], "little")
-        if version == self.app.versions.get(id, 0) or frame[44:46] != b"\0\0":
-            return frame
-        body = self.app.lift(id, version, frame[REPLY.size :])
-        return self._with_body(frame, REPLY.size, REPLY_VERSION, id, body)
+    def _run_live(self) -> None:
+        self.live.run_due(asyncio.get_running_loop().time())
+        for connection in self.syncing:
+            self.flush_soon(connection)
 
-    def _with_body(self, frame: bytes, head: int, at: slice, id: int, body: bytes) -> bytes:
-        lifted = bytearray(frame[:head] + body)
-        lifted[:4] = len(lifted).to_bytes(4, "little")
-        lifted[at] = self.app.versions.get(id, 0).to_bytes(at.stop - at.start, "little")
-        return bytes(lifted)
+    # Changes and builds
 
-    # Events
+    async def _follow_changes(self) -> None:
+        loop = asyncio.get_running_loop()
+        while True:
+            self._poll.clear()
+            polled_s = loop.time()
+            index, changes = await self.calls.system_query(ReadChanges(self.live.index))
+            self.live.changed(index, changes)
+            if changes is not None:
+                self.presence.cluster_has_wills(changes.has_wills)
+                if changes.build != self._build:
+                    self._build = changes.build
+                    await self._load_build()
+            self._checked(index)
+            self._run_live()
+            await asyncio.sleep(polled_s + POLL_MIN_S - loop.time())
+            pause_s = (
+                POLL_STALE_S if self.live.has_stale else INTERVAL_S if self.live else POLL_IDLE_S
+            )
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(pause_s):
+                    await self._poll.wait()
 
-    def _ask_events(self, stream: EventStream) -> None:
-        self._last_number += 1
-        stream.number, stream.live = self._last_number, False
-        self.link.send(
-            frames.subscribe(self._session, stream.number, stream.position, stream.actor_type)
-        )
+    def _checked(self, index: int) -> None:
+        """The build that was active at this index is loaded, or cannot be."""
+        self._checked_index = index
+        self._polled.set()
+        self._polled = asyncio.Event()
+        if self.feed.is_paused:
+            self.feed.resume()
+        if self._has_withheld and self.caught_up.is_set():
+            self._has_withheld = False
+            self._welcome_all()  # Pages ask again for what has no answer.
+            self.live.repeat_answers()
 
-    def _ask_again(self, stream: EventStream) -> None:
-        if self.link.connected and not stream.live:
-            self._ask_events(stream)
-
-    def _take_subscribed(self, frame: bytes) -> None:
-        (found,) = frames.Decoder().receive(frame)
-        assert isinstance(found, frames.Subscribed | frames.Lost)
-        stream = next((one for one in self.streams.values() if one.number == found.request), None)
-        if isinstance(found, frames.Lost):
-            if stream is not None:
-                stream.lost(found.floor)
+    async def _load_build(self) -> None:
+        try:
+            app = await self._builds.load()
+            exposure = self.exposure if app is self.exposure.app else Exposure(app)
+        except OperatorError as error:
+            self.warn(f"The web server cannot follow the app's upgrade, so restart it. {error}")
             return
-        self._retained, self._retained_left = stream, found.count
-        self._retained_partial = found.partial
-        if stream is not None:
-            stream.live = not found.partial
-            if not found.count:
-                self._end_retained()
+        self.live.restart()
+        if exposure.schema != self.exposure.schema:
+            self._start_over(exposure, "The app was upgraded.")
+        self.exposure = self.feed.exposure = exposure
 
-    def _take_event(self, frame: bytes) -> None:
-        (event,) = frames.Decoder().receive(frame)
-        assert isinstance(event, frames.EventFrame)
-        stream = self.streams.get(event.actor_type)
-        is_retained = self._retained_left > 0
-        if stream is None or not (stream.live or is_retained):
-            return
-        if is_retained and stream is not self._retained:
-            self._retained_left -= 1
-            return
-        version = self.app.versions.get(event.message_id, 0)
-        if event.version != version and event.message_id in stream.listed:
-            body = self.app.lift(event.message_id, event.version, event.body)
-            head = EVENT.size + len(event.key)
-            frame = self._with_body(frame, head, EVENT_VERSION, event.message_id, body)
-        stream.take(event, frame)
-        self.live.index = max(self.live.index, event.position[0])
-        if is_retained:
-            self._retained_left -= 1
-            if not self._retained_left:
-                self._end_retained()
+    def _start_over(self, exposure: Exposure, why: str) -> None:
+        """Fetch the events again, and have all clients reconnect: they keep their positions."""
+        self._disconnect_all(why)
+        self.caught_up.clear()
+        self._unreadable.clear()
+        self.feed.use(exposure)
 
-    def _end_retained(self) -> None:
-        """Ask for the rest, if this was only a part."""
-        stream, self._retained = self._retained, None
-        if stream is not None and self._retained_partial:
-            self._ask_events(stream)
-        elif not self.caught_up.is_set() and all(one.live for one in self.streams.values()):
-            self._welcome_all()
-
-    # HTTP
-
-    def answer(self, request: WSUpgradeRequest) -> WSListener | WSUpgradeResponseWithListener:
-        """Answer a GET: a new WebSocket, or a page."""
-        path = request.path.decode("latin-1").partition("?")[0]
-        headers = request.headers
-        if path == PATH:
-            if "upgrade" not in headers:
-                return _response(Page(HTTPStatus.UPGRADE_REQUIRED, b"Only WebSockets speak here."))
-            # A page learns nothing of a refused request, so it is told on the WebSocket.
-            origin = headers.get("Origin")
-            if not may_connect(origin, headers.get("Host"), self._origins):
-                return BrowserConnection(
-                    self,
-                    f"Pages of {origin} may not connect, unless it is started with --origin {origin}.",
-                )
-            if self._connections >= self.limits.connections_max:
-                return BrowserConnection(
-                    self, "The web server has as many connections as it may have.", again=True
-                )
-            return BrowserConnection(self)
-        return _response(self._page(path))
-
-    def _page(self, path: str) -> Page:
-        if path == "/healthz":
-            if self.link.connected:
-                return Page(HTTPStatus.OK, b"The cluster is connected.\n")
-            why = f"There is no connection to the cluster: {self.link.why}.\n"
-            return Page(HTTPStatus.SERVICE_UNAVAILABLE, why.encode())
-        if path in SCRIPTS:
-            script = Path(__file__).with_name(path[1:])
-            return Page(HTTPStatus.OK, script.read_bytes(), "text/javascript; charset=utf-8")
-        if self.config.static is None:
-            return not_found("There are no pages here: start the web server with --static DIR.")
-        return read_page(self.config.static, path, self.limits.file_bytes_max)
+    def _disconnect_all(self, why: str) -> None:
+        for connection in [*self.browsers.values()]:
+            connection.refuse(why, again=True)
+        for end in [*self.streams]:
+            end()
 
     # Running
 
     async def run(self, ready: Callable[[str, int, int], None]) -> None:
-        """Serve until cancelled; `ready` is called with the host, the port and that of plain HTTP, or
-        0. Raises OperatorError."""
+        """Serve until cancelled; `ready` is called with the host, the port and the second port, or 0.
+        Raises OperatorError."""
         config = self.config
-        certificate = tls = None
+        work = [self.link.run, self._follow_changes, self.presence.run]
+        tls = None
         if config.tls_certificate:
             certificate = Certificate(Path(config.tls_certificate), Path(config.tls_key))
             tls = certificate.context
+            work.append(certificate.follow)
+        # aiohttp logs a traceback for each malformed request; routes.py reports our own errors.
+        silent = logging.getLogger("leftfold.web.http")
+        silent.disabled = True
+        runner = web.AppRunner(
+            self._routes.application(),
+            access_log=None,
+            logger=silent,
+            handler_cancellation=True,
+            shutdown_timeout=1.0,
+        )
+        await runner.setup()
+        tasks: list[asyncio.Task[None]] = []
         try:
-            server = await ws_create_server(
-                self.answer,
-                config.host,
-                config.port,
-                ssl=tls,
-                max_frame_size=self.limits.message_bytes_max,
-                backlog=1024,
-            )
-        except OSError as error:
-            raise OperatorError(
-                f"Cannot listen on {config.host}:{config.port}: {error.strerror}. Choose another port with --port."
-            ) from None
-        api = await self._serve_http(tls)
-        tasks = [asyncio.create_task(self.link.run()), asyncio.create_task(self._ask_live())]
-        if certificate is not None:
-            tasks.append(asyncio.create_task(certificate.follow()))
-        http_port = api.addresses[0][1] if api is not None else 0
-        ready(config.host, server.sockets[0].getsockname()[1], http_port)
-        try:
+            port = await self._listen(runner, config.port, "--port", tls)
+            http_port = 0
+            if config.http_port is not None:
+                http_port = await self._listen(runner, config.http_port, "--http", tls)
+                self._routes.api_port = http_port
+            tasks += (asyncio.create_task(function()) for function in work)
+            ready(config.host, port, http_port)
             await asyncio.gather(*tasks)
         finally:
-            server.close()
-            if api is not None:
-                await api.cleanup()
+            self._disconnect_all("The web server stops.")
+            await runner.cleanup()
             for task in tasks:
                 task.cancel()
-            for connection in [*self.browsers.values()]:
-                connection.refuse("The web server stops.", again=True)
 
-    async def _serve_http(self, tls: ssl.SSLContext | None) -> "web.AppRunner | None":
-        """Serve plain HTTP, if a port is named for it. Raises OperatorError."""
-        host, port = self.config.host, self.config.http_port
-        if port is None:
-            return None
-        from aiohttp import web
-
-        from .http_api import HttpApi
-
-        runner = web.AppRunner(HttpApi(self).application(), access_log=None, shutdown_timeout=1.0)
-        await runner.setup()
+    async def _listen(
+        self, runner: web.AppRunner, port: int, option: str, tls: ssl.SSLContext | None
+    ) -> int:
+        host, sockets = self.config.host, len(runner.addresses)
         try:
-            await web.TCPSite(runner, host, port, ssl_context=tls).start()
+            await web.TCPSite(runner, host, port, ssl_context=tls, backlog=1024).start()
         except OSError as error:
             raise OperatorError(
-                f"Cannot listen on {host}:{port}: {error.strerror}. Choose another port with --http."
+                f"Cannot listen on {host}:{port}: {error.strerror}. Choose another port with {option}."
             ) from None
-        return runner
-
-    async def _ask_live(self) -> None:
-        loop = asyncio.get_running_loop()
-        while True:
-            await asyncio.sleep(TURN_S)
-            if self.link.connected and self.live:
-                self.live.turn(loop.time())
-
-
-def _response(page: Page) -> WSUpgradeResponseWithListener:
-    headers = {
-        "Content-Type": page.kind,
-        "Cache-Control": "no-cache",
-        "X-Content-Type-Options": "nosniff",
-    }
-    response = WSUpgradeResponse.create_ok_response(page.body, headers)
-    response.status = page.status
-    return WSUpgradeResponseWithListener(response, None)
+        return runner.addresses[sockets][1]

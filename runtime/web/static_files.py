@@ -1,16 +1,25 @@
 """The application's own pages: the files below one directory, and nothing else.
 
-They are read at each request, so a page that was just saved is there at the next reload.
+Each request checks the file, so a page that was just saved is there at the next reload. The ETag
+depends on the content alone, so it is the same on every web server.
 """
 
+import gzip
 import mimetypes
+import threading
+import time
+from collections import OrderedDict
+from hashlib import blake2b
 from http import HTTPStatus
 from pathlib import Path
 from urllib.parse import unquote
 
-from attrs import frozen
+from attrs import define, field, frozen
 
 INDEX = "index.html"
+CACHE_BYTES_MAX = 96 << 20
+COMPRESSED_BYTES_MIN = 512
+SETTLED_NS = 1_000_000_000
 TYPES = {
     ".js": "text/javascript; charset=utf-8",
     ".mjs": "text/javascript; charset=utf-8",
@@ -31,6 +40,14 @@ class Page:
     status: HTTPStatus
     body: bytes
     kind: str = "text/plain; charset=utf-8"
+    etag: str = ""
+    gzipped: bytes = b""
+    """Empty if compression is not worth it."""
+
+    @property
+    def size(self) -> int:
+        """What it takes in the cache."""
+        return len(self.body) + len(self.gzipped)
 
 
 def not_found(why: str) -> Page:
@@ -38,23 +55,67 @@ def not_found(why: str) -> Page:
     return Page(HTTPStatus.NOT_FOUND, why.encode())
 
 
-def read_page(directory: Path, path: str, bytes_max: int) -> Page:
-    """The file that a path of a URL names. Links that lead out of the directory are not followed,
-    and names that begin with a dot are not served."""
-    parts = [part for part in unquote(path).split("/") if part]
-    if any(part.startswith(".") or "\0" in part for part in parts):
-        return not_found("There is no such page.")
-    root = directory.resolve()
-    try:
-        file = root.joinpath(*parts).resolve()
-        if file.is_dir() and file.is_relative_to(root):
-            file = (file / INDEX).resolve()
-        if not (file.is_relative_to(root) and file.is_file()):
+@define(eq=False)
+class StaticFiles:
+    """The files of one directory. `read` blocks, and may be called from several threads."""
+
+    directory: Path
+    bytes_max: int
+    _cache: OrderedDict[Path, tuple[tuple[int, int, int], Page]] = field(
+        factory=OrderedDict[Path, tuple[tuple[int, int, int], Page]], init=False
+    )
+    """With the stamp of each file, oldest first."""
+    _cached_bytes: int = field(default=0, init=False)
+    _lock: threading.Lock = field(factory=threading.Lock, init=False)
+
+    def read(self, path: str) -> Page:
+        """The file that a path of a URL names. Links that lead out of the directory are not
+        followed, and names that begin with a dot are not served."""
+        parts = [part for part in unquote(path).split("/") if part]
+        if any(part.startswith(".") or "\0" in part for part in parts):
             return not_found("There is no such page.")
-        if file.stat().st_size > bytes_max:
-            return Page(HTTPStatus.SERVICE_UNAVAILABLE, b"The file is too large to be served.")
+        root = self.directory.resolve()
+        try:
+            file = root.joinpath(*parts).resolve()
+            is_directory = file.is_dir() and file.is_relative_to(root)
+            if is_directory:
+                file = (file / INDEX).resolve()
+            if not (file.is_relative_to(root) and file.is_file()):
+                return not_found("There is no such page.")
+            if is_directory and not path.endswith("/"):  # Its relative links need the slash.
+                return Page(HTTPStatus.PERMANENT_REDIRECT, b"")
+            if file.stat().st_size > self.bytes_max:
+                return Page(HTTPStatus.SERVICE_UNAVAILABLE, b"The file is too large to be served.")
+            return self._page(file)
+        except OSError:
+            return not_found("The page cannot be read.")
+
+    def _page(self, file: Path) -> Page:
+        status = file.stat()
+        stamp = status.st_ino, status.st_size, status.st_ctime_ns
+        known, page = self._cache.get(file, (None, None))
+        if page is not None and known == stamp:
+            return page
         body = file.read_bytes()
-    except OSError:
-        return not_found("The page cannot be read.")
-    kind = TYPES.get(file.suffix) or mimetypes.guess_type(file.name)[0]
-    return Page(HTTPStatus.OK, body, kind or "application/octet-stream")
+        kind = TYPES.get(file.suffix) or mimetypes.guess_type(file.name)[0]
+        is_compressible = len(body) >= COMPRESSED_BYTES_MIN and file.suffix in TYPES
+        page = Page(
+            HTTPStatus.OK,
+            body,
+            kind or "application/octet-stream",
+            blake2b(body, digest_size=12).hexdigest(),
+            gzip.compress(body, 6, mtime=0) if is_compressible else b"",
+        )
+        # A file that changes twice within one tick of its clock keeps its stamp.
+        if time.time_ns() - status.st_ctime_ns > SETTLED_NS:
+            self._keep(file, stamp, page)
+        return page
+
+    def _keep(self, file: Path, stamp: tuple[int, int, int], page: Page) -> None:
+        with self._lock:
+            if file in self._cache:
+                self._cached_bytes -= self._cache.pop(file)[1].size
+            self._cache[file] = stamp, page
+            self._cached_bytes += page.size
+            while self._cached_bytes > CACHE_BYTES_MAX:
+                self._cached_bytes -= self._cache.popitem(last=False)[1][1].size

@@ -65,6 +65,7 @@ def test_events_go_on_behind_the_last_one_that_the_client_has(server: RunningWeb
         connection.request("GET", "/events/OrderBook/ETH/Traded", headers=headers)
         answer = connection.getresponse()
         assert answer.readline() == b": connected\n"
+        assert answer.readline().startswith(b"id: ")
         return connection, answer
 
     def next_event(answer: http.client.HTTPResponse) -> tuple[str, Any]:
@@ -108,7 +109,8 @@ def test_the_openapi_document_names_every_command_and_query(server: RunningWebSe
     _, document = called(server, "GET", "/openapi.json")
     limit = document["paths"]["/ask/OrderBook/{key}/Limit"]["post"]
 
-    assert len(document["paths"]) == 8
+    assert len([path for path in document["paths"] if not path.startswith("/events/")]) == 8
+    assert "/events/OrderBook/{key}/Traded" in document["paths"]
     assert limit["requestBody"]["content"]["application/json"]["schema"] == {
         "$ref": "#/components/schemas/Limit"
     }

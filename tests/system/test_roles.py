@@ -25,6 +25,8 @@ EVERYBODY, WRITERS = set(ROLES), set(ROLES) - {"read"}
 GATEWAYS, WORKERS, OPERATORS = {"gateway", "operator"}, {"worker", "operator"}, {"operator"}
 WORK = {1, 2, 3, 4, 8, 9, 11, 13, 15}
 """The numbers of the system requests of workers, exporters and importers."""
+WEB = {32, 33, 34, 35, 37}
+"""Those of web servers."""
 HARMLESS = {0, 40, 41}
 """Those of the commands that only use up a request number."""
 
@@ -95,12 +97,13 @@ def test_a_role_is_refused_exactly_what_it_must_not_do(port, role):
         "unknown control": (control(99), OPERATORS),
     }
     for request, number in enumerate([0, *requests.REQUESTS, 255, 65_535], 2):
-        roles = WORKERS if number in WORK else EVERYBODY if number in HARMLESS else OPERATORS
+        special = WORKERS if number in WORK else GATEWAYS if number in WEB else None
+        roles = special or (EVERYBODY if number in HARMLESS else OPERATORS)
         frame = frames.command(0, session, request, 1, b"", b"", number)
         cases[f"system command {number}"] = frame, roles
         if 0 < number < 256:
             frame = frames.query(0, session, 1, b"", b"", number)
-            cases[f"system query {number}"] = frame, WORKERS if number in WORK else EVERYBODY
+            cases[f"system query {number}"] = frame, special or EVERYBODY
     cases["close"] = frames.close_session(session), EVERYBODY
     subscriptions = {
         "subscribe": (subscription(1), EVERYBODY),

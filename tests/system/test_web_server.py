@@ -133,7 +133,6 @@ def test_who_breaks_a_rule_is_refused_with_a_sentence(server: RunningWebServer) 
             return refusal(browser)
 
     stranger = PlainBrowser(None)  # type: ignore[arg-type]
-    internal = frames.command(999, stranger.session, 1, 1, b"", b"")
     control = HEADER.pack(40, SlotType.CONTROL, 0) + bytes([1] * 28) + bytes(4)
 
     with plain_browser(server) as browser:
@@ -157,13 +156,19 @@ def test_who_breaks_a_rule_is_refused_with_a_sentence(server: RunningWebServer) 
     assert "other, says the session" in after(
         json.dumps({"type": "hello", "version": 1, "session": "1" * 32})
     )
-    assert "event 999 pass" in after(
-        json.dumps({"type": "subscribe", "number": 1, "actor": 1, "message": 999})
-    )
+
+
+def test_a_request_that_the_app_does_not_list_fails_alone(server: RunningWebServer) -> None:
     with plain_browser(server) as browser:
         browser.hello(TOKEN)
-        browser.connection.send(internal[:8] + browser.session + internal[24:])
-        assert refusal(browser) == "The app does not let the command 999 pass: App(web=[...])."
+        browser.say(type="subscribe", number=1, actor=1, message=999)
+        assert "event 999 pass" in browser.text()["why"]
+        browser.connection.send(frames.open_session(browser.session))
+        browser.bytes()
+        browser.connection.send(frames.command(999, browser.session, 1, 1, b"", b""))
+        assert browser.bytes().endswith(b"not let the command 999 pass: App(web=[...]).")
+        browser.connection.send(command(browser, 2, Limit(1, "buy", 1, 1), "TWO"))
+        assert REPLY.unpack_from(browser.bytes())[7] == 0
 
 
 def test_a_browser_that_asks_too_fast_waits_and_loses_nothing(server: RunningWebServer) -> None:

@@ -6,6 +6,7 @@ started again after some seconds.
 """
 
 import asyncio
+import os
 import random
 import threading
 from pathlib import Path
@@ -34,7 +35,7 @@ def demo_web(directory: Path, host: str, port: int) -> int:
     (pages / "index.html").write_text(PAGE.read_text())
     layout = Layout.found(directory / "cluster", APP, 3, 0)
     addresses = ",".join(map(address_text, layout.addresses))
-    options = ["--static", str(pages), "--host", host]
+    options = ["--static", str(pages), "--host", host, "--config", os.devnull]
     if not is_loopback(host):
         options.append("--insecure-i-know")
     with web_sidecar(APP, addresses, port, options=options) as server:

@@ -24,6 +24,8 @@ from rich.console import Console
 from rich.table import Table
 
 from ...runtime.errors import OperatorError
+from ...runtime.replica.settings_file import SettingsFile
+from ...runtime.web.config import DEFAULT_WEB_PORT
 from ..history.answer_difference import outputs_text
 from ..history.log_reader import open_history
 from ..history.outputs import command_text
@@ -69,6 +71,8 @@ def dev(
     root = Path.cwd()
     _check_sources(app, root)
     options = ["--host", host, "--port", str(port)]
+    if web is None and "web" in (tables := SettingsFile.find().tables):
+        web = tables["web"].get("port", DEFAULT_WEB_PORT)
     options += [] if web is None else ["--web", str(web)]
     session = Session(app, directory.resolve(), root, options, last)
     with sigterm_as_interrupt():

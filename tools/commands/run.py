@@ -211,8 +211,8 @@ def run(
     insecure_i_know
         Talk to other machines without certificates: anybody on the network can read and write.
     web
-        Also serve the app to browsers on this port, on this machine alone, as `leftfold web` does;
-        0 picks a free one.
+        Also serve the app to browsers on this port, as `leftfold web` does; 0 picks a free one.
+        A [web] section in the config file starts that server too, and holds its options.
     health
         Answer /livez, /readyz and /leader by HTTP on this port, for load balancers and container
         platforms; 0 picks a free one.
@@ -233,7 +233,8 @@ def run(
     del accept_clock_step
     if end_with is not None:
         die_with_parent(end_with)
-    loaded, warnings = configured_app(app, SettingsFile.find(config), strict=end_with is None)
+    config_file = SettingsFile.find(config)
+    loaded, warnings = configured_app(app, config_file, strict=end_with is None)
     warnings += misspelt_variables(["dir", *inspect.signature(run).parameters])
     if replace is not None and not join:
         raise OperatorError("--replace belongs to --join: give that as well.")
@@ -315,10 +316,10 @@ def run(
 
     def sidecars(address: str) -> Iterator["Sidecar"]:
         """The child processes that start once the replica serves at this address."""
-        if web is not None:
+        if web is not None or (end_with is None and not alone and "web" in config_file.tables):
             from ..replicas.web_beside import replica_web_sidecar
 
-            yield replica_web_sidecar(start, address, web, output.put)
+            yield replica_web_sidecar(start, address, web, output.put, config)
         if backups:
             from ..backups.beside import backup_sidecar
 

@@ -36,7 +36,7 @@ from ..replicas.local_cluster import (
     leader_of,
     pids_of,
 )
-from ..replicas.web_beside import web_sidecar
+from ..replicas.web_beside import has_web_section, web_sidecar
 from ..terminal.background_output import BackgroundOutput
 from ..terminal.console import stdout_console
 from ..terminal.log_lines import INFO, LogLines, time_text
@@ -115,7 +115,7 @@ def up(
     with (directory / "output.txt").open("ab") as errors, sigterm_as_interrupt():
         members = Members(layout, arguments, errors, resp)
         running = Running(members, restart_s, as_json=json)
-        if web is None:
+        if web is None and not has_web_section():
             return running.run()
         addresses = ",".join(map(address_text, layout.addresses))
         with web_sidecar(app, addresses, web, running.tell):

@@ -1,9 +1,8 @@
 """`leftfold web`: serve an app to browsers, as a client of its cluster (runtime/web/).
 
-Needs picows, of the extra `web`.
+Needs aiohttp, of the extra `web`.
 """
 
-import importlib
 import json as json_module
 import resource
 import sys
@@ -15,15 +14,15 @@ from ...runtime.client.credentials import Credentials
 from ...runtime.errors import OperatorError
 from ...runtime.logic.load_app import load_app, load_function
 from ...runtime.replica.host_address import address_text
-from ...runtime.web.config import WebConfig, WebLimits
+from ...runtime.web.config import DEFAULT_WEB_PORT, WebConfig, WebLimits
 from ...shm import die_with_parent
 from ..replicas.replica_tokens import read_tokens
 from ..terminal.log_lines import time_text
-from ..terminal.option_ranges import Pid, Port, between
+from ..terminal.option_ranges import DAY_S, Pid, Port, between
 from ..terminal.sigterm import run_until_sigterm
 
-CONNECTIONS_MAX = WebLimits().connections_max
-RATE_MAX = WebLimits().requests_per_s_max
+LIMITS = WebLimits()
+Limit = Annotated[int, between(1, 1_000_000)]
 
 
 def web(
@@ -32,24 +31,35 @@ def web(
     *,
     connect: str = "127.0.0.1:7700",
     host: str = "127.0.0.1",
-    port: Port = 8080,
+    port: Port = DEFAULT_WEB_PORT,
     http: Port | None = None,
     static: Path | None = None,
+    single_page: bool = False,
+    prefix: str = "",
     origin: tuple[str, ...] = (),
     token: tuple[str, ...] = (),
     token_file: Path | None = None,
     caller: str = "",
+    recheck_s: Annotated[float, between(0.1, DAY_S)] = 30.0,
+    grace_s: Annotated[float, between(0.1, 3_600)] = 10.0,
     tls_certificate: str = "",
     tls_key: str = "",
     insecure_i_know: bool = False,
-    connections: Annotated[int, between(1, 1_000_000)] = CONNECTIONS_MAX,
-    rate: Annotated[int, between(1, 1_000_000)] = RATE_MAX,
+    connections: Limit = LIMITS.connections_max,
+    rate: Limit = LIMITS.requests_per_s_max,
+    caller_connections: Limit = LIMITS.caller_connections_max,
+    caller_live_queries: Limit = LIMITS.caller_live_queries_max,
+    caller_keys: Limit = LIMITS.caller_keys_max,
+    caller_actors: Limit = LIMITS.caller_actors_per_hour_max,
+    config: Path | None = None,
     json: bool = False,
     end_with: Pid = None,
 ) -> int:
     """Serve an app to browsers, until Ctrl-C.
 
-    For a cluster with TLS or tokens, set LEFTFOLD_TLS_AUTHORITY and LEFTFOLD_TOKEN.
+    Pages, the WebSocket and the HTTP API share one port. Every option can also be set under [web]
+    in leftfold.toml. For a cluster with TLS or tokens, set LEFTFOLD_TLS_AUTHORITY and
+    LEFTFOLD_TOKEN.
 
     Parameters
     ----------
@@ -62,10 +72,14 @@ def web(
     port
         The port to listen on for browsers; 0 picks a free one.
     http
-        Also serve plain HTTP on this port: commands, queries and events as JSON.
+        Serve the HTTP API on this port too, without pages and WebSockets.
     static
         Serve the files in this directory too: the app's own pages. Default: the directory `pages`
         beside the app's module, if there is one.
+    single_page
+        Answer a navigation to a path without a file with index.html, for pages with a router.
+    prefix
+        Also serve everything below this path, such as /shop, for a proxy that does not remove it.
     origin
         Pages from here may connect too, for example https://play.example. Behind a name, its own
         pages need this as well. May be repeated.
@@ -75,7 +89,12 @@ def web(
         Read such secrets from this file, one on each line.
     caller
         The function, as module:function, that is given a browser's token and returns who is
-        calling, for `context.caller`; or None, and the browser is refused.
+        calling, for `context.caller`; or None, and the browser is refused. It may be async, take
+        the request as a second argument, and return (name, expiry).
+    recheck_s
+        How often that function is asked again about an open connection.
+    grace_s
+        How long a user may be disconnected before their `onLeave` commands run.
     tls_certificate
         PEM file with the certificate for browsers, and its chain. A renewed file is read without a
         restart.
@@ -86,29 +105,41 @@ def web(
     connections
         The most browsers at a time.
     rate
-        The most requests of one browser in a second; beyond it, the browser has to wait.
+        The most requests of one caller in a second; beyond it, a page waits and HTTP gets 429.
+    caller_connections
+        The most WebSockets and event streams of one caller.
+    caller_live_queries
+        The most live queries of one caller.
+    caller_keys
+        The most idempotency keys of one caller in an hour.
+    caller_actors
+        The most actors that one caller may create in an hour.
+    config
+        The config file. Default: LEFTFOLD_CONFIG, or leftfold.toml if it is there.
     json
-        Print the events "ready" and "stopped" as JSON lines on stdout.
+        Print the events "notice", "ready" and "stopped" as JSON lines on stdout.
     """
+    del config  # Its options have been filled in (replicas/run_settings.py).
     if end_with is not None:
         die_with_parent(end_with)
     try:
         from ...runtime.web.process import WebServer
-
-        if http is not None:
-            importlib.import_module("aiohttp")
     except ModuleNotFoundError as error:
-        if error.name not in ("picows", "aiohttp"):
+        if error.name != "aiohttp":
             raise
-        raise OperatorError(f"{error.name} is not installed: pip install picows aiohttp.") from None
+        raise OperatorError("aiohttp is not installed: pip install aiohttp.") from None
     loaded = load_app(app)
-    config = WebConfig(
+    options = WebConfig(
         app=app,
         connect=connect,
         host=host,
         port=port,
         http_port=http,
         static=static or _pages_beside(app),
+        single_page=single_page,
+        prefix=prefix,
+        recheck_s=recheck_s,
+        grace_s=grace_s,
         origins=origin,
         tokens=read_tokens(token, token_file)[0] if token or token_file else (),
         caller_of=load_function(caller, "--caller") if caller else None,
@@ -117,10 +148,16 @@ def web(
         insecure=insecure_i_know,
         credentials=Credentials.from_environment(),
         limits=WebLimits(
-            connections_max=connections, requests_per_s_max=rate, requests_burst_max=2 * rate
+            connections_max=connections,
+            requests_per_s_max=rate,
+            requests_burst_max=2 * rate,
+            caller_connections_max=caller_connections,
+            caller_live_queries_max=caller_live_queries,
+            caller_keys_max=caller_keys,
+            caller_actors_per_hour_max=caller_actors,
         ),
     )
-    server = WebServer(config, loaded)
+    server = WebServer(options, loaded)
     # Each browser takes a descriptor, and shells and systemd begin with a soft limit of 1,024.
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
@@ -133,6 +170,12 @@ def web(
         url = f"{'https' if tls_certificate else 'http'}://{address_text((host, port))}"
         plain = f", with plain HTTP on port {http_port}" if http_port else ""
         message = f"Ready on {url}, for {connect}{plain}."
+        if caller and (public := server.exposure.public_events()):
+            notice = (
+                f"Every user may subscribe to {', '.join(public)}, unless a handler emits them with "
+                "to=[...]. An @audience method restricts all events of an actor."
+            )
+            report("notice", notice, sentence=notice, public_events=public)
         report("ready", message, url=url, address=[host, port], http_port=http_port or None)
 
     try:

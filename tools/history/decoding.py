@@ -15,9 +15,10 @@ import msgspec
 from ...actors import ActorsError, App
 from ...actors.machine.quarantines import QuarantineRecord
 from ...actors.machine.system import DECODERS, inner_command
+from ...actors.message import message_version
 from ...actors.protocol.build_record import BuildRecord
 from ...actors.protocol.slot_layout import COMMAND, SKIP_BODY, EntryKind, SlotType
-from ...actors.protocol.system_requests import SYSTEM
+from ...actors.protocol.system_requests import SYSTEM, ImportMessage
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.slots import EntryHeader, slots_of
 from .builds import Builds, builds_of
@@ -106,7 +107,8 @@ def describe(
     raw: Line = {"message_id": message_id, "key": key.hex(), "body": body.hex()}
     if (inner := inner_command(message_id, version, body)) and inner.message_id:
         line = describe(inner.message_id, inner.key, inner.body, app, inner.version)
-        return line | {"imported": True}
+        is_import = version == message_version(ImportMessage)
+        return line | {"imported" if is_import else "idempotent": True}
     if message_id == SYSTEM and version in DECODERS:
         with suppress(ValueError):
             request = DECODERS[version](body)

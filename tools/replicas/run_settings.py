@@ -1,4 +1,5 @@
-"""The options of `leftfold run` that come from LEFTFOLD_* and from `[run]` in leftfold.toml.
+"""The options of `leftfold run` that come from LEFTFOLD_* and from `[run]` in leftfold.toml, and those
+of `leftfold web` from `[web]`.
 
 A flag counts above a variable, and a variable above the file. Names, types and ranges are taken from
 the signature of the command, so every flag is a setting too. A wrong value is refused with its place,
@@ -28,6 +29,7 @@ PATHS = (
     "tls-authority",
     "token-file",
     "backup",
+    "static",
 )
 """In the file, these are relative to its folder, wherever the replica is started."""
 TOKENS = {"token", "token-file"}
@@ -60,9 +62,27 @@ def fill_in(arguments: ArgumentCollection) -> None:
     for name, found in settings_of(options, file).items():
         if "--alone" in flags and name != "app":
             continue
-        values: list[object] = found.value if _is_list(options[name]) else [found.value]
-        for value in values:
-            options[name].append(Token(keyword=f"--{name}", value=str(value), source=found.source))
+        _set(name, options[name], found)
+
+
+def fill_in_web(arguments: ArgumentCollection) -> None:
+    """The same for `leftfold web`. It reads no variables: LEFTFOLD_PORT is the replica's."""
+    flags = {one.name: one.tokens[-1].value for one in arguments if one.tokens}
+    options = options_of(arguments)
+    file = SettingsFile.find(Path(flags["--config"]) if "--config" in flags else None)
+    taken = {name for name, option in options.items() if option.tokens}
+    settings = _from_file(options, file, "web")
+    if isinstance(app := file.table("run").get("app"), str):
+        settings.setdefault("app", Setting(app, file.place("run", "app")))
+    for name, found in settings.items():
+        if name not in taken and not (name in TOKENS and taken & TOKENS):
+            _set(name, options[name], found)
+
+
+def _set(name: str, option: Argument, setting: Setting) -> None:
+    values: list[object] = setting.value if _is_list(option) else [setting.value]
+    for value in values:
+        option.append(Token(keyword=f"--{name}", value=str(value), source=setting.source))
 
 
 def settings_of(options: dict[str, Argument], file: SettingsFile) -> dict[str, Setting]:
@@ -115,10 +135,12 @@ def _from_environment(options: dict[str, Argument]) -> Iterator[tuple[str, Setti
         yield name, _checked(name, option, value, variable)
 
 
-def _from_file(options: dict[str, Argument], file: SettingsFile) -> dict[str, Setting]:
+def _from_file(
+    options: dict[str, Argument], file: SettingsFile, table: str = "run"
+) -> dict[str, Setting]:
     found: dict[str, Setting] = {}
-    for name, value in file.table("run").items():
-        place = file.place("run", name)
+    for name, value in file.table(table).items():
+        place = file.place(table, name)
         if name not in options:
             raise OperatorError(f"{place}: there is no setting {name}. {nearest(name, options)}")
         found[name] = _checked(name, options[name], value, place)

@@ -1,100 +1,149 @@
+"""Live queries between pages that are lists and a real machine."""
+
 from typing import Any
 
-from leftfold.actors.protocol.slot_layout import REPLY, SlotType
+from whispers import CountOf, Say, TimeOf, app
+
+from leftfold import Folded
+from leftfold.actors.protocol.build_record import BuildRecord
+from leftfold.actors.protocol.slot_layout import EntryKind
+from leftfold.actors.protocol.web_requests import Outcome, ReadChanges
 from leftfold.runtime.protocol import client_frames as frames
-from leftfold.runtime.web.browser_protocol import LIVE
-from leftfold.runtime.web.live_queries import ASKED_PER_TURN_MAX, PATIENCE_S, PROBE_S, LiveQueries
-
-OWN, BROWSER = b"w" * 16, b"b" * 16
-
-
-class Asked:
-    """Live queries between a cluster and browsers that are lists."""
-
-    def __init__(self, count_max: int = 100) -> None:
-        self.sent: list[int] = []
-        self.given: list[tuple[Any, int, bytes]] = []
-        self.queries = LiveQueries(OWN, self.send, self.give, count_max)
-
-    def send(self, frame: bytes) -> None:
-        assert frame[8:24] == OWN
-        assert frame[4] == SlotType.QUERY
-        self.sent.append(int.from_bytes(frame[24:32], "little"))
-
-    def give(self, browser: Any, number: int, frame: bytes) -> None:
-        assert (frame[4], len(frame)) == (LIVE, int.from_bytes(frame[:4], "little"))
-        self.given.append((browser, number, frame[REPLY.size :]))
-
-    def answer(self, number: int, index: int, body: bytes) -> None:
-        head = REPLY.pack(REPLY.size + len(body), SlotType.ANSWER, 7, OWN, number, index, 0, 0, 0)
-        self.queries.answered(head + body)
+from leftfold.runtime.web.live_queries import (
+    CLOCK_S,
+    IN_FLIGHT_MAX,
+    INTERVAL_S,
+    LiveQueries,
+    Request,
+    Watcher,
+)
 
 
-def query(key: bytes, number: int = 1) -> bytes:
-    return frames.query(3, BROWSER, number, key, b"body")
+class Pages:
+    def __init__(self, count_max: int = 1_000, version: int = 6) -> None:
+        self.fold, self.version = Folded(app), version
+        self.fold.apply(EntryKind.UPGRADE, BuildRecord("", version).encode())
+        self.sent: list[bytes] = []
+        self.given: list[tuple[Watcher, Any]] = []
+        self.live = LiveQueries(b"w" * 16, self.send, self.give, count_max)
+        self.now_s = 10.0
+
+    def send(self, data: bytes) -> None:
+        while data:
+            length = int.from_bytes(data[:4], "little")
+            self.sent.append(data[:length])
+            data = data[length:]
+
+    def give(self, watcher: Watcher, outcome: Outcome, index: int) -> None:
+        self.given.append((watcher, outcome.status or app.decode(outcome.message_id, outcome.body)))
+
+    def watch(self, page: str, key: str, query: object = CountOf(), caller: str = "") -> bool:
+        id, body = app.encode(query)
+        return self.live.watch((page, 1), Request(id, 0, key.encode(), body, caller))
+
+    def step(self, seconds: float = 1.1 * INTERVAL_S) -> int:
+        """Poll, and answer what is due; the number of queries that ran."""
+        self.now_s += seconds
+        machine = self.fold.machine
+        index = machine.state.index
+        changes = self.fold.ask_system(ReadChanges(self.live.index)) if self.version >= 6 else None
+        self.live.changed(index, changes)
+        self.live.run_due(self.now_s)
+        sent, self.sent = self.sent, []
+        for frame in sent:
+            answer = machine.query(frame, index)
+            (decoded,) = frames.Decoder().receive(answer[: int.from_bytes(answer[:4], "little")])
+            self.live.take(decoded, self.now_s)
+        return len(sent)
+
+    def said(self) -> list[tuple[str, int]]:
+        given, self.given = self.given, []
+        return [(page, getattr(answer, "said", None)) for (page, _), answer in given]
 
 
-def test_browsers_that_ask_the_same_share_a_query_and_hear_of_changes_only() -> None:
-    asked = Asked()
-    asked.queries.watch(("ann", 1), query(b"BTC"))
-    asked.queries.watch(("bob", 5), query(b"BTC", 5))
-    asked.queries.turn(0.0)
-    asked.answer(1, 10, b"one")
-    asked.queries.index = 11
-    asked.queries.turn(0.1)
-    asked.answer(1, 11, b"one")
-    asked.queries.watch(("eve", 2), query(b"BTC", 2))
+def test_pages_of_one_caller_share_a_query_and_hear_of_changes_only() -> None:
+    pages = Pages()
+    pages.watch("one", "hall")
+    pages.watch("two", "hall")
+    assert pages.step() == 1
+    pages.fold.ask("hall", Say("."))
+    assert pages.step() == 1
+    pages.fold.ask("other", Say("."))
+    pages.step()
+    pages.watch("late", "hall")
 
-    assert asked.sent == [1, 1]
-    assert asked.given == [("ann", 1, b"one"), ("bob", 5, b"one"), ("eve", 2, b"one")]
-
-
-def test_a_cluster_at_rest_is_asked_one_query_now_and_then() -> None:
-    asked = Asked()
-    for number in range(1, 4):
-        asked.queries.watch(("ann", number), query(b"%d" % number))
-    asked.queries.turn(0.0)
-    for number in range(1, 4):
-        asked.answer(number, 10, b"")
-    asked.sent.clear()
-    asked.queries.turn(PROBE_S / 2)
-    assert asked.sent == []
-    asked.queries.turn(PROBE_S)
-    assert asked.sent == [1]
-
-    asked.answer(1, 12, b"")  # Something has happened.
-    asked.queries.turn(PROBE_S + 0.05)
-
-    assert asked.sent == [1, 2, 3]
+    assert pages.said() == [("one", None), ("two", None), ("one", 1), ("two", 1), ("late", 1)]
 
 
-def test_a_busy_cluster_is_asked_a_limited_number_in_turn() -> None:
-    asked = Asked(1000)
-    for number in range(2 * ASKED_PER_TURN_MAX):
-        asked.queries.watch(("ann", number), query(b"%d" % number))
-    asked.queries.turn(0.0)
-    asked.queries.turn(0.05)
+def test_callers_do_not_share_answers() -> None:
+    pages = Pages()
+    pages.fold.ask("hall", Say("."))
+    for name in ("ann", "bob"):
+        pages.watch(name, "hall", caller=name)
+    pages.step()
 
-    assert sorted(asked.sent) == list(range(1, 2 * ASKED_PER_TURN_MAX + 1))
-
-
-def test_a_query_without_an_answer_is_asked_again() -> None:
-    asked = Asked()
-    asked.queries.watch(("ann", 1), query(b"BTC"))
-    asked.queries.turn(0.0)
-    asked.queries.turn(PATIENCE_S / 2)
-    asked.queries.disconnected()
-    asked.queries.turn(PATIENCE_S / 2)
-    asked.queries.turn(2 * PATIENCE_S)
-
-    assert asked.sent == [1, 1, 1]
+    assert [(page, answer.asker) for (page, _), answer in pages.given] == [
+        ("ann", "ann"),
+        ("bob", "bob"),
+    ]
 
 
-def test_nobody_is_told_who_has_left_and_the_query_ends_with_the_last() -> None:
-    asked = Asked(1)
-    assert asked.queries.watch(("ann", 1), query(b"BTC"))
-    assert not asked.queries.watch(("bob", 1), query(b"ETH"))
-    asked.queries.unwatch(("ann", 1))
+def test_a_query_runs_at_most_once_in_an_interval_and_is_stale_meanwhile() -> None:
+    pages = Pages()
+    pages.watch("one", "hall")
+    pages.step()
+    pages.fold.ask("hall", Say("."))
+    index = pages.fold.machine.state.index
 
-    assert len(asked.queries) == 0
-    assert asked.queries.watch(("bob", 1), query(b"ETH"))
+    assert pages.step(INTERVAL_S / 2) == 0
+    assert pages.live.valid_until(("one", 1)) < index
+    assert pages.step() == 1
+    assert pages.live.valid_until(("one", 1)) == index
+
+
+def test_a_query_that_reads_the_time_runs_every_second() -> None:
+    pages = Pages()
+    pages.fold.ask("hall", Say("."))
+    pages.watch("one", "hall", TimeOf())
+
+    assert [pages.step(), pages.step(), pages.step(CLOCK_S)] == [1, 0, 1]
+
+
+def test_only_so_many_queries_are_in_flight() -> None:
+    pages = Pages()
+    for number in range(IN_FLIGHT_MAX + 5):
+        pages.watch(str(number), str(number))
+
+    assert [pages.step(), pages.step()] == [IN_FLIGHT_MAX, 5]
+
+
+def test_queries_run_again_on_a_new_connection() -> None:
+    pages = Pages()
+    pages.watch("one", "hall")
+    pages.live.run_due(pages.now_s)
+    pages.sent.clear()
+    pages.live.restart()
+
+    assert (pages.step(), pages.said()) == (1, [("one", None)])
+
+
+def test_with_an_older_cluster_every_change_reruns_every_query() -> None:
+    pages = Pages(version=5)
+    pages.watch("one", "hall")
+    pages.step(), pages.step()
+    pages.fold.ask("hall", Say("."))
+    pages.step()
+
+    assert pages.said() == [("one", None), ("one", 1)]
+
+
+def test_a_query_ends_with_its_last_page() -> None:
+    pages = Pages(1)
+    assert pages.watch("one", "hall")
+    assert not pages.watch("two", "other")
+    pages.step()
+    pages.live.unwatch(("one", 1))
+    pages.fold.ask("hall", Say("."))
+
+    assert (len(pages.live), pages.step()) == (0, 0)
+    assert pages.watch("two", "other")

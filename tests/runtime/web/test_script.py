@@ -51,7 +51,9 @@ def test_fields_are_where_the_script_reads_them(name: str) -> None:
 
 def test_types_and_statuses_have_their_numbers() -> None:
     types = {one.name: one.value for one in slot_layout.SlotType}
-    types |= {"LIVE": browser_protocol.LIVE, "EVENTS": browser_protocol.EVENTS}
+    types |= {
+        name: getattr(browser_protocol, name) for name in ("LIVE", "EVENTS", "WILL", "CANCEL_WILL")
+    }
     found = constants("TYPE")
     (names,) = re.findall(r"^const STATUS = \[(.*?)\];", SCRIPT, re.MULTILINE | re.DOTALL)
     statuses = re.findall(r'"(\w*)"', names)

@@ -3,7 +3,11 @@ from pathlib import Path
 
 import pytest
 
-from leftfold.runtime.web.static_files import read_page
+from leftfold.runtime.web.static_files import Page, StaticFiles
+
+
+def read_page(pages: Path, path: str, bytes_max: int) -> Page:
+    return StaticFiles(pages, bytes_max).read(path)
 
 
 @pytest.fixture

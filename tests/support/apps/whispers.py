@@ -1,6 +1,10 @@
-"""An app with public and private events, and a login function that trusts every token."""
+"""An app with public and private events, and a caller function for it."""
 
-from leftfold import App, Command, Context, actor, audience, handler, message, query
+import time
+from pathlib import Path
+from typing import Any
+
+from leftfold import App, Command, Context, Rejected, actor, audience, handler, message, query
 
 
 @message(id=1)
@@ -30,6 +34,31 @@ class CountOf(Command[Count]):
     pass
 
 
+@message(id=6)
+class Leave(Command[None]):
+    pass
+
+
+@message(id=7)
+class Crash(Command[None]):
+    pass
+
+
+@message(id=8)
+class Time:
+    ns: int
+
+
+@message(id=9)
+class TimeOf(Command[Time]):
+    pass
+
+
+@message(id=10)
+class Sum(Command[Count]):
+    numbers: list[int]
+
+
 @actor(id=1, key=str, emits=(Said,))
 class Room:
     said: int = 0
@@ -43,6 +72,24 @@ class Room:
     def count(self, query: CountOf, context: Context) -> Count:
         return Count(self.said, context.caller or "")
 
+    @handler
+    def leave(self, command: Leave, context: Context) -> None:
+        context.emit(Said(f"{context.caller} left"))
+
+    @handler
+    def crash(self, command: Crash, context: Context) -> None:
+        raise KeyError("the database's password")
+
+    @query
+    def time(self, query: TimeOf, context: Context) -> Time:
+        return Time(context.time_ns)
+
+    @query
+    def sum(self, query: Sum, context: Context) -> Count:
+        if not query.numbers:
+            raise Rejected("nothing to add")
+        return Count(sum(query.numbers))
+
 
 @actor(id=2, key=str, emits=(Said,))
 class Diary:
@@ -55,4 +102,24 @@ class Diary:
         context.emit(Said(command.text))
 
 
-app = App(actors=[Room, Diary], name="whispers", web=[Say, Note, CountOf, Said])
+app = App(
+    actors=[Room, Diary], name="whispers", web=[Say, Note, CountOf, Said, Leave, Crash, TimeOf, Sum]
+)
+
+
+def who(token: str, request: Any) -> Any:
+    """A token is a name; "NAME until TIME" expires; "NAME while FILE" holds while that file exists.
+    Without one, the cookie `user` has the name."""
+    match (token or request.cookies.get("user", "")).split(" "):
+        case [name, "until", seconds]:
+            return name, float(seconds)
+        case [name, "while", file]:
+            return name if Path(file).exists() else None
+        case [name, "after", file]:
+            while not Path(file).exists():
+                time.sleep(0.01)
+            return name
+        case [name, "reading", file]:
+            return Path(file).read_text() and name
+        case words:
+            return words[0]

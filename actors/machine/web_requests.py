@@ -1,0 +1,124 @@
+"""Answers the system requests of web servers (protocol/web_requests.py), and runs wills."""
+
+from zlib import crc32
+
+from attrs import define
+
+from ..app import App
+from ..limits import OUTSIDE_BYTES_MAX
+from ..machine_state.receipts import KEPT_NS, Receipt
+from ..machine_state.state import State
+from ..machine_state.wills import OnBehalf
+from ..post import EncodedCommand
+from ..protocol import web_requests as requests
+from ..protocol.slot_layout import REPLY, Status
+from ..protocol.system_requests import Done
+from ..protocol.web_requests import OWNER_BYTES, Outcome, actor_hash
+from .execution import Answer, Executor
+
+OWNERS_PER_ENTRY_MAX = 128
+"""Whose wills one TIME entry runs."""
+NOT_RUN = (Status.UNKNOWN_MESSAGE, Status.BAD_REQUEST, Status.TOO_MANY_ACTORS, Status.QUARANTINED)
+"""No handler has seen the command, so a retry with the same key may still run it."""
+
+
+@define(eq=False)
+class WebRequests:
+    """Lives for one request."""
+
+    app: App
+    state: State
+    executor: Executor
+
+    def run_once(self, request: requests.RunOnce) -> Outcome:
+        """Run a command with an idempotency key, or repeat its reply."""
+        state, caller = self.state, self.executor.context.caller or ""
+        state.receipts.expire(state.clock_ns)
+        receipt = state.receipts.by_key.get(request.key)
+        if receipt is not None and receipt.fingerprint != request.fingerprint:
+            return Outcome(requests.KEY_REUSED, 0, 0, b"")
+        if receipt is not None:
+            return Outcome(receipt.status, receipt.message_id, receipt.version, receipt.body)
+        # Older web servers use the key as the id of a session with one request.
+        session = state.sessions.find(request.key)
+        if session is not None and session.replies:
+            length, _, id, *_, status, version = REPLY.unpack_from(session.replies[0])
+            return Outcome(status, id, version, session.replies[0][REPLY.size : length])
+        if not state.receipts.has_room(caller, request.keys_max):
+            return Outcome(requests.NO_KEYS_LEFT, 0, 0, b"")
+        outcome = self._outcome(self._run(request.command, None))
+        if outcome.status not in NOT_RUN:
+            reply = outcome.status, outcome.message_id, outcome.version, outcome.body
+            expires_ns = state.clock_ns + KEPT_NS
+            state.receipts.add(
+                Receipt(request.key, request.fingerprint, caller, expires_ns, *reply)
+            )
+        return outcome
+
+    def set_will(self, request: requests.SetWill) -> Done:
+        """Add or cancel a will."""
+        state = self.state
+        if request.cancel:
+            state.wills.cancel(request.owner, request.command)
+        else:
+            caller, deadline_ns = self.executor.context.caller, state.clock_ns + request.grace_ns
+            state.wills.add(request.owner, caller or "", request.command, deadline_ns)
+        return Done(True)
+
+    def keep_present(self, request: requests.KeepPresent) -> Done:
+        """Postpone the wills of those who are connected."""
+        deadline_ns = self.state.clock_ns + request.grace_ns
+        for at in range(0, len(request.owners), OWNER_BYTES):
+            self.state.wills.postpone(request.owners[at : at + OWNER_BYTES], deadline_ns)
+        return Done(True)
+
+    def run_wills(self, ordinal: int) -> None:
+        """Run the wills that are due, from this ordinal of a TIME entry on. Replies are dropped."""
+        for testator in self.state.wills.take_due(self.state.clock_ns, OWNERS_PER_ENTRY_MAX):
+            for number, command in enumerate(testator.commands):
+                self.executor.begin(ordinal, command.message_id)
+                cause = OnBehalf(testator.caller, testator.owner, testator.deadline_ns, number)
+                self._run(command, cause)
+                ordinal += 1
+
+    def _run(self, command: EncodedCommand, cause: object) -> Answer:
+        route = self.app.commands.get(command.message_id)
+        if route is not None and route.method.internal:
+            return Status.UNKNOWN_MESSAGE, 0, b"no actor takes this message from a client"
+        return self.executor.run_imported(command, cause)
+
+    def _outcome(self, answer: Answer) -> Outcome:
+        status, id, body = answer
+        return Outcome(int(status), id, self.app.versions.get(id, 0), body)
+
+    # Queries
+
+    def track_query(self, request: requests.TrackQuery) -> requests.Tracked:
+        """Answer a query, with what it has read."""
+        id, key = request.message_id, request.key
+        answer = self.executor.run_query(id, request.version, key, request.body, request.caller)
+        route = self.app.queries.get(id)
+        actors = [] if route is None else [actor_hash(route.actor.id, key)]
+        reads_time = route is not None and route.method.takes_context
+        return requests.Tracked(
+            self._outcome(answer), actors, [route.actor.id] if route else [], [], reads_time
+        )
+
+    def read_changes(self, request: requests.ReadChanges) -> requests.Changes:
+        """What has changed since an index."""
+        state = self.state
+        build, has_wills = crc32(state.build), bool(state.wills.by_owner)
+        if request.after == state.index:
+            return requests.Changes([], [], build, has_wills)
+        return requests.Changes(None, [*self.app.actor_types], build, has_wills)
+
+    def read_build(self, request: requests.ReadBuild) -> requests.BuildPart:
+        """A part of the active build's record."""
+        build, offset = self.state.build, request.offset
+        return requests.BuildPart(
+            crc32(build), build[offset : offset + OUTSIDE_BYTES_MAX], len(build)
+        )
+
+    def find_actor(self, request: requests.FindActor) -> requests.Existence:
+        """Whether the actor exists."""
+        return requests.Existence(request.key in self.state.actors.get(request.actor_type, ()))

@@ -1,0 +1,73 @@
+"""Receipts: the replies to commands that came with an idempotency key.
+
+A receipt is kept for an hour of the session clock. It costs its caller one unit of a quota, and one
+more for every UNIT_BYTES of its reply. When the cluster's units run low, the quota of every caller
+shrinks, so that a few callers cannot use up the keys of all others.
+"""
+
+from collections import Counter, OrderedDict
+
+from attrs import Factory, define, frozen
+
+from ..limits import SECOND_NS
+
+KEPT_NS = 3_600 * SECOND_NS
+UNIT_BYTES = 256
+UNITS_MAX = 400_000
+UNITS_LOW = 300_000
+"""Above this total a caller may hold no more than QUOTA_WHEN_LOW."""
+QUOTA_WHEN_LOW = 100
+EXPIRED_PER_STEP_MAX = 1_000
+"""So that no entry takes long. A receipt may therefore outlive its hour."""
+
+
+@frozen
+class Receipt:
+    """What a command was answered."""
+
+    key: bytes
+    fingerprint: bytes
+    caller: str
+    expires_ns: int
+    status: int
+    message_id: int
+    version: int
+    body: bytes
+
+    @property
+    def units(self) -> int:
+        """What it costs."""
+        return 1 + len(self.body) // UNIT_BYTES
+
+
+@define
+class Receipts:
+    """All receipts, oldest first."""
+
+    by_key: OrderedDict[bytes, Receipt] = Factory(OrderedDict[bytes, Receipt])
+    _units: Counter[str] = Factory(Counter[str])
+    _total: int = 0
+
+    def has_room(self, caller: str, quota: int) -> bool:
+        """Whether the caller may use another key."""
+        if self._total >= UNITS_LOW:
+            quota = min(quota, QUOTA_WHEN_LOW)
+        return self._total < UNITS_MAX and self._units[caller] < quota
+
+    def add(self, receipt: Receipt) -> None:
+        """Keep the newest receipt."""
+        self.by_key[receipt.key] = receipt
+        self._units[receipt.caller] += receipt.units
+        self._total += receipt.units
+
+    def expire(self, clock_ns: int) -> None:
+        """Forget the receipts whose time is up."""
+        for _ in range(min(len(self.by_key), EXPIRED_PER_STEP_MAX)):
+            oldest = next(iter(self.by_key.values()))
+            if oldest.expires_ns > clock_ns:
+                return
+            del self.by_key[oldest.key]
+            self._total -= oldest.units
+            self._units[oldest.caller] -= oldest.units
+            if not self._units[oldest.caller]:
+                del self._units[oldest.caller]

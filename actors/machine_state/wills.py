@@ -1,0 +1,115 @@
+"""Wills: commands that run once, when the user who left them is no longer connected.
+
+Web servers report at intervals who is connected, and each report moves the owner's deadline.
+Deadlines are on the session clock, which stands still during an election and while the cluster is
+stopped, so neither counts as leaving.
+"""
+
+from typing import NamedTuple
+
+from attrs import Factory, define
+
+from ..errors import Rejected
+from ..limits import SECOND_NS
+from ..post import EncodedCommand
+
+OWNERS_MAX = 200_000
+WILLS_PER_OWNER_MAX = 8
+WILL_BYTES_MAX = 256
+"""Of key and body together."""
+STEP_NS = SECOND_NS // 4
+"""Deadlines are rounded up to this, so that they need few TIME entries."""
+
+
+class OnBehalf(NamedTuple):
+    """The cause of a command that runs for a caller whose session is not there."""
+
+    caller: str
+    owner: bytes
+    deadline_ns: int
+    number: int
+
+
+@define
+class Testator:
+    """An owner of wills."""
+
+    owner: bytes
+    caller: str
+    deadline_ns: int
+    commands: list[EncodedCommand]
+
+
+@define
+class Wills:
+    """All wills, by owner and by deadline."""
+
+    by_owner: dict[bytes, Testator] = Factory(dict[bytes, Testator])
+    _by_deadline: dict[int, set[bytes]] = Factory(dict[int, set[bytes]])
+
+    @property
+    def next_deadline_ns(self) -> int | None:
+        """On the session clock."""
+        return min(self._by_deadline, default=None)
+
+    def add(self, owner: bytes, caller: str, command: EncodedCommand, deadline_ns: int) -> None:
+        """Add a will, in place of one with the same message and key. Raises Rejected."""
+        if len(command.key) + len(command.body) > WILL_BYTES_MAX:
+            raise Rejected(f"a command for leaving has at most {WILL_BYTES_MAX} bytes with its key")
+        others = self._others(owner, command)
+        if len(others) >= WILLS_PER_OWNER_MAX:
+            raise Rejected(f"a user has at most {WILLS_PER_OWNER_MAX} commands for leaving")
+        if owner not in self.by_owner:
+            if len(self.by_owner) >= OWNERS_MAX:
+                raise Rejected("too many users have commands for leaving: try again later")
+            self.restore(Testator(owner, caller, 0, []))
+        self.by_owner[owner].commands = [*others, command]
+        self.postpone(owner, deadline_ns)
+
+    def cancel(self, owner: bytes, command: EncodedCommand) -> None:
+        """Remove the will with this message and key, if there is one."""
+        if others := self._others(owner, command):
+            self.by_owner[owner].commands = others
+        elif owner in self.by_owner:
+            self._remove(owner)
+
+    def postpone(self, owner: bytes, deadline_ns: int) -> None:
+        """Move an owner's deadline, but never to an earlier time."""
+        testator = self.by_owner.get(owner)
+        deadline_ns = -(-deadline_ns // STEP_NS) * STEP_NS
+        if testator is not None and deadline_ns > testator.deadline_ns:
+            self._unschedule(testator)
+            testator.deadline_ns = deadline_ns
+            self.restore(testator)
+
+    def take_due(self, clock_ns: int, count_max: int) -> list[Testator]:
+        """Remove and return those whose deadline has passed, by deadline and then by owner."""
+        due = sorted(
+            (deadline_ns, owner)
+            for deadline_ns, owners in self._by_deadline.items()
+            if deadline_ns <= clock_ns
+            for owner in owners
+        )
+        return [self._remove(owner) for _, owner in due[:count_max]]
+
+    def restore(self, testator: Testator) -> None:
+        """Add an owner as it is."""
+        self.by_owner[testator.owner] = testator
+        self._by_deadline.setdefault(testator.deadline_ns, set()).add(testator.owner)
+
+    def _others(self, owner: bytes, command: EncodedCommand) -> list[EncodedCommand]:
+        testator = self.by_owner.get(owner)
+        commands = [] if testator is None else testator.commands
+        name = command.message_id, command.key
+        return [other for other in commands if (other.message_id, other.key) != name]
+
+    def _remove(self, owner: bytes) -> Testator:
+        testator = self.by_owner.pop(owner)
+        self._unschedule(testator)
+        return testator
+
+    def _unschedule(self, testator: Testator) -> None:
+        owners = self._by_deadline[testator.deadline_ns]
+        owners.remove(testator.owner)
+        if not owners:
+            del self._by_deadline[testator.deadline_ns]

@@ -1,0 +1,153 @@
+"""The system requests of web servers: idempotency keys, presence, live queries and the active build.
+
+system_requests.py says how such requests travel, and machine/web_requests.py answers them.
+"""
+
+from typing import Annotated
+from zlib import crc32
+
+from msgspec import Meta
+
+from ..message import Command
+from ..post import EncodedCommand, Uint16
+from .system_requests import Count, Done, system_message
+
+OWNER_BYTES = 8
+Owner = Annotated[bytes, Meta(min_length=OWNER_BYTES, max_length=OWNER_BYTES)]
+"""A digest of a caller's name, or of the session of an anonymous page."""
+Digest = Annotated[bytes, Meta(min_length=16, max_length=16)]
+DAY_NS = 86_400 * 10**9
+Grace = Annotated[int, Meta(ge=0, le=DAY_NS)]
+
+
+@system_message()
+class Outcome:
+    """How the application answered a command or a query."""
+
+    status: int
+    message_id: int
+    version: int
+    body: bytes
+
+
+# Idempotency keys
+
+KEY_REUSED, NO_KEYS_LEFT = 422, 429
+"""Statuses of an `Outcome` whose command was not run."""
+
+
+@system_message(32, since=6, role="gateway")
+class RunOnce(Command[Outcome]):
+    """Run the command, unless the key has been used: then return what it was answered."""
+
+    key: Digest
+    fingerprint: Digest
+    """Of the request. The key is refused with any other."""
+    keys_max: Count
+    """The quota of the session's caller."""
+    command: EncodedCommand
+
+
+# Presence
+
+
+@system_message(33, since=6, role="gateway")
+class SetWill(Command[Done]):
+    """Run the command for the session's caller once the owner has been absent for the grace period.
+    It replaces the owner's will of the same message and key, which `cancel` only removes."""
+
+    owner: Owner
+    grace_ns: Grace
+    command: EncodedCommand
+    cancel: bool = False
+
+
+@system_message(34, since=6, role="gateway")
+class KeepPresent(Command[Done]):
+    """These owners are connected: their grace period starts again."""
+
+    owners: bytes
+    """One after the other."""
+    grace_ns: Grace
+
+
+# Live queries
+
+
+def actor_hash(actor_type: int, key: bytes) -> int:
+    """Stands for an actor in `Tracked` and `Changes`. A collision only reruns a query in vain."""
+    return crc32(key, actor_type)
+
+
+@system_message()
+class Tracked:
+    outcome: Outcome
+    actors: list[int]
+    """The actors that the query looked for, present or not."""
+    actor_types: list[int]
+    """The types of these."""
+    whole_types: list[int]
+    """The types of which it may have read any actor."""
+    reads_time: bool
+
+
+@system_message(35, since=6, role="gateway")
+class TrackQuery(Command[Tracked]):
+    """A query: run one of the application's, and report what its answer depends on."""
+
+    message_id: Uint16
+    version: Uint16
+    key: bytes
+    body: bytes
+    caller: str
+
+
+@system_message()
+class Changes:
+    actors: list[int] | None
+    """None if they are too many or no longer known: any actor of `actor_types` may have changed."""
+    actor_types: list[int]
+    build: int
+    """A checksum of the active build's record."""
+    has_wills: bool
+
+
+@system_message(36, since=6)
+class ReadChanges(Command[Changes]):
+    """A query: which actors the entries after this index have changed."""
+
+    after: Count
+
+
+# The active build
+
+
+@system_message()
+class BuildPart:
+    build: int
+    """As in `Changes`."""
+    part: bytes
+    size: int
+
+
+@system_message(37, since=6, role="gateway")
+class ReadBuild(Command[BuildPart]):
+    """A query: a part of the active build's record (build_record.py)."""
+
+    offset: Count
+
+
+# Quotas
+
+
+@system_message()
+class Existence:
+    exists: bool
+
+
+@system_message(38, since=6)
+class FindActor(Command[Existence]):
+    """A query: whether a command for this actor would find it, or create it."""
+
+    actor_type: Uint16
+    key: bytes

@@ -1,0 +1,60 @@
+"""Follows the cluster to its active build of the app, from the sources that the log keeps.
+
+A web server that was started with another `module:attribute` than the replicas keeps its own: that
+App may list other messages for browsers.
+"""
+
+from pathlib import Path
+
+from attrs import define, field
+
+from ...actors.app import App
+from ...actors.protocol.build_record import BuildRecord
+from ...actors.protocol.rules import NEWEST
+from ...actors.protocol.web_requests import ReadBuild
+from ..logic.app_build import build_of
+from ..logic.build_loader import BuildLoader
+from ..logic.source_archive import SourceArchive
+from .cluster_calls import ClusterCalls
+
+
+@define(eq=False)
+class ActiveBuild:
+    """Loads builds."""
+
+    own: App
+    name: str
+    """`module:attribute` of the app that the web server was started with."""
+    calls: ClusterCalls
+    _loader: BuildLoader = field(init=False)
+
+    def __attrs_post_init__(self) -> None:
+        # The files may be replaced while the web server runs, so its own build is named now.
+        names = build_of(self.own, self.name.partition(":")[0]).text
+        self._loader = BuildLoader(self.own, BuildRecord(names, NEWEST), Path.cwd(), self.name)
+
+    async def load(self) -> App:
+        """The App to serve now. Raises OperatorError if the active build cannot be imported."""
+        record = await self._read()
+        if record is None or not record.sources:
+            return self.own
+        if SourceArchive.unpack(record.sources).app != self.name:
+            return self.own
+        try:
+            return self._loader.load(record)
+        finally:
+            # The caller function imports from the files, and not from the log.
+            self._loader.load(self._loader.offered)
+
+    async def _read(self) -> BuildRecord | None:
+        record, build = b"", None
+        while True:
+            _, found = await self.calls.system_query(ReadBuild(len(record)))
+            if found is None:
+                return None
+            if record and found.build != build:
+                record = b""  # Another upgrade came between two parts.
+                continue
+            record, build = record + found.part, found.build
+            if len(record) >= found.size:
+                return BuildRecord.read(record)

@@ -1,0 +1,155 @@
+"""The web server's own requests to the cluster, and those of HTTP clients.
+
+Each is sent again on every new connection, and after a refusal, until it is answered or its task is
+cancelled. A command has a session of its own, so it is applied once. Nothing that a replica would
+close the shared connection for is ever sent.
+"""
+
+import asyncio
+import secrets
+from collections.abc import Callable
+from functools import cache
+from typing import Any, TypeVar
+
+import msgspec
+from attrs import define, field
+
+from ...actors.message import Command, message_version
+from ...actors.protocol.slot_layout import COMMAND, SlotType, Status
+from ...actors.protocol.system_requests import NO_KEY, SYSTEM
+from ...actors.schema.routes import encode_body, reply_types
+from ..protocol import client_frames as frames
+
+R = TypeVar("R")
+Response = frames.Reply | frames.Answer
+AGAIN_S = 0.25
+"""After this time a request that the cluster refused for now is sent again."""
+
+
+class TooLarge(Exception):
+    """A request does not fit into a frame."""
+
+
+@define(eq=False)
+class Call:
+    """A request without an answer."""
+
+    frames: bytes
+    answer: "asyncio.Future[Response]"
+    retry: asyncio.TimerHandle | None = None
+
+
+@define(eq=False)
+class ClusterCalls:
+    """All requests that wait."""
+
+    send: Callable[[bytes], None]
+    frame_bytes_max: int = 1024
+    """The smallest that a cluster may have, until it has named its own."""
+    _session: bytes = field(factory=lambda: secrets.token_bytes(16), init=False)
+    """Queries share it, since the gateway keeps a route for each session that it has seen."""
+    _calls: dict[tuple[bytes, int], Call] = field(factory=dict[tuple[bytes, int], Call], init=False)
+    """By session and request number."""
+    _last_number: int = field(default=0, init=False)
+
+    def __len__(self) -> int:
+        return len(self._calls)
+
+    @property
+    def key_bytes_max(self) -> int:
+        """The longest key that the cluster takes."""
+        return min(frames.KEY_BYTES_MAX, self.frame_bytes_max // 4)
+
+    async def query(
+        self, id: int, version: int, key: bytes, body: bytes, caller: bytes
+    ) -> Response:
+        """The answer to a query. Raises TooLarge."""
+        self._check_size(key, len(body) + len(caller))
+        self._last_number += 1
+        frame = frames.query(id, self._session, self._last_number, key, body, version, caller)
+        return await self._call((self._session, self._last_number), frame)
+
+    async def command(
+        self, id: int, version: int, key: bytes, body: bytes, caller: bytes, session: bytes = b""
+    ) -> Response:
+        """The reply to a command. A `session` that is given stays open, and keeps that reply.
+        Raises TooLarge."""
+        self._check_size(key, len(body))
+        used = session or secrets.token_bytes(16)
+        sent = frames.open_session(used, caller) + frames.command(
+            id, used, 1, 1, key, body, version
+        )
+        try:
+            return await self._call((used, 1), sent)
+        finally:
+            if not session:
+                self.send(frames.close_session(used))
+
+    async def system_query(self, request: Command[R]) -> tuple[int, R | None]:
+        """The index of the answer, and the answer; None from a cluster that does not offer it."""
+        number = message_version(type(request))
+        answer = await self.query(SYSTEM, number, NO_KEY, encode_body(request), b"")
+        return answer.index, system_reply(type(request), answer)
+
+    async def system_command(self, request: Command[Any], caller: bytes = b"") -> Response:
+        """The reply, for `system_reply`."""
+        number = message_version(type(request))
+        return await self.command(SYSTEM, number, NO_KEY, encode_body(request), caller)
+
+    def _check_size(self, key: bytes, body_bytes: int) -> None:
+        if len(key) > self.key_bytes_max:
+            raise TooLarge(f"The key has {len(key)} bytes; {self.key_bytes_max} are allowed.")
+        size = COMMAND.size + len(key) + body_bytes
+        if size > self.frame_bytes_max:
+            raise TooLarge(f"The request takes {size} bytes; {self.frame_bytes_max} are allowed.")
+
+    async def _call(self, name: tuple[bytes, int], sent: bytes) -> Response:
+        while (earlier := self._calls.get(name)) is not None:
+            await asyncio.wait([earlier.answer])  # It has the same idempotency key.
+            await asyncio.sleep(0)
+        call = self._calls[name] = Call(sent, asyncio.get_running_loop().create_future())
+        self.send(sent)
+        try:
+            return await call.answer
+        finally:
+            del self._calls[name]
+            if call.retry is not None:
+                call.retry.cancel()
+
+    def send_all(self) -> None:
+        """There is a new connection."""
+        for call in self._calls.values():
+            self._send_again(call)
+
+    def _send_again(self, call: Call) -> None:
+        if call.retry is not None:
+            call.retry.cancel()
+            call.retry = None
+        if not call.answer.done():
+            self.send(call.frames)
+
+    def take(self, kind: int, frame: bytes) -> None:
+        """Take a REPLY, an ANSWER or a REFUSED. Number 0 is the opening of a command's session."""
+        number = int.from_bytes(frame[24:32], "little")
+        call = self._calls.get((frame[8:24], number or 1))
+        if call is None or call.answer.done():
+            return
+        if kind == SlotType.REFUSED:
+            later = asyncio.get_running_loop().call_later
+            call.retry = call.retry or later(AGAIN_S, self._send_again, call)
+            return
+        (response,) = frames.Decoder().receive(frame)
+        assert isinstance(response, Response)
+        if number or response.status:
+            call.answer.set_result(response)
+
+
+def system_reply(request: type[Command[R]], response: Response) -> R | None:
+    """The reply to a system request; None if it failed."""
+    return _decoder(request)(response.body) if response.status == Status.OK else None
+
+
+@cache
+def _decoder(request: type) -> Callable[[bytes], Any]:
+    reply: Any = reply_types(request)[0]
+    return msgspec.msgpack.Decoder(reply).decode

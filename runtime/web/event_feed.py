@@ -1,0 +1,145 @@
+"""The web server's subscriptions to the cluster: one for each actor type whose events pages may see.
+
+The feed starts paused. It pauses again at an event that its build cannot read, since a page must not
+pass that event before the web server has had the chance to load the build that wrote it.
+"""
+
+import asyncio
+import secrets
+from collections.abc import Callable
+
+from attrs import define, field
+
+from ..protocol import client_frames as frames
+from .cluster_calls import AGAIN_S
+from .config import WebConfig
+from .event_stream import EventStream
+from .exposure import Exposure, Unreadable
+
+
+@define(eq=False)
+class EventFeed:
+    """Fills the streams of one build."""
+
+    exposure: Exposure
+    config: WebConfig
+    send: Callable[[bytes], None]
+    may_skip: Callable[[int, Unreadable], bool]
+    """Whether an unreadable event of this index has to be left out, or a newer build may read it."""
+    caught_up: Callable[[], None]
+    """Called whenever all streams have all retained events."""
+    session: bytes = field(factory=lambda: secrets.token_bytes(16), init=False)
+    streams: dict[int, EventStream] = field(factory=dict[int, EventStream], init=False)
+    is_paused: bool = field(default=True, init=False)
+    _retained: EventStream | None = field(default=None, init=False)
+    _retained_left: int = field(default=0, init=False)
+    _is_partial: bool = field(default=False, init=False)
+    _last_number: int = field(default=0, init=False)
+
+    def __attrs_post_init__(self) -> None:
+        self.use(self.exposure)
+
+    def use(self, exposure: Exposure) -> None:
+        """Start again with empty streams, for another build."""
+        self.pause()
+        self.exposure, limits = exposure, self.config.limits
+        listed: dict[int, frozenset[int]] = {}
+        for actor_type, id in exposure.events.values():
+            listed[actor_type] = listed.get(actor_type, frozenset()) | {id}
+        self.streams = {
+            actor_type: EventStream(
+                actor_type, ids, limits.events_kept_max, limits.events_kept_bytes_max
+            )
+            for actor_type, ids in listed.items()
+        }
+
+    def pause(self) -> None:
+        """Take no events until `resume`."""
+        self.is_paused, self._retained = True, None
+        for stream in self.streams.values():
+            self._unsubscribe(stream)
+
+    def resume(self) -> None:
+        """Subscribe after the last event of each stream."""
+        self.is_paused = False
+        for stream in self.streams.values():
+            self._subscribe(stream)
+        if not self.streams:
+            self.caught_up()
+
+    def reconnected(self) -> None:
+        """There is a new connection to the cluster."""
+        self._retained, self._retained_left = None, 0
+        if not self.is_paused:
+            self.resume()
+
+    def _unsubscribe(self, stream: EventStream) -> None:
+        if stream.number:
+            self.send(frames.unsubscribe(self.session, stream.number))
+        stream.number, stream.live = 0, False
+
+    def _subscribe(self, stream: EventStream) -> None:
+        self._unsubscribe(stream)
+        stream.number = self._last_number = self._last_number + 1
+        wanted = self.session, stream.number, stream.position, stream.actor_type
+        self.send(frames.subscribe(*wanted, all_private=self.config.caller_of is not None))
+
+    def _retry(self, number: int) -> None:
+        if (stream := self._stream_of(number)) is not None:
+            self._subscribe(stream)
+
+    def _stream_of(self, number: int) -> EventStream | None:
+        return next((stream for stream in self.streams.values() if stream.number == number), None)
+
+    def take(self, frame: frames.Frame) -> None:
+        """Take an event, or the answer to a subscription."""
+        match frame:
+            case frames.EventFrame():
+                self._take_event(frame)
+            case frames.Refused():
+                asyncio.get_running_loop().call_later(AGAIN_S, self._retry, frame.request)
+            case frames.Lost():
+                if (stream := self._stream_of(frame.request)) is not None:
+                    stream.lost(frame.floor)
+            case frames.Subscribed():
+                self._retained, self._retained_left = self._stream_of(frame.request), frame.count
+                self._is_partial = frame.partial
+                if not frame.count:
+                    self._end_retained()
+            case _:
+                pass
+
+    def _take_event(self, event: frames.EventFrame) -> None:
+        stream = self.streams.get(event.actor_type)
+        if not self._retained_left:
+            if stream is not None and stream.live:
+                self._keep(stream, event, may_be_old=False)
+            return
+        self._retained_left -= 1
+        if stream is not None and stream is self._retained:
+            self._keep(stream, event, may_be_old=True)
+        if not self._retained_left:
+            self._end_retained()
+
+    def _keep(self, stream: EventStream, event: frames.EventFrame, *, may_be_old: bool) -> None:
+        frame = b""
+        try:
+            if event.message_id in stream.listed:
+                frame = self.exposure.event_frame(event, may_be_old=may_be_old)
+        except Unreadable as error:
+            if not self.may_skip(event.position[0], error):
+                self.pause()
+                return
+            event.message_id = 0  # No stream lists it.
+        stream.take(event, frame)
+
+    def _end_retained(self) -> None:
+        stream, self._retained = self._retained, None
+        if stream is None:
+            return
+        if self._is_partial:
+            self._subscribe(stream)
+            return
+        stream.live = True
+        if all(other.live for other in self.streams.values()):
+            self.caught_up()

@@ -1,0 +1,99 @@
+"""What of one build of an app browsers may send and see, and its replies as they may see them.
+
+Guarantees: a reply or an event reaches a page in the version of this build, without the text of an
+internal exception and without the audience of a private event.
+"""
+
+import re
+from typing import Any
+
+import msgspec
+from attrs import define, field
+
+from ...actors.app import App
+from ...actors.protocol.slot_layout import EVENT, SlotType, Status
+from ...actors.schema.routes import Route
+from ..protocol.client_frames import EventFrame
+from .web_schema import web_schema
+
+INTERNAL_ERROR = b"the application failed; the server's log has the details"
+EXCEPTION = re.compile(rb"(\w+): ")
+VALIDATION_ERRORS = (b"ValidationError", b"DecodeError", b"ValueError")
+"""These say what is wrong with a request. Any other exception of a validator is the app's bug."""
+
+
+class Unreadable(Exception):
+    """This build cannot decode a reply or an event. Probably a newer one has written it."""
+
+
+@define(eq=False)
+class Exposure:
+    """Raises OperatorError if the app exposes nothing."""
+
+    app: App
+    schema: bytes = field(init=False)
+    commands: dict[int, Route] = field(factory=dict[int, Route], init=False)
+    queries: dict[int, Route] = field(factory=dict[int, Route], init=False)
+    routes: dict[tuple[str, str], Route] = field(factory=dict[tuple[str, str], Route], init=False)
+    """Commands and queries by the names of actor and message."""
+    events: dict[tuple[str, str], tuple[int, int]] = field(
+        factory=dict[tuple[str, str], tuple[int, int]], init=False
+    )
+    """Actor type and message id, by their names."""
+    actors: frozenset[str] = field(init=False)
+
+    def __attrs_post_init__(self) -> None:
+        schema = web_schema(self.app)
+        self.schema, self.actors = msgspec.json.encode(schema), frozenset(schema["actors"])
+        for number, message in schema["messages"].items():
+            id, name = int(number), message["name"]
+            if message.get("kind") == "command":
+                self.routes[message["actor"], name] = self.commands[id] = self.app.commands[id]
+            elif message.get("kind") == "query":
+                self.routes[message["actor"], name] = self.queries[id] = self.app.queries[id]
+            for actor in message.get("emitted", ()):
+                self.events[actor, name] = schema["actors"][actor]["id"], id
+
+    def public_events(self) -> list[str]:
+        """The events that every page may subscribe to, unless a handler addresses them."""
+        return [
+            f"{actor}.{name}"
+            for (actor, name), (actor_type, _) in self.events.items()
+            if self.app.actor_types[actor_type].audience is None
+        ]
+
+    def name_of(self, id: int) -> str:
+        """The name of a message, for an error."""
+        found = self.app.messages.get(id)
+        return f"{id}" if found is None else found.__name__
+
+    def decode(self, id: int, version: int, body: bytes) -> Any:
+        """A reply or an event. Raises Unreadable."""
+        try:
+            return self.app.decode(id, body, version)
+        except Exception as error:  # An upcaster or a validator may raise anything.
+            raise Unreadable(self.name_of(id)) from error
+
+    def current(self, id: int, version: int, body: bytes, *, may_be_old: bool = False) -> bytes:
+        """A body as this build writes it. One that `may_be_old` gets the defaults of the fields
+        that were added since. Raises Unreadable."""
+        is_current = version == self.app.versions.get(id, 0) and id in self.app.messages
+        if id == 0 or (is_current and not may_be_old):
+            return body
+        return self.app.encode(self.decode(id, version, body))[1]
+
+    def event_frame(self, event: EventFrame, *, may_be_old: bool) -> bytes:
+        """An event as pages get it. Raises Unreadable."""
+        id, key = event.message_id, event.key
+        body = self.current(id, event.version, event.body, may_be_old=may_be_old)
+        head = EVENT.size + len(key) + len(body), SlotType.EVENT, id, *event.position
+        version = self.app.versions.get(id, 0)
+        return EVENT.pack(*head, event.actor_type, len(key), version, event.time_ns) + key + body
+
+
+def is_internal(status: int, text: bytes) -> bool:
+    """Whether the reason of a failure may hold the text of one of the app's exceptions."""
+    if status == Status.BAD_REQUEST:
+        raised = EXCEPTION.match(text)
+        return raised is not None and raised[1] not in VALIDATION_ERRORS
+    return status in (Status.FAILED, Status.QUARANTINED)

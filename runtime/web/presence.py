@@ -1,0 +1,88 @@
+"""Tells the cluster who is connected, so that their wills wait (actors/machine_state/wills.py).
+
+Nothing is reported while the cluster holds no wills. A user who disconnects has left between one
+grace period and one and a third later, unless any web server has seen them again.
+"""
+
+import asyncio
+import contextlib
+from collections import Counter
+from hashlib import blake2b
+
+from attrs import define, field
+
+from ...actors.limits import SECOND_NS
+from ...actors.protocol.web_requests import OWNER_BYTES, KeepPresent
+from .cluster_calls import ClusterCalls
+
+REPORTS_PER_GRACE = 3
+BATCH_S = 0.05
+"""Those who connect within this time are reported together."""
+WRAPPER_BYTES = 128
+
+
+def owner_of(caller: bytes, session: bytes) -> bytes:
+    """Whose wills a page keeps waiting: its caller's, or without one its own."""
+    name = b"caller " + caller if caller else b"session " + session
+    return blake2b(name, digest_size=OWNER_BYTES).digest()
+
+
+@define(eq=False)
+class Presence:
+    """The owners that are connected to this web server."""
+
+    calls: ClusterCalls
+    grace_s: float
+    has_wills: bool = False
+    """Whether the cluster has any."""
+    _connected: Counter[bytes] = field(factory=Counter[bytes], init=False)
+    _new: set[bytes] = field(factory=set[bytes], init=False)
+    _has_new: asyncio.Event = field(factory=asyncio.Event, init=False)
+
+    @property
+    def grace_ns(self) -> int:
+        """From a report, which may precede the disconnect by a whole interval."""
+        return round(self.grace_s * (1 + 1 / REPORTS_PER_GRACE) * SECOND_NS)
+
+    def connect(self, owner: bytes) -> None:
+        """A page has connected."""
+        self._connected[owner] += 1
+        self._new.add(owner)
+        self._has_new.set()
+
+    def disconnect(self, owner: bytes) -> None:
+        """A page is gone."""
+        self._connected[owner] -= 1
+        if not self._connected[owner]:
+            del self._connected[owner]
+            self._new.discard(owner)
+
+    def cluster_has_wills(self, has_wills: bool) -> None:
+        """A web server that has just started reports at once."""
+        if has_wills and not self.has_wills:
+            self._new.update(self._connected)
+            self._has_new.set()
+        self.has_wills = has_wills
+
+    async def run(self) -> None:
+        """Report until cancelled."""
+        loop = asyncio.get_running_loop()
+        due_s = loop.time()
+        while True:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout_at(due_s):
+                    await self._has_new.wait()
+                    await asyncio.sleep(BATCH_S)
+            owners, self._new = self._new, set[bytes]()
+            self._has_new.clear()
+            if loop.time() >= due_s:
+                owners, due_s = self._connected, loop.time() + self.grace_s / REPORTS_PER_GRACE
+            if self.has_wills:
+                await self._report(b"".join(owners))
+
+    async def _report(self, owners: bytes) -> None:
+        step = (self.calls.frame_bytes_max - WRAPPER_BYTES) // OWNER_BYTES * OWNER_BYTES
+        parts = (owners[at : at + step] for at in range(0, len(owners), step))
+        await asyncio.gather(
+            *(self.calls.system_command(KeepPresent(part, self.grace_ns)) for part in parts)
+        )

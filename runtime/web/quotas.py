@@ -1,0 +1,107 @@
+"""What each caller has used of one web server's limits. No I/O."""
+
+from collections import OrderedDict, deque
+
+from attrs import define, field
+
+from .config import WebLimits
+
+HOUR_S = 3_600.0
+IDLE_CALLERS_MAX = 50_000
+"""Of callers without a connection, the most recent ones are remembered."""
+RECENT_SESSIONS_MAX = 64
+
+
+@define(eq=False)
+class Bucket:
+    """A token bucket that starts full."""
+
+    size: float
+    per_s: float
+    _used: float = field(default=0.0, init=False)
+    _updated_s: float = field(default=0.0, init=False)
+
+    def take(self, now_s: float) -> bool:
+        """Take one token, if there is one."""
+        if self.borrow(1, now_s) == 0:
+            return True
+        self._used -= 1
+        return False
+
+    def borrow(self, count: float, now_s: float) -> float:
+        """Take tokens in any case. Returns the seconds until the debt is paid."""
+        self._used = max(0.0, self._used - (now_s - self._updated_s) * self.per_s) + count
+        self._updated_s = now_s
+        return max(0.0, self._used - self.size) / self.per_s
+
+
+@define(eq=False)
+class Quota:
+    """Of one caller."""
+
+    requests: Bucket
+    actors: Bucket
+    sessions: Bucket
+    connections: int = 0
+    live_queries: int = 0
+    _recent: deque[bytes] = field(factory=lambda: deque(maxlen=RECENT_SESSIONS_MAX), init=False)
+
+    def take_session(self, session: bytes, now_s: float) -> bool:
+        """Whether a page may use this session. One that reconnects does not count again."""
+        if session not in self._recent:
+            if not self.sessions.take(now_s):
+                return False
+            self._recent.append(session)
+        return True
+
+
+@define(eq=False)
+class Quotas:
+    """Of all callers."""
+
+    limits: WebLimits
+    _connected: dict[str, Quota] = field(factory=dict[str, Quota], init=False)
+    _idle: OrderedDict[str, Quota] = field(factory=OrderedDict[str, Quota], init=False)
+
+    def of(self, caller: str) -> Quota:
+        """A caller's quota. Each anonymous client gets a new one."""
+        quota = self._connected.get(caller) or self._idle.get(caller)
+        if quota is None:
+            limits = self.limits
+            actors, sessions = (
+                limits.caller_actors_per_hour_max,
+                limits.caller_sessions_per_hour_max,
+            )
+            quota = Quota(
+                Bucket(limits.requests_burst_max, limits.requests_per_s_max),
+                Bucket(actors, actors / HOUR_S),
+                Bucket(sessions, sessions / HOUR_S),
+            )
+        if not quota.connections:
+            self._remember(caller, quota)
+        return quota
+
+    def connect(self, caller: str) -> Quota | None:
+        """Count a connection until `disconnect`; None if the caller has too many."""
+        quota = self.of(caller)
+        if quota.connections >= self.limits.caller_connections_max:
+            return None
+        quota.connections += 1
+        if caller:
+            self._connected[caller] = quota
+            self._idle.pop(caller, None)
+        return quota
+
+    def disconnect(self, caller: str, quota: Quota) -> None:
+        """A connection that `connect` counted is over."""
+        quota.connections -= 1
+        if not quota.connections:
+            self._connected.pop(caller, None)
+            self._remember(caller, quota)
+
+    def _remember(self, caller: str, quota: Quota) -> None:
+        if caller:
+            self._idle[caller] = quota
+            self._idle.move_to_end(caller)
+            if len(self._idle) > IDLE_CALLERS_MAX:
+                self._idle.popitem(last=False)

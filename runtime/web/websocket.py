@@ -1,0 +1,79 @@
+"""The sending side of a WebSocket that aiohttp has accepted.
+
+aiohttp does the handshake, reads, and answers control frames. Its own `send` is a coroutine, which
+would cost a task switch for every page of a broadcast. So messages are written here, straight to the
+transport: a server's frames are unmasked, and compression is off.
+"""
+
+import asyncio
+import contextlib
+from collections.abc import Callable
+from struct import Struct
+
+from aiohttp import WSCloseCode, WSMsgType, web
+from aiohttp.abc import AbstractStreamWriter
+from attrs import define, field
+
+from .browser_protocol import CLOSE_REASON_BYTES_MAX
+from .config import WebLimits
+
+FINAL = 0x80
+MEDIUM_HEAD, LONG_HEAD = Struct(">BBH"), Struct(">BBQ")
+CLOSE_S = 2.0
+
+
+@define(eq=False)
+class WebSocket:
+    """One connection."""
+
+    response: web.WebSocketResponse
+    transport: asyncio.Transport
+    writer: AbstractStreamWriter
+    limits: WebLimits
+    on_writable: Callable[[], None] = lambda: None
+    draining: "asyncio.Task[None] | None" = field(default=None, init=False)
+    """Set while the browser has too much unread output."""
+
+    @classmethod
+    async def accept(cls, request: web.Request, limits: WebLimits) -> "WebSocket":
+        """Complete the handshake. Raises an HTTPException for one that is invalid."""
+        response = web.WebSocketResponse(max_msg_size=limits.message_bytes_max + 1, compress=False)
+        transport = request.transport
+        if transport is None:
+            raise ConnectionResetError
+        writer = await response.prepare(request)
+        transport.set_write_buffer_limits(high=limits.output_bytes_max)
+        return cls(response, transport, writer, limits)
+
+    def send(self, kind: WSMsgType, message: bytes) -> None:
+        """Queue a message, unless the connection is closing."""
+        if self.response.closed or self.transport.is_closing():
+            return
+        first, length = FINAL | kind, len(message)
+        if length < 126:
+            head = bytes((first, length))
+        elif length < 1 << 16:
+            head = MEDIUM_HEAD.pack(first, 126, length)
+        else:
+            head = LONG_HEAD.pack(first, 127, length)
+        self.transport.write(head + message)
+        is_full = self.transport.get_write_buffer_size() > self.limits.output_bytes_max
+        if is_full and self.draining is None:
+            self.draining = asyncio.create_task(self._drain())
+
+    async def _drain(self) -> None:
+        try:
+            await asyncio.wait_for(self.writer.drain(), self.limits.slow_s_max)
+        except (TimeoutError, ConnectionError):
+            self.transport.abort()
+        self.draining = None
+        self.on_writable()
+
+    async def close(self, code: WSCloseCode, why: str) -> None:
+        """Send a close frame, and drop a browser that does not answer it soon."""
+        reason = why.encode()[:CLOSE_REASON_BYTES_MAX].decode(errors="ignore").encode()
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(CLOSE_S):
+                await self.response.close(code=code, message=reason)
+                return
+        self.transport.abort()

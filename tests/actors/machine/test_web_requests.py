@@ -1,0 +1,109 @@
+"""What the machine does for web servers: idempotency keys and wills."""
+
+import pytest
+from whispers import Leave, Room, Say, app
+
+from leftfold import Folded, Rejected
+from leftfold.actors.limits import SECOND_NS
+from leftfold.actors.machine_state import receipts, wills
+from leftfold.actors.machine_state.receipts import Receipt, Receipts
+from leftfold.actors.post import EncodedCommand
+from leftfold.actors.protocol import web_requests as requests
+from leftfold.actors.protocol.build_record import BuildRecord
+from leftfold.actors.protocol.slot_layout import EntryKind, Status, padded
+from leftfold.actors.testing import CommandFailed
+from leftfold.runtime.protocol import client_frames as frames
+
+OWNER, GRACE_NS = b"ann.....", 10 * SECOND_NS
+
+
+def encoded(command: object, key: bytes = b"hall") -> EncodedCommand:
+    id, body = app.encode(command)
+    return EncodedCommand("str", key, id, 0, body)
+
+
+def run_once(fold: Folded, key: int, fingerprint: int = 0, keys_max: int = 2) -> int:
+    request = requests.RunOnce(
+        key.to_bytes(16), fingerprint.to_bytes(16), keys_max, encoded(Say("."))
+    )
+    return fold.ask_system(request).status
+
+
+def test_a_key_runs_its_command_once_and_refuses_another_request() -> None:
+    fold = Folded(app)
+
+    assert [run_once(fold, 1), run_once(fold, 1), run_once(fold, 1, 7)] == [0, 0, 422]
+    assert fold.actor(Room, "hall").said == 1
+    fold.check_replay()
+
+
+def test_a_caller_beyond_its_quota_can_still_retry_and_gets_new_keys_after_an_hour() -> None:
+    fold = Folded(app)
+    assert [run_once(fold, key) for key in (1, 2, 3, 1)] == [0, 0, 429, 0]
+
+    for _ in range(2):
+        fold.advance(seconds=1_801)
+        fold.ask("other", Say("keeps the session open"))
+
+    assert not fold.machine.state.receipts.by_key
+    assert run_once(fold, 3) == Status.OK
+
+
+def test_a_key_that_an_older_web_server_has_used_is_not_run_again() -> None:
+    fold, key, command = Folded(app), (1).to_bytes(16), encoded(Say("."))
+    sent = frames.command(command.message_id, key, 1, 1, command.key, command.body)
+    fold.apply(EntryKind.COMMANDS, padded(frames.open_session(key)) + padded(sent))
+
+    assert run_once(fold, 1) == Status.OK
+    assert fold.actor(Room, "hall").said == 1
+
+
+def test_large_replies_of_a_few_callers_leave_keys_for_the_others() -> None:
+    kept, body = Receipts(), bytes(60_000)
+    for caller in map(str, range(100)):
+        while kept.has_room(caller, 10_000):
+            kept.add(Receipt(len(kept.by_key).to_bytes(16), b"", caller, 1, 0, 0, 0, body))
+
+    assert len(kept.by_key) * len(body) < receipts.UNITS_MAX * receipts.UNIT_BYTES
+    assert kept.has_room("ann", 10_000)
+
+
+def test_a_will_runs_once_after_the_last_report_and_an_election_is_no_absence() -> None:
+    fold = Folded(app)
+    fold.ask_system(requests.SetWill(OWNER, GRACE_NS, encoded(Leave())))
+    fold.ask_system(requests.SetWill(OWNER, GRACE_NS, encoded(Leave())))
+    fold.advance(seconds=9)
+    fold.ask_system(requests.KeepPresent(b"somebody" + OWNER, GRACE_NS))
+    fold.time_ns += 60 * SECOND_NS
+    fold.apply(EntryKind.TERM_START, b"")
+    fold.advance(seconds=9)
+    assert fold.events == []
+
+    fold.advance(seconds=60)
+
+    assert [event.message.text for event in fold.events] == ["None left"]
+    fold.check_replay()
+
+
+def test_wills_can_be_cancelled_and_are_limited() -> None:
+    fold = Folded(app)
+    commands = [encoded(Leave(), b"%d" % room) for room in range(wills.WILLS_PER_OWNER_MAX)]
+    for command in commands:
+        fold.ask_system(requests.SetWill(OWNER, GRACE_NS, command))
+    with pytest.raises(Rejected, match="at most 8 commands"):
+        fold.ask_system(requests.SetWill(OWNER, GRACE_NS, encoded(Leave())))
+    for command in commands[1:]:
+        fold.ask_system(requests.SetWill(OWNER, GRACE_NS, command, cancel=True))
+    fold.advance(seconds=11)
+
+    assert [event.key for event in fold.events] == ["0"]
+
+
+def test_an_older_cluster_version_keeps_neither() -> None:
+    fold = Folded(app)
+    fold.apply(EntryKind.UPGRADE, BuildRecord("", 5).encode())
+
+    with pytest.raises(CommandFailed, match="there is no system request 32"):
+        run_once(fold, 1)
+    with pytest.raises(CommandFailed, match="there is no system request 33"):
+        fold.ask_system(requests.SetWill(OWNER, GRACE_NS, encoded(Leave())))

@@ -1,0 +1,479 @@
+"""An app with logins, in a real browser and over HTTP: private events, tokens, limits, presence."""
+
+import gzip
+import http.client
+import json
+import os
+import signal
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from browser import Browser, Page, browser
+from paths import APPS
+from replica import DEADLINE_S, RunningReplica, replica, wait_until
+from web_server import RunningWebServer, plain_browser, web_server
+from whispers import CountOf, Say
+
+from leftfold import BlockingClient
+
+APP, ORIGIN = "whispers:app", "capacitor://localhost"
+PAGE = """<!doctype html><title>whispers</title><script type="module">
+import { connect } from "./leftfold.js";
+window.connect = connect;
+window.until = async holds => { while (!holds()) await new Promise(done => setTimeout(done, 5)); };
+window.reaches = (app, wanted) => new Promise(done => app.status((state, why) => state === wanted && done(why)));
+window.failure = promise => promise.then(() => null, error => `${error.name}: ${error.message}`);
+</script>"""
+OPTIONS = (
+    *("--caller", "whispers:who", "--recheck-s", "0.2", "--grace-s", "3", "--origin", ORIGIN),
+    *("--caller-keys", "3", "--caller-actors", "5", "--caller-live-queries", "3"),
+    *("--caller-connections", "4", "--prefix", "/chat", "--single-page"),
+)
+
+
+@pytest.fixture(scope="module")
+def directory(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    made = tmp_path_factory.mktemp("logins")
+    (made / "pages/shop").mkdir(parents=True)
+    (made / "pages/index.html").write_text(PAGE)
+    (made / "pages/shop/index.html").write_text("shop")
+    return made
+
+
+@pytest.fixture(scope="module")
+def running(directory: Path) -> Iterator[RunningReplica]:
+    with replica(directory / "data", APP) as started:
+        yield started
+
+
+@pytest.fixture(scope="module")
+def server(directory: Path, running: RunningReplica) -> Iterator[RunningWebServer]:
+    options = (*OPTIONS, "--static", str(directory / "pages"))
+    with web_server(directory, f"127.0.0.1:{running.port}", *options, app=APP) as web:
+        yield web
+
+
+@pytest.fixture(scope="module")
+def chromium() -> Iterator[Browser]:
+    with browser() as started:
+        yield started
+
+
+@pytest.fixture
+def page(chromium: Browser, server: RunningWebServer) -> Iterator[Page]:
+    opened = chromium.open(server.url)
+    yield opened
+    assert opened.errors == []
+    chromium.close(opened)
+
+
+def run(page: Page, body: str) -> Any:
+    return page.run(f"(async () => {{ {body} }})()")
+
+
+def request(
+    server: RunningWebServer, path: str, body: object = None, method: str = "", **headers: str
+) -> http.client.HTTPResponse:
+    connection = http.client.HTTPConnection("127.0.0.1", server.port, timeout=DEADLINE_S)
+    sent = {name.replace("_", "-"): value for name, value in headers.items()}
+    text = body if isinstance(body, str | None) else json.dumps(body)
+    connection.request(
+        method or ("GET" if body is None else "POST"), path, text, sent | {"Connection": "close"}
+    )
+    return connection.getresponse()
+
+
+def call(
+    server: RunningWebServer, user: str, path: str, body: object = None, **headers: str
+) -> tuple[int, Any]:
+    with request(server, path, body, Authorization=f"bearer {user}", **headers) as response:
+        return response.status, json.loads(response.read())
+
+
+# Private data
+
+
+def test_a_private_event_reaches_its_audience_only(page: Page, server: RunningWebServer) -> None:
+    call(server, "ann", "/ask/Room/secrets/Say", {"text": "earlier", "to": ["ann"]})
+    stream = request(server, "/events/Room/Said", Authorization="Bearer eve")
+    seen = run(
+        page,
+        """const seen = {};
+        for (const user of ["ann", "eve"]) {
+          const app = connect({ token: user }), take = way => ({ text }) => (seen[`${user} ${way}`] ??= []).push(text);
+          app.Room("secrets").on("Said", take("by key"));
+          app.Room("secrets").on("Said", take("history"), { last: 9 });
+          app.Room.on("Said", take("all keys"));
+          await app.synced();
+        }
+        const room = connect({ token: "bob" }).Room("secrets");
+        await room.ask("Say", { text: "now", to: ["ann", "bob"] });
+        await room.ask("Say", { text: "public" });
+        await until(() => Object.values(seen).filter(texts => texts.at(-1) === "public").length === 6);
+        return seen""",
+    )
+    with stream:
+        first = next(line for line in stream if line.startswith(b"data: "))
+
+    assert seen == {
+        **{f"eve {way}": ["public"] for way in ("by key", "history", "all keys")},
+        **{f"ann {way}": ["now", "public"] for way in ("by key", "all keys")},
+        "ann history": ["earlier", "now", "public"],
+    }
+    assert b'"public"' in first
+
+
+def test_a_recipient_does_not_learn_the_other_recipients(server: RunningWebServer) -> None:
+    call(server, "ann", "/ask/Room/blind/Say", {"text": "hello", "to": ["ann", "somebody"]})
+    with plain_browser(server) as connection:
+        assert connection.hello("ann")["caller"] == "ann"
+        connection.say(type="subscribe", number=1, actor=1, message=1, key=b"blind".hex(), last=1)
+
+        assert connection.bytes().endswith(b"hello")
+
+
+def test_the_operator_is_told_of_public_events_and_of_exceptions(
+    page: Page, server: RunningWebServer, directory: Path
+) -> None:
+    shown = run(page, "return failure(connect({ token: 'tom' }).Room('crash').ask('Crash'))")
+    status, problem = call(server, "tom", "/ask/Room/crash2/Crash", {})
+    log = "".join(file.read_text() for file in directory.glob("web-*.log"))
+
+    assert shown == "ActorFailed: the application failed; the server's log has the details"
+    assert (status, "password" in str(problem)) == (500, False)
+    assert "Room.crash" in log
+    assert "Every user may subscribe to Room.Said, unless" in log
+
+
+# Tokens
+
+
+@pytest.mark.campaign
+def test_a_token_is_renewed_on_the_open_connection_or_ends_it(page: Page) -> None:
+    states, why = run(
+        page,
+        """let tokens = 0;
+        const token = () => `ada until ${Date.now() / 1000 + 8}`, states = [];
+        const fixed = connect({ token: token() });
+        const renewing = connect({ token: async () => (tokens++, token()) });
+        await reaches(renewing, "live");
+        renewing.status(state => states.push(state));
+        const why = await reaches(fixed, "lost");
+        await until(() => tokens >= 3);
+        await renewing.Room("hall").ask("Say", { text: "still here" });
+        return [states, why]""",
+    )
+
+    assert (states, why) == (["live"], "The token is not accepted.")
+
+
+def test_a_revoked_token_ends_pages_and_event_streams(
+    page: Page, server: RunningWebServer, tmp_path: Path
+) -> None:
+    (permit := tmp_path / "permit").touch()
+    token = f"rob while {permit}"
+    run(page, f"await reaches(window.app = connect({{ token: {token!r} }}), 'live')")
+    with request(server, "/events/Room/silent/Said", Authorization=f"Bearer {token}") as stream:
+        permit.unlink()
+
+        assert stream.read().startswith(b": connected\nid: ")
+    assert run(page, "return reaches(app, 'lost')") == "The token is not accepted."
+
+
+def test_a_slow_or_failing_caller_function_delays_only_its_own_page(
+    page: Page, tmp_path: Path
+) -> None:
+    file = tmp_path / "database"
+    run(
+        page,
+        f"""window.slow = connect({{ token: "sam after {file}" }});
+        window.failing = connect({{ token: "fay reading {file}" }});
+        await new Promise(done => failing.status((state, why) => why.includes("could not be checked") && done()));
+        document.cookie = "user=cookie-monster";
+        await reaches(window.other = connect(), "live");
+        document.cookie = "user=; max-age=0";""",
+    )
+    file.write_text("back")
+    run(page, "await reaches(slow, 'live'); await reaches(failing, 'live')")
+
+    assert page.run("[slow.caller, failing.caller, other.caller]") == [
+        "sam",
+        "fay",
+        "cookie-monster",
+    ]
+
+
+def test_a_waiting_command_never_runs_as_the_next_user(
+    page: Page, server: RunningWebServer, running: RunningReplica
+) -> None:
+    run(
+        page,
+        "window.user = 'first'; await reaches(window.app = connect({ token: () => user }), 'live')",
+    )
+    os.kill(running.pid("gateway"), signal.SIGSTOP)
+    try:
+        page.run("app.Room('left over').ask('Leave'); new Promise(done => setTimeout(done))")
+        page.reload()
+    finally:
+        os.kill(running.pid("gateway"), signal.SIGCONT)
+    said, failure = run(
+        page,
+        """let user = "second";
+        const app = connect({ token: () => user }), room = app.Room("left over"), said = [];
+        room.on("Said", ({ text }) => said.push(text), { last: 9 });
+        await room.ask("Say", { text: "ready" });
+        user = "third";
+        const waiting = failure(room.ask("Leave"));
+        app.renew();
+        await room.ask("Leave");
+        await until(() => said.includes("third left"));
+        return [said, await waiting]""",
+    )
+
+    assert said == ["ready", "third left"]
+    assert failure.startswith("CallerChanged")
+
+
+# Limits
+
+
+def test_a_page_survives_every_limit(page: Page, server: RunningWebServer) -> None:
+    created, errors, states = run(
+        page,
+        """const app = connect({ token: "greedy" }), errors = [], states = [];
+        await reaches(app, "live");
+        app.status(state => states.push(state));
+        const say = room => failure(app.Room(`greedy ${room}`).ask("Say", { text: "." }));
+        const created = [];
+        for (const room of [1, 2, 3, 4, 5, 6, 1]) created.push(await say(room));
+        const error = ({ name }) => errors.push(name);
+        app.Room("greedy 1").live("Sum", { numbers: [] }, () => {}, { error });
+        for (const room of [1, 2, 3]) app.Room(`greedy ${room}`).live("CountOf", {}, () => {}, { error });
+        app.Room(undefined).on("Said", () => {}, { error });
+        await until(() => errors.length === 3);
+        return [created, errors.sort(), states]""",
+    )
+    streams = [
+        request(server, "/events/Room/Said", Authorization="Bearer greedy") for _ in range(4)
+    ]
+    statuses = [stream.status for stream in streams]
+    for stream in streams:
+        stream.close()
+
+    assert [bool(failure) for failure in created] == [False] * 5 + [True, False]
+    assert created[5].startswith("TooManyRequests: this user has created too many actors")
+    assert (errors, states) == (["Rejected", "TooManyRequests", "TypeError"], ["live"])
+    assert statuses == [200, 200, 200, 429]
+    assert call(server, "greedy", "/ask/Room/another/Say", {"text": "."})[0] == 429
+    assert call(server, "modest", "/ask/Room/another/Say", {"text": "."})[0] == 200
+
+
+def test_idempotency_keys_belong_to_one_request_and_one_caller(server: RunningWebServer) -> None:
+    def say(user: str, key: str, text: str = ".", room: str = "keys") -> int:
+        return call(server, user, f"/ask/Room/{room}/Say", {"text": text}, Idempotency_Key=key)[0]
+
+    assert [say("kim", "1"), say("kim", "1")] == [200, 200]
+    assert [say("kim", "1", "other text"), say("kim", "1", room="other")] == [422, 422]
+    assert [say("kim", key) for key in "2341"] == [200, 200, 429, 200]
+    assert say("lee", "1") == 200
+    assert call(server, "kim", "/query/Room/keys/CountOf") == (200, {"said": 4, "asker": "kim"})
+
+
+def test_a_caller_that_asks_too_fast_gets_429(directory: Path, running: RunningReplica) -> None:
+    options = ("--caller", "whispers:who", "--rate", "1")
+    with web_server(directory, f"127.0.0.1:{running.port}", *options, app=APP) as web:
+        wait_until(lambda: call(web, "ann", "/query/Room/none/CountOf")[0] == 429, "the limit")
+
+        assert call(web, "bob", "/query/Room/none/CountOf")[0] == 404
+
+
+@pytest.mark.parametrize(
+    ("path", "body", "status", "detail"),
+    [
+        (f"/ask/Room/{'k' * 1100}/Say", {"text": "."}, 400, "The key has 1100 bytes"),
+        ("/ask/Room/%FF/Say", {"text": "."}, 400, "is no key"),
+        ("/ask/Room/hall/Say", {"text": "x" * 65_500}, 413, "The request takes"),
+        ("/ask/Room/hall/Say", {"text": "x" * 70_000}, 413, "at most 65536 bytes"),
+        ("/ask/Room/hall/Say", {"text": ".", "too": []}, 400, "no field `too`"),
+        ("/ask/Room/hall/Say", '{"x":' + "[" * 5000 + "]" * 5000 + "}", 400, "nested"),
+        ("/ask/Room/hall/Say", None, 405, "Use POST"),
+        ("/ask/Room/hall/CountOf", {}, 404, "takes no command"),
+        ("/query/Room/hall/CountOf?page=2", None, 400, "no field `page`"),
+        ("/query/Room/hall/Sum?numbers=x", None, 400, "Expected `int`"),
+    ],
+    ids=lambda value: str(value)[:24],
+)
+def test_a_bad_request_is_refused_at_once(
+    server: RunningWebServer, path: str, body: object, status: int, detail: str
+) -> None:
+    answered, problem = call(server, "bad", path, body)
+
+    assert answered == status
+    assert detail in problem["detail"]
+
+
+# Live queries and presence
+
+
+def test_after_synced_live_queries_show_the_pages_own_commands(page: Page) -> None:
+    shown = run(
+        page,
+        """const app = connect({ token: "syd" }), room = app.Room("synced"), shown = [];
+        let said;
+        room.live("CountOf", {}, count => { said = count?.said; });
+        app.Room("untouched").live("CountOf", {}, () => {});
+        for (let round = 0; round < 5; round++) {
+          await room.ask("Say", { text: "." });
+          await app.synced();
+          shown.push(said);
+        }
+        return shown""",
+    )
+
+    assert shown == [1, 2, 3, 4, 5]
+
+
+@pytest.mark.campaign
+def test_a_user_leaves_once_with_the_last_page_and_not_with_a_reload(
+    chromium: Browser, page: Page, server: RunningWebServer
+) -> None:
+    run(
+        page,
+        "window.said = []; connect({ token: 'host' }).Room('party').on('Said', one => said.push(one.text))",
+    )
+    guest, tab = chromium.open(server.url), chromium.open(server.url)
+    run(guest, "await connect({ token: 'guest' }).Room('party').onLeave('Leave')")
+    run(tab, "await reaches(connect({ token: 'guest' }), 'live')")
+    run(tab, "await (await connect({ token: 'shy' }).Room('party').onLeave('Leave'))()")
+    run(guest, "await connect({ token: 'brief' }).Room('party').onLeave('Leave')")
+    chromium.close(guest)
+    tab.reload()
+    run(tab, "await reaches(connect({ token: 'guest' }), 'live')")
+    page.wait("said.length > 0")
+    assert page.run("said") == ["brief left"]
+
+    closed_s = time.monotonic()
+    chromium.close(tab)
+    page.wait("said.length > 1")
+
+    assert time.monotonic() - closed_s > 2.5
+    assert page.run("said") == ["brief left", "guest left"]
+
+
+# One port
+
+
+def test_the_api_follows_its_standards(server: RunningWebServer) -> None:
+    def head(path: str, method: str = "", **headers: str) -> tuple[int, Any]:
+        with request(server, path, method=method, **headers) as response:
+            return response.status, response.headers
+
+    handshake = {
+        "Upgrade": "websocket",
+        "Sec-WebSocket-Version": "13",
+        "Sec-WebSocket-Key": "A" * 22 + "==",
+    }
+    connection = http.client.HTTPConnection("127.0.0.1", server.port, timeout=DEADLINE_S)
+    connection.request(
+        "GET", "/leftfold", headers=handshake | {"Connection": "keep-alive, Upgrade"}
+    )
+    assert connection.getresponse().status == 101
+    connection.close()
+    asks = {
+        "Access_Control_Request_Method": "POST",
+        "Access_Control_Request_Headers": "authorization",
+    }
+    status, allowed = head("/ask/Room/hall/Say", "OPTIONS", Origin=ORIGIN, **asks)
+    document = call(server, "", "/openapi.json")[1]
+
+    assert (status, allowed["Access-Control-Allow-Origin"]) == (204, ORIGIN)
+    assert allowed["Access-Control-Allow-Headers"] == "authorization"
+    status, refused = head("/ask/Room/hall/Say", "OPTIONS", Origin="https://other.example", **asks)
+    assert (status, refused["Access-Control-Allow-Origin"]) == (403, None)
+    assert head("/query/Room/hall/CountOf")[1]["WWW-Authenticate"] == "Bearer"
+    assert head("/ask/Room/hall/Say")[1]["Allow"] == "POST"
+    assert head("/", "HEAD")[0] == 200
+    assert call(server, "ann", "/ask/Room/%7Buser%7D%2F/Say", {"text": "."})[0] == 200
+    assert (
+        call(server, "ann", "/chat/query/Room/%7Buser%7D%2F/Sum?numbers=1&numbers=2")[1]["said"]
+        == 3
+    )
+    assert document["security"] == [{"token": []}]
+    assert "/events/Diary/{key}/Said" in document["paths"]
+
+
+def test_files_are_cached_compressed_and_routed(server: RunningWebServer) -> None:
+    with request(server, "/leftfold.js", Accept_Encoding="br, gzip") as script:
+        assert gzip.decompress(script.read()).startswith(b"/** The client")
+    with request(server, "/leftfold.js", If_None_Match=script.headers["ETag"]) as again:
+        assert again.status == 304
+    with request(server, "/shop?page=2") as directory:
+        assert (directory.status, directory.headers["Location"]) == (308, "./shop/?page=2")
+    with request(server, "/rooms/7", Accept="text/html") as routed:
+        assert routed.read().decode() == PAGE
+    with request(server, "/missing.js") as missing:
+        assert missing.status == 404
+
+
+def test_a_page_below_a_prefix_connects_there(chromium: Browser, server: RunningWebServer) -> None:
+    page = chromium.open(f"{server.url}/chat/")
+    url = run(
+        page,
+        """let opened;
+        window.WebSocket = class extends WebSocket { constructor(url) { super(opened = url); } };
+        await reaches(connect({ token: "pat" }), "live");
+        return opened""",
+    )
+    chromium.close(page)
+
+    assert url == f"ws://127.0.0.1:{server.port}/chat/leftfold"
+
+
+@pytest.mark.campaign
+def test_a_web_server_and_its_pages_follow_an_upgrade(
+    chromium: Browser, directory: Path, tmp_path: Path
+) -> None:
+    source = (APPS / "whispers.py").read_text()
+    (tmp_path / "rumors.py").write_text(source)
+    upgraded = source.replace("@message(id=1)", "@message(id=1, version=1)").replace(
+        "class Said:\n    text: str\n",
+        "class Said:\n    words: str\n    likes: int = 0\n\n    @upcast(from_version=0)\n"
+        "    @staticmethod\n    def renamed(fields):\n        return {'words': fields['text']}\n",
+    )
+    options = ("--static", str(directory / "pages"))
+    start = {"directory": tmp_path / "data", "app": "rumors:app", "app_directory": str(tmp_path)}
+    with replica(**start) as first:
+        port = first.port
+        with web_server(
+            tmp_path, f"127.0.0.1:{port}", *options, app="rumors:app", cwd=tmp_path
+        ) as web:
+            page = chromium.open(web.url)
+            page.run("window.seen = []; window.room = connect().Room('hall'); null")
+            run(
+                page,
+                "room.on('Said', one => seen.push(one)); await room.ask('Say', { text: 'old' })",
+            )
+            page.wait("seen.length === 1")
+            first.end()
+            (tmp_path / "rumors.py").write_text(
+                upgraded.replace("import App,", "import upcast, App,")
+            )
+            with replica(**start, port=port), BlockingClient("127.0.0.1", port) as client:
+                wait_until(lambda: "likes" in str(call(web, "", "/openapi.json")), "the new build")
+                client.ask("hall", Say("new"))
+                page.wait("seen.length === 2")
+                run(page, "window.all = []; room.on('Said', one => all.push(one), { last: 9 })")
+                page.wait("all.length === 2")
+                run(page, "await room.ask('Say', { text: 'more' })")
+
+                assert client.query("hall", CountOf()).said == 3
+                assert page.run("seen.slice(0, 2)") == [
+                    {"text": "old"},
+                    {"words": "new", "likes": 0},
+                ]
+                assert page.run("all[0]") == {"words": "old", "likes": 0}
+                assert page.errors == []
+            chromium.close(page)
