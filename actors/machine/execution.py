@@ -45,6 +45,7 @@ from ..protocol.system_requests import SYSTEM
 from ..schema.default_values import DefaultValue
 from ..schema.routes import ActorType, Route, decode_key, encode_body
 from . import strict_mode
+from .change_log import ChangeLog
 from .failures import Failure, Failures
 from .targets import Target, Targets
 
@@ -139,6 +140,7 @@ class Executor(ABC):
         self.holds: dict[str, Hold] | None = None
         """None: execution.c need not care whether there is room for a hold."""
         self.holds_max = HOLDS_MAX
+        self.change_log = ChangeLog()
         self.transaction: _native.Transaction | None = None
         self._prepare()
 

@@ -201,6 +201,7 @@ class Machine:
             if self.active_rules.differences_settled:
                 self.unsettled = quarantines.unsettled(self.app, self.state)
         elif kind == EntryKind.QUARANTINE:
+            self._executor.change_log.forget()
             found = quarantines.carry_out(self.app, state, bytes(body))
             self.unsettled = [] if found is None else [found]
             self._adopt_replaced(quarantines.QuarantineRecord.read(bytes(body)))

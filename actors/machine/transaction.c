@@ -102,11 +102,13 @@ static PyObject *list_touched(const struct visits *touched)
     return new_list;
 }
 
-/* Add (actor type id, key) of the touched actors to a set of the context, if it has one there. */
+/* Add (actor type id, key) of the touched actors to a set of the context, if it has one there. Nobody may be
+ * emptying it any more, so it has a limit (change_log.py). */
 static int report_touched(struct transaction *self, size_t offset)
 {
     PyObject *set = *context_slot(self, offset);
-    for (size_t at = 0; set != Py_None && at < self->touched.count; at++) {
+    enum { OBSERVED_MAX = 65536 };
+    for (size_t at = 0; set != Py_None && PySet_Size(set) < OBSERVED_MAX && at < self->touched.count; at++) {
         PyObject *new_name = PyTuple_Pack(2, self->touched.all[at].actors->id, self->touched.all[at].key);
         int failed = !new_name || PySet_Add(set, new_name) < 0;
         Py_XDECREF(new_name);

@@ -1,10 +1,13 @@
 """Answers the system requests of web servers (protocol/web_requests.py), and runs wills."""
 
+from functools import cache
+from typing import Any
 from zlib import crc32
 
 from attrs import define
 
 from ..app import App
+from ..context import Context
 from ..limits import OUTSIDE_BYTES_MAX
 from ..machine_state.receipts import KEPT_NS, Receipt
 from ..machine_state.state import State
@@ -14,10 +17,13 @@ from ..protocol import web_requests as requests
 from ..protocol.slot_layout import REPLY, Status
 from ..protocol.system_requests import Done
 from ..protocol.web_requests import OWNER_BYTES, Outcome, actor_hash
+from .change_log import OBSERVED_MAX
 from .execution import Answer, Executor
 
 OWNERS_PER_ENTRY_MAX = 128
 """Whose wills one TIME entry runs."""
+READS_MAX = 256
+"""A query that reads more actors depends on their whole types."""
 NOT_RUN = (Status.UNKNOWN_MESSAGE, Status.BAD_REQUEST, Status.TOO_MANY_ACTORS, Status.QUARANTINED)
 """No handler has seen the command, so a retry with the same key may still run it."""
 
@@ -95,22 +101,38 @@ class WebRequests:
 
     def track_query(self, request: requests.TrackQuery) -> requests.Tracked:
         """Answer a query, with what it has read."""
-        id, key = request.message_id, request.key
-        answer = self.executor.run_query(id, request.version, key, request.body, request.caller)
+        executor, id, key = self.executor, request.message_id, request.key
         route = self.app.queries.get(id)
-        actors = [] if route is None else [actor_hash(route.actor.id, key)]
-        reads_time = route is not None and route.method.takes_context
-        return requests.Tracked(
-            self._outcome(answer), actors, [route.actor.id] if route else [], [], reads_time
-        )
+        reads: set[tuple[int, bytes | None]] = set() if route is None else {(route.actor.id, key)}
+        context, cls = executor.context, type(executor.context)
+        watched = context.__class__ = _watching_the_time(cls)
+        watched.has_read_time = False
+        executor.observe(reads, executor.change_log.changed)
+        try:
+            answer = executor.run_query(id, request.version, key, request.body, request.caller)
+        finally:
+            executor.observe(None, executor.change_log.changed)
+            context.__class__ = cls
+        types = {id for id, _ in reads} if len(reads) < OBSERVED_MAX else {*self.app.actor_types}
+        whole = types if len(reads) > READS_MAX else {id for id, key in reads if key is None}
+        actors = [actor_hash(id, key) for id, key in reads if key is not None and id not in whole]
+        outcome = self._outcome(answer)
+        return requests.Tracked(outcome, actors, [*types - whole], [*whole], watched.has_read_time)
 
     def read_changes(self, request: requests.ReadChanges) -> requests.Changes:
         """What has changed since an index."""
-        state = self.state
+        state, log = self.state, self.executor.change_log
         build, has_wills = crc32(state.build), bool(state.wills.by_owner)
-        if request.after == state.index:
-            return requests.Changes([], [], build, has_wills)
-        return requests.Changes(None, [*self.app.actor_types], build, has_wills)
+        batch = None
+        if request.after is not None:
+            if log.changed is None:
+                log.changed = set()
+                self.executor.observe(None, log.changed)
+            batch = log.since(request.after, state.index)
+        if batch is None:
+            return requests.Changes(None, [*self.app.actor_types], build, has_wills)
+        actors = None if batch.actors is None else [*batch.actors]
+        return requests.Changes(actors, [*batch.actor_types], build, has_wills)
 
     def read_build(self, request: requests.ReadBuild) -> requests.BuildPart:
         """A part of the active build's record."""
@@ -122,3 +144,15 @@ class WebRequests:
     def find_actor(self, request: requests.FindActor) -> requests.Existence:
         """Whether the actor exists."""
         return requests.Existence(request.key in self.state.actors.get(request.actor_type, ()))
+
+
+@cache
+def _watching_the_time(cls: type[Context]) -> Any:
+    """A subclass that notes a read of `time_ns`. For commands that stays a plain slot."""
+    slot = vars(Context)["time_ns"]
+
+    def time_ns(context: Any) -> int:
+        type(context).has_read_time = True
+        return slot.__get__(context)
+
+    return type(cls.__name__, (cls,), {"__slots__": (), "time_ns": property(time_ns)})

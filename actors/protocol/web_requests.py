@@ -116,7 +116,8 @@ class Changes:
 class ReadChanges(Command[Changes]):
     """A query: which actors the entries after this index have changed."""
 
-    after: Count
+    after: Count | None
+    """None: the actors are of no interest, so the replica need not record them."""
 
 
 # The active build

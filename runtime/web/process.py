@@ -303,7 +303,8 @@ class WebServer:
         while True:
             self._poll.clear()
             polled_s = loop.time()
-            index, changes = await self.calls.system_query(ReadChanges(self.live.index))
+            after = self.live.index if self.live else None
+            index, changes = await self.calls.system_query(ReadChanges(after))
             self.live.changed(index, changes)
             if changes is not None:
                 self.presence.cluster_has_wills(changes.has_wills)

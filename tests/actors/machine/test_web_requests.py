@@ -5,6 +5,7 @@ from whispers import Leave, Room, Say, app
 
 from leftfold import Folded, Rejected
 from leftfold.actors.limits import SECOND_NS
+from leftfold.actors.machine.change_log import OBSERVED_MAX
 from leftfold.actors.machine_state import receipts, wills
 from leftfold.actors.machine_state.receipts import Receipt, Receipts
 from leftfold.actors.post import EncodedCommand
@@ -97,6 +98,18 @@ def test_wills_can_be_cancelled_and_are_limited() -> None:
     fold.advance(seconds=11)
 
     assert [event.key for event in fold.events] == ["0"]
+
+
+def test_a_replica_that_nobody_asks_any_more_stops_recording_changes() -> None:
+    fold = Folded(app)
+    after = fold.machine.state.index
+    fold.ask_system(requests.ReadChanges(after))
+    changed = fold.machine._executor.change_log.changed
+    changed.update((0, number) for number in range(OBSERVED_MAX))
+    fold.ask("hall", Say("."))
+
+    assert len(changed) == OBSERVED_MAX
+    assert fold.ask_system(requests.ReadChanges(after)).actors is None
 
 
 def test_an_older_cluster_version_keeps_neither() -> None:

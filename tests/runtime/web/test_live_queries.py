@@ -2,9 +2,11 @@
 
 from typing import Any
 
-from whispers import CountOf, Say, TimeOf, app
+import pytest
+from whispers import CountOf, Say, TimeOf, Total, app
 
 from leftfold import Folded
+from leftfold.actors.machine import change_log
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.actors.protocol.web_requests import Outcome, ReadChanges
@@ -69,10 +71,43 @@ def test_pages_of_one_caller_share_a_query_and_hear_of_changes_only() -> None:
     pages.fold.ask("hall", Say("."))
     assert pages.step() == 1
     pages.fold.ask("other", Say("."))
-    pages.step()
+    assert pages.step(CLOCK_S) == 0
     pages.watch("late", "hall")
 
     assert pages.said() == [("one", None), ("two", None), ("one", 1), ("two", 1), ("late", 1)]
+
+
+def test_a_query_is_rerun_for_every_actor_that_it_has_read_or_missed() -> None:
+    pages = Pages()
+    pages.fold.ask("hall", Say("."))
+    pages.watch("one", "hall", Total(["attic"]))
+    pages.step()
+    runs = []
+    for room in ("cellar", "attic", "attic"):
+        pages.fold.ask(room, Say("."))
+        runs.append(pages.step())
+
+    assert runs == [0, 1, 1]
+    assert pages.said() == [("one", 1), ("one", 2), ("one", 3)]
+
+
+def test_no_change_is_missed_when_there_are_too_many_to_report(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(change_log, "REPORTED_MAX", 2)
+    monkeypatch.setattr(change_log, "BATCHES_MAX", 1)
+    pages = Pages()
+    pages.watch("one", "hall")
+    pages.step()
+    for room in ("hall", "attic", "cellar"):
+        pages.fold.ask(room, Say("."))
+    pages.step()
+    for room in ("hall", "attic", "cellar"):  # Another web server polls more often.
+        pages.fold.ask(room, Say("."))
+        pages.fold.ask_system(ReadChanges(0))
+    pages.step()
+
+    assert pages.said() == [("one", None), ("one", 1), ("one", 2)]
 
 
 def test_callers_do_not_share_answers() -> None:

@@ -1,6 +1,7 @@
 """An app with public and private events, and a caller function for it."""
 
 import time
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -59,6 +60,11 @@ class Sum(Command[Count]):
     numbers: list[int]
 
 
+@message(id=11)
+class Total(Command[Count]):
+    others: list[str]
+
+
 @actor(id=1, key=str, emits=(Said,))
 class Room:
     said: int = 0
@@ -83,6 +89,14 @@ class Room:
     @query
     def time(self, query: TimeOf, context: Context) -> Time:
         return Time(context.time_ns)
+
+    @query
+    def total(self, query: Total, context: Context) -> Count:
+        said = self.said
+        for room in query.others:
+            with suppress(Rejected):
+                said += context.query(room, CountOf()).said
+        return Count(said)
 
     @query
     def sum(self, query: Sum, context: Context) -> Count:
