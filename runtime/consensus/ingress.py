@@ -8,13 +8,17 @@ that is proposed meanwhile would only wait for the disk. So a leader takes what 
 queries included, when its disk is done, when there are GATHERED_BYTES, or at its next housekeeping,
 and is not woken for less (`ring_want` in shm/ring.h). While logic is BEHIND_ENTRIES_MAX entries or
 BEHIND_BYTES_MAX behind, the leader takes nothing before housekeeping: logic catches up sooner with
-few long entries. fast_path/leader_turns.c follows the same rules.
+few long entries. After a slow sync it waits for the clients that it has just answered
+(fast_path/group_commit.h). fast_path/leader_turns.c follows the same rules.
 """
+
+from typing import TYPE_CHECKING
 
 from attrs import define, field
 
 from ...raft import Raft
 from ...shm import Consumer, Producer
+from .._native import lib
 from ..protocol import slots
 from ..replica.config import IN_FLIGHT_ENTRIES_MAX, TransportLimits
 from .admin_replies import AdminReplies
@@ -29,6 +33,9 @@ from .ingress_split import (
 from .journal_writes import JournalWrites
 from .logic_feed import LogicFeed
 from .queries import Queries
+
+if TYPE_CHECKING:
+    from .._native import CData
 
 
 @define(eq=False)
@@ -46,21 +53,46 @@ class Ingress:
     splitter: IngressSplitter = field(init=False)
     gathered_bytes: int = field(init=False)
     behind_bytes_max: int = field(init=False)
+    group: "CData | None" = field(default=None, init=False)
+    """The state of group commit. It is shared with the fast path, so a wait survives a handover."""
 
     def __attrs_post_init__(self) -> None:
         self.splitter = IngressSplitter(self.limits)
         self.gathered_bytes = min(GATHERED_BYTES, self.ring.capacity // 4)
         self.behind_bytes_max = min(BEHIND_BYTES_MAX, self.feed.ring.capacity // 4)
 
-    def wanted_bytes(self) -> int:
+    def wanted_bytes(self, now_ns: int, *, takes_all: bool) -> int:
         """How many bytes the ring must hold before anything is taken from it."""
-        if not self.queries.leads:
-            return 0
         raft = self.raft
         behind = raft.log.last - raft.applied_index
-        if behind >= BEHIND_ENTRIES_MAX or raft.unapplied_bytes >= self.behind_bytes_max:
-            return self.ring.capacity + 1
-        return self.gathered_bytes if self.journal.writes else 0
+        if takes_all or not self.queries.leads:
+            wanted = 0
+        elif behind >= BEHIND_ENTRIES_MAX or raft.unapplied_bytes >= self.behind_bytes_max:
+            wanted = self.ring.capacity + 1
+        elif self.journal.writes:
+            wanted = self.gathered_bytes
+        elif self.group is not None and self.group.until_ns:
+            return lib.group_commit_wanted(self.group, now_ns, self.ring.used())
+        else:
+            return 0
+        self._end_wait()
+        return wanted
+
+    @property
+    def wait_until_ns(self) -> int:
+        """When group commit stops waiting for clients; 0 if it does not wait."""
+        return 0 if self.group is None else self.group.until_ns
+
+    def synced(self, now_ns: int, since_ns: int, body: bytes, count: int) -> None:
+        """The last entry, which was proposed at `since_ns`, is durable: group commit may wait."""
+        waiting = self.ring.used()
+        if self.group is not None and waiting + len(body) <= self.gathered_bytes:
+            sync_ns = now_ns - since_ns
+            lib.group_commit_synced(self.group, now_ns, sync_ns, count, len(body), waiting)
+
+    def _end_wait(self) -> None:
+        if self.group is not None:
+            self.group.until_ns = 0
 
     def take(self, *, is_stalled: bool = False) -> IngressSplit | None:
         """Take what there is room for; returns None if there is no room at all.
@@ -68,6 +100,7 @@ class Ingress:
         Commands that this replica must refuse are refused here, and are not in the result. So are
         those without room while logic `is_stalled`: an operator's request may wait behind them.
         """
+        self._end_wait()
         queries, raft, limits = self.queries, self.raft, self.limits
         refusal = queries.refusal()
         frame_bytes_max = limits.frame_bytes_max + slots.ENTRY_OVERHEAD_BYTES
@@ -104,6 +137,8 @@ class Ingress:
             count = sum(1 for _ in slots.slots_of(memoryview(split.queries)))
             queries.refuse(refusal, split.queries, count)
             split.queries = b""
+        if split.count and self.group is not None:
+            self.group.request_bytes = self.splitter.request_bytes if split.queries else 0
         return split
 
     def _entry_room(self) -> int:

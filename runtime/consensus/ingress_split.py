@@ -104,6 +104,12 @@ class IngressSplitter:
             ingress.release(separated.consumed)
         return separated
 
+    @property
+    def request_bytes(self) -> int:
+        """The mean size of the commands and queries that were taken last."""
+        call = self._call
+        return (call.body_bytes + call.queries_bytes) // (call.body_count + call.queries_count)
+
 
 @frozen
 class Refusal:

@@ -207,7 +207,7 @@ class Consensus:
         # Housekeeping takes whatever is in `ingress`: operators must get an answer even while the
         # disk or logic hangs.
         takes_all = housekeeping or self.skips.is_stalled
-        self.ingress.ring.want(0 if takes_all else self.ingress.wanted_bytes())
+        self.ingress.ring.want(self.ingress.wanted_bytes(now_ns, takes_all=takes_all))
         if self.inputs.ready() & INGRESS and self._takes_clients:
             done += self._take_ingress(now_ns)
         if now_ns >= self.timer_due_ns:
@@ -258,12 +258,13 @@ class Consensus:
         return self.watched_serving if self._takes_clients else self.watched_replay
 
     def sleep_ns(self) -> int:
-        """The time until the next tick, housekeeping or timer of an actor.
+        """The time until the next tick, housekeeping, timer of an actor or group commit.
 
         Everything else that the process waits for comes through a ring, such as logic's report that
         it has applied a TIME entry.
         """
         until_ns = min(self.next_tick_ns, self.next_housekeeping_ns)
+        until_ns = min(until_ns, self.ingress.wait_until_ns or NEVER_NS)
         if (
             self.timer_due_ns < until_ns
             and self.time_entry <= self.applied_index
@@ -322,6 +323,8 @@ class Consensus:
         sequence = self.journal.durable(durable_bytes)
         if sequence:
             self.raft.persisted(sequence)
+            if not self.journal.writes and (newest := self.proposals.newest(self.raft.log.last)):
+                self.ingress.synced(now_ns, *newest)
         self.proposals.durable(index, now_ns)
         return 1
 

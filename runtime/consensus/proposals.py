@@ -33,6 +33,11 @@ class Proposals:
         self._undurable.append((index, now_ns))
         self._unapplied.append((index, now_ns, body, count))
 
+    def newest(self, last: int) -> tuple[int, bytes, int] | None:
+        """(time of the proposal, body, count) of the log's last entry, if it is one of these."""
+        unapplied = self._unapplied
+        return unapplied[-1][1:] if unapplied and unapplied[-1][0] == last else None
+
     def durable(self, through: int, now_ns: int) -> None:
         """Note that the entries up to `through` are durable on this replica. Their times are
         recorded only when the next entries are applied, so that logic gets its entries first."""

@@ -21,6 +21,9 @@ void group_commit_synced(struct group_commit *group, int64_t now_ns, int64_t syn
     }
     int64_t wait_ns = usual_ns / 4 * 3;
     group->until_ns = now_ns + (wait_ns < WAIT_NS_MAX ? wait_ns : WAIT_NS_MAX);
+    /* Some clients will come back with a query, which may be much shorter, and their share varies. */
+    if (group->request_bytes && group->request_bytes * count < bytes)
+        bytes = group->request_bytes * count / 8 * 7;
     /* The next commands may be shorter, and the slowest clients are not worth the wait. */
     group->bytes = waiting_bytes + (bytes - bytes / count) / 16 * 15 + bytes / count / 4;
 }

@@ -5,7 +5,8 @@
  * made durable, for at most three quarters of a sync. It never waits for a single client. If the bytes do not come in
  * time, as with clients that send at their own pace, it tries again less and less often.
  *
- * This decides only when `ingress` is read, so queries wait too. Python's turns do not wait.
+ * This decides only when `ingress` is read, so queries wait too. C and Python (../ingress.py) share the
+ * struct, because queries among the commands make the leader switch between the two.
  */
 #ifndef CFFI_CDEF
 #pragma once
@@ -16,6 +17,7 @@ struct group_commit {
     int64_t sync_ns;  /* how long the last sync took */
     int64_t until_ns; /* the end of the wait; 0: there is none */
     uint64_t bytes;   /* what it waits for */
+    uint64_t request_bytes; /* if queries came with the last entry, the mean size of all these requests; else 0 */
     uint32_t pause, paused; /* how many syncs go without a wait after a vain one, and how many of them are left */
 };
 

@@ -68,6 +68,7 @@ class LeaderTurns:
         lead.entry_count_max = limits.entry_bytes_max // COMMAND_BYTES_MIN
         lead.little_bytes = LITTLE_BYTES
         lead.groups_commits = True
+        consensus.ingress.group = ffi.addressof(lead, "group")
         lead.gathered_bytes = consensus.ingress.gathered_bytes
         lead.behind_max, lead.behind_bytes_max = (
             BEHIND_ENTRIES_MAX,
@@ -108,8 +109,8 @@ class LeaderTurns:
 
     def replace_calls(self, calls: int) -> None:
         """Replace the table of functions that C calls, so that a test can control clock and
-        waits. Entries are then proposed at the same moments as by Python."""
-        self._lead.groups_commits = False
+        waits. It turns group commit off, whose waits depend on the clock."""
+        self._lead.groups_commits, self.consensus.ingress.group = False, None
         self._lead.calls = ffi.cast("struct shm_calls *", calls)
 
     def _words(self, words: memoryview) -> "CData":

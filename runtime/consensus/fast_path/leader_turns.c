@@ -299,6 +299,7 @@ static void propose(struct leader_turns *l, const struct found *f)
     l->unfed_bytes += f->body_bytes + ENTRY_OVERHEAD_BYTES;
     l->unapplied_bytes += f->body_bytes;
     l->undurable_count++;
+    l->group.request_bytes = 0;
     add(l->entries_count, 1);
     add(l->commands_count, f->body_count);
     l->calls->record(l->entry_bytes, f->body_bytes);
@@ -354,8 +355,10 @@ static uint64_t wanted(struct leader_turns *l, const struct found *f)
         return UINT32_MAX;
     }
     uint64_t newest = (l->write_first + l->write_count - 1) % LEADER_WRITES;
-    if (l->write_count && l->writes[newest].handed_bytes > f->durable_bytes)
+    if (l->write_count && l->writes[newest].handed_bytes > f->durable_bytes) {
+        l->group.until_ns = 0;
         return l->gathered_bytes;
+    }
     uint64_t waiting_bytes = l->calls->used(l->inputs[5]);
     if (l->write_count && l->groups_commits && l->last >= l->first) {
         const struct leader_entry *synced = leader_entry(l, l->last);
@@ -452,7 +455,6 @@ static int should_spin(struct leader_turns *l, uint64_t slept_at)
 int leader_run(struct leader_turns *l, int64_t until_ns, int64_t spin_ns)
 {
     uint64_t slept_at = 0;
-    l->group.until_ns = 0; /* Python may have proposed since */
     for (;;) {
         int reason = turn(l, until_ns);
         if (reason > 0)

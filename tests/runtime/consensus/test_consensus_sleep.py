@@ -33,6 +33,7 @@ def leading(*, time_entry: int) -> Consensus:
     shell.draining = False
     shell.upgrades = SimpleNamespace(in_force=SimpleNamespace(rules=1))
     shell.compaction = SimpleNamespace(refusal=None)
+    shell.ingress = SimpleNamespace(wait_until_ns=0)
     found: Consensus = shell
     return found
 

@@ -8,6 +8,7 @@ from campaign_length import rounds
 from consensus_equivalence import ConsensusProcess, ScriptedClock, limits_of
 
 from leftfold.raft import AppendEntriesReply, HeartbeatReply
+from leftfold.runtime._native import ffi
 from leftfold.runtime.consensus.fast_path.switch import PASSED_MAX
 from leftfold.runtime.consensus.process import HOUSEKEEPING_NS
 from leftfold.runtime.protocol import client_frames as frames
@@ -418,3 +419,44 @@ def test_many_random_scripts_have_the_same_output_and_state(processes, size):
     first = random.randrange(1 << 32)
     for seed in range(first, first + rounds(20)):
         run_script(processes, seed, 1500, smallest=seed % 2 == 0, digests=size > 1, size=size)
+
+
+@pytest.mark.parametrize("in_python", [False, True])
+def test_group_commit_waits_for_clients_that_mix_commands_and_queries(processes, in_python):
+    _, process = processes()
+    shell, fast_path = process.shell, process.fast_path
+    lead = fast_path.leader_turns._lead
+    lead.groups_commits, shell.ingress.group = True, ffi.addressof(lead, "group")
+    process.fast_path = None if in_python else fast_path
+    long_command = padded(frames.command(1, SESSION, 1, 1, b"key", bytes(100)))
+    short_query = padded(frames.query(2, SESSION, 1, b"key", b""))
+
+    def send(requests):
+        """Returns the number of entries that the leader proposes for them."""
+        last = shell.raft.log.last
+        process.put("ingress", requests)
+        process.settle()
+        return shell.raft.log.last - last
+
+    def sync_slowly():
+        process.steps.append(lambda _: process.journal(100))
+        process.time.now_ns += 2_000_000
+        process.settle()
+        process.logic(16)
+        process.settle()
+
+    everyone = (long_command + short_query) * 8
+    assert send(everyone) == 1
+    sync_slowly()
+    assert send(everyone) == 1  # One slow sync may be an exception.
+    for _ in range(5):
+        assert send((long_command + short_query) * 4) == 0  # Those whose queries were answered.
+        sync_slowly()
+        assert send(long_command + short_query) == 0
+        assert 0 < shell.sleep_ns() <= 1_500_000
+        assert send((long_command + short_query) * 3) == 1
+
+    sync_slowly()
+    assert send(long_command) == 0
+    process.time.now_ns += 1_500_000
+    assert send(short_query) == 1  # The others did not come back in time.
