@@ -68,6 +68,7 @@ TASKS = {
         "log": "Print a replica's log as JSON lines; `log stat` shows what fills it.",
         "trace": "Show where one command is in the log, its way through the processes, and its reply.",
         "replay": "Fold a replica's log to any position; show the state there, or debug the handler.",
+        "parked": "List the timers and results whose method has failed; retry or discard them.",
         "diff": "Compare two positions of a log, two replicas, or two versions of an app.",
     },
     "Data": {

@@ -27,6 +27,7 @@ from ..schema.routes import encode_body
 from .effects import Effects
 from .execution import Answer, Executor
 from .imports import Imports, check_name
+from .parked_timers import ParkedTimers
 from .web_requests import WebRequests
 
 DECODERS: dict[int, Callable[[bytes], Any]] = {
@@ -162,7 +163,11 @@ class Keys:
 
 
 Methods = dict[
-    type, tuple[type[Effects | Imports | Keys | WebRequests] | None, Callable[[Any, Any], object]]
+    type,
+    tuple[
+        type[Effects | ParkedTimers | Imports | Keys | WebRequests] | None,
+        Callable[[Any, Any], object],
+    ],
 ]
 """By request: the class and the method that answer it, or None and a function of the state. The
 instance lives for one request: a lasting one and the executor would refer to each other, and a
@@ -174,6 +179,8 @@ COMMANDS: Methods = {
     requests.FailEffect: (Effects, Effects.fail),
     requests.RetryEffect: (Effects, Effects.retry),
     requests.GiveUpEffect: (Effects, Effects.give_up),
+    requests.RetryParked: (ParkedTimers, ParkedTimers.retry),
+    requests.DiscardParked: (ParkedTimers, ParkedTimers.discard),
     requests.KeepHold: (None, _keep_hold),
     requests.ReleaseHold: (None, _release_hold),
     requests.ImportMessage: (Imports, Imports.take),
@@ -192,6 +199,7 @@ QUERIES: Methods = {
     web_requests.FindActor: (WebRequests, WebRequests.find_actor),
     requests.ReadyEffects: (Effects, Effects.ready),
     requests.ListEffects: (Effects, Effects.rows),
+    requests.ListParked: (ParkedTimers, ParkedTimers.rows),
     requests.ReadEvents: (None, _read_events),
     requests.ReadSource: (Imports, Imports.read),
     requests.ReadOverview: (None, _overview),

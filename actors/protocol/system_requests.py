@@ -174,6 +174,53 @@ class ListEffects(Command[EffectRows]):
     skip: Count = 0
 
 
+# Parked timers, results and returned posts
+
+
+@attrs.frozen
+class ParkedRow:
+    """One of them as an operator sees it."""
+
+    id: int
+    kind: str
+    message: str
+    actor: str
+    due_ns: int
+    failure: str
+
+
+@system_message()
+class ParkedRows:
+    rows: list[ParkedRow]
+    total: int
+
+
+@system_message(60, since=6)
+class ListParked(Command[ParkedRows]):
+    """A query: a page of them, oldest first."""
+
+    skip: Count = 0
+
+
+@system_message()
+class Affected:
+    count: int
+
+
+@system_message(61, since=6)
+class RetryParked(Command[Affected]):
+    """Make one of them due again; with None, all."""
+
+    id: int | None
+
+
+@system_message(62, since=6)
+class DiscardParked(Command[Affected]):
+    """Remove one of them; with None, all."""
+
+    id: int | None
+
+
 # Export
 
 

@@ -19,6 +19,7 @@ query_guard.py        interrupts a query that takes too long, and refuses one th
 replay_check.py       whether this code can read the commands that an older build wrote
 recent_outputs.py     the last outputs, kept for comparison with other replicas
 culprits.py           finds the actor behind a difference between replicas
+failure_reports.py    tells operators which handlers fail
 quarantine_reports.py tells operators which actors are quarantined
 forked_child.py       a fork that works on the state as it was, and yields the cores to logic
 snapshot_child.py     the fork that writes a snapshot

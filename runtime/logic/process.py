@@ -59,6 +59,7 @@ from . import culprits
 from .build_check import BuildCheck
 from .digest_child import DigestChild
 from .entry_io import EntryIO
+from .failure_reports import FailureReports
 from .import_effects import in_child
 from .quarantine_reports import QuarantineReports
 from .query_guard import QueryGuard
@@ -132,6 +133,7 @@ class Logic:
     replaying: bool = field(default=True, init=False)
     skips: list[tuple[int, int]] = field(factory=list[tuple[int, int]], init=False)
     quarantine_reports: QuarantineReports = field(init=False)
+    failure_reports: FailureReports = field(init=False)
     watched: Ends = field(init=False)
     watched_restoring: Ends = field(init=False)
 
@@ -151,6 +153,7 @@ class Logic:
         self.quarantine_reports = QuarantineReports(
             self.counters.counters["quarantined"], self.report
         )
+        self.failure_reports = FailureReports(self.report)
         self.watched = (self.apply,)
         self.watched_restoring = (self.restore,)
         for part in pack_offered_build(self.offered.encode(), self.applied.capacity // 8):
@@ -162,6 +165,7 @@ class Logic:
             self._collect_children()
         if not self.replaying and not self.verdict.is_wrong:
             self.quarantine_reports.look(self.machine)
+            self.failure_reports.look(self.machine)
             while self.machine.dropped_holds:
                 name, why = self.machine.dropped_holds.popitem()
                 said = f"The hold {name!r} is dropped, since {why}: its export may lose events."
@@ -234,7 +238,9 @@ class Logic:
     @property
     def more(self) -> bool:
         """Whether there may be work that no ring tells of: a child that ended just before the wait,
-        or a quarantine to report."""
+        or a failure or a quarantine to report."""
+        if self.failure_reports.has_news(self.machine):
+            return True
         children = self.child.pid != 0 or self.digest_child.pid != 0
         return children or len(self.machine.state.quarantined) != self.quarantine_reports.told
 
@@ -287,7 +293,9 @@ class Logic:
             if not self.digests:
                 self.digests_first = entry.index
             self.digests.append(self.machine.digest)
-        if not tag & slots.REPLAY:
+        if tag & slots.REPLAY:
+            self.failure_reports.ignore(self.machine)
+        else:
             if self.replaying:
                 self._end_replay()
             if entry.kind == EntryKind.CHECK:
@@ -485,6 +493,7 @@ class Logic:
         assert machine.state.index == index, f"{machine.state.index} was restored for {index}"
         if self.has_peers:  # Subscribers here did not get the events in between.
             self._write(self.egress, slots.HEADER.pack(slots.HEADER_BYTES, slots.RESTORE, 0))
+        self.failure_reports.collect(self.machine)
         self.machine, self.build_since = machine, 0
         self.on_build(machine)
         if machine.state.build:

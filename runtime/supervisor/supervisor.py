@@ -54,7 +54,8 @@ from .stalls import Stalls
 
 Observer = Callable[[str, dict[str, Any]], None]
 """A function that the supervisor calls with (event, facts). The events are starting, restoring,
-replaying, ready, role, snapshot, warning, notice, quarantined, died, overrun, draining,
+replaying, ready, role, snapshot, warning, notice, handler_failed, quarantined, died,
+overrun, draining,
 snapshotting, output, parked and stopped. It must not wait for anybody."""
 
 WATCH_S = 0.1
@@ -143,6 +144,8 @@ class Supervisor:
     close."""
     resp_port: int | None = field(default=None, init=False)
     snapshotting: int = field(default=0, init=False)
+    failures: dict[str, Any] | None = field(default=None, init=False)
+    """The last report on failed handlers (runtime/logic/failure_reports.py)."""
     quarantined: dict[str, Any] | None = field(default=None, init=False)
     """The last report on quarantined actors (runtime/logic/quarantine_reports.py)."""
     facts: dict[str, Any] = field(factory=dict[str, Any], init=False)
@@ -216,6 +219,7 @@ class Supervisor:
         restarts = 0
         while True:
             self.generation += 1
+            self.failures = None
             self.served = self.settled = self.listening = self.restart = False
             self.recovered = None
             try:
@@ -447,6 +451,11 @@ class Supervisor:
                 self.observer("snapshot", facts)
             case {"role": facts}:
                 self.observer("role", facts)
+            case {"failures": facts}:
+                self.failures = facts
+                self._write_record()
+            case {"handler_failed": facts}:
+                self.observer("handler_failed", facts)
             case {"quarantined": facts}:
                 self.quarantined = facts
                 self._write_record()
@@ -547,6 +556,7 @@ class Supervisor:
             "resp_port": self.resp_port,
             "pids": {"supervisor": os.getpid()}
             | {name: child.process.pid for name, child in self.children.items()},
+            "failures": self.failures,
             "quarantined": self.quarantined,
             "stuck": self.stalls.stuck,
             **self.facts,

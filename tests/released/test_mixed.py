@@ -50,6 +50,20 @@ with BlockingClient.connect(sys.argv[1], connect_s=30, deadline_s=60) as client:
 """Works until SIGTERM, and then says how many commands were acknowledged, and how many have been carried out."""
 
 
+STUMBLE_TWICE = """
+import sys
+from clumsy import Stumble
+from leftfold import ActorFailed, BlockingClient
+
+with BlockingClient.connect(sys.argv[1], connect_s=30, deadline_s=60) as client:
+    for _ in range(2):
+        try:
+            client.ask("stays in service", Stumble())
+        except ActorFailed:
+            print("failed")
+"""
+
+
 def environment(release: Path | None) -> dict[str, str]:
     """The environment of a process that runs an unpacked release; None: this leftfold."""
     own = {"PYTHONPATH": str(release)} if release else {}
@@ -203,6 +217,9 @@ def test_three_replicas_of_a_release_are_brought_to_this_leftfold_by_plain_resta
         ),
         "the cluster reaches the newest version",
     )
+    where = ",".join(f"{host}:{port}" for host, port in running.addresses)
+    command = [sys.executable, "-B", "-c", STUMBLE_TWICE, where]
+    assert subprocess.check_output(command, cwd=HERE, text=True).split() == ["failed"] * 2
     work.go_on()
     work.check()
     running.agree()

@@ -6,6 +6,7 @@ join.py  members.py  transfer.py  skip.py    change a cluster
 upgrade.py  certificates.py                  new code, new certificates
 web.py  types.py                             serve browsers
 work.py  effects.py                          run effects, and list those that are pending
+parked.py                                    list, retry and discard failed timers and results
 export.py  import_.py  streams.py            write to streams, and read from them
 kill.py  pause.py                            disturb a cluster on this machine
 status.py  stat.py  top.py  profile.py  metrics.py    show what a replica does

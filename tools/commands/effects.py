@@ -24,7 +24,7 @@ WAITS_FOR = {
     "ready": "a worker",
     "running": "its result",
     "paused": "its next attempt",
-    "finished": "its quarantined actor",
+    "finished": "its actor, which is quarantined or has failed on it (`leftfold parked`)",
 }
 
 

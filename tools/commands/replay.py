@@ -17,7 +17,7 @@ from cyclopts import Parameter
 
 from ...actors import App
 from ...actors.machine.machine import Machine, Outputs
-from ...actors.protocol.plain_text import json_for_terminals
+from ...actors.protocol.plain_text import json_for_terminals, one_line
 from ...runtime.errors import OperatorError
 from ..history.builds import Builds, builds_of
 from ..history.condition import Condition
@@ -133,6 +133,9 @@ def _print(machine: Machine, index: int, ordinal: int | None, last: int) -> None
         for type_id, instances in state.actors.items()
     ]
     print(f"actors          {', '.join(counts) or 'none'}, {len(state.quarantined)} quarantined")
+    for (at, number), failure in machine.failures.recent.items():
+        if at == index and ordinal in (None, number):
+            print(f"rolled back     {one_line(failure)}{machine.refused_line(at, number)}")
 
 
 # The debugger

@@ -450,6 +450,10 @@ class Display:
             case "role":
                 leader = f"replica {facts['leader']} leads" if facts["leader"] else "no leader"
                 self._say(f"{facts['role'].capitalize()} in term {facts['term']}; {leader}.")
+            case "handler_failed":
+                from ...runtime.logic.failure_reports import traceback_text
+
+                self._say(traceback_text(facts, self.directory), WARNING)
             case "quarantined":
                 self._quarantined(facts)
             case "parked":
@@ -511,6 +515,9 @@ class Display:
 
         for sentence in sentences(facts, new=True):
             self._say(sentence, WARNING)
+        if not facts["new"]:
+            self._say("Quarantined actors are back in service.", NOTICE)
+            return
         newest = facts["newest"][0]
         self._say(
             "They refuse commands and keep the state that they have; all other actors go on. To look into it: leftfold replay "

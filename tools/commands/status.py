@@ -20,6 +20,7 @@ from rich.text import Text
 from ...actors.protocol.system_requests import ReadOverview
 from ...runtime.errors import OperatorError
 from ...runtime.gateway.tls_renewal import announcement
+from ...runtime.logic.failure_reports import failure_lines
 from ...runtime.logic.quarantine_reports import sentences
 from ...runtime.protocol.slots import CONTROL_MEMBERS, CONTROL_STATUS
 from ...runtime.replica.config import KIB, MIB, TransportLimits
@@ -120,6 +121,7 @@ def make_report(directory: Path, before: Sample, after: Sample) -> dict[str, Any
         "port": record.get("port"),
         "generation": record["generation"],
         "error": record.get("error"),
+        "failures": record.get("failures"),
         "quarantined": record.get("quarantined"),
         "stuck": record.get("stuck") if alive.get("supervisor") else None,
         **answers(directory),
@@ -242,6 +244,7 @@ def _headline(report: dict[str, Any]) -> Text:
         lines.append(report["error"])
     if report.get("stuck"):
         lines.append(report["stuck"]["sentence"])
+    lines.extend(failure_lines(report["failures"]))
     lines.extend(sentences(report["quarantined"]))
     if report["alive"] and report["port"]:
         lines.append(f"listens on {report['address']}:{report['port']}")

@@ -13,6 +13,7 @@ from typing import Annotated, Any
 import msgspec
 from cyclopts import Parameter
 
+from ...actors.protocol.rules import NEWEST
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.build_names import Build
 from ...runtime.protocol.slots import CONTROL_STATUS, CONTROL_UPGRADE
@@ -205,6 +206,11 @@ def _print_check(found: UpgradeCheck) -> None:
             "does that, with --path-a and the directory of the old sources."
         )
         return
+    if found.rules < NEWEST:
+        console.print(
+            f"The cluster is at version {found.rules}. The new code is checked under version {NEWEST}, "
+            "which takes effect once all voters run this release."
+        )
     of = f"Of the last {found.commands:,} commands (entries {found.first} to {found.last})"
     console.print(
         f"{of}, the new code answers {found.answers or 'none'} differently{':' if found.answers else '.'}"

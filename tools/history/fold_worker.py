@@ -27,19 +27,22 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+import attrs
 import msgspec
 
 from ...actors import ActorsError, App
+from ...actors.machine.adoption import adopt_all
 from ...actors.machine.build_change import convert
 from ...actors.machine.machine import Machine, Outputs
 from ...actors.protocol.build_record import BuildRecord
+from ...actors.protocol.rules import NEWEST, Rules
 from ...actors.protocol.slot_layout import EntryKind
 from ...runtime.errors import OperatorError
 from ...runtime.logic.app_build import build_of
 from .builds import Builds, builds_of
 from .decoding import Line, lines_of
 from .fold import advance_to, apply, begin, check_index, entries_between, fold
-from .log_reader import History, open_history
+from .log_reader import BUILD_KINDS, History, open_history
 from .outputs import by_ordinal, describe
 
 MARK = struct.Struct("<QII")
@@ -130,7 +133,7 @@ def _outputs_of(
     for entry, body in entries_between(history, first, last):
         apply(machine, entry, body, outputs)
         lines = {line.get("ordinal", 0): line for line in lines_of(entry, body, machine.app)}
-        found = by_ordinal(entry, body, bytes(outputs.egress))
+        found = by_ordinal(entry, body, bytes(machine.failures.explain(outputs.egress)))
         outputs.egress.clear()
         if entry.kind != EntryKind.COMMANDS:
             whole = lines.pop(0)
@@ -201,16 +204,36 @@ def _in_force_first(
 def upgraded(history: History, builds: Builds, first: int, last: int) -> Iterator[bytes]:
     """What the app in `sources` answers and leaves behind if it goes on from entry `first`."""
     machine = _taken_up(_before(history, builds, first), history, builds.own)
-    if not builds.own_record.is_called(builds.record_at(history.last).name):
+    in_force = builds.record_at(history.last)
+    if in_force.sources and in_force.rules < NEWEST:
+        machine = _under_newest_rules(machine, in_force, history, first, last)
+    if not builds.own_record.is_called(in_force.name):
         machine.check_calls(True)  # As they will be for a new build.
     yield from _going_on(machine, builds.own_record, history, first, last)
     yield from actors_of(machine)
 
 
+def _under_newest_rules(
+    machine: Machine, in_force: BuildRecord, history: History, first: int, last: int
+) -> Machine:
+    """The machine as a cluster of this release would continue it. The entries that name a build
+    are skipped, since they would bring the older rules back."""
+    state = machine.state
+    state.build = attrs.evolve(in_force, rules=NEWEST).encode()
+    if not Rules(in_force.rules).calls_checked:
+        state.unchecked_build = in_force.name
+    adopt_all(machine.app, state)
+    machine = _taken_up(machine, history, machine.app)
+    for entry, _ in history.entries(first, last):
+        if entry.kind in BUILD_KINDS:
+            machine.skip(entry.index, 0)
+    return machine
+
+
 def _going_on(
     machine: Machine, record: BuildRecord, history: History, first: int, last: int
 ) -> Iterator[bytes]:
-    facts = {"build": record.name, "has_sources": bool(record.sources)}
+    facts = {"build": record.name, "has_sources": bool(record.sources), "rules": record.rules}
     yield _line(facts | {"schema": machine.app.schema()})
     yield from answers_of(machine, history, first, last)
     yield b"\n"

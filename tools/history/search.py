@@ -202,4 +202,4 @@ class Search:
             slot = self.machine.unfinished[at]
             at += 1
             if slot[4] == SlotType.REPLY:
-                yield slot
+                yield bytes(self.machine.failures.explain(slot))

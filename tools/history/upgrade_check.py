@@ -14,6 +14,7 @@ from pathlib import Path
 import attrs
 from attrs import define, field
 
+from ...actors.protocol.rules import NEWEST
 from ...actors.protocol.slot_layout import EntryKind, SlotType
 from ...actors.schema.compatibility import Incompatibility, compare
 from ...runtime.errors import OperatorError
@@ -44,6 +45,8 @@ class UpgradeCheck:
     """The name of the build in force; empty if the log names none."""
     is_known: bool = False
     """Whether the log has its sources. If not, the new code has folded for it."""
+    rules: int = NEWEST
+    """The cluster version in force. The new code folds under this release's."""
     findings: list[Incompatibility] = field(factory=list[Incompatibility])
     """What the new classes would refuse or misread."""
     answers: int = 0
@@ -67,6 +70,8 @@ class UpgradeCheck:
             "build": self.in_force or None,
             "build_has_sources": self.is_known,
             "new_build": self.new,
+            "rules": self.rules,
+            "new_rules": NEWEST,
             "findings": [attrs.asdict(one) for one in self.findings],
             "refused": self.refused or None,
             "from": self.first,
@@ -116,6 +121,7 @@ def _compare(side: Side, found: UpgradeCheck) -> None:
         lines = new.lines(), old.lines()
         schema, facts = (decode(next(each, b"{}")) for each in lines)
         found.in_force, found.is_known = facts["build"], facts["has_sources"]
+        found.rules = facts["rules"]
         found.findings = compare(facts["schema"], schema["schema"])
         now, was = (read_answers(takewhile(b"\n".__ne__, each)) for each in lines)
         for difference in differences(_counted(was, lambda at: advance(at - first + 1)), now):

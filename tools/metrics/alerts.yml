@@ -31,11 +31,23 @@ groups:
         annotations:
           summary: "The processes of {{ $labels.instance }} were started more than twice in 15 minutes."
           runbook: docs/operation.md#leftfoldstartsagainandagain
+      - alert: LeftfoldHandlerFailing
+        expr: max by (job, handler) (increase(leftfold_handler_failures_total[10m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.handler }} of {{ $labels.job }} has failed in the last 10 minutes."
+          runbook: docs/operation.md#leftfoldhandlerfailing
+      - alert: LeftfoldTimersParked
+        expr: max by (job) (leftfold_parked and leftfold_up == 1) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} timers or results of {{ $labels.job }} have failed, and wait for a retry."
+          runbook: docs/operation.md#leftfoldtimersparked
       - alert: LeftfoldActorsQuarantined
         expr: leftfold_logic_quarantined > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} actors of {{ $labels.instance }} refuse commands, because a handler failed."
+          summary: "{{ $value }} actors of {{ $labels.instance }} refuse commands, because the replicas disagreed about them."
           runbook: docs/operation.md#leftfoldactorsquarantined
       - alert: LeftfoldBackupFailing
         expr: leftfold_backup_failures > 0

@@ -49,6 +49,12 @@ class HandlerNames:
         except OperatorError:
             return cls(None)
 
+    def writers(self) -> list[str]:
+        """The methods for commands, timers and results."""
+        app = self.app
+        tables = () if app is None else (app.commands, app.timers, app.results)
+        return [route.method.name for routes in tables for route in routes.values()]
+
     def of_message(self, id: int) -> tuple[str, str, str]:
         """(message, actor type, method)."""
         if not id:

@@ -10,7 +10,7 @@ import shutil
 import time
 from collections.abc import Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from attrs import define
 
@@ -94,7 +94,7 @@ HELP = {
         "applied_index": "The last entry that the handlers had.",
         "waits_for_space": "How often the handlers had to wait for the gateway.",
         "snapshots": "Snapshots that were begun.",
-        "quarantined": "Actors that refuse commands because a handler of theirs failed.",
+        "quarantined": "Actors that refuse commands because the replicas disagreed about them.",
         "apply_ns": "How long an entry took in the handlers.",
         "fork_ns": "How long the handlers stood still for a snapshot.",
     },
@@ -268,6 +268,27 @@ def _handlers(reading: Reading) -> "Iterator[Metric]":
         spent.add_metric([actor, handler, message], estimated_ns / NS_PER_S)
     yield calls
     yield spent
+    yield from _failures(reading, names)
+
+
+def _failures(reading: Reading, names: HandlerNames) -> "Iterator[Metric]":
+    """Every handler starts at zero, or `increase` would miss its first failure."""
+    from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
+
+    report: dict[str, Any] = reading.status.get("failures") or {"counts": {}, "parked": 0}
+    failures = CounterMetricFamily(
+        "leftfold_handler_failures",
+        "Commands, timers and results that were rolled back because of a bug.",
+        labels=["handler"],
+    )
+    for handler, count in (dict.fromkeys(names.writers(), 0) | report["counts"]).items():
+        failures.add_metric([handler], count)
+    yield failures
+    yield GaugeMetricFamily(
+        "leftfold_parked",
+        "Timers, results and returned posts that have failed, and wait for a retry.",
+        report["parked"],
+    )
 
 
 def _histograms(reading: Reading) -> "Iterator[Metric]":

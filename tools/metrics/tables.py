@@ -9,6 +9,7 @@ from rich.table import Table
 from rich.text import Text
 
 from ...actors.protocol.plain_text import one_line
+from ...runtime.logic.failure_reports import failure_lines
 from ...runtime.logic.quarantine_reports import sentences
 from ...runtime.replica.config import KIB, TransportLimits
 from ...runtime.replica.topology import CONSENSUS, GATEWAY, JOURNAL, PROCESSES, RINGS
@@ -37,6 +38,7 @@ def headline(window: Window) -> Text:
         lines[0] += "; these are its figures since its last start"
     if status.get("error"):
         lines.append(str(status["error"]))
+    lines.extend(failure_lines(status.get("failures")))
     lines.extend(sentences(status.get("quarantined")))
     rates = [f"{window.rate(process, name):,.0f} {label}/s" for label, process, name in BATCHED]
     if window.seconds:

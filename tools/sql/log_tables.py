@@ -103,7 +103,8 @@ class Recorder:
         with progress("replaying", index - state.index, "entries") as advance:
             for entry, body in entries_between(history, first, index, ordinal):
                 apply(self.machine, entry, body, emitted)
-                self._record(entry, body, outputs.by_ordinal(entry, body, bytes(emitted.egress)))
+                egress = bytes(self.machine.failures.explain(emitted.egress))
+                self._record(entry, body, outputs.by_ordinal(entry, body, egress))
                 emitted.egress.clear()
                 advance(entry.index - first)
 

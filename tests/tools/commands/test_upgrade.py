@@ -1,6 +1,7 @@
 """`leftfold upgrade`: the build in force, its change by an operator, and the check of new code."""
 
 import json
+import re
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -8,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from attrs import evolve
 from replica import leavings, replica
 from upgraded_shop import FIRST, NAME, SECOND, record_of, write_log, write_sources
 from written_log import WrittenLog
@@ -118,6 +120,24 @@ def test_a_build_that_was_refused_is_not_called_the_one_in_force(
     record = BuildRecord.read(first)
     assert record is not None
     assert (found["build"], found["commands"]) == (record.name, 1)
+
+
+def test_commands_that_newer_rules_treat_differently_are_shown(tmp_path: Path) -> None:
+    """The code is the same. Under version 5 the second sale quarantines the till."""
+    text = FIRST.replace("return Total", "1 // command.cents\n        return Total")
+    place = write_sources(tmp_path / "sources", text)
+    record = evolve(BuildRecord.read(record_of(place)), rules=5).encode()
+    app = load_app(NAME, place)
+    log = WrittenLog(tmp_path / "data", app, NAME)
+    log.append(EntryKind.TERM_START, [record])
+    log.commands(log.open_session())
+    log.commands(*(log.command("a", app.messages[2](cents)) for cents in (100, 0, 5)))
+    log.close()
+
+    said = upgrade(place, "--check", NAME, "--dir", log.directory, code=1).stdout
+
+    assert "The cluster is at version 5" in said and "answers 1 differently" in said
+    assert re.search(r"3\.2  Sell.* was QUARANTINED.* would be Total\(cents=105\)", said)
 
 
 def test_without_the_old_sources_nothing_is_claimed(

@@ -15,6 +15,8 @@ tests:
       - {series: 'leftfold_leads{job="bank", instance="2"}', values: "0x40"}
       - {series: 'leftfold_leads{job="idle", instance="4"}', values: "0x40"}
       - {series: 'leftfold_starts_total{job="bank", instance="3"}', values: "1 2 3 4 5 6 6x34"}
+      - {series: 'leftfold_handler_failures_total{job="bank", instance="1", handler="a"}', values: "0+1x40"}
+      - {series: 'leftfold_parked{job="bank", instance="1"}', values: "1x40"}
       - {series: 'leftfold_logic_quarantined{job="bank", instance="1"}', values: "2x40"}
       - {series: 'leftfold_backup_failures{job="bank", instance="1"}', values: "3x40"}
       - {series: 'leftfold_backup_age_seconds{job="bank", instance="1"}', values: "9500+30x40"}
@@ -38,6 +40,8 @@ tests:
           - {labels: '{alertname="LeftfoldDown", job="bank", instance="2"}', value: 1}
           - {labels: '{alertname="LeftfoldNotReady", job="bank", instance="3"}', value: 1}
           - {labels: '{alertname="LeftfoldNoLeader", job="idle"}', value: 1}
+          - {labels: '{alertname="LeftfoldHandlerFailing", job="bank"}', value: 1}
+          - {labels: '{alertname="LeftfoldTimersParked", job="bank"}', value: 1}
           - {labels: '{alertname="LeftfoldActorsQuarantined", job="bank", instance="1"}', value: 1}
           - {labels: '{alertname="LeftfoldBackupFailing", job="bank", instance="1"}', value: 1}
           - {labels: '{alertname="LeftfoldBackupOverdue", job="bank"}', value: 1}

@@ -1,0 +1,85 @@
+"""Operators get exact counts of failures, and tracebacks at a limited rate."""
+
+import pytest
+from shaky_bank import Deposit, Transfer, app
+
+from leftfold import ActorFailed, Folded
+from leftfold.runtime.logic.failure_reports import (
+    REPORT_NS,
+    TRACEBACK_NS,
+    FailureReports,
+    failure_lines,
+    traceback_text,
+)
+
+
+class Bank:
+    """A machine, and the reports about it; the test sets the clock."""
+
+    def __init__(self):
+        self.fold, self.now_ns, self.sent = Folded(app, strict=False), 0, []
+        self.reports = FailureReports(self.sent.append, lambda: self.now_ns)
+
+    def fail(self, command=Deposit(5, "bug")):  # noqa: B008
+        with pytest.raises(ActorFailed):
+            self.fold.ask("a", command)
+
+    def look(self, after_ns=0):
+        self.now_ns += after_ns
+        self.reports.look(self.fold.machine)
+
+    def sent_as(self, name):
+        return [one[name] for one in self.sent if name in one]
+
+
+def test_a_failure_is_reported_with_its_traceback_and_the_command_to_debug_it():
+    bank = Bank()
+    bank.fail()
+    bank.look()
+
+    first, header, *frames, error, command = traceback_text(
+        *bank.sent_as("handler_failed"), "data"
+    ).splitlines()
+    assert first == "Account.deposit failed at 3.0, for Account 'a', and was rolled back."
+    assert header.startswith("Traceback") and frames[0].endswith("in deposit")
+    assert "raise IndexError" in frames[-1] and error == "IndexError: with 5 cents (A101)"
+    assert command.endswith("leftfold replay data --to 3.0 --pdb")
+    assert not bank.reports.has_news(bank.fold.machine)
+
+
+def test_a_flood_is_counted_exactly_and_hides_no_other_handler():
+    bank = Bank()
+    for _ in range(50):
+        bank.fail()
+        bank.look()
+    bank.fail(Transfer(["b"], 1, "bug"))
+    bank.look()
+    assert len(bank.sent_as("failures")) == 1
+    bank.look(REPORT_NS)
+
+    assert list(failure_lines(bank.sent_as("failures")[-1])) == [
+        "Account.transfer failed once, at 53.0: IndexError: with -1 cents (A101)",
+        "Account.deposit failed 50 times, last at 52.0: IndexError: with 5 cents (A101)",
+    ]
+    bank.fail()
+    bank.look(TRACEBACK_NS)
+    assert [(one["handler"], one["count"]) for one in bank.sent_as("handler_failed")] == [
+        ("Account.deposit", 1),
+        ("Account.transfer", 1),
+        ("Account.deposit", 51),
+    ]
+
+
+def test_a_replay_is_not_counted_and_a_restore_loses_no_count():
+    bank = Bank()
+    bank.fail()
+    bank.reports.ignore(bank.fold.machine)
+    bank.look()
+    assert bank.sent == []
+
+    bank.fail()
+    bank.reports.collect(bank.fold.machine)
+    bank.fold = Folded(app)
+    bank.look()
+
+    assert bank.sent_as("failures")[-1]["counts"] == {"Account.deposit": 1}

@@ -1,0 +1,129 @@
+"""Handlers with bugs on real replicas: what clients and operators see, and that no money is lost."""
+
+import json
+import random
+import threading
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from campaign_length import rounds
+from cluster import cluster
+from replica import DEADLINE_S, replica, wait_until
+from shaky_bank import Balance, Deposit, Everything, SetFault, Transfer
+
+from leftfold import ActorFailed, BlockingClient, Rejected
+from leftfold.tools.cli import call
+from leftfold.tools.commands.run import Display
+from leftfold.tools.metrics.prometheus import Collector
+
+APP = "shaky_bank:app"
+
+
+def metric(directory, name):
+    samples = (one for family in Collector(directory).collect() for one in family.samples)
+    return {one.labels.get("handler"): one.value for one in samples if one.name == name}
+
+
+def test_an_operator_sees_failures_and_retries_what_is_parked(tmp_path, capsys):
+    def leftfold(*arguments, code=0):
+        assert call([*map(str, arguments)]) == code
+        return "".join(capsys.readouterr())
+
+    def failures():
+        return running.status().get("failures") or {}
+
+    directory = tmp_path / "data"
+    with replica(directory, APP) as running, BlockingClient(port=running.port) as client:
+        parked = ("parked", "--connect", f"127.0.0.1:{running.port}")
+        assert leftfold(*parked) == "Nothing is parked.\n"
+        with pytest.raises(ActorFailed, match="IndexError: with 5 cents") as failed:
+            client.ask("a", Deposit(5, "bug"))
+        for key in "ab":
+            client.ask(key, SetFault("bug"))
+            client.ask(key, Everything())
+        wait_until(lambda: failures().get("parked") == 2, "both timers are parked")
+
+        where = f"{failed.value.index}.{failed.value.ordinal}"
+        status = leftfold("status", directory)
+        assert f"Account.deposit failed once, at {where}: IndexError: with 5 cents" in status
+        assert "Account.interest failed 2 times" in status and "2 timers or results" in status
+        assert "Account.deposit failed once" in leftfold("stat", directory)
+        assert metric(directory, "leftfold_parked") == {None: 2}
+        assert metric(directory, "leftfold_handler_failures_total")["Account.interest"] == 2
+        Display(directory).observe("handler_failed", running.events("handler_failed")[0], 0.0)
+        assert f"leftfold replay {directory} --to {where} --pdb" in capsys.readouterr().err
+
+        running.kill("logic")
+        running.wait_for("ready", generation=2)
+        wait_until(lambda: failures().get("parked") == 2, "they are still parked")
+        assert failures()["counts"] == {}, "a replay reports nothing again"
+
+        parked = ("parked", "--connect", f"127.0.0.1:{running.port}")
+        assert "timer Interest of Account 'a', due" in leftfold(*parked)
+        first, second = json.loads(leftfold(*parked, "--json"))["parked"]
+        assert first["failure"].endswith("IndexError: with 11 cents")
+        assert leftfold(*parked, "--discard", second["id"]) == "Discarded 1.\n"
+        assert "Nothing with id" in leftfold(*parked, "--retry", second["id"], code=1)
+        assert "is not an id" in leftfold(*parked, "--retry", "first", code=1)
+        with BlockingClient(port=running.port) as again:
+            again.ask("a", SetFault(""))
+            assert leftfold(*parked, "--retry", "all") == "Retried 1.\n"
+            wait_until(lambda: again.query("a", Balance()).cents == 11, "the timer fires")
+            assert again.query("b", Balance()).cents == 1
+        wait_until(lambda: failures()["parked"] == 0, "nothing is parked")
+
+
+@pytest.mark.campaign
+def test_three_replicas_under_kills_keep_the_total_while_a_third_of_the_commands_fail(tmp_path):
+    keys, seed = "abcdef", random.randrange(1 << 32)
+    print(f"seed {seed}")
+    expected, outcomes, stop = Counter(), Counter(), threading.Event()
+
+    def transfer(client, rng):
+        while not stop.is_set():
+            source, route = rng.choice(keys), rng.choices(keys, k=rng.randint(1, 3))
+            cents, fault = (
+                rng.randrange(100),
+                rng.choice(["reject", "bug", "wrong value", *[""] * 6]),
+            )
+            where = {rng.choice(["fault", "fault_at_target"]): fault}
+            by_send = rng.random() < 0.5
+            try:
+                client.ask(source, Transfer(route, cents, by_send=by_send, **where))
+            except (Rejected, ActorFailed):
+                assert fault
+            else:
+                assert not fault
+                expected[source] -= cents
+                expected[route[-1]] += cents
+            outcomes[bool(fault)] += 1
+
+    def progress():
+        wanted = outcomes.total() + 200
+        wait_until(lambda: outcomes.total() >= wanted or load.done(), "commands are answered")
+        assert not load.done(), load.exception()
+
+    with cluster(tmp_path, APP) as running, ThreadPoolExecutor() as pool:
+        addresses = ",".join(f"{host}:{port}" for host, port in running.addresses)
+        with BlockingClient.connect(addresses, deadline_s=DEADLINE_S) as client:
+            for key in keys:
+                client.ask(key, Deposit(1_000))
+            load, rng = pool.submit(transfer, client, random.Random(seed)), random.Random(seed)
+            try:
+                for number in range(rounds(30)):
+                    progress()
+                    victim = rng.choice([*running.replicas]) if number % 2 else running.leader()
+                    running.kill(victim)
+                    progress()
+                    running.start(victim)
+                    running.wait_ready(victim)
+            finally:
+                stop.set()
+            load.result()
+            balances = {key: client.query(key, Balance()).cents for key in keys}
+        running.agree()
+        assert not any(one.events("quarantined") for one in running.replicas.values())
+
+    assert balances == {key: 1_000 + expected[key] for key in keys}
+    assert outcomes[True] > outcomes.total() // 4
