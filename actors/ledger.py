@@ -264,7 +264,7 @@ class Account:
             raise Rejected(f"the name of an account has 1 to {NAME_BYTES_MAX} bytes")
         if self.cents < command.cents:
             raise Rejected("insufficient funds")
-        # `send` raises Rejected if the target is quarantined, so it comes before the change.
+        # Before the change, since cluster versions up to 5 do not roll back.
         context.send(command.target, Credit(source, command.cents))
         return self.change(-command.cents, context)
 

@@ -13,6 +13,7 @@ quarantines.py    quarantines for different results, and when quarantines end
 system.py         requests for the machine itself; effects.py and imports.py carry out theirs
 web_requests.py   idempotency keys, presence and live queries, for web servers
 change_log.py     which actors recent entries have changed
+parked_timers.py  lists, retries and discards timers and results that have failed
 build_change.py   gives the state to another build of the App
 session_slots.py  opens and closes sessions
 prefetch.c        fetches what the next commands will read

@@ -46,7 +46,7 @@ def test_a_test_sees_a_timer_fail():
 
 def test_they_are_listed_and_block_nothing():
     bank = failing("bug")
-    bank.advance(seconds=10**7)
+    bank.advance(seconds=1_000)
 
     assert [(row.kind, row.message, row.actor) for row in parked(bank)] == [
         ("timer", "Interest", "Account 'a'"),
@@ -74,7 +74,7 @@ def test_a_retry_delivers_each_once(fault, by, result):
         assert bank.ask_system(RetryParked(None)).count == 3
     else:
         bank.apply(EntryKind.UPGRADE, BuildRecord("fixed", NEWEST).encode())
-    bank.advance(seconds=10**7)
+    bank.advance(seconds=1_000)
 
     assert cents(bank) == 1_111 and not parked(bank) and not bank.machine.state.timers.by_id
     bank.check_replay()
@@ -92,8 +92,8 @@ def test_what_fails_again_is_parked_again():
 
 
 def test_they_count_against_the_limit_of_timers_until_they_are_discarded():
-    bank = failing("bug", limits=Limits(timers_max=4, timers_per_entry=4))
-    with pytest.raises(Rejected, match="more than 4 timers"):
+    bank = failing("bug", limits=Limits(timers_max=3, timers_per_entry=3))
+    with pytest.raises(Rejected, match="more than 3 timers"):
         bank.ask("b", Everything())
     first = parked(bank)[0].id
 
