@@ -1,6 +1,7 @@
 """A replica whose replay has other results than its clients were told never serves them. Each test
 follows the remedy that the replica prints."""
 
+import json
 import os
 import re
 import shutil
@@ -14,6 +15,7 @@ from replica import DEADLINE_S, RunningReplica, refusal, replica, wait_until
 
 from leftfold import BlockingClient
 from leftfold.runtime.logic.load_app import load_app
+from leftfold.tools.commands.upgrade import upgrade
 
 APP = "taxed:app"
 TAXED = """
@@ -155,3 +157,48 @@ def test_members_that_all_differ_stop_until_one_accepts(tmp_path, buy) -> None:
         running.agree()
         with BlockingClient.connect(running.addresses) as client:
             assert client.ask("ann", buy(0)).cents == 121
+
+
+@pytest.mark.campaign
+def test_after_an_upgrade_no_member_needs_the_old_library(tmp_path, buy, capsys) -> None:
+    """The new build cannot be kept in the log, and is rolled out all the same. A member whose
+    snapshots are lost cannot import the old build, and takes a peer's."""
+    plain = TAXED.replace(", tax_tables", "").replace("tax_tables.PERCENT", "100")
+    new = str(write(tmp_path / "new", {"taxed.py": f"{plain}\nopen(os.__file__).close()\n"}))
+    old = TAXED.replace("os.path.dirname(__file__)", repr(installed(tmp_path / "old", 119)))
+    write(tmp_path / "old", {"taxed.py": old})
+
+    def needing() -> list[int]:
+        host, port = running.serves[1]
+        assert upgrade(address=f"{host}:{port}", json=True) == 0
+        return json.loads(capsys.readouterr().out)["need_earlier_build"]
+
+    with cluster(tmp_path, APP, app_directory=str(tmp_path / "old")) as running:
+        with BlockingClient.connect(running.addresses) as client:
+            client.ask("ann", buy(100))
+        running.options["app_directory"] = new
+        for id in running.founders:
+            assert running.stop(id) == 0
+            assert id == 1 or needing() == [id]
+            running.start(id).wait_for("ready")
+        wait_until(lambda: "of the app is in force" in running.replicas[1].output(), "the upgrade")
+        wait_until(lambda: running.agree() and not needing(), "a snapshot on each member")
+
+        shutil.rmtree(tmp_path / "old")
+        for id in (1, 2):
+            running.kill(id)
+            if id == 2:
+                shutil.rmtree(running.path(id) / "snapshots")
+            running.start(id).wait_for("ready")
+        assert (
+            "No module named 'tax_tables'" in running.replicas[2].events("warning")[-1]["sentence"]
+        )
+        with BlockingClient.connect(running.addresses) as client:
+            assert client.ask("ann", buy(100)).cents == 219
+
+
+def test_an_app_that_needs_a_variable_is_told_that_it_is_hidden(tmp_path, monkeypatch) -> None:
+    monkeypatch.setenv("SHOP_SETTINGS", "shop.settings")
+    sources = write(tmp_path / "app", {"taxed.py": "import os\nos.environ['SHOP_SETTINGS']\n"})
+    said = refusal(tmp_path / "replica", app=APP, app_directory=str(sources))
+    assert "KeyError: 'SHOP_SETTINGS'" in said and "hides the environment" in said

@@ -58,6 +58,16 @@ def test_nothing_is_due_while_all_offer_the_build_in_force() -> None:
     assert leader.due() is None and leader.differ() == []
 
 
+def test_new_data_files_are_due_once_all_voters_have_the_same() -> None:
+    one, other = (evolve(OLD, build=OLD.build.with_data(files)) for files in "ab")
+    assert Leader(one, one, other).due() is None
+
+    leader = Leader(one, one, one)
+    assert leader.due() == leader.upgrades.offered
+    leader.upgrades.in_force = BuildInForce(one.build.text, 2)
+    assert leader.due() is None
+
+
 def test_a_build_is_due_as_soon_as_all_voters_offer_it() -> None:
     leader = Leader(NEW, NEW, OLD)
     assert leader.due() is None
