@@ -8,9 +8,11 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
+from app_sources import write
 from apps.stalling import Look, Work
 from cluster import cluster
-from replica import DEADLINE_S, refusal, replica, wait_until
+from paths import APPS
+from replica import DEADLINE_S, RunningReplica, refusal, replica, wait_until
 
 from leftfold import ActorFailed, BlockingClient, Skipped
 from leftfold.runtime.errors import OperatorError
@@ -163,3 +165,49 @@ def test_a_skip_of_a_command_in_the_snapshot_is_refused(tmp_path: Path) -> None:
         BlockingClient("127.0.0.1", running.port) as client,
     ):
         assert client.query("a", Look()).n == 1
+
+
+CONVERTING = """
+    @upcast(from_version=0)
+    @staticmethod
+    def from_first(fields: Fields) -> Fields:
+        behave(HOW)
+        return fields
+
+    @handler
+"""
+
+
+@pytest.mark.campaign
+@pytest.mark.parametrize("remedy", ["--skip", "--retry"])
+def test_an_upgrade_that_crashes_is_skipped_or_retried(remedy: str, tmp_path: Path) -> None:
+    """A library crashes in the upcaster: go back to the old code, or install its next release."""
+    data, source = tmp_path / "replica", (APPS / "stalling.py").read_text()
+    source = source.replace("key=str)", "key=str, version=1)").replace(
+        "\n    @handler\n", CONVERTING, 1
+    )
+    source = source.replace("import App,", "import Fields, upcast, App,")
+    site = tmp_path / "site-packages"
+    header = f"import sys\nsys.path.append({str(site)!r})\nfrom moods import HOW\n"
+    new = write(tmp_path / "new", {"stalling.py": header + source})
+    write(site, {"moods.py": "HOW = 'crashes'\n"})
+    with replica(data, APP) as running, BlockingClient("127.0.0.1", running.port) as client:
+        client.ask("a", Work())
+    parked = RunningReplica(data, APP, app_directory=str(new))
+    assert parked.process.wait(DEADLINE_S) == 3
+    (typed,) = re.findall(rf"{remedy}(?: \d+\.0)?", parked.events("parked")[0]["error"])
+    if remedy == "--retry":
+        write(site, {"moods.py": "HOW = 'well'\n"})
+
+    command = [sys.executable, "-Bm", "leftfold.tools", "run", APP, "--dir", data, "--port", "0"]
+    where = new if remedy == "--retry" else APPS
+    with subprocess.Popen(
+        [*command, *typed.split()], cwd=where, stdout=subprocess.PIPE, text=True
+    ) as again:
+        try:
+            assert again.stdout is not None
+            (port,) = re.findall(r"Ready on [\d.]+:(\d+)", again.stdout.readline())
+            with BlockingClient("127.0.0.1", int(port)) as client:
+                assert client.ask("a", Work()).n == 2
+        finally:
+            again.terminate()

@@ -258,6 +258,11 @@ def run(
         insecure=insecure_i_know or None,
     ).or_else(before)
     members = parse_members(member)
+    skips = tuple(parse_command(place) for place in skip)
+    if skips:
+        from ..history.builds import with_repeated_upgrades
+
+        skips = with_repeated_upgrades(directory, skips, is_alone=not options.peer_address)
     start = ReplicaConfig(
         directory=directory,
         app=app,
@@ -266,7 +271,7 @@ def run(
         host="127.0.0.1" if options.host is None else options.host,
         port=7700 if options.port is None else options.port,
         resp_port=options.resp_port,
-        skip=tuple(parse_command(place) for place in skip),
+        skip=skips,
         retry_parked=retry,
         accept_build=accept_build,
         accept_difference=accept_difference or 0,

@@ -27,7 +27,7 @@ from ...runtime.logic.build_loader import BuildLoader
 from ...runtime.logic.load_app import load_app
 from ...runtime.protocol.build_names import Build
 from ...runtime.protocol.snapshot_file import read_header
-from .log_reader import History
+from .log_reader import History, open_history
 from .start_point import snapshot_content
 
 NO_BUILD = BuildRecord("", 0)
@@ -167,6 +167,31 @@ def builds_of(
     found = Builds(None, loader, missing, start or (loader.offered if is_other else first))
     found.in_force = named_builds(history, found.app)
     return found
+
+
+def with_repeated_upgrades(
+    directory: Path, skips: tuple[tuple[int, int], ...], *, is_alone: bool
+) -> tuple[tuple[int, int], ...]:
+    """These skips, and for one that leaves out a change of the build, the later entries that name the
+    same build: each start and each new term before the replica was parked has written one.
+
+    A member's uncommitted entries are left alone, since commands may take their places.
+    """
+    try:
+        history = open_history(directory)
+    except OperatorError:  # The replica will say so.
+        return skips
+    last = history.last if is_alone else history.log_index.commit
+    new = set(skips) - set(history.skips)
+    skipped: set[str] = set()
+    found = dict.fromkeys(skips)
+    for entry, body in history.build_entries():
+        record = BuildRecord.read(bytes(body))
+        if record is not None and (entry.index, 0) in new:
+            skipped.add(record.names)
+        elif record is not None and record.names in skipped and entry.index <= last:
+            found[entry.index, 0] = None
+    return tuple(found)
 
 
 def _before(history: History) -> tuple[Build, tuple[bytes, bytes, str]]:
