@@ -46,6 +46,7 @@ MAY_SKIP_ON_CI = {
     "test_a_leader_with_a_full_disk_hands_over": "mounts",
     "test_three_machines_by_the_manual": "needs namespaces, a bridge and the right to mount",
     "test_three_containers_as_their_files_describe_them": "the same",
+    "test_a_react_app_is_checked_built_and_run": "needs the npm registry, and Node.js 18",
     "test_alerts_fire_when_they_should": "needs promtool, whose package would start a server",
     "test_a_follower_with_a_full_disk_delays_no_commands_and_catches_up_later": "mounts",
 }

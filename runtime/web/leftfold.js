@@ -49,6 +49,7 @@ const KEY_BYTES_MAX = 1024;
 const CALLER_BYTES_MAX = 256;           // the web server adds the caller's name to a request
 const JOINED_BYTES = 256 * 1024;        // of commands in one WebSocket message, and one more
 const END = 0xffffffff;
+const ADDRESS = Symbol.for("leftfold.address"); // by which react.js compares actors
 const ALL_KEYS = Symbol("all keys");
 
 /** A call that ended without a reply. `name` says why: Rejected (the handler said no), Unknown (nobody can tell
@@ -706,12 +707,14 @@ function defaultUrls() {
 
 function actorOf(client, name) {
   const actor = key => ({
+    [ADDRESS]: [client, name, key],
     ask: (command, fields) => client.ask(name, key, command, fields),
     query: (query, fields) => client.query(name, key, query, fields),
     live: (query, fields, draw, options) => client.live(name, key, query, fields, draw, options),
     onLeave: (command, fields) => client.onLeave(name, key, command, fields),
     on: (event, take, options) => client.on(name, key, event, take, options),
   });
+  actor[ADDRESS] = [client, name];
   actor.on = (event, take, options) => client.on(name, ALL_KEYS, event, take, options);
   return actor;
 }

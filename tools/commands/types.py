@@ -14,6 +14,7 @@ from typing import Annotated, Any, cast
 from attrs import define, field
 from cyclopts import Parameter
 
+from ...runtime import web
 from ...runtime.errors import OperatorError
 from ...runtime.logic.load_app import load_app
 from ...runtime.web.web_schema import web_schema
@@ -21,25 +22,24 @@ from ...runtime.web.web_schema import web_schema
 PLAIN = {"None": "null", "bool": "boolean", "float": "number", "bytes": "Uint8Array"}
 """All other words but int are text."""
 
-OPTIONS = "{ after?: string | null; last?: number; gap?: () => void }"
-
-REST = """
-export interface Leftfold {{
-{actors}
-  /** "behind": events come late; "lost": it is over, and why. Returns what ends it. */
-  status(watcher: (state: "live" | "reconnecting" | "behind" | "lost", why: string) => void): () => void;
-  close(): void;
-}}
-
-export class LeftfoldError extends Error {{}}
-
-export function connect(options?: {{
-  token?: string;
-  url?: string | string[];
-  bigint?: {bigint};
-  resumed?: (name: string, reply: unknown, error: Error | null) => void;
-}}): Leftfold;
-"""
+COMMON = Path(web.__file__).with_name("leftfold.d.ts")
+"""Its types hold for every app, up to APP_PART."""
+APP_PART = "// The app\n"
+TAKEN = {
+    "Leftfold",
+    "LeftfoldError",
+    "State",
+    "LiveOptions",
+    "EventOptions",
+    "ConnectOptions",
+    "Connection",
+    "Bigint",
+    "Array",
+    "Map",
+    "Promise",
+    "Record",
+    "Error",
+}
 
 
 def types(
@@ -86,6 +86,7 @@ class Declarations:
         messages = self.schema["messages"]
         app = json.dumps(self.schema["app"])
         parts = [f"// What browsers may send to App {app} and see of it, by `leftfold types`.\n"]
+        parts.append(COMMON.read_text().partition("\n\n")[2].partition(APP_PART)[0].rstrip() + "\n")
         for id, message in messages.items():
             parts.append(
                 self._interface(
@@ -98,7 +99,7 @@ class Declarations:
             shown = self._name(("actor", name), name)
             events = [*self._events(name, actor["key"])]
             parts.append(_block(shown, [*self._calls(name), *events]))
-            actors.append(f"  {name}: {{ (key: {key}): {shown}; {' '.join(events)} }};")
+            actors.append(f"{name}: {{ (key: {key}): {shown}; {' '.join(events)} }};")
         done: set[tuple[str, bool]] = set()
         while self._waiting:
             one = self._waiting.pop()
@@ -109,15 +110,16 @@ class Declarations:
                 parts.append(
                     self._interface((kind, name), name, self.schema["classes"][name], sent)
                 )
-        rest = REST.format(actors="\n".join(actors), bigint=str(self.bigint).lower())
-        return "\n".join(parts) + rest
+        parts.append(f"type Bigint = {str(self.bigint).lower()};\n")
+        parts.append(_block("Leftfold extends Connection", actors))
+        return "\n".join(parts)
 
     def _name(self, of: tuple[str, str], wanted: str) -> str:
         """A name that nothing else has."""
         found = self._names.get(of)
         if found is None:
             found = re.sub(r"\W", "_", wanted)
-            taken = {"Leftfold", "LeftfoldError", *self._names.values()}
+            taken = {*TAKEN, *self._names.values()}
             while found in taken:
                 found += "_"
             self._names[of] = found
@@ -131,6 +133,7 @@ class Declarations:
         return _block(self._name(of, name), lines)
 
     def _calls(self, actor: str) -> Iterator[str]:
+        queries: list[str] = []
         for id, message in self.schema["messages"].items():
             if message.get("actor") != actor:
                 continue
@@ -144,17 +147,24 @@ class Declarations:
             needed = "" if any(not optional for _, _, optional in message["fields"]) else "?"
             if message["kind"] == "command":
                 yield f"ask(command: {name}, fields{needed}: {given}): Promise<{reply}>;"
+                yield f"onLeave(command: {name}, fields{needed}: {given}): Promise<() => Promise<void>>;"
             else:
                 yield f"query(query: {name}, fields{needed}: {given}): Promise<{reply}>;"
                 draw = f"(answer: {reply} | null, at: string) => void"
-                yield f"live(query: {name}, fields: {given}, draw: {draw}): () => void;"
+                yield f"live(query: {name}, fields: {given}, draw: {draw}, options?: LiveOptions): () => void;"
+                queries.append(f"{name}: {{ fields: {given}; answer: {reply} }}")
+        yield f'readonly "~queries"?: {{ {"; ".join(queries)} }};'  # For the hooks of react.d.ts.
 
     def _events(self, actor: str, key: str) -> Iterator[str]:
+        events: list[str] = []
         for id, message in self.schema["messages"].items():
             if actor in message.get("emitted", ()):
                 name = json.dumps(message["name"])
                 take = f"(event: {self._names['message', id]}, at: string, key: {self._type(key, sent=False)}) => void"
-                yield f"on(event: {name}, take: {take}, options?: {OPTIONS}): () => void;"
+                yield f"on(event: {name}, take: {take}, options?: EventOptions): () => void;"
+                kinds = f"event: {self._names['message', id]}; key: {self._type(key, sent=False)}"
+                events.append(f"{name}: {{ {kinds} }}")
+        yield f'readonly "~events"?: {{ {"; ".join(events)} }};'
 
     def _type(self, type_: Any, *, sent: bool) -> str:
         kind, *of = cast(list[Any], type_) if isinstance(type_, list) else [type_]

@@ -22,7 +22,10 @@ def test_somebody_trades_and_kills_the_leader(tmp_path: Path) -> None:
         with browser() as chromium:
             page = chromium.open(url)
             page.wait("document.querySelectorAll('#trades tr').length > 3")
-            page.wait("document.querySelectorAll('#buys button').length > 3")
+            page.wait("document.querySelectorAll('#buys .filled').length > 3")
+            page.run("window.row = buys.children[1]; window.rows = trades.rows[0]; null")
+            page.wait("trades.rows[0] !== rows")
+            assert page.run("row.isConnected")  # Or a slow click would hit nothing.
             page.call("Input.dispatchKeyEvent", type="keyDown", key="b", text="b")
             page.wait("answer.textContent.startsWith('Bought')")
             term = page.run("replicas.textContent")
@@ -36,6 +39,9 @@ def test_somebody_trades_and_kills_the_leader(tmp_path: Path) -> None:
 
             assert page.run("replicas.textContent") != term
             assert page.run("document.documentElement.scrollWidth <= innerWidth")
+            phone = {"width": 375, "height": 667, "deviceScaleFactor": 1, "mobile": True}
+            page.call("Emulation.setDeviceMetricsOverride", **phone)
+            page.wait("innerHeight === 667 && kill.getBoundingClientRect().bottom <= innerHeight")
             assert page.errors == []
         demo.send_signal(signal.SIGTERM)
         assert demo.wait(DEADLINE_S) == 0

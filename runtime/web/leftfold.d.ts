@@ -1,0 +1,67 @@
+/** The types of leftfold.js. `leftfold types` writes a copy whose last part is that of one app. */
+
+/** "behind": events come late. "lost": the connection has ended permanently. */
+export type State = "live" | "reconnecting" | "behind" | "lost";
+
+/** `name` says why a call failed: Rejected, Unknown, TooManyRequests, ActorFailed and others. */
+export class LeftfoldError extends Error {}
+
+export interface LiveOptions {
+  error?: (error: LeftfoldError) => void;
+}
+
+export interface EventOptions extends LiveOptions {
+  /** A position that a callback was given: start after it. */
+  after?: string | null;
+  /** Start with this many past events. */
+  last?: number;
+  /** Called if some events are no longer retained. */
+  gap?: () => void;
+}
+
+export interface ConnectOptions {
+  /** A function is called for each connection, and again before its token expires. */
+  token?: string | (() => string | null | Promise<string | null>);
+  /** The WebSocket of one web server, or of several. Default: the server that served the script. */
+  url?: string | string[];
+  /** Integers are BigInt. */
+  bigint?: Bigint;
+  /** Hears how a command ended that the page had sent before it was reloaded. */
+  resumed?: (name: string, reply: unknown, error: Error | null) => void;
+}
+
+export interface Connection {
+  /** Who is logged in. */
+  readonly caller: string | null;
+  /** Calls the watcher now and at each change. Returns a function that stops that. */
+  status(watcher: (state: State, why: string) => void): () => void;
+  /** Resolves when the live queries show all commands that have been answered. */
+  synced(): Promise<void>;
+  /** Log in again, after the user has changed. */
+  renew(): void;
+  close(): void;
+}
+
+export function connect(options?: ConnectOptions): Leftfold;
+
+// The app
+
+type Bigint = boolean;
+export type Key = string | number | bigint | Uint8Array;
+
+export interface AnyActors {
+  readonly "~events"?: Record<string, { event: any; key: Key }>;
+  on(event: string, take: (event: any, at: string, key: Key) => void, options?: EventOptions): () => void;
+}
+
+export interface AnyActor extends AnyActors {
+  readonly "~queries"?: Record<string, { fields: object; answer: any }>;
+  ask(command: string, fields?: object): Promise<any>;
+  onLeave(command: string, fields?: object): Promise<() => Promise<void>>;
+  query(query: string, fields?: object): Promise<any>;
+  live(query: string, fields: object, draw: (answer: any, at: string) => void, options?: LiveOptions): () => void;
+}
+
+export type Leftfold = Connection & {
+  actor(name: string): AnyActors & ((key: Key) => AnyActor);
+} & Record<Capitalize<string>, AnyActors & ((key: Key) => AnyActor)>;

@@ -1,0 +1,31 @@
+/** React hooks for leftfold. With the types that `leftfold types` writes, names, fields and results are checked. */
+
+import type { EventOptions, LeftfoldError, State } from "./leftfold.js";
+
+interface WithQueries { readonly "~queries"?: Record<string, { fields: unknown; answer: unknown }> }
+interface WithEvents { readonly "~events"?: Record<string, { event: unknown; key: unknown }> }
+type Queries<Actor extends WithQueries> = NonNullable<Actor["~queries"]>;
+type Events<Actor extends WithEvents> = NonNullable<Actor["~events"]>;
+
+/** The current answer to a query. `data` is undefined until it has arrived, and null while there is no such actor. */
+export function useLive<Actor extends WithQueries, Name extends keyof Queries<Actor> & string>(
+  actor: Actor | null | undefined,
+  query: Name,
+  ...fields: {} extends Queries<Actor>[Name]["fields"]
+    ? [fields?: Queries<Actor>[Name]["fields"]]
+    : [fields: Queries<Actor>[Name]["fields"]]
+): { data: Queries<Actor>[Name]["answer"] | null | undefined; error: LeftfoldError | null };
+
+/** Call `take` once for each event, in order, while the component is mounted. */
+export function useEvents<Actor extends WithEvents, Name extends keyof Events<Actor> & string>(
+  actor: Actor | null | undefined,
+  event: Name,
+  take: (event: Events<Actor>[Name]["event"], at: string, key: Events<Actor>[Name]["key"]) => void,
+  options?: EventOptions,
+): void;
+
+/** The state of the connection, why it is not "live", and who is logged in. */
+export function useStatus(app: {
+  readonly caller: string | null;
+  status(watcher: (state: State, why: string) => void): () => void;
+}): { state: State; why: string; caller: string | null };
