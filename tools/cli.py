@@ -85,6 +85,7 @@ TASKS = {
         "export": "Write every event once to NATS, Redis, PostgreSQL or a file.",
         "import": "Make each message of a stream or a file one command.",
         "streams": "Show how far exports and imports are, and which messages were set aside.",
+        "dead-letters": "List the imported messages that failed; retry or discard them.",
     },
 }
 """The commands with their summaries, in the groups and the order of `leftfold --help`."""
@@ -98,7 +99,7 @@ def _worth_showing(default: object) -> str | None:
 
 
 def _file_of(command: str) -> str:
-    return f"{command}_" if iskeyword(command) else command
+    return f"{command}_" if iskeyword(command) else command.replace("-", "_")
 
 
 def _version() -> str:

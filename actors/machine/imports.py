@@ -3,7 +3,8 @@
 A message is taken only behind the one that the importer names as its predecessor, and the source's
 position moves in the same step. So any number of importers may send the same messages, at any time.
 A message that fails counts as taken, or it would block all behind it. If it is a post, it goes back to
-its sender with the reason; any other is set aside.
+its sender with the reason; any other is set aside as a dead letter. Only the last of these are kept, so
+for an importer that stores them, nothing is taken that could push out one that is not stored yet.
 
 Posts are also counted by their sender, so one that comes again by another stream is passed over.
 """
@@ -24,18 +25,21 @@ from ..limits import (
 )
 from ..machine_state.pending_effects import EFFECT, NEVER_NS, Outcome, PendingEffect, Phase
 from ..machine_state.state import State
-from ..machine_state.streams import DeadLetter, Source
+from ..machine_state.streams import RETRY_MARK, DeadLetter, Source, Tracking
 from ..machine_state.timers import Timer
 from ..post import CLUSTER_NAME, CLUSTER_NAME_RULE, POST, EncodedCommand, Post
 from ..protocol.failure import describe_error, shortened
 from ..protocol.slot_layout import Status
 from ..protocol.system_requests import (
+    DiscardDeadLetters,
     Done,
     ForgetSource,
     ImportMessage,
     NameCluster,
     ReadSource,
+    RetryDeadLetter,
     SourceState,
+    StoredDeadLetters,
 )
 from ..schema.routes import encode_body
 from .execution import Executor
@@ -49,6 +53,12 @@ def check_name(name: str) -> None:
         raise Rejected(f"a name has 1 to {STREAM_NAME_BYTES_MAX} bytes")
 
 
+def _set_aside(source: Source, position: str, reason: str) -> None:
+    source.set_aside += 1
+    source.dead_letters.append(DeadLetter(position, shortened(reason)))
+    del source.dead_letters[:-DEAD_LETTERS_MAX]
+
+
 @define(eq=False)
 class Imports:
     """Carries out the requests of importers."""
@@ -60,12 +70,15 @@ class Imports:
     def read(self, request: ReadSource) -> SourceState:
         """How far the source is."""
         source = self.state.streams.sources.get(request.name) or Source()
-        return SourceState(source, crc32(self.app.schema_json()))
+        rules = self.executor.context._rules  # pyright: ignore[reportPrivateUsage]
+        tracking = self.state.streams.tracking_of(request.name)
+        return SourceState(source, crc32(self.app.schema_json()), rules.dead_letters_kept, tracking)
 
     def forget(self, request: ForgetSource) -> Done:
         """The next import of this name begins with the first message."""
         was_there = self.state.streams.sources.pop(request.name, None) is not None
         self.state.streams.forgotten += was_there
+        self.state.streams.set_tracking(request.name, None)
         return Done(was_there)
 
     def name_cluster(self, request: NameCluster) -> Done:
@@ -91,20 +104,62 @@ class Imports:
             source = Source()
         if request.previous != source.position or request.position == source.position:
             return Done(False)
+        streams = self.state.streams
+        if request.tracked:
+            tracking = streams.tracking_of(request.source)
+            if tracking is None:
+                tracking = Tracking(self.state.time_ns, source.set_aside, source.set_aside)
+                streams.set_tracking(request.source, tracking)
+            if source.set_aside - tracking.stored >= DEAD_LETTERS_MAX:
+                return Done(False)
+            tracking.skipped = max(0, request.ordinal - source.taken - 1)
         sources[request.source] = source
         source.position, source.checksum = request.position, request.checksum
         source.taken += 1
-        failure = self._carry_out(request, source)
+        cause = request.source, request.position, request.checksum, streams.forgotten
+        failure = self._carry_out(request, source, cause)
         if failure is not None:
-            source.set_aside += 1
-            source.dead_letters.append(DeadLetter(request.position, shortened(failure)))
-            del source.dead_letters[:-DEAD_LETTERS_MAX]
+            _set_aside(source, request.position, failure)
         return Done(True)
 
-    def _carry_out(self, request: ImportMessage, source: Source) -> str | None:
+    def note_stored(self, request: StoredDeadLetters) -> Done:
+        """Make room for further dead letters."""
+        source, tracking = self._tracked(request.source, request.series)
+        before = tracking.stored
+        tracking.stored = max(before, min(request.up_to, source.set_aside))
+        return Done(tracking.stored > before)
+
+    def retry(self, request: RetryDeadLetter) -> Done:
+        """Run the next dead letter. If it fails again, it becomes a new one."""
+        source, tracking = self._tracked(request.source, request.series)
+        is_next = tracking.retried + 1 == request.number <= tracking.stored
+        if not is_next or source.set_aside - tracking.stored >= DEAD_LETTERS_MAX:
+            return Done(False)
+        tracking.retried = request.number
+        cause = request.source, request.series, request.number
+        failure = self._carry_out(request, source, cause)
+        if failure is not None:
+            _set_aside(source, f"{RETRY_MARK}{request.number}", failure)
+        return Done(True)
+
+    def discard(self, request: DiscardDeadLetters) -> Done:
+        """Count dead letters as retried."""
+        _, tracking = self._tracked(request.source, request.series)
+        before = tracking.retried
+        tracking.retried = max(before, min(request.up_to, tracking.stored))
+        return Done(tracking.retried > before)
+
+    def _tracked(self, name: str, series: int) -> tuple[Source, Tracking]:
+        tracking = self.state.streams.tracking_of(name)
+        if tracking is None or tracking.series != series:
+            raise Rejected("the source of these dead letters was forgotten")
+        return self.state.streams.sources[name], tracking
+
+    def _carry_out(
+        self, request: ImportMessage | RetryDeadLetter, source: Source, cause: object
+    ) -> str | None:
         """Returns why the message has to be set aside, if it has to."""
         streams = self.state.streams
-        cause = request.source, request.position, request.checksum, streams.forgotten
         post = request.post
         if post is None:
             command = request.command
@@ -118,10 +173,13 @@ class Imports:
         last = streams.senders.get(request.sender)
         if last is None and len(streams.senders) >= SENDERS_MAX:
             return f"{SENDERS_MAX} other clusters have posted to this one"
-        if last is not None and post.stamp <= last:
+        if last is None or post.stamp > last:
+            streams.senders[request.sender] = post.stamp
+        elif type(request) is ImportMessage:
             source.repeated += 1
             return None
-        streams.senders[request.sender] = post.stamp
+        elif post.failure is None:  # A returned one is counted before it can become a dead letter.
+            return "a later post of its sender was taken, so this one may have been applied"
         cause = request.sender, post.stamp
         post = evolve(post, to=request.sender)
         if post.failure is not None:

@@ -80,11 +80,11 @@ def _decoder(number: int, version: int) -> Callable[[bytes], Any]:
 def inner_command(id: int, version: int | None, body: bytes) -> EncodedCommand | None:
     """The application's command within a request of an importer, or one with an idempotency key,
     for those who show the log."""
-    wrappers = requests.ImportMessage, web_requests.RunOnce
+    wrappers = requests.ImportMessage, requests.RetryDeadLetter, web_requests.RunOnce
     if id != SYSTEM or not version or requests.REQUESTS.get(version) not in wrappers:
         return None
     try:
-        request: requests.ImportMessage | web_requests.RunOnce = DECODERS[version](body)
+        request: requests.ImportMessage | requests.RetryDeadLetter | web_requests.RunOnce = DECODERS[version](body)
     except (ValueError, RecursionError):
         return None
     if isinstance(request, web_requests.RunOnce) or request.post is None:
@@ -133,6 +133,11 @@ def _overview(state: State, _: requests.ReadOverview) -> requests.Overview:
         {name: state.events.kept.bytes_after(hold.position) for name, hold in holds.items()},
         {name: evolve(one, dead_letters=one.dead_letters[-1:]) for name, one in sources.items()},
         state.events.floor,
+        {
+            name: source.set_aside - tracking.retried
+            for name, source in sources.items()
+            if (tracking := state.streams.tracking_of(name))
+        },
     )
 
 
@@ -186,6 +191,9 @@ COMMANDS: Methods = {
     requests.ImportMessage: (Imports, Imports.take),
     requests.NameCluster: (Imports, Imports.name_cluster),
     requests.ForgetSource: (Imports, Imports.forget),
+    requests.StoredDeadLetters: (Imports, Imports.note_stored),
+    requests.RetryDeadLetter: (Imports, Imports.retry),
+    requests.DiscardDeadLetters: (Imports, Imports.discard),
     requests.Denied: (None, _deny),
     requests.Fence: (None, _fence),
     web_requests.RunOnce: (WebRequests, WebRequests.run_once),

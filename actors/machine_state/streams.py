@@ -9,11 +9,14 @@ A source's position changes in the same step as the command that its message bec
 """
 
 from attrs import Factory, define, evolve, frozen
+from msgspec import UNSET, UnsetType
 
 from ..limits import HOLD_AGE_NS, HOLD_BYTES, HOLDS_MAX, HOLDS_RESERVE, SECOND_NS
 from ..post import Stamp
 from ..protocol.slot_layout import EVENT
 from .retained_events import Position, RetainedEvents
+
+RETRY_MARK = "#"
 
 
 @frozen
@@ -48,6 +51,7 @@ class DeadLetter:
     """A message that was taken from a stream and not carried out."""
 
     position: str
+    """In the stream; if a retry has failed, RETRY_MARK and the number of what was retried."""
     reason: str
 
 
@@ -69,6 +73,21 @@ class Source:
 
 
 @define
+class Tracking:
+    """What is known of a source whose importer stores dead letters. They are numbered by `set_aside`."""
+
+    series: int
+    """The log time at which this began. It tells these dead letters from those of another cluster, or
+    of a source of the same name that was forgotten."""
+    stored: int
+    """Those up to this number are in the importer's file."""
+    retried: int
+    """Those up to this number were retried or discarded."""
+    skipped: int = 0
+    """Messages before the position that were not taken, in a stream that can only count its losses."""
+
+
+@define
 class Streams:
     """Holds and sources by name."""
 
@@ -80,6 +99,18 @@ class Streams:
     """The last post of each other cluster."""
     forgotten: int = 0
     """How many sources were forgotten. What is imported again then starts effects with new keys."""
+    tracking: dict[str, Tracking] | UnsetType = UNSET
+    """By source. While unset it is left out of snapshots, as cluster versions before 6 require."""
+
+    def tracking_of(self, source: str) -> Tracking | None:
+        """None unless an importer of this source stores dead letters."""
+        return None if self.tracking is UNSET else self.tracking.get(source)
+
+    def set_tracking(self, source: str, tracking: Tracking | None) -> None:
+        """Begin or end the tracking of a source."""
+        others = {} if self.tracking is UNSET else self.tracking
+        others.pop(source, None)
+        self.tracking = (others | {source: tracking} if tracking else others) or UNSET
 
     def has_room_for(self, hold: str, *, with_reserve: bool = False) -> bool:
         """Whether there is a hold of this name, or may be one."""

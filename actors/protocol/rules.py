@@ -77,6 +77,9 @@ class Rules:
     """A handler can cancel an effect by its key. Before, `cancel_timer` ignored such a key."""
     calendar_time = Rule(6)
     """The context has `now`, timers by datetime and timedelta, and schedules."""
+    dead_letters_kept = Rule(6)
+    """An import waits until its dead letters are stored, and they can be retried (machine/imports.py).
+    Before, all but the last ones were forgotten."""
     private_events = Rule(6)
     """An event may be addressed to callers (private_events.py). Before, every subscriber received it."""
     transactions = Rule(6)

@@ -16,7 +16,7 @@ from msgspec import Meta
 
 from ..limits import HOLD_BYTES_MAX
 from ..machine_state.pending_effects import NEVER_NS, Outcome, PendingEffect
-from ..machine_state.streams import Hold, SinkEnd, Source
+from ..machine_state.streams import Hold, SinkEnd, Source, Tracking
 from ..message import Command, message
 from ..post import EncodedCommand, Post
 
@@ -281,6 +281,10 @@ class ImportMessage(Command[Done]):
     post: Post | None = None
     sender: str = ""
     unreadable: str = ""
+    tracked: bool = added(since=6, default=False)
+    """Take it only if there is room for another dead letter that is not stored yet."""
+    ordinal: Count = added(since=6, default=0)
+    """How many messages the stream has had up to this one; 0 if its positions tell."""
 
 
 @system_message(12)
@@ -293,9 +297,12 @@ class SourceState:
     source: Source
     schema_checksum: int
     """Of the build in force."""
+    can_track: bool = False
+    """Whether the cluster version is one that tracks dead letters."""
+    tracking: Tracking | None = None
 
 
-@system_message(13, role="worker")
+@system_message(13)
 class ReadSource(Command[SourceState]):
     """A query: how far a stream was imported."""
 
@@ -310,6 +317,37 @@ class NameCluster(Command[Done]):
     rename: bool = False
 
 
+@system_message(42, since=6, role="worker")
+class StoredDeadLetters(Command[Done]):
+    """The source's dead letters up to this number are in a file."""
+
+    source: str
+    series: int
+    up_to: Count
+
+
+@system_message(43, since=6, role="worker")
+class RetryDeadLetter(Command[Done]):
+    """Run a dead letter, if it is the next that waits. The last fields are those of ImportMessage."""
+
+    source: str
+    series: int
+    number: Count
+    command: EncodedCommand | None = None
+    post: Post | None = None
+    sender: str = ""
+    unreadable: str = ""
+
+
+@system_message(44, since=6)
+class DiscardDeadLetters(Command[Done]):
+    """The source's stored dead letters up to this number wait no longer."""
+
+    source: str
+    series: int
+    up_to: Count
+
+
 # Status
 
 
@@ -321,6 +359,8 @@ class Overview:
     sources: dict[str, Source]
     """Each with the last of its dead letters alone."""
     floor: Position
+    dead_letters: dict[str, int] = attrs.field(factory=dict[str, int])
+    """By source, how many wait for a retry."""
 
 
 @system_message(14)

@@ -7,7 +7,8 @@ twice, as those of actors/protocol/system_requests.py. It stays with the first c
 
 import asyncio
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from contextlib import suppress
 from math import inf
 from typing import Self, TypeVar
 
@@ -18,6 +19,7 @@ from ...actors.message import Command
 from ...actors.protocol.system_requests import NO_KEY
 from ..errors import OperatorError
 from ..protocol.client_frames import ANY_CLUSTER
+from ..redaction import redact
 from .asyncio_client import Client
 from .credentials import Credentials
 from .errors import BadRequest, ClientError, Forbidden, NoSuchActor, UnknownMessage, WrongCluster
@@ -57,7 +59,7 @@ class Outage:
 
     async def wait(self, error: BaseException) -> None:
         """The server has failed: pause before the next try. OperatorError if it has for too long."""
-        reason = " ".join(str(error).split()).rstrip(".") or type(error).__name__
+        reason = redact(" ".join(str(error).split())).rstrip(".") or type(error).__name__
         if not self._reason:
             self._since_s = time.monotonic()
         if time.monotonic() - self._since_s >= self.patience_s:
@@ -114,6 +116,20 @@ class ServiceClient:
             return await self.ask(request)
         except Rejected as rejected:
             raise OperatorError(f"The cluster refuses: {rejected.reason}.") from None
+
+    async def ask_all(self, requests: Sequence[Command[Reply]]) -> list[Reply]:
+        """As `ask_or_end` for each, pipelined. After a failure the list is shorter: that request is
+        sent again, and what became of the later ones is unknown."""
+        client = self._client or await self._connect()
+        replies: list[Reply] = []
+        with suppress(ClientError):
+            for outcome in await client.ask_many((NO_KEY, request) for request in requests):
+                if isinstance(outcome, Exception):
+                    break
+                replies.append(outcome)
+        if len(replies) < len(requests):
+            replies.append(await self.ask_or_end(requests[len(replies)]))
+        return replies
 
     async def _send(self, request: Command[Reply], *, is_query: bool) -> Reply:
         while True:

@@ -8,8 +8,10 @@ Where events are missing, or the sink ends with one that this cluster has never 
 ends with the reason, and an operator says where to go on.
 """
 
+import asyncio
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from itertools import islice
 
 from attrs import define, field
@@ -21,10 +23,12 @@ from ..client.service_client import Outage, Poll, ServiceClient
 from ..errors import OperatorError
 from ..protocol.client_frames import BEFORE_ALL, Position
 from .records import RawEvent, Record, events_of, position_text
-from .stream import BATCH_MAX, Sink, SinkMoved, keep_open
+from .stream import BATCH_MAX, Sink, SinkMoved, Unacceptable, keep_open
 
 RENEW_S = 1.0
 """How often the hold is moved, and an idle sink is asked whether it still has its end."""
+STOP_S = 2.0
+"""How long a stopping exporter tries to move its hold."""
 
 
 @define(eq=False)
@@ -48,20 +52,29 @@ class Exporter:
     """The sink lacks nothing up to here."""
     _end: SinkEnd | None = field(default=None, init=False)
     _hold_position: Position = field(default=BEFORE_ALL, init=False)
+    _is_in_step: bool = field(default=False, init=False)
+    """Whether `position` belongs to `_end`."""
 
     async def run(self) -> None:
         """Export, until the task is cancelled. Raises OperatorError."""
         outage = self.cluster.outage_of(self.sink.place)
-        await keep_open(self.sink, outage, lambda: self._export(outage), writing=True)
+        try:
+            await keep_open(self.sink, outage, lambda: self._export(outage), writing=True)
+        except asyncio.CancelledError:
+            if self.written and self._is_in_step and self.position != self._hold_position:
+                with suppress(TimeoutError, OperatorError):
+                    await asyncio.wait_for(self._move_hold(), STOP_S)
+            raise
 
     async def _export(self, outage: Outage) -> None:
         await self._resume()
         poll, renew_s = Poll(), time.monotonic() + RENEW_S
         while True:
+            was_empty = self._end is None
             has_written = await self._write_batch()
             outage.end()
             is_done = self.once and not has_written
-            if is_done or time.monotonic() >= renew_s:
+            if is_done or time.monotonic() >= renew_s or (was_empty and self._end is not None):
                 renew_s = time.monotonic() + RENEW_S
                 if not _is_same(await self.sink.end(), self._end):
                     raise SinkMoved
@@ -89,20 +102,37 @@ class Exporter:
             if record is not None:
                 records.append(record)
         if records:
-            self._end = await self.sink.append(records, self._end)
-            self.written += len(records)
+            await self._append(records)
         self.position = position
         return bool(found.run)
 
+    async def _append(self, records: list[Record]) -> None:
+        """If the sink will never take one of the records, it gets all before that one."""
+        try:
+            self._end = await self.sink.append(records, self._end)
+        except Unacceptable as refusal:
+            if len(records) == 1:
+                position = position_text(records[0].position)
+                raise OperatorError(
+                    f"{self.sink.place} cannot take event {position}: {refusal}. It has all before "
+                    f"it. Change the sink or the --format, or leave the event out with --after {position}."
+                ) from None
+            await self._append(records[: len(records) // 2])
+            await self._append(records[len(records) // 2 :])
+        else:
+            self.written += len(records)
+            self.position = records[-1].position
+
     async def _resume(self) -> None:
         """Find out where to go on, and put the hold there."""
+        self._is_in_step = False
         overview = await self.cluster.query(ReadOverview())
         hold = overview.holds.get(self.hold_name)
         self._end = await self.sink.end()
         is_new = hold is None and self._end is None and self.after == BEFORE_ALL
         self.position = max(self.after, await self._position_of(hold))
         await self._move_hold(accept_gap=is_new or self.accept_gap)
-        self.accept_gap = False
+        self.accept_gap, self._is_in_step = False, True
 
     async def _position_of(self, hold: Hold | None) -> Position:
         end = self._end
@@ -112,6 +142,8 @@ class Exporter:
         if end is None:
             return BEFORE_ALL if hold is None else hold.start
         if end.position == BEFORE_ALL:
+            if hold is not None and (counted := await self._count_to(end, hold)) is not None:
+                return counted
             if self.after == BEFORE_ALL or (hold is not None and self.after < hold.position):
                 least = "" if hold is None else f" It had all up to {position_text(hold.position)}."
                 raise OperatorError(
@@ -132,6 +164,30 @@ class Exporter:
                 "time. Export to a new stream, or remove from this one what the cluster does not have."
             )
         return end.position
+
+    async def _count_to(self, end: SinkEnd, hold: Hold) -> Position | None:
+        """The position of a sink whose last message is gone, as in a work queue. Its sequence tells
+        how many records it has got since the hold was last moved. None if there are not so many."""
+        if hold.sink_end is None or self.after > hold.position:
+            return None
+        left, position = end.sequence - hold.sink_end.sequence, hold.position
+        while left > 0:
+            found = await self.cluster.query(ReadEvents(position, private=True))
+            if found.floor > position or not found.run:
+                break
+            for event in events_of(found.run):
+                position, record = event.position, self.record_of(event)
+                left -= record is not None
+                if record is not None and not left:
+                    said = (
+                        f"The last message of {self.sink.place} is gone. By its count of messages"
+                    )
+                    self.cluster.report(
+                        "info", f"{said} it has all up to {position_text(position)}."
+                    )
+                    self._end = record.as_end(end.sequence)
+                    return position
+        return None
 
     async def _move_hold(self, *, accept_gap: bool = False) -> None:
         limits = self.hold_bytes_max, self.hold_age_max_ns

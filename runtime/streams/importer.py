@@ -2,10 +2,11 @@
 
 The cluster keeps the position of the last message that it has taken, and takes only the one behind it
 (actors/machine/imports.py). So importer, source and leader may die at any time, and several importers
-may run. Nothing is acknowledged to the source, and nothing is removed from it.
+may run. Nothing is acknowledged to the source, and nothing is removed from it. While the cluster works
+on one batch, the importer reads the next. Messages that fail are stored by dead_letters.py.
 
 A source that has lost its end is waited for. If it then has another message at the last position, or
-has let messages expire that were not taken, the importer ends with the reason.
+has lost messages that were not taken, the importer takes all before them and exits with the reason.
 """
 
 import asyncio
@@ -13,12 +14,19 @@ from zlib import crc32
 
 from attrs import define, field
 
-from ...actors.machine_state.streams import Source as SourceState
-from ...actors.protocol.system_requests import ImportMessage, ReadSource
+from ...actors.limits import DEAD_LETTERS_MAX
+from ...actors.machine_state.streams import RETRY_MARK
+from ...actors.machine_state.streams import Source as SourceProgress
+from ...actors.protocol.system_requests import ImportMessage, ReadSource, SourceState
 from ..client.service_client import Outage, Poll, ServiceClient
 from ..errors import OperatorError
+from . import dead_letters
+from .dead_letter_file import DeadLetterFile
 from .records import MessageReader
-from .stream import Message, Source, keep_open
+from .stream import BATCH_MAX, Message, Source, keep_open, numbers_of
+
+SEND_S = 0.0005
+"""Time for a batch to leave, before reading the next one keeps the event loop busy."""
 
 
 @define(eq=False)
@@ -33,10 +41,15 @@ class Importer:
     accept_gap: bool = False
     once: bool = False
     """End when all messages are taken."""
+    dead_letter_file: DeadLetterFile | None = None
+    """Without one, dead letters are only reported."""
     taken: int = field(default=0, init=False)
     set_aside: int = field(default=0, init=False)
     _has_checked_app: bool = field(default=False, init=False)
-    _state: SourceState = field(factory=SourceState, init=False)
+    _state: SourceState = field(factory=lambda: SourceState(SourceProgress(), 0), init=False)
+    _window: int = field(default=BATCH_MAX, init=False)
+    _warning: str = field(default="", init=False)
+    _lost_end: str = field(default="", init=False)
 
     async def run(self) -> None:
         """Import, until the task is cancelled. Raises OperatorError."""
@@ -44,77 +57,158 @@ class Importer:
         await keep_open(self.source, outage, lambda: self._import(outage), writing=False)
 
     async def _import(self, outage: Outage) -> None:
-        self._state = (await self.cluster.query(ReadSource(self.name))).source
-        await self._seek()
-        poll = Poll()
+        warning = await self.source.check_retention(accept_gap=self.accept_gap)
+        if warning and warning != self._warning:
+            self.cluster.report("warning", warning)
+        self._warning = warning
+        self._state = await self.cluster.query(ReadSource(self.name))
+        poll, position = Poll(), await self._resume()
+        messages, requests = await self._read(position)
         while True:
-            messages = await self.source.read(to_end=self.once)
             outage.end()
-            if messages:
-                await self._check_gap(messages[0].position)
-                await self._take(messages)
-            elif self.once:
-                return
-            await poll.wait(found_work=bool(messages))
+            if not messages:
+                self._check_end(position)
+                if self.once:
+                    return
+                await poll.wait(found_work=False)
+                messages, requests = await self._read(position)
+                continue
+            await poll.wait(found_work=True)
+            count = self._before_gap(messages, position)
+            taking = asyncio.create_task(self._take(messages[:count], requests[:count]))
+            gap = messages[count : count + 1]
+            position = messages[count - 1].position if count else position
+            try:
+                await asyncio.sleep(SEND_S)
+                messages, requests = await self._read(messages[-1].position)
+            except asyncio.CancelledError:
+                taking.cancel()
+                raise
+            finally:
+                await taking
+            if self._state.source.position != position or self._has_unstored():
+                position = await self._resume()  # Another importer is ahead.
+                messages, requests = await self._read(position)
+            elif gap:
+                said = self._describe_gap(position, gap[0].position)
+                raise OperatorError(f"{said}, and were not imported. --accept-gap continues.")
+
+    async def _read(self, previous: str) -> tuple[list[Message], list[ImportMessage]]:
+        messages = await self.source.read(to_end=self.once)
+        name, read, is_tracked = self.name, self.read, self.dead_letter_file is not None
+        requests: list[ImportMessage] = []
+        for position, data, _, ordinal in messages:
+            requests.append(
+                ImportMessage(
+                    name, previous, position, crc32(data), *read(data), is_tracked, ordinal
+                )
+            )
+            previous = position
+        return messages, requests
+
+    async def _resume(self) -> str:
+        """Store the dead letters that a crash has left, and go to the cluster's position."""
+        await self._seek()
+        if self.dead_letter_file is not None and (pending := dead_letters.unstored(self._state)):
+            wanted = [one.position for _, one in pending if not one.position.startswith(RETRY_MARK)]
+            found = await self._fetch(wanted)
+            self._state = await dead_letters.store(
+                self.cluster, self.dead_letter_file, self.name, found
+            )
+            await self._seek()
+        return self._state.source.position
 
     async def _seek(self) -> None:
-        last = await self.source.seek(self._state.position)
-        if last is not None and crc32(last) != self._state.checksum:
+        source, tracking = self._state.source, self._state.tracking
+        ordinal = source.taken + (tracking.skipped if tracking else 0)
+        last = await self.source.seek(source.position, ordinal)
+        if last is not None and crc32(last) != source.checksum:
             raise OperatorError(
                 f"{self.source.place} is not the stream that was imported as {self.name!r}: it has "
-                f"another message at position {self._state.position}. To import all of it, give it "
+                f"another message at position {source.position}. To import all of it, give it "
                 "another --name."
             )
 
-    async def _check_gap(self, before: str) -> None:
-        after = self._state.position
-        if after and await self.source.has_lost(after, before, self._state.taken):
-            said = f"Messages of {self.source.place} between {after} and {before} have expired"
+    async def _fetch(self, positions: list[str]) -> dict[str, bytes | None]:
+        """The messages at these positions, which rise and are close to each other."""
+        found: dict[str, bytes | None] = dict.fromkeys(positions)
+        if positions:
+            reached = positions[0]
+            found[reached] = await self.source.seek(reached, 0)
+            while numbers_of(reached) < numbers_of(positions[-1]):
+                if not (messages := await self.source.read(to_end=True)):
+                    break
+                found |= {one.position: one.data for one in messages if one.position in found}
+                reached = messages[-1].position
+        return found
+
+    def _has_unstored(self) -> bool:
+        return self.dead_letter_file is not None and bool(dead_letters.unstored(self._state))
+
+    # Gaps
+
+    def _before_gap(self, messages: list[Message], previous: str) -> int:
+        """How many of the messages may be taken."""
+        gaps = [at for at, message in enumerate(messages) if message.follows_gap]
+        if gaps and self.accept_gap:
+            after = messages[gaps[0] - 1].position if gaps[0] else previous
+            said = self._describe_gap(after, messages[gaps[-1]].position)
+            self.cluster.report("warning", f"{said}: continuing without them.")
+        return gaps[0] if gaps and not self.accept_gap else len(messages)
+
+    def _check_end(self, position: str) -> None:
+        end = self.source.lost_end
+        if end and end != self._lost_end:
+            said = f"Messages of {self.source.place} after {position}, up to {end}, have expired"
             if not self.accept_gap:
-                raise OperatorError(f"{said}, and were not imported. --accept-gap goes on.")
-            self.cluster.report("warning", f"{said}: going on without them.")
+                raise OperatorError(f"{said}, and were not imported. --accept-gap continues.")
+            self.cluster.report("warning", f"{said}: continuing without them.")
+        self._lost_end = end
 
-    async def _check_app(self) -> None:
-        """With other classes than the cluster's, good messages would be set aside."""
-        theirs = (await self.cluster.query(ReadSource(self.name))).schema_checksum
-        if theirs != crc32(self.read.app.schema_json()):
-            raise OperatorError(
-                f"App {self.read.app.name!r} has other classes here than the build that is in force: "
-                "start the importer with the cluster's code. No message is lost."
-            )
-        self._has_checked_app = True
+    def _describe_gap(self, after: str, before: str) -> str:
+        return f"Messages of {self.source.place} between {after} and {before} have expired"
 
-    async def _take(self, messages: list[Message]) -> None:
-        before, requests = self._state, list[ImportMessage]()
-        previous = before.position
-        for position, data in messages:
-            content = self.read(data)
-            requests.append(ImportMessage(self.name, previous, position, crc32(data), *content))
-            previous = position
-        has_commands = any(request.command for request in requests)
-        if (has_commands and not self._has_checked_app) or any(one.unreadable for one in requests):
-            await self._check_app()
-        replies = await asyncio.gather(*map(self.cluster.ask_or_end, requests))
-        self.taken += sum(reply.changed for reply in replies)
-        self._state = (await self.cluster.query(ReadSource(self.name))).source
-        if (repeated := self._state.repeated - before.repeated) > 0:
-            self.cluster.report(
-                "warning", f"{repeated} posts had come before, and are passed over."
-            )
-        count = self._state.set_aside - before.set_aside
-        if count > 0:
-            self.set_aside += count
-            letters = self._state.dead_letters[-count:]
-            if count > len(letters):
-                self.cluster.report(
-                    "warning", f"{count - len(letters)} messages are set aside, and:"
-                )
-            for letter in letters:
-                said = f"Message {letter.position} is set aside: {letter.reason}"
-                self.cluster.report("warning", said)
-        if self._state.taken < before.taken:
+    # Taking
+
+    async def _take(self, messages: list[Message], requests: list[ImportMessage]) -> None:
+        """Send the requests until all are taken, or the cluster is at a position outside of them."""
+        if any(one.unreadable or (one.command and not self._has_checked_app) for one in requests):
+            await dead_letters.check_app(self.cluster, self.read, self.name)
+            self._has_checked_app = True
+        data = {message.position: message.data for message in messages}
+        starts = {request.previous: at for at, request in enumerate(requests)}
+        at = 0 if requests else None
+        while at is not None:
+            before, file = self._state, self.dead_letter_file
+            # Unless the cluster waits for them to be stored, it must not forget any that are unreported.
+            window = self._window if file is not None and before.can_track else DEAD_LETTERS_MAX
+            replies = await self.cluster.ask_all(requests[at : at + window])
+            taken = sum(reply.changed for reply in replies)
+            self.taken += taken
+            if file is None:
+                self._state = await self.cluster.query(ReadSource(self.name))
+            else:
+                self._state = await dead_letters.store(self.cluster, file, self.name, data)
+            failed = self._report(before.source, self._state.source)
+            self._window = dead_letters.next_window(taken, failed)
+            if self._has_unstored():
+                return
+            at = starts.get(self._state.source.position)
+
+    def _report(self, before: SourceProgress, after: SourceProgress) -> int:
+        """Returns the number of new dead letters."""
+        if after.taken < before.taken:
             raise OperatorError(
                 f"The cluster was told to forget {self.name!r}, so the import ends."
             )
-        if self._state.position != previous:  # Another importer is ahead, or a session has ended.
-            await self._seek()
+        if (repeated := after.repeated - before.repeated) > 0:
+            self.cluster.report(
+                "warning", f"{repeated} posts had come before, and are passed over."
+            )
+        count = after.set_aside - before.set_aside
+        for letter in after.dead_letters[-count:] if count > 0 else ():
+            if not letter.position.startswith(RETRY_MARK):
+                self.set_aside += 1
+                said = f"Message {letter.position} is set aside: {letter.reason}"
+                self.cluster.report("warning", said)
+        return max(0, count)

@@ -3,7 +3,7 @@
 A batch is written atomically (NATS 2.12 and later), and its first message names the sequence that the
 stream must end with. Subjects are STREAM.ACTOR.MESSAGE; a header has the event's position and time. To
 an importer, the position of a message is its sequence. It reads through a consumer that the server
-forgets, and never across a lost connection, since the server may have lost messages meanwhile.
+forgets (jetstream_reader.py), and never across a lost connection, since the server may have lost messages meanwhile.
 """
 # nats-py leaves some parameters without types:
 # pyright: reportUnknownMemberType=false
@@ -12,10 +12,10 @@ import asyncio
 import json
 import os
 import re
+import time
 from collections.abc import Coroutine, Sequence
 from contextlib import suppress
 from typing import Any, ClassVar, TypeVar, cast
-from urllib.parse import unquote
 
 import nats.errors
 from nats.aio.client import Client
@@ -25,16 +25,17 @@ from nats.js.errors import BadRequestError, NotFoundError
 from ...actors.machine_state.streams import SinkEnd
 from ..errors import OperatorError
 from ..protocol.client_frames import BEFORE_ALL
+from .address import Url, parse_url
+from .jetstream_reader import PullReader
 from .records import Record, parse_position, position_text
 from .stream import (
-    BATCH_MAX,
     TIMEOUT_S,
     Message,
     SinkMoved,
+    Unacceptable,
     foreign_end,
     number_of,
     too_short,
-    without_secrets,
 )
 
 T = TypeVar("T")
@@ -42,15 +43,35 @@ T = TypeVar("T")
 POSITION, TIME = "Leftfold-Position", "Leftfold-Time-Ns"
 WRONG_LAST_SEQUENCE = (10071, 10164)
 CLOSE_S = 0.5
-CONSUMER_IDLE_S = 60.0
+END_CHECK_S, CATCH_UP_S = 1.0, 0.002
+HEADER_BYTES_MAX = 256
+"""What the headers of a record add to its size."""
+NO_PEERS, NO_MESSAGE, SEALED = 10005, 10037, 10109
+LIMITS = (
+    "max_age",
+    "max_msgs",
+    "max_bytes",
+    "max_msgs_per_subject",
+    "allow_msg_ttl",
+    "allow_rollup_hdrs",
+)
+"""The settings by which a stream removes messages."""
 
 
-def _login_of(url: str) -> dict[str, Any]:
+def _login_of(url: Url) -> dict[str, Any]:
     """The user and the password in a URL, or its token. nats-py would not unquote them."""
-    user, colon, password = url.partition("://")[2].rpartition("@")[0].partition(":")
-    if colon:
-        return {"user": unquote(user), "password": unquote(password)}
-    return {"token": unquote(user)} if user else {}
+    if url.password is not None:
+        return {"user": url.user, "password": url.password}
+    return {"token": url.user} if url.user else {}
+
+
+class _Client(Client):
+    """Parses only the headers that are a status. Those of delivered messages are never read here, and
+    parsing them would slow an import down."""
+
+    async def _process_headers(self, headers: bytes | None) -> dict[str, str] | None:
+        is_status = headers is not None and headers.startswith(b"NATS/1.0 ")
+        return await super()._process_headers(headers) if is_status else None
 
 
 class JetStream:
@@ -59,29 +80,34 @@ class JetStream:
     errors: ClassVar[tuple[type[Exception], ...]] = (nats.errors.Error,)
     _client: Client
     _jetstream: JetStreamContext
-    _consumer: JetStreamContext.PullSubscription
     _closed: asyncio.Event
 
     def __init__(self, address: str, name: str) -> None:
         if "." in name:
             raise OperatorError(f"--stream {name}: NATS allows no dot in the name of a stream.")
-        self._servers, self._stream = (
-            [re.sub("://.*@", "://", one) for one in address.split(",")],
-            name,
-        )
-        self._login = _login_of(address.partition(",")[0])
+        urls = [parse_url(one) for one in re.split(r",\s*(?=\w+://)", address)]
+        self._servers = [f"{url.scheme}://{host}" for url in urls for host in url.hosts.split(",")]
+        self._stream, self._login = name, _login_of(urls[0])
         self.name = f"nats {name}"
-        self.place = f"{self.name} at {without_secrets(self._servers[0])}"
-        self._delivered = 0
-        self._has_consumer = False
+        self.place = f"{self.name} at {urls[0].shown.partition(',')[0]}"
+        self.lost_end = ""
+        self._message_bytes_max = 0
+        self._denied = ""
+        self._reader: PullReader | None = None
+        self._sequence = 0
+        """Of the last message that was read."""
+        self._end_check_s = 0.0
 
     async def open(self, *, writing: bool) -> None:
-        self._client, self._has_consumer = Client(), False
+        self._client, self._reader, self._denied = _Client(), None, ""
         closed = self._closed = asyncio.Event()
         failures: list[Exception] = []
 
         async def note_failure(error: Exception) -> None:
             failures[:] = [error]
+            if "permissions violation" in str(error).lower():  # The request would only time out.
+                self._denied = str(error)
+                closed.set()
 
         async def note_closed() -> None:
             closed.set()
@@ -121,6 +147,10 @@ class JetStream:
         task, closed = asyncio.create_task(work), asyncio.create_task(self._closed.wait())
         try:
             await asyncio.wait((task, closed), return_when=asyncio.FIRST_COMPLETED)
+            if self._denied:
+                raise OperatorError(
+                    f"{self.place} refuses: {self._denied}. Permit it, or correct the URL."
+                )
             if not task.done() or task.cancelled():
                 raise ConnectionError("the connection has ended")
             return task.result()
@@ -129,8 +159,11 @@ class JetStream:
             closed.cancel()
 
     async def _state(self) -> api.StreamState:
+        return (await self._info()).state
+
+    async def _info(self) -> api.StreamInfo:
         try:
-            return (await self._while_open(self._jetstream.stream_info(self._stream))).state
+            return await self._while_open(self._jetstream.stream_info(self._stream))
         except NotFoundError:
             raise ConnectionError("there is no such stream") from None
 
@@ -153,15 +186,26 @@ class JetStream:
         except NotFoundError:
             try:
                 found = await self._jetstream.add_stream(
-                    name=self._stream, subjects=[subjects], allow_atomic=True
+                    name=self._stream,
+                    subjects=[subjects],
+                    allow_atomic=True,
+                    num_replicas=3 if self._cluster_size() >= 3 else 1,
                 )
             except BadRequestError as error:
+                if error.err_code == NO_PEERS:
+                    raise ConnectionError(error.description) from None
                 raise OperatorError(f"Cannot make {self.place}: {error.description}.") from None
         if not found.config.allow_atomic or subjects not in (found.config.subjects or ()):
             raise OperatorError(
                 f"{self.place} has to allow atomic batches and to have the subjects {subjects}: "
                 "change it, or name another --stream."
             )
+        limits = (self._client.max_payload, found.config.max_msg_size or 0)
+        self._message_bytes_max = min(limit for limit in limits if limit > 0)
+
+    def _cluster_size(self) -> int:
+        """How many servers of its cluster the server knows to be running."""
+        return len(self._client._server_info.get("connect_urls", ()))  # pyright: ignore[reportPrivateUsage]
 
     async def end(self) -> SinkEnd | None:
         sequence = (await self._state()).last_seq
@@ -178,6 +222,13 @@ class JetStream:
 
     async def append(self, records: Sequence[Record], after: SinkEnd | None) -> SinkEnd:
         sequence = after.sequence if after else 0
+        size = max(len(record.payload) for record in records)
+        # The server would close the connection, or drop the batch without an answer.
+        if size + HEADER_BYTES_MAX > self._message_bytes_max:
+            raise Unacceptable(
+                f"it has {size} bytes and headers, and max_payload or max_msg_size is "
+                f"{self._message_bytes_max}"
+            )
         await self._while_open(self._publish(records, sequence))
         return records[-1].as_end(sequence + len(records))
 
@@ -202,47 +253,66 @@ class JetStream:
             if reply.data and (error := json.loads(reply.data).get("error")):
                 if error.get("err_code") in WRONG_LAST_SEQUENCE:
                     raise SinkMoved
+                if error.get("err_code") == SEALED:
+                    raise OperatorError(f"{self.place} is sealed: name another --stream.")
                 raise ConnectionError(error.get("description"))
 
     # Source
 
-    async def seek(self, position: str) -> bytes | None:
+    async def check_retention(self, *, accept_gap: bool) -> str:
+        config = (await self._info()).config
+        retention = api.RetentionPolicy(config.retention or "limits").value
+        if retention == "workqueue" or (retention == "interest" and not accept_gap):
+            raise OperatorError(
+                f"{self.place} has {retention} retention, which deletes messages before the cluster "
+                "has them. Import from a stream with limits retention, which may have this one as "
+                "its source."
+            )
+        limits = [name for name in LIMITS if (getattr(config, name, 0) or 0) > 0]
+        if config.discard == api.DiscardPolicy.NEW:
+            limits = [name for name in limits if name not in ("max_msgs", "max_bytes")]
+        limits += ["interest retention"] * (retention == "interest")
+        if not limits:
+            return ""
+        return f"{self.place} may remove messages before they are imported: it has {', '.join(limits)}."
+
+    async def seek(self, position: str, ordinal: int) -> bytes | None:
         sequence, length = number_of(position), (await self._state()).last_seq
         if length < sequence:
             raise too_short(str(length), position)
-        if self._has_consumer:
-            await self._consumer.unsubscribe()
-        config = api.ConsumerConfig(
-            name=f"leftfold-{os.urandom(8).hex()}",
-            deliver_policy=api.DeliverPolicy.BY_START_SEQUENCE,
-            opt_start_seq=sequence + 1,
-            ack_policy=api.AckPolicy.NONE,
-            inactive_threshold=CONSUMER_IDLE_S,
-            mem_storage=True,
-            num_replicas=1,
-        )
-        made = await self._while_open(self._jetstream.add_consumer(self._stream, config))
-        self._consumer = await self._jetstream.pull_subscribe_bind(made.name, self._stream)
-        self._has_consumer, self._delivered = True, 0
+        if self._reader is not None:
+            await self._while_open(self._reader.close())
+        self._reader, self._sequence = PullReader(self._client, self._stream), sequence
+        await self._while_open(self._reader.open(sequence + 1))
         last = await self._message(sequence) if sequence else None
         return None if last is None else last.data or b""
 
     async def read(self, *, to_end: bool) -> list[Message]:
-        while True:
-            # A fetch waits until it has all that it asks for, so it asks for what is there.
-            found = await self._while_open(self._consumer.consumer_info())
-            if found.delivered and found.delivered.consumer_seq != self._delivered:
-                raise ConnectionError("messages were lost on the way")
-            if not found.num_pending:
-                return []
-            with suppress(TimeoutError):
-                count = min(found.num_pending, BATCH_MAX)
-                fetched = await self._while_open(self._consumer.fetch(count, TIMEOUT_S))
-                sequences = [one.metadata.sequence for one in fetched]
-                self._delivered += len(fetched)
-                if fetched and sequences[-1].consumer == self._delivered:
-                    pairs = zip(sequences, fetched, strict=True)
-                    return [Message(str(at.stream), one.data) for at, one in pairs]
+        assert self._reader is not None
+        pulled = await self._while_open(self._reader.pull())
+        if not pulled and (to_end or time.monotonic() >= self._end_check_s):
+            self._end_check_s = time.monotonic() + END_CHECK_S
+            last = (await self._state()).last_seq
+            # The consumer may not have seen the newest message yet, so ask the stream itself.
+            while last > self._sequence and not pulled and await self._has_next():
+                await self._while_open(self._reader.check())
+                await asyncio.sleep(CATCH_UP_S)
+                pulled = await self._while_open(self._reader.pull())
+            self.lost_end = str(last) if 0 < self._sequence < last and not pulled else ""
+        messages: list[Message] = []
+        previous = self._sequence
+        for sequence, data in pulled:
+            messages.append(Message(str(sequence), data, 0 < previous < sequence - 1))
+            previous = sequence
+        if messages:
+            self._sequence, self.lost_end = previous, ""
+        return messages
 
-    async def has_lost(self, after: str, before: str, taken: int) -> bool:
-        return int(before) > int(after) + 1 and (await self._state()).first_seq > int(after) + 1
+    async def _has_next(self) -> bool:
+        query = json.dumps({"seq": self._sequence + 1, "next_by_subj": ">"}).encode()
+        subject = f"{api.DEFAULT_PREFIX}.STREAM.MSG.GET.{self._stream}"
+        reply = await self._while_open(self._client.request(subject, query, TIMEOUT_S))
+        error = json.loads(reply.data).get("error")
+        if error and error.get("err_code") != NO_MESSAGE:
+            raise ConnectionError(error.get("description"))
+        return not error

@@ -3,12 +3,19 @@
 One exporter writes at a time, under a lock, and syncs each batch. A last line that it has not finished
 is removed at the next start. A file that ends with anything else is never changed. To an importer, the
 position of a message is the number of its line; empty lines are passed over.
+
+An empty file continues where the newest rotated one beside it ends: FILE.1, FILE-20261225, FILE.2.gz.
+So logrotate may move the file or copy and truncate it, whether the exporter runs or not.
 """
 
 import codecs
 import fcntl
+import gzip
 import os
+import re
+import zlib
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import BinaryIO, ClassVar
 
@@ -18,7 +25,7 @@ from ...actors.machine_state.streams import SinkEnd
 from ..errors import OperatorError
 from ..replica.durable_files import sync_directory
 from .records import Record, parse_position
-from .stream import BATCH_MAX, Message, SinkMoved, number_of
+from .stream import BATCH_MAX, Message, SinkMoved, Unacceptable, number_of
 
 LINE_BYTES_MAX = 4 << 20
 LINE_START = b'{"position":"'
@@ -30,10 +37,42 @@ class _Line(msgspec.Struct):
     time_ns: int
 
 
+def _end_of(line: bytes) -> SinkEnd:
+    """Raises ValueError."""
+    found = msgspec.json.decode(line, type=_Line)
+    return SinkEnd(parse_position(found.position), found.time_ns)
+
+
+def _rotated_end(path: Path) -> SinkEnd | None:
+    """The last event in the rotated files. Of the compressed ones only the newest is read."""
+    stem, suffix = re.escape(path.stem), re.escape(path.suffix)
+    pattern = re.compile(rf"({stem}{suffix}[-._]\d[-\d_T]*|{stem}\.\d+{suffix})(\.gz)?")
+    rotated = [one for one in path.parent.iterdir() if pattern.fullmatch(one.name)]
+    ends: list[SinkEnd] = []
+    has_compressed = False
+    for one in sorted(rotated, key=lambda one: one.stat().st_mtime_ns, reverse=True):
+        is_compressed, last = one.suffix == ".gz", b""
+        if is_compressed and has_compressed:
+            continue
+        with (
+            suppress(EOFError, zlib.error),
+            (gzip.open if is_compressed else open)(one, "rb") as file,
+        ):
+            if not is_compressed:
+                file.seek(max(0, one.stat().st_size - 2 * LINE_BYTES_MAX))
+            for line in file:
+                last = line if line.endswith(b"\n") else last
+        with suppress(ValueError):
+            ends.append(_end_of(last))
+            has_compressed |= is_compressed
+    return max(ends, key=lambda end: end.position, default=None)
+
+
 class JsonLines:
     """See stream.py for the methods."""
 
     errors: ClassVar[tuple[type[Exception], ...]] = ()
+    lost_end = ""
     _file: BinaryIO
 
     def __init__(self, address: str, _: str) -> None:
@@ -41,6 +80,8 @@ class JsonLines:
         self.name, self.place = f"file {self._path.name}", str(self._path)
         self._is_open = self._is_within_line = False
         self._end: SinkEnd | None = None
+        self._moved_end: SinkEnd | None = None
+        """That of a file which was moved away while it was open, perhaps to another directory."""
         self._size = self._lines = 0
 
     async def open(self, *, writing: bool) -> None:
@@ -82,39 +123,49 @@ class JsonLines:
             # After a power failure, the part that was not synced may be zeros.
             if not LINE_START.startswith(torn.rstrip(b"\0")[: len(LINE_START)]):
                 raise ValueError
-            self._end = None
-            if len(torn) < size:
-                line = msgspec.json.decode(whole.rstrip().rpartition(b"\n")[2], type=_Line)
-                self._end = SinkEnd(parse_position(line.position), line.time_ns)
+            self._end = _end_of(whole.rstrip().rpartition(b"\n")[2]) if len(torn) < size else None
         except ValueError:
             raise OperatorError(
                 f"{self.place} ends with a line that no exporter has written: name another file."
             ) from None
+        if self._end is None:
+            ends = filter(None, (_rotated_end(self._path), self._moved_end))
+            self._end = max(ends, key=lambda end: end.position, default=None)
         self._size = self._file.truncate(size - len(torn))
         os.fsync(self._file.fileno())
         sync_directory(self._path.parent)
 
     async def end(self) -> SinkEnd | None:
-        if self._size_now() != self._size:
-            raise SinkMoved
+        if (size := self._size_now()) != self._size:
+            is_moved = size < 0 and os.fstat(self._file.fileno()).st_nlink > 0
+            self._moved_end = self._end if is_moved else None
+            raise ConnectionError("it was rotated, or changed by another program")
         return self._end
 
     async def append(self, records: Sequence[Record], after: SinkEnd | None) -> SinkEnd:
         if await self.end() != after:
             raise SinkMoved
         if max(len(record.line) for record in records) >= LINE_BYTES_MAX:
-            raise OperatorError(f"A line has at most {LINE_BYTES_MAX} bytes: mend the format.")
+            raise Unacceptable(f"a line has at most {LINE_BYTES_MAX} bytes")
         rest = memoryview(b"\n".join(record.line for record in records) + b"\n")
-        self._size += len(rest)
+        length = len(rest)
+        self._size += length
         while rest:
             rest = rest[self._file.write(rest) :]
+        if self._file.tell() == length < self._size:
+            # It was truncated just before this write, and its copy may lack earlier lines.
+            self._file.truncate(0)
+            raise SinkMoved
         os.fdatasync(self._file.fileno())
         self._end = records[-1].as_end()
         return self._end
 
     # Source
 
-    async def seek(self, position: str) -> bytes | None:
+    async def check_retention(self, *, accept_gap: bool) -> str:
+        return ""
+
+    async def seek(self, position: str, ordinal: int) -> bytes | None:
         self._file.seek(0)
         self._lines, self._is_within_line, line = 0, False, None
         while self._lines < number_of(position):
@@ -137,9 +188,6 @@ class JsonLines:
         if not messages and self._size_now() < self._file.tell():
             raise ConnectionError("the file was replaced or shortened")
         return messages
-
-    async def has_lost(self, after: str, before: str, taken: int) -> bool:
-        return False
 
     def _next_line(self, *, to_end: bool) -> bytes | None:
         """The next line, or the start of one that is too long; None if no whole one follows."""

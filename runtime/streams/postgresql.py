@@ -15,8 +15,9 @@ from psycopg import sql
 
 from ...actors.machine_state.streams import SinkEnd
 from ..errors import OperatorError
+from .address import parse_url
 from .records import Record
-from .stream import TIMEOUT_S, SinkMoved, without_secrets
+from .stream import TIMEOUT_S, SinkMoved, Unacceptable
 
 CREATE = """
 CREATE TABLE {} (
@@ -28,6 +29,14 @@ CREATE TABLE {} (
 )"""
 LAST = "SELECT log_index, ordinal, number, time_ns FROM {} ORDER BY 1 DESC, 2 DESC, 3 DESC LIMIT 1"
 COPY = "COPY {} (log_index, ordinal, number, time_ns, actor, key, message, fields) FROM STDIN"
+LOGIN_REFUSED = re.compile(
+    r'password authentication failed|no password supplied|(?:role|database) "[^"]*" does not exist'
+)
+"""libpq gives the errors of a connection attempt no SQLSTATE."""
+RECORD_ERRORS = ("22", "23", "54", "P0")
+"""The SQLSTATE classes that blame a row: its data, a constraint, a size limit, a trigger."""
+UNDEFINED_TABLE = "42P01"
+"""The next connection creates the table again."""
 ESCAPE = re.compile(rb"\\(?:\\|u0000)")
 
 
@@ -38,9 +47,10 @@ class Table:
     _connection: psycopg.AsyncConnection[Any]
 
     def __init__(self, address: str, name: str) -> None:
-        self._address, self._table = address, sql.Identifier(*name.split("."))
+        url = parse_url(address)
+        self._address, self._table = url.encoded, sql.Identifier(*name.split("."))
         self.name = f"postgresql {name}"
-        self.place = f"{self.name} at {without_secrets(address)}"
+        self.place = f"{self.name} at {url.shown}"
         self._is_open = False
 
     async def open(self, *, writing: bool) -> None:
@@ -49,12 +59,18 @@ class Table:
             self._connection = await psycopg.AsyncConnection.connect(
                 self._address,
                 autocommit=True,
+                # PgBouncer in transaction mode moves a client between connections.
+                prepare_threshold=None,
                 client_encoding="utf8",
                 keepalives_idle=round(TIMEOUT_S),
                 tcp_user_timeout=timeout_ms,
             )
         except psycopg.ProgrammingError:  # Its text may quote the password.
             raise OperatorError("Write the URL as postgresql://USER@HOST:PORT/DATABASE.") from None
+        except psycopg.OperationalError as error:
+            if refusal := LOGIN_REFUSED.search(str(error)):
+                raise OperatorError(f"{self.place}: {refusal[0]}. Correct the URL.") from None
+            raise
         self._is_open = True
         # Under a stricter level, the check would not see what was committed while it waited.
         await self._connection.set_isolation_level(psycopg.IsolationLevel.READ_COMMITTED)
@@ -82,13 +98,21 @@ class Table:
         return None if row is None else SinkEnd(row[:3], row[3])
 
     async def append(self, records: Sequence[Record], after: SinkEnd | None) -> SinkEnd:
-        async with self._connection.transaction():
-            await self._lock()
-            if await self.end() != after:
-                raise SinkMoved
-            async with self._connection.cursor().copy(self._sql(COPY)) as copy:
-                for record in records:
-                    await copy.write_row(_row(record))
+        try:
+            async with self._connection.transaction():
+                await self._lock()
+                if await self.end() != after:
+                    raise SinkMoved
+                async with self._connection.cursor().copy(self._sql(COPY)) as copy:
+                    for record in records:
+                        await copy.write_row(_row(record))
+        except psycopg.Error as error:
+            why = error.diag.message_primary
+            if (error.sqlstate or "").startswith(RECORD_ERRORS):
+                raise Unacceptable(why) from None
+            if (error.sqlstate or "").startswith("42") and error.sqlstate != UNDEFINED_TABLE:
+                raise OperatorError(f"Cannot write to {self.place}: {why}. Correct that.") from None
+            raise
         return records[-1].as_end()
 
     async def _lock(self) -> None:

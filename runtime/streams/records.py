@@ -1,7 +1,7 @@
 """What is in a stream, as JSON. No I/O.
 
     an event    {"position": "7.0.1", "time_ns": 1, "actor": "Lot", "key": "lamp", "message": "Sold", "fields": {}}
-    a command   {"key": "lamp", "message": "Bid", "fields": {}}
+    a command   {"key": "lamp", "message": "Bid", "fields": {}}, perhaps with "version": 0
     a post      {"position": "7.0.2", "time_ns": 1, "sender": "shop", "post": {}}
 
 Bytes are base64. An event's fields are read without its class, so an exporter with older code leaves
@@ -9,8 +9,11 @@ out none. A post carries its command as msgpack, which keeps every value as it i
 """
 
 import codecs
+import dataclasses
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from functools import cache
+from itertools import count
 from typing import Any, NamedTuple, cast
 
 import attrs
@@ -161,17 +164,24 @@ class PostRecords:
         return Record(event.position, event.time_ns, "posts", "", self.to, line, line, line)
 
 
-class _Incoming(msgspec.Struct):
+class _Incoming(msgspec.Struct, forbid_unknown_fields=True):
     message: str = ""
     key: msgspec.Raw = msgspec.Raw(b"null")
     fields: msgspec.Raw = msgspec.Raw(b"{}")
     sender: str = ""
     post: Post | None = None
+    version: int | None = None
+    # What an exported event has besides.
+    position: str = ""
+    time_ns: int = 0
+    actor: str = ""
+    to: msgspec.Raw = msgspec.Raw(b"null")
 
 
+NESTING = frozenset[type]((dict, list))
 POST_START = re.compile(rb'{"position":"[0-9.]+","time_ns":[0-9]+,"sender":"[^"]+","post":')
 _decode_incoming = msgspec.json.Decoder(_Incoming).decode
-_decode_names = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
+_decode_fields = msgspec.json.Decoder(dict[str, Any]).decode
 
 Parse = Callable[[bytes], tuple[Key, object]]
 """A user's own format: the key and the command that a message stands for."""
@@ -204,7 +214,9 @@ class MessageReader:
                 content = self._json(data)
             else:
                 content = self._command(*self.parse(data))
-            if len(encode_body(content)) > POST_BYTES_MAX:
+            command = content.command
+            is_small = command and len(command.key) + len(command.body) < OUTSIDE_BYTES_MAX
+            if not is_small and len(encode_body(content)) > POST_BYTES_MAX:
                 raise ValueError(f"a command has at most {OUTSIDE_BYTES_MAX} bytes")
         except Exception as error:  # noqa: BLE001 (a validator or a user's format may raise anything)
             return Content(unreadable=shortened(describe_error(error)))
@@ -221,13 +233,19 @@ class MessageReader:
             )
         cls: Any = routes[0].message
         key_type: Any = routes[0].actor.key
-        if unknown := _decode_names(found.fields).keys() - attrs.fields_dict(cls):
-            raise ValueError(f"{found.message} has no field {min(unknown)}")
+        text, fields = found.fields, _decode_fields(found.fields)
+        if found.version not in (None, routes[0].versions.current):
+            text = encode_json(routes[0].versions.lift(found.version or 0, fields))
+            fields = _decode_fields(text)
+        _refuse_unknown(cls, fields, found.message)
         try:
             key = msgspec.json.decode(found.key, type=key_type)
         except msgspec.ValidationError as error:
             raise ValueError(f'"key": {error}') from None
-        return self._command(key, msgspec.json.decode(found.fields, type=cls))
+        command = msgspec.json.decode(text, type=cls)
+        if not NESTING.isdisjoint(map(type, fields.values())):
+            _refuse_unknown_within(command, fields, found.message)
+        return self._command(key, command)
 
     def _command(self, key: Key, command: object) -> Content:
         route = self.app.route_for(type(command))
@@ -241,3 +259,36 @@ class MessageReader:
                 encode_body(command),
             )
         )
+
+
+@cache
+def _field_names(cls: type) -> frozenset[str] | None:
+    """None for a class that has no named fields."""
+    if attrs.has(cls):
+        return frozenset(attrs.fields_dict(cls))
+    if dataclasses.is_dataclass(cls):
+        return frozenset(one.name for one in dataclasses.fields(cls))
+    return None
+
+
+def _refuse_unknown(cls: type, given: dict[str, Any], path: str) -> None:
+    """msgspec ignores a field that the class lacks, but whoever wrote it meant something by it."""
+    names = _field_names(cls)
+    if names is not None and not names.issuperset(given):
+        raise ValueError(f"{path} has no field {min(given.keys() - names)}")
+
+
+def _refuse_unknown_within(value: Any, given: Any, path: str) -> None:
+    """Check the objects within a decoded value against the JSON that it was decoded from."""
+    parts: Iterable[tuple[Any, Any, Any]] = ()
+    cls, is_object = value.__class__, given.__class__ is dict
+    if is_object and _field_names(cls) is not None:
+        _refuse_unknown(cls, given, path)
+        parts = ((name, getattr(value, name), item) for name, item in given.items())
+    elif is_object and hasattr(value, "values"):
+        parts = zip(given, value.values(), given.values(), strict=False)
+    elif not is_object and issubclass(cls, list | tuple | set | frozenset):
+        parts = zip(count(), value, given, strict=False)
+    for name, part, item in parts:
+        if item.__class__ in NESTING:
+            _refuse_unknown_within(part, item, f"{path}.{name}")

@@ -2,11 +2,13 @@
 
 The id of an entry is the event's position: INDEX-(ORDINAL * 2**32 + NUMBER). A script writes a batch,
 if the stream's last id is the expected one. The message is the entry's field `data`. To an importer,
-the position of a message is its id.
+the position of a message is its id. Ids have holes, so losses are found by counting: Redis says how many
+entries a stream has ever had, and the highest id that XDEL has removed.
 """
 
+from bisect import bisect
 from collections.abc import Sequence
-from math import inf
+from contextlib import suppress
 from typing import Any, ClassVar
 
 from redis import exceptions
@@ -17,6 +19,7 @@ from redis.backoff import NoBackoff
 from ...actors.machine_state.streams import SinkEnd
 from ..errors import OperatorError
 from ..protocol.client_frames import BEFORE_ALL, Position
+from .address import parse_url
 from .records import Record
 from .stream import (
     BATCH_MAX,
@@ -24,8 +27,8 @@ from .stream import (
     Message,
     SinkMoved,
     foreign_end,
+    numbers_of,
     too_short,
-    without_secrets,
 )
 
 APPEND = """
@@ -49,10 +52,6 @@ def _id_of(position: Position) -> str:
     return f"{index}-{ordinal << 32 | number}"
 
 
-def _numbers(id: str) -> tuple[int, ...]:
-    return tuple(map(int, id.split("-")))
-
-
 class RedisStream:
     """See stream.py for the methods."""
 
@@ -60,11 +59,12 @@ class RedisStream:
 
     def __init__(self, address: str, name: str) -> None:
         self._key, self.name = name, f"redis {name}"
-        self.place = f"{self.name} at {without_secrets(address)}"
-        self._after = "0-0"
+        url = parse_url(address)
+        self.place = f"{self.name} at {url.shown}"
+        self._after, self._ordinal, self.lost_end = "", 0, ""
         try:
             self._redis: Any = Redis.from_url(  # pyright: ignore[reportUnknownMemberType]
-                address, protocol=2, socket_timeout=TIMEOUT_S, retry=Retry(NoBackoff(), 0)
+                url.encoded, protocol=2, socket_timeout=TIMEOUT_S, retry=Retry(NoBackoff(), 0)
             )
         except ValueError:  # Its text may quote the password.
             raise OperatorError("Write the URL as redis://USER:PASSWORD@HOST:PORT/0.") from None
@@ -74,6 +74,12 @@ class RedisStream:
             kind = (await self._redis.type(self._key)).decode()
         except (exceptions.AuthenticationError, exceptions.NoPermissionError) as error:
             raise OperatorError(f"{self.place} refuses: {error}") from None
+        except exceptions.MovedError:
+            raise OperatorError(
+                f"{self.place} is on another node of a Redis Cluster: name that one."
+            ) from None
+        except TypeError:
+            raise OperatorError(f"The URL of {self.place} has an unknown parameter.") from None
         if kind not in ("none", "stream"):
             raise OperatorError(f"{self.place} is a {kind}: name another --stream.")
         if kind == "none" and not writing:
@@ -91,7 +97,7 @@ class RedisStream:
 
     async def end(self) -> SinkEnd | None:
         id = await self._last_id()
-        index, rest = _numbers(id)
+        index, rest = numbers_of(id)
         if not index:
             return None
         entries = await self._redis.xrange(self._key, id, id)
@@ -105,29 +111,63 @@ class RedisStream:
         arguments: list[object] = [_id_of(after.position if after else BEFORE_ALL)]
         for record in records:
             arguments += (_id_of(record.position), record.time_ns, record.payload)
-        if not await self._redis.eval(APPEND, 1, self._key, *arguments):
+        try:
+            is_written = await self._redis.eval(APPEND, 1, self._key, *arguments)
+        except exceptions.NoPermissionError as error:
+            raise OperatorError(f"{self.place} refuses: {error}") from None
+        if not is_written:
             raise SinkMoved
         return records[-1].as_end()
 
     # Source
 
-    async def seek(self, position: str) -> bytes | None:
-        self._after, last = position or "0-0", await self._last_id()
-        if _numbers(last) < _numbers(self._after):
+    async def check_retention(self, *, accept_gap: bool) -> str:
+        with suppress(exceptions.ResponseError):  # Hosted services hide their settings.
+            memory = await self._redis.info("memory")
+            if memory.get("maxmemory") and str(memory.get("maxmemory_policy")).startswith(
+                "allkeys"
+            ):
+                return (
+                    f"{self.place} may be evicted as a whole: set maxmemory-policy to noeviction."
+                )
+            if await self._redis.ttl(self._key) >= 0:
+                return f"{self.place} expires as a whole, with any messages that are not imported."
+        return ""
+
+    async def seek(self, position: str, ordinal: int) -> bytes | None:
+        self._after, self._ordinal, last = position, ordinal, await self._last_id()
+        if not position:
+            return None
+        if numbers_of(last) < numbers_of(position):
             raise too_short(last, position)
-        entries = await self._redis.xrange(self._key, self._after, self._after)
+        entries = await self._redis.xrange(self._key, position, position)
         return entries[0][1].get(b"data", b"") if entries else None
 
     async def read(self, *, to_end: bool) -> list[Message]:
-        entries = await self._redis.xrange(self._key, f"({self._after}", "+", BATCH_MAX)
-        messages = [Message(id.decode(), fields.get(b"data", b"")) for id, fields in entries]
-        if messages:
-            self._after = messages[-1].position
-        return messages
-
-    async def has_lost(self, after: str, before: str, taken: int) -> bool:
-        if await self._redis.xrange(self._key, "-", after, 1):
-            return False
-        # Redis says how many it has trimmed, and not which. Those from before the import count too.
-        facts = await self._redis.xinfo_stream(self._key)
-        return facts.get("entries-added", inf) - facts["length"] > taken
+        after = self._after or "0-0"
+        together = self._redis.pipeline(transaction=True).xinfo_stream(self._key)
+        together.xrange(self._key, "-", after, 1).xrange(self._key, f"({after}", "+", BATCH_MAX)
+        info, earlier, entries = await together.execute()
+        last = info["last-generated-id"].decode()
+        deleted = info.get("max-deleted-entry-id", b"0-0").decode()
+        # Redis 6 does not count, so there any trimming beyond the position may be a loss.
+        added = info.get("entries-added", self._ordinal + info["length"] + 1)
+        ids: list[str] = [id.decode() for id, _ in entries]
+        gaps: set[int] = set()
+        if not earlier:  # All that the stream lacks came before its first entry.
+            gone = added - info["length"]
+            gaps |= {0} if self._after and gone > self._ordinal else set()
+            ordinal = gone
+        else:
+            ordinal = self._ordinal
+        if numbers_of(deleted) > numbers_of(self._after or (ids[0] if ids else last)):
+            # Of several deleted entries Redis names the last; the import stops there at the latest.
+            gaps.add(bisect(ids, numbers_of(deleted), key=numbers_of))
+        self.lost_end = last if self._after and not ids and last != after else ""
+        if ids:
+            ordinal = added - len(ids) if ids[-1] == last else ordinal
+            self._after, self._ordinal = ids[-1], ordinal + len(ids)
+        return [
+            Message(id, fields.get(b"data", b""), at in gaps, ordinal + at + 1)
+            for at, (id, (_, fields)) in enumerate(zip(ids, entries, strict=True))
+        ]

@@ -6,17 +6,16 @@ OperatorError where a person has to act, and one of its `errors` where connectin
 
 import asyncio
 import importlib
-import os
 import re
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, ClassVar, NamedTuple, Protocol
-from urllib.parse import quote, urlsplit
 from zlib import crc32
 
 from ...actors.limits import STREAM_NAME_BYTES_MAX
 from ...actors.machine_state.streams import SinkEnd
 from ..client.service_client import Outage
 from ..errors import OperatorError
+from .address import with_environment
 from .records import Record
 
 BATCH_MAX = 1_000
@@ -52,11 +51,19 @@ class SinkMoved(Exception):
         return "it has lost its end, or another exporter writes to it"
 
 
+class Unacceptable(Exception):
+    """The sink will never take one of the records, and nothing was written."""
+
+
 class Message(NamedTuple):
     """A message of a source."""
 
     position: str
     data: bytes
+    follows_gap: bool = False
+    """Messages between the one before and this one are gone."""
+    ordinal: int = 0
+    """How many messages the source has had up to this one, if its positions do not tell."""
 
 
 class Stream(Protocol):
@@ -82,34 +89,42 @@ class Sink(Stream, Protocol):
 
     async def append(self, records: Sequence[Record], after: SinkEnd | None) -> SinkEnd:
         """Write the records durably, if the sink ends at `after`; else raise SinkMoved. A failure
-        may leave the first of them there, and never a gap."""
+        may leave the first of them there, and never a gap. Raises Unacceptable."""
         ...
 
 
 class Source(Stream, Protocol):
-    async def seek(self, position: str) -> bytes | None:
-        """Go behind the message at this position, or to the start for "". Returns that message;
-        None if it has expired. Raises ConnectionError if the stream is not that long."""
+    lost_end: str
+    """After a `read` that found nothing: the last position, if messages up to it are gone unread."""
+
+    async def check_retention(self, *, accept_gap: bool) -> str:
+        """Raise OperatorError if its settings rule out an import. Returns a warning if they let
+        messages expire."""
+        ...
+
+    async def seek(self, position: str, ordinal: int) -> bytes | None:
+        """Go behind the message with this position and ordinal, or to the start for "". Returns that
+        message; None if it has expired. Raises ConnectionError if the stream is not that long."""
 
     async def read(self, *, to_end: bool) -> list[Message]:
         """The next messages; none if there are none now. `to_end`: nobody is writing any more."""
         ...
 
-    async def has_lost(self, after: str, before: str, taken: int) -> bool:
-        """Whether messages between these positions have expired; `taken` came before them."""
-        ...
-
 
 def stream_at(address: str, name: str, *, readable: bool = False) -> Any:
     """The stream of this name at a server's URL, or the file at a path. It is not opened."""
-    address = _with_environment(address)
+    address = with_environment(address)
+    if "://" not in address and re.search(r"password\s*=|^[^/]*:.*@", address):
+        raise OperatorError(
+            "Write the server as a URL that begins with nats://, redis:// or postgresql://."
+        )
     if re.fullmatch(r"[\w.-]+:\d+", address):
         raise OperatorError(f"Say what kind of server {address} is, as in nats://{address}.")
     scheme = address.partition("://")[0] if "://" in address else "file"
     kind = KINDS.get(scheme)
     if kind is None:
         raise OperatorError(
-            f"There are no streams at {scheme}://: write nats://, redis://, postgresql://, or the "
+            f"There are no streams at {scheme if scheme.isalnum() else '...'}://: write nats://, redis://, postgresql://, or the "
             "path of a file."
         )
     if readable and kind is POSTGRESQL:
@@ -125,18 +140,6 @@ def stream_at(address: str, name: str, *, readable: bool = False) -> Any:
     return getattr(module, kind.cls)(address, name)
 
 
-def _with_environment(address: str) -> str:
-    """Replace each $NAME. A user or a password may have any characters, so these are quoted."""
-
-    def value(found: re.Match[str]) -> str:
-        name = found[1] or found[2]
-        if name not in os.environ:
-            raise OperatorError(f"The environment has no {name}: set it, or write $ as %24.")
-        return quote(os.environ[name], "") if "@" in address[found.end() :] else os.environ[name]
-
-    return re.sub(r"\$(\w+)|\$\{(\w+)\}", value, address)
-
-
 def short_name(text: str) -> str:
     """A text as the name of a hold or a source. Of a long one, a checksum and the end remain."""
     whole = text.encode(errors="backslashreplace")
@@ -144,15 +147,6 @@ def short_name(text: str) -> str:
         return whole.decode()
     head = f"{crc32(whole):08x}..."
     return head + whole[len(head) - STREAM_NAME_BYTES_MAX :].decode(errors="ignore")
-
-
-def without_secrets(url: str) -> str:
-    """The servers and the path of a URL."""
-    try:
-        parts = urlsplit(re.sub("://.*@", "://", url, count=1))
-    except ValueError as error:
-        raise OperatorError(f"The stream's URL cannot be read: {error}.") from None
-    return parts.netloc + parts.path.rstrip("/")
 
 
 async def keep_open(
@@ -176,6 +170,11 @@ def number_of(position: str) -> int:
     if position and not position.isdecimal():
         raise OperatorError("A stream of another kind was imported under this name: use --name.")
     return int(position or 0)
+
+
+def numbers_of(position: str) -> tuple[int, ...]:
+    """What orders the positions of any source."""
+    return tuple(map(int, position.split("-")))
 
 
 def foreign_end(sink: Stream) -> OperatorError:

@@ -14,6 +14,7 @@ import subprocess
 import sys
 import tempfile
 from pathlib import Path
+from urllib.parse import urlsplit
 
 import nats
 import psycopg
@@ -52,6 +53,9 @@ class FoldedCluster(ServiceClient):
     async def _send(self, request, *, is_query):
         await asyncio.sleep(0)
         return self.fold.ask_system(request)
+
+    async def ask_all(self, requests):
+        return [await self.ask_or_end(request) for request in requests]
 
 
 async def until(condition, *tasks):
@@ -113,10 +117,24 @@ class Server(Process):
 
 
 class Nats(Server):
-    def __init__(self, directory):
-        (self.port,) = free_ports("127.0.0.1", 1)
+    def __init__(self, directory, port=None):
+        self.port = port or free_ports("127.0.0.1", 1)[0]
         self.url = f"nats://127.0.0.1:{self.port}"
         super().__init__(nats_server.command(directory, self.port), directory / "nats.log")
+
+    def cluster_size(self):
+        with socket.create_connection(("127.0.0.1", self.port)) as one, one.makefile() as lines:
+            return len(json.loads(lines.readline()[4:]).get("connect_urls", ()))
+
+    def create(self, stream, **config):
+        subjects = [f"{stream}.>"]
+        self.call(
+            lambda js: js.add_stream(name=stream, subjects=subjects, allow_atomic=True, **config)
+        )
+
+    def remove(self, stream, at):
+        """Remove the message at this index of those that were ever published."""
+        self.call(lambda js: js.delete_msg(stream, at + 1))
 
     def answers(self):
         with (
@@ -150,7 +168,8 @@ class Nats(Server):
 
     def publish(self, stream, *messages):
         async def work(js):
-            await js.add_stream(name=stream, subjects=[f"{stream}.>"], allow_atomic=True)
+            with contextlib.suppress(nats.js.errors.BadRequestError):  # `create` has made it.
+                await js.add_stream(name=stream, subjects=[f"{stream}.>"], allow_atomic=True)
             for message in messages:
                 await js.publish(f"{stream}.in", message)
 
@@ -189,6 +208,9 @@ class Redis(Server):
     def publish(self, stream, *messages):
         for message in messages:
             self.call("xadd", stream, {"data": message})
+
+    def remove(self, stream, at):
+        self.call("xdel", stream, self.call("xrange", stream)[at][0])
 
     def expire(self, stream):
         self.call("xtrim", stream, 0, approximate=False)
@@ -256,6 +278,30 @@ class Postgresql(Server):
 
     def delete(self, stream):
         self.call(f"DROP TABLE {stream}")
+
+
+class PgBouncer(Postgresql):
+    """In transaction mode, with one connection to the server and no prepared statements."""
+
+    def __init__(self, server):
+        program = shutil.which("pgbouncer", path=f"{os.environ['PATH']}:/usr/sbin")
+        if program is None:
+            pytest.skip("needs pgbouncer")
+        (port,), place = free_ports("127.0.0.1", 1), Path(server.data)
+        (place / "users.txt").write_text('"test" ""\n')
+        (place / "pool.ini").write_text(
+            f"[databases]\npostgres = host=127.0.0.1 port={urlsplit(server.url).port}\n"
+            f"[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir =\n"
+            "auth_type = trust\nauth_file = users.txt\npool_mode = transaction\n"
+            "default_pool_size = 1\n"
+        )
+        for name in ("users.txt", "pool.ini"):
+            (place / name).chmod(0o644)
+        self.url = f"postgresql://test@127.0.0.1:{port}/postgres"
+        log = server.log.with_name("pgbouncer.log")
+        Process.__init__(self, [program, "pool.ini"], log, **server.options)
+
+    __exit__, kill = Process.__exit__, Process.kill
 
 
 class Files(contextlib.AbstractContextManager):

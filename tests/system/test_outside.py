@@ -4,7 +4,9 @@ campaigns kill each of them again and again, and each time wait until the work g
 import contextlib
 import http.server
 import json
+import os
 import random
+import socket
 import threading
 from pathlib import Path
 
@@ -22,6 +24,7 @@ from leftfold.actors.protocol.system_requests import NO_KEY, ReadOverview
 from leftfold.runtime.errors import OperatorError
 from leftfold.tools.cli import call
 from leftfold.tools.replicas.admin_client import AdminClient
+from leftfold.tools.terminal import service
 
 LEDGER = "leftfold.actors.ledger:app"
 
@@ -154,7 +157,7 @@ def test_a_dropped_hold_and_a_bad_message_are_shown_also_after_a_restart(tmp_pat
     with replica(data, LEDGER) as running, BlockingClient(port=running.port) as client:
         at = ("--connect", f"127.0.0.1:{running.port}", "--once")
         typed("export", LEDGER, *at, "--to", tmp_path / "out.jsonl", "--hold-mib", 1)
-        typed("import", LEDGER, *at, "--from", lines)
+        typed("import", LEDGER, *at, "--from", lines, "--dead-letters", tmp_path / "letters")
         client.ask_many([("k" * 1_000, PayIn(1))] * 1_100)
         wait_until(lambda: "is dropped, since more than" in running.output(), "the replica says so")
         assert '"message":"ImportMessage"' in typed("log", data, "--type", "ImportMessage")
@@ -359,3 +362,64 @@ def test_an_effect_that_differs_between_the_replicas_costs_its_actor_alone(tmp_p
 
         wait_until(lambda: client.query("even", ResultsOf()).results, "the others go on")
         running.agree()
+
+
+def test_an_operator_lists_corrects_retries_and_discards_dead_letters(tmp_path, typed, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    pay_out = '{"key": "a", "message": "PayOut", "fields": {"cents": 1}}\n'
+    Path("in.jsonl").write_text(f"{pay_out * 150}{pay_out.replace('cents', 'sent')}nonsense\n")
+    with replica(tmp_path / "data", LEDGER) as running, BlockingClient(port=running.port) as client:
+        at = ("--connect", f"127.0.0.1:{running.port}")
+        assert "No dead letter" in typed("dead-letters", *at)
+        assert (
+            typed("import", LEDGER, *at, "--from", "in.jsonl", "--once").count("is set aside")
+            == 152
+        )
+        assert "152 dead letters wait" in typed("streams", *at)
+        assert "151: message 151: ValueError: PayOut has no field sent" in typed(
+            "dead-letters", *at
+        )
+        assert "not in other" in typed("dead-letters", *at, "--file", "other", code=1)
+        file = Path("dead-letters.jsonl")
+        file.write_text(file.read_text().replace('sent\\"', 'cents\\"'))
+        client.ask("a", PayIn(1_000))
+
+        assert "152 retried, 1 of them failed" in typed(
+            "dead-letters", *at, "--retry", LEDGER, code=1
+        )
+
+        assert client.ask("a", PayIn(1)).cents == 1_001 - 151
+        (left,) = map(json.loads, typed("dead-letters", *at, "--json").splitlines())
+        assert (left["number"], left["position"], left["data"]) == (153, "152", "nonsense")
+        assert "1 discarded, 0 wait" in typed("dead-letters", *at, "--discard", 153)
+        assert "No dead letter" in typed("dead-letters", *at, "--retry", LEDGER)
+
+
+@pytest.mark.parametrize(
+    "url",
+    [
+        "nats://ann:{}@127.0.0.1:PORT",
+        "nats://{}@127.0.0.1:PORT",
+        "redis://:{}@127.0.0.1:PORT/0",
+        "postgresql://ann:{}@127.0.0.1:PORT/reports",
+        "postgresql://127.0.0.1:PORT/reports?user=ann@corp.example&password=$PASSWORD",
+        "postgresql://127.0.0.1:PORT?user=ann@corp.example&password=$PASSWORD",
+        "amqp://ann:{}@127.0.0.1:PORT",
+        "ann:{}@127.0.0.1:PORT",
+        "host=127.0.0.1 password={}",
+    ],
+)
+def test_no_output_shows_a_password(url, tmp_path, typed, monkeypatch):
+    """Nothing listens at the port, so the errors of each library are printed."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(service, "PATIENCE_S", 0)
+    monkeypatch.setenv("PASSWORD", password := "hush1/hush2@hush3#hush4")
+    with socket.socket() as unused:
+        unused.bind(("127.0.0.1", 0))
+        port = unused.getsockname()[1]
+        address = url.format(password).replace("PORT", str(port))
+        for command, flag in (("export", "--to"), ("import", "--from")):
+            words = (flag, address, "--stream", "s", "--connect", f"127.0.0.1:{port}", "--once")
+            assert "hush" not in typed(command, LEDGER, *words, code=1)
+
+    assert os.listdir() == []

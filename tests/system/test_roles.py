@@ -23,7 +23,7 @@ LEDGER = "leftfold.actors.ledger:app"
 SESSION = bytes(range(16))
 EVERYBODY, WRITERS = set(ROLES), set(ROLES) - {"read"}
 GATEWAYS, WORKERS, OPERATORS = {"gateway", "operator"}, {"worker", "operator"}, {"operator"}
-WORK = {1, 2, 3, 4, 8, 9, 11, 13, 15}
+WORK = {1, 2, 3, 4, 8, 9, 11, 15, 42, 43}
 """The numbers of the system requests of workers, exporters and importers."""
 WEB = {32, 33, 34, 35, 37}
 """Those of web servers."""

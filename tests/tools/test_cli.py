@@ -277,7 +277,7 @@ def test_help_groups_the_commands_by_task(capsys: pytest.CaptureFixture[str]) ->
 
     shown = capsys.readouterr().out
     wanted = [word for task, commands in cli.TASKS.items() for word in (task, *commands)]
-    listed = re.findall(r"^(?:╭─|│) (\w+) ", shown, re.MULTILINE)
+    listed = re.findall(r"^(?:╭─|│) (\w[\w-]*) ", shown, re.MULTILINE)
     assert listed == [*wanted, "Options"]
 
 

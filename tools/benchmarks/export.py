@@ -25,6 +25,7 @@ from ...actors.ledger import PayIn, app
 from ...actors.machine_state.streams import SinkEnd
 from ...runtime.client import BlockingClient
 from ...runtime.client.service_client import ServiceClient
+from ...runtime.streams.dead_letter_file import DeadLetterFile
 from ...runtime.streams.exporter import Exporter
 from ...runtime.streams.importer import Importer
 from ...runtime.streams.jetstream import POSITION, TIME, JetStream
@@ -61,13 +62,16 @@ def run(events: int = 100_000, runs: int = 3) -> dict[str, Any]:
         with subprocess.Popen(ending_with_parent(command), stderr=subprocess.DEVNULL) as server:
             try:
                 child.start()
-                return asyncio.run(_measure(child.port, f"nats://127.0.0.1:{port}", events, runs))
+                url, letters = f"nats://127.0.0.1:{port}", DeadLetterFile(Path(place) / "letters")
+                return asyncio.run(_measure(child.port, url, letters, events, runs))
             finally:
                 server.kill()
                 child.kill()
 
 
-async def _measure(port: int, url: str, events: int, runs: int) -> dict[str, Any]:
+async def _measure(
+    port: int, url: str, letters: DeadLetterFile, events: int, runs: int
+) -> dict[str, Any]:
     found: dict[str, list[float]] = {"exporter": [], "bare nats-py": [], "importer": []}
 
     async def measure(name: str, work: Awaitable[None]) -> None:
@@ -92,7 +96,9 @@ async def _measure(port: int, url: str, events: int, runs: int) -> dict[str, Any
             batches.clear()
         reader = MessageReader(app, lambda data: (json.loads(data)["key"], PayIn(1)))
         for sink in sinks:
-            importer = Importer(cluster, sink, reader, sink.name, once=True)
+            importer = Importer(
+                cluster, sink, reader, sink.name, once=True, dead_letter_file=letters
+            )
             await measure("importer", importer.run())
             assert (importer.taken, importer.set_aside) == (events, 0)
     return found

@@ -8,6 +8,7 @@ web.py  types.py                             serve browsers
 work.py  effects.py                          run effects, and list those that are pending
 parked.py                                    list, retry and discard failed timers and results
 export.py  import_.py  streams.py            write to streams, and read from them
+dead_letters.py                              the imported messages that failed
 kill.py  pause.py                            disturb a cluster on this machine
 status.py  stat.py  top.py  profile.py  metrics.py    show what a replica does
 log.py  trace.py  state.py  replay.py  diff.py        look into a log

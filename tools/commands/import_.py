@@ -1,10 +1,12 @@
 """`leftfold import`: make each message of a stream a command (runtime/streams/)."""
 
+from pathlib import Path
 from typing import Annotated
 
 from cyclopts import Parameter
 
 from ...runtime.logic.load_app import load_app, load_function
+from ...runtime.streams.dead_letter_file import DEFAULT_PATH, DeadLetterFile
 from ...runtime.streams.importer import Importer
 from ...runtime.streams.records import MessageReader
 from ...runtime.streams.stream import Source, short_name, stream_at
@@ -22,6 +24,7 @@ def import_(
     format: str = "",
     name: str = "",
     accept_gap: bool = False,
+    dead_letters: Path = DEFAULT_PATH,
     once: bool = False,
     json: bool = False,
 ) -> int:
@@ -48,6 +51,8 @@ def import_(
         Default: the kind and the name of the stream or file.
     accept_gap
         Go on even if messages have expired before they were imported.
+    dead_letters
+        The file to which messages that fail are appended, for `leftfold dead-letters`.
     once
         End when all messages are taken.
     json
@@ -57,7 +62,9 @@ def import_(
     source: Source = stream_at(address, stream, readable=True)
     with Service(connect, as_json=json, once=once) as service:
         name = short_name(name or source.name)
-        importer = Importer(service.cluster, source, reader, name, accept_gap, once)
+        importer = Importer(
+            service.cluster, source, reader, name, accept_gap, once, DeadLetterFile(dead_letters)
+        )
         service.report("info", f"Importing from {source.place} to {connect}, as {name!r}.")
         service.run(
             importer.run,

@@ -51,6 +51,8 @@ def overview_facts(overview: Overview) -> dict[str, Any]:
         for name, hold in overview.holds.items()
     }
     sources = msgspec.to_builtins(overview.sources)
+    for name, source in sources.items():
+        source["dead_letters_waiting"] = overview.dead_letters.get(name, 0)
     return {"effects": overview.effects, "holds": holds, "sources": sources}
 
 
@@ -75,3 +77,5 @@ def overview_lines(facts: dict[str, Any]) -> Iterator[str]:
         for letter in source["dead_letters"][-1:]:
             line += f", last {letter['position']}: {one_line(letter['reason'])}"
         yield line
+        if count := source["dead_letters_waiting"]:
+            yield f"    {count} dead letters wait; `leftfold dead-letters` lists and retries them"

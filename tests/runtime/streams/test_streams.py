@@ -4,21 +4,27 @@ sentence that says why they cannot go on."""
 import asyncio
 import contextlib
 import functools
+import gzip
 import json
 import os
+import shutil
+import subprocess
 from pathlib import Path
 
 import pytest
-from outside import SERVERS, FoldedCluster, Nats, until
+from outside import SERVERS, FoldedCluster, Nats, PgBouncer, until
+from replica import wait_until
 
 from leftfold.actors import ledger, tickets
 from leftfold.actors.limits import Limits
 from leftfold.actors.protocol.system_requests import ReadSource
 from leftfold.runtime.errors import OperatorError
+from leftfold.runtime.streams.dead_letter_file import DeadLetterFile
 from leftfold.runtime.streams.exporter import Exporter
 from leftfold.runtime.streams.importer import Importer
 from leftfold.runtime.streams.records import EventRecords, MessageReader
 from leftfold.runtime.streams.stream import short_name, stream_at
+from leftfold.tools.replicas.local_cluster import free_ports
 
 FEW = Limits(events_kept_max=5, events_kept_bytes_max=2_048, message_bytes_max=512)
 BROKERS = ("nats", "redis")
@@ -347,3 +353,198 @@ def test_a_password_from_the_environment_may_have_any_characters(tmp_path, monke
         monkeypatch.setenv("PASSWORD", "wrong")
         with pytest.raises(OperatorError, match="Authorization"):
             run(link.exporter())
+
+
+@on(*BROKERS)
+@pytest.mark.parametrize(("lost", "before"), [(2, [1, 11]), (3, [1, 11, 111])])
+def test_a_message_lost_in_the_middle_or_at_the_end_stops_the_import_there(link, lost, before):
+    link.publish(1)
+    run(link.importer())
+    link.publish(10, 100, 1_000)
+    link.server.remove(link.name, lost)
+    with pytest.raises(OperatorError, match=r"have expired.*--accept-gap"):
+        run(link.importer())
+    assert link.imported() == before and link.cluster.said == []
+    run(link.importer(accept_gap=True))
+
+    assert link.imported()[-1] == 1_111 - 10**lost and "have expired" in link.cluster.said[0]
+
+
+@on(*BROKERS)
+def test_what_expired_before_an_import_began_or_after_it_was_taken_is_no_gap(link, tmp_path):
+    link.publish(5, 5)
+    for cents in (1, 10, 100):
+        link.server.expire(link.name)
+        link.publish(cents)
+        run(link.importer(dead_letter_file=DeadLetterFile(tmp_path / "letters")))
+
+    assert link.imported() == [1, 11, 111] and link.cluster.said == []
+
+
+@on("nats")
+@pytest.mark.parametrize("retention", ["workqueue", "interest"])
+def test_a_source_that_deletes_on_delivery_is_refused(link, retention):
+    link.server.create(link.name, retention=retention)
+    with pytest.raises(OperatorError, match=f"{retention} retention.*limits retention"):
+        run(link.importer())
+
+
+@on("nats")
+def test_limits_of_a_source_are_named_at_the_start(link):
+    link.server.create(link.name, max_msgs_per_subject=2, max_age=600)
+    run(link.importer())
+
+    assert link.cluster.said[0].endswith("it has max_age, max_msgs_per_subject.")
+
+
+@on("nats")
+def test_large_messages_are_read_in_several_pulls(link):
+    link.publish(*[pay(1).ljust(900_000)] * 12)
+    run(link.importer())
+
+    assert link.imported() == [*range(1, 13)]
+
+
+@on("nats", "postgresql", "file")
+def test_an_event_that_the_sink_never_takes_is_named_after_all_before_it(link):
+    def format(event):
+        return {"cents": event.message.cents, "more": "x" * size * (event.message.cents == 6)}
+
+    size = 1 if isinstance(link.server, SERVERS["postgresql"]) else 5 << 20
+    run(link.exporter())
+    if size == 1:
+        link.server.call(f"ALTER TABLE {link.name} ADD CHECK (fields->>'more' = '')")
+    link.emit(9)
+    position = link.cluster.fold.events[5].position
+    with pytest.raises(OperatorError, match=rf"cannot take .* --after {position[0]}\.0\.1"):
+        run(first := link.exporter(format))
+    run(second := link.exporter(format, after=position))
+
+    assert (first.written, second.written, link.server.count(link.name)) == (5, 3, 8)
+
+
+@on("nats")
+@pytest.mark.parametrize("is_killed", [False, True])
+def test_an_export_to_a_work_queue_resumes_when_its_messages_are_gone(link, is_killed):
+    async def main():
+        task = asyncio.create_task(exporter.run())
+        await until(lambda: exporter.written == 3, task)
+        task.cancel()
+        await asyncio.wait([task])
+
+    link.server.create(link.name, retention="workqueue")
+    link.emit(1)
+    run(link.exporter())
+    holds = link.cluster.fold.machine.state.streams.holds
+    before, exporter = holds["hold"], link.exporter(once=False)
+    link.emit(3)
+    asyncio.run(main())
+    assert holds["hold"].sink_end.sequence == 4
+    if is_killed:  # It would not have moved its hold.
+        holds["hold"] = before
+    link.server.expire(link.name)
+    link.emit(2)
+    run(exporter := link.exporter())
+
+    assert exporter.written == link.server.count(link.name) == 2
+
+
+@on("postgresql")
+def test_exporters_share_a_connection_of_pgbouncer_in_transaction_mode(link):
+    with PgBouncer(link.server) as link.server:
+        run(link.exporter())
+        for _ in range(2):
+            link.emit(350, "k" * 1_000)  # Enough batches for psycopg to prepare its statements.
+            run(link.exporter())
+        assert link.server.count(link.name) == 700
+
+    assert link.cluster.said == []
+
+
+@on("postgresql")
+def test_a_login_that_is_refused_is_not_waited_for(link):
+    url = link.server.url.replace("test@", "nobody:secret@")
+    with pytest.raises(OperatorError, match='role "nobody" does not exist'):
+        run(Exporter(link.cluster, stream_at(url, "t"), None, "hold"))
+
+
+@on("file")
+@pytest.mark.parametrize(
+    "how", ["create", "copytruncate\ncompress", "nocreate\ncompress\ndelaycompress"]
+)
+def test_logrotate_neither_repeats_nor_loses_an_event(link, how, tmp_path):
+    logrotate = shutil.which("logrotate", path=f"{os.environ['PATH']}:/usr/sbin")
+    if logrotate is None:
+        pytest.skip("needs logrotate")
+    config = tmp_path / "logrotate.conf"
+    config.write_text(f"{link.path} {{\nrotate 9\nmissingok\n{how}\n}}\n")
+    config.chmod(0o644)
+
+    def rotate():
+        subprocess.run([logrotate, "-f", "-s", tmp_path / "state", config], check=True)
+
+    async def main():
+        task = asyncio.create_task(exporter.run())
+        for count in (2, 4):
+            link.emit(2)
+            await until(lambda count=count: exporter.written == count, task)
+            rotate()
+        task.cancel()
+        await asyncio.wait([task])
+
+    link.path.parent.chmod(0o700)
+    exporter = link.exporter(once=False)
+    asyncio.run(main())
+    rotate()
+    link.emit(1)
+    run(link.exporter())
+
+    files = sorted(link.path.parent.glob(f"{link.path.name}*"), reverse=True)
+    texts = (
+        gzip.decompress(one.read_bytes()) if one.suffix == ".gz" else one.read_bytes()
+        for one in files
+    )
+    assert [json.loads(line)["fields"]["cents"] for line in b"".join(texts).splitlines()] == [
+        1,
+        2,
+        3,
+        4,
+        5,
+    ]
+
+
+@pytest.mark.campaign
+def test_a_cluster_of_three_nats_servers_may_lose_the_leader_of_the_stream(tmp_path):
+    def parse(data):
+        return "bob", ledger.PayIn(1)
+
+    ports, servers = free_ports("127.0.0.1", 6), {}
+    routes = ", ".join(f'"nats://127.0.0.1:{port}"' for port in ports[3:])
+    with contextlib.ExitStack() as running:
+        for name, port, route in zip("abc", ports, ports[3:], strict=False):
+            (tmp_path / name).mkdir()
+            servers[name] = Nats(tmp_path / name, port)
+            with (tmp_path / name / "nats.conf").open("a") as config:
+                config.write(
+                    f'server_name: {name}\ncluster {{ name: all, listen: "127.0.0.1:{route}", routes: [{routes}] }}\n'
+                )
+            running.enter_context(servers[name])
+        for server in servers.values():
+            wait_until(
+                lambda server=server: server.cluster_size() == 3, "the servers know each other"
+            )
+        link = Link(servers["a"])
+        address = ",".join(server.url for server in servers.values())
+        link.stream = lambda: stream_at(address, link.name)
+        target = Link(servers["a"])
+        target.stream = link.stream
+        link.emit(3)
+        run(link.exporter())
+        run(target.importer(parse))
+        info = servers["a"].call(lambda js: js.stream_info(link.name))
+        servers[info.cluster.leader].kill()
+        link.emit(3)
+        run(link.exporter())
+        run(target.importer(parse))
+
+    assert info.config.num_replicas == 3 and target.imported() == [1, 2, 3, 4, 5, 6]

@@ -1,0 +1,98 @@
+"""The URL of a stream's server: what goes to its library, and what may be shown. No I/O.
+
+Credentials may stand before the host or in the query, and people write them without percent-encoding.
+Libraries disagree about such URLs, and quote what they take for the host in their errors. So a URL is
+split once, here, and they get it encoded. One that is ambiguous is refused, and no error quotes it.
+"""
+
+import os
+import re
+from typing import NamedTuple
+from urllib.parse import quote, unquote
+
+from ..errors import OperatorError
+
+HOST = r"(?:\[[0-9A-Za-z:.%]+\]|[\w.%-]*)(?::\d*)?"
+LOCATION = re.compile(
+    rf"(?P<hosts>{HOST}(?:,{HOST})*)(?P<path>/[^?@&=]*)?(?:\?(?P<query>\w+=[^&]*(?:&\w+=[^&]*)*)?)?"
+)
+LOGIN_PARAMETERS = ("user", "username", "password", "sslpassword")
+
+
+class Url(NamedTuple):
+    """The parts of a URL; `user` and `password` are decoded."""
+
+    scheme: str
+    user: str
+    password: str | None
+    hosts: str
+    path: str
+    query: str
+
+    def __repr__(self) -> str:
+        return f"{self.scheme}://{self.shown}"
+
+    @property
+    def shown(self) -> str:
+        """The servers and the path."""
+        return self.hosts + self.path.rstrip("/")
+
+    @property
+    def encoded(self) -> str:
+        """All of it, for a library."""
+        login = _encode(self.user) + ("" if self.password is None else f":{_encode(self.password)}")
+        query = "?" + quote(self.query, "%&=+/:,") if self.query else ""
+        return f"{self.scheme}://{login}{'@' if login else ''}{self.hosts}{self.path}{query}"
+
+
+def _encode(text: str) -> str:
+    return quote(text, "", errors="surrogateescape")
+
+
+def parse_url(text: str) -> Url:
+    """Raises OperatorError."""
+    scheme, _, rest = text.partition("://")
+    # The login ends at the first @ after which the rest makes sense.
+    for end in (-1, *(found.start() for found in re.finditer("@", rest))):
+        location = LOCATION.fullmatch(rest, end + 1)
+        if location is None or (end < 0 and _is_cut_password(location)):
+            continue
+        user, colon, password = (
+            unquote(part, errors="surrogateescape") for part in rest[: max(0, end)].partition(":")
+        )
+        if re.search(r"\?\w+=", rest[: max(0, end)].partition(":")[0]):
+            break  # That @ is in a query which does not parse.
+        hosts, path, query = (location[name] or "" for name in ("hosts", "path", "query"))
+        return Url(scheme, user, password if colon else None, hosts, path, query)
+    raise OperatorError(
+        "The stream's URL cannot be read: write SCHEME://USER:PASSWORD@HOST:PORT/PATH?NAME=VALUE. "
+        "Percent-encode a password, or write $NAME to take it from the environment."
+    )
+
+
+def _is_cut_password(location: re.Match[str]) -> bool:
+    """Whether `ann:12?a=b@host` is being read as host ann, port 12 and a query."""
+    parameters = (part.partition("=") for part in (location["query"] or "").split("&"))
+    return not location["path"] and any(
+        "@" in value and name not in LOGIN_PARAMETERS for name, _, value in parameters
+    )
+
+
+def with_environment(address: str) -> str:
+    """Replace each $NAME. A user, a password or a parameter may hold any characters, so these are
+    percent-encoded."""
+
+    def value(found: re.Match[str]) -> str:
+        name, before = found[1] or found[2], address[: found.start()]
+        if name not in os.environ:
+            raise OperatorError(
+                "The environment lacks a variable that the address names with $: set it, or write "
+                "$ as %24."
+                if "://" in before and not name.isupper()  # It may be a part of a password.
+                else f"The environment has no {name}: set it, or write $ as %24."
+            )
+        is_login = "://" in before and "@" in address[found.end() :].partition("?")[0]
+        is_parameter = re.search(r"[?&]\w+=[^&]*$", before) is not None
+        return _encode(os.environ[name]) if is_login or is_parameter else os.environ[name]
+
+    return re.sub(r"\$(\w+)|\$\{(\w+)\}", value, address)

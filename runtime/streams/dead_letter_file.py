@@ -1,0 +1,132 @@
+"""The file in which importers keep dead letters: messages that were taken and not applied.
+
+Each line is a JSON object with the message, its position and the reason. The cluster numbers the dead
+letters of a source, and says how many are stored and how many were retried; the file only grows. After
+a crash or a restored backup numbers are written again, and the later lines count. Several sources,
+clusters and processes may share a file. Reading takes memory that does not grow with its length.
+"""
+
+import asyncio
+import base64
+import fcntl
+import os
+from collections.abc import AsyncGenerator, Generator, Iterable, Iterator
+from contextlib import asynccontextmanager, contextmanager
+from math import inf
+from pathlib import Path
+from typing import BinaryIO
+
+import msgspec
+from attrs import frozen
+
+from ..errors import OperatorError
+from ..replica.durable_files import sync_directory
+
+DEFAULT_PATH = Path("dead-letters.jsonl")
+LOCK_POLL_S = 0.005
+
+
+class Letter(msgspec.Struct, omit_defaults=True):
+    """One line. It has neither `data` nor `base64` if the source had already lost the message."""
+
+    source: str
+    series: int
+    """Tells this import from others of the same name (actors/machine_state/streams.py)."""
+    number: int
+    position: str
+    reason: str
+    data: str | None = None
+    base64: str | None = None
+
+    @property
+    def message(self) -> bytes | None:
+        """The message's bytes."""
+        if self.data is not None:
+            return self.data.encode()
+        return None if self.base64 is None else base64.b64decode(self.base64)
+
+    def with_message(self, message: bytes | None) -> "Letter":
+        """Text is kept as text, so that people can read and correct it."""
+        try:
+            return msgspec.structs.replace(self, data=None if message is None else message.decode())
+        except UnicodeDecodeError:
+            return msgspec.structs.replace(self, base64=base64.b64encode(message or b"").decode())
+
+
+_decode = msgspec.json.Decoder(Letter).decode
+
+
+@frozen
+class DeadLetterFile:
+    """It is created with the first dead letter. Every failure is an OperatorError."""
+
+    path: Path
+
+    @asynccontextmanager
+    async def locked(self) -> AsyncGenerator[BinaryIO]:
+        """The file for `append`, once no other process writes to it."""
+        with self._errors():
+            file = open(self.path, "a+b", opener=lambda path, flags: os.open(path, flags, 0o600))  # noqa: ASYNC230, SIM115
+        with file:
+            while not self._try_lock(file):
+                await asyncio.sleep(LOCK_POLL_S)
+            yield file
+
+    def _try_lock(self, file: BinaryIO) -> bool:
+        with self._errors():
+            try:
+                fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            except BlockingIOError:
+                return False
+        return True
+
+    def append(self, file: BinaryIO, letters: Iterable[Letter]) -> None:
+        """Write durably, after a line that a crash may have left unfinished."""
+        with self._errors():
+            size = file.seek(0, os.SEEK_END)
+            is_torn = size > 0 and os.pread(file.fileno(), 1, size - 1) != b"\n"
+            rest = b"\n" * is_torn + msgspec.json.Encoder().encode_lines(letters)
+            while rest:
+                rest = rest[os.write(file.fileno(), rest) :]
+            os.fsync(file.fileno())
+            if not size:
+                sync_directory(self.path.absolute().parent)
+
+    def letters(self, source: str, series: int, after: int, up_to: int) -> Iterator[Letter]:
+        """Those of the numbers after `after` and up to `up_to` that are here, in order."""
+        ends: list[float] = []  # For each run of rising numbers, where a later run takes over.
+        previous = inf
+        for letter in self._lines(source, series):
+            if letter.number <= previous:
+                ends = [*(min(end, letter.number) for end in ends), inf]
+            previous = letter.number
+        runs, end, previous = iter(ends), 0, inf
+        for letter in self._lines(source, series):
+            if letter.number <= previous:
+                end = next(runs, 0)
+            previous = letter.number
+            if after < letter.number <= up_to and letter.number < end:
+                yield letter
+
+    def _lines(self, source: str, series: int) -> Iterator[Letter]:
+        """A line that does not decode is left out, so readers notice its number as missing."""
+        if not self.path.exists():
+            return
+        with self._errors(), self.path.open("rb") as file:
+            for line in file:
+                try:
+                    letter = _decode(line)
+                except (msgspec.MsgspecError, ValueError):
+                    continue
+                if (letter.source, letter.series) == (source, series):
+                    yield letter
+
+    @contextmanager
+    def _errors(self) -> Generator[None]:
+        try:
+            yield
+        except OSError as error:
+            raise OperatorError(
+                f"Cannot use {self.path} for dead letters: {error.strerror}. Correct that, or name "
+                "another file with --dead-letters. The cluster remembers those that are not stored yet."
+            ) from None

@@ -1,0 +1,158 @@
+"""Moves dead letters from the cluster into their file, and retries them.
+
+The cluster remembers the position and reason of a source's last DEAD_LETTERS_MAX dead letters, and takes
+no further message while that many are not stored (actors/machine/imports.py). So none is lost, whenever
+an importer dies. It also counts the retries, in the step that runs each: a dead letter is retried once,
+and if it fails again it becomes a new one.
+"""
+
+from collections.abc import Iterator, Mapping
+from itertools import islice
+from zlib import crc32
+
+from attrs import define, evolve, field
+
+from ...actors.limits import DEAD_LETTERS_MAX
+from ...actors.machine_state.streams import RETRY_MARK, DeadLetter
+from ...actors.protocol.system_requests import (
+    ReadSource,
+    RetryDeadLetter,
+    SourceState,
+    StoredDeadLetters,
+)
+from ..client.service_client import ServiceClient
+from ..errors import OperatorError
+from .dead_letter_file import DeadLetterFile, Letter
+from .records import Content, MessageReader
+from .stream import BATCH_MAX
+
+LOST = "the source had lost this message before it could be stored"
+
+
+def unstored(state: SourceState) -> list[tuple[int, DeadLetter]]:
+    """The dead letters that only the cluster knows, with their numbers."""
+    letters, tracking = state.source.dead_letters, state.tracking
+    numbered = enumerate(letters, state.source.set_aside - len(letters) + 1)
+    return [pair for pair in numbered if tracking is not None and pair[0] > tracking.stored]
+
+
+def next_window(sent: int, failed: int) -> int:
+    """How many messages to send next, so that the cluster is unlikely to refuse the last of them."""
+    return max(DEAD_LETTERS_MAX, min(BATCH_MAX, sent * DEAD_LETTERS_MAX // (1 + 2 * failed)))
+
+
+async def store(
+    cluster: ServiceClient,
+    file: DeadLetterFile,
+    name: str,
+    messages: Mapping[str, bytes | None],
+    retried: Mapping[int, Letter] = {},
+) -> SourceState:
+    """Store the source's new dead letters, up to the first whose message is not among `messages`, by
+    position. `retried` spares a search of the file. Returns the source's state after that."""
+    state = await cluster.query(ReadSource(name))
+    if not unstored(state):
+        return state
+    async with file.locked() as locked:
+        state = await cluster.query(ReadSource(name))  # Another process may have been faster.
+        pending, tracking = unstored(state), state.tracking
+        if tracking is None:
+            return state
+        wanted = {_retried_number(dead) for _, dead in pending} - {0, *retried}
+        if wanted:
+            found = file.letters(name, tracking.series, min(wanted) - 1, max(wanted))
+            retried = {**retried, **{one.number: one for one in found if one.number in wanted}}
+        letters: list[Letter] = []
+        for number, dead in pending:
+            if (earlier := retried.get(_retried_number(dead))) is not None:
+                position, message = earlier.position, earlier.message
+            elif dead.position in messages or _retried_number(dead):  # Or from another file.
+                position, message = dead.position, messages.get(dead.position)
+            else:
+                break
+            letter = Letter(name, tracking.series, number, position, dead.reason)
+            letters.append(letter.with_message(message))
+        if not letters:
+            return state
+        file.append(locked, letters)
+        if (missed := letters[0].number - tracking.stored - 1) > 0:
+            said = f"An importer of an older release has not stored {missed} dead letters."
+            cluster.report("warning", said)
+        await cluster.ask_or_end(StoredDeadLetters(name, tracking.series, letters[-1].number))
+    return evolve(state, tracking=evolve(tracking, stored=letters[-1].number))
+
+
+def _retried_number(letter: DeadLetter) -> int:
+    """The number of the dead letter whose retry has failed; 0 if this one came from the source."""
+    return int(letter.position[1:]) if letter.position.startswith(RETRY_MARK) else 0
+
+
+async def check_app(cluster: ServiceClient, read: MessageReader, name: str) -> None:
+    """With other classes than the cluster's, good messages would become dead letters."""
+    if (await cluster.query(ReadSource(name))).schema_checksum != crc32(read.app.schema_json()):
+        raise OperatorError(
+            f"App {read.app.name!r} has other classes here than the build that is in force: "
+            "start the importer with the cluster's code. No message is lost."
+        )
+
+
+def waiting(file: DeadLetterFile, name: str, state: SourceState) -> Iterator[Letter]:
+    """The source's dead letters in this file that were neither retried nor discarded."""
+    if (tracking := state.tracking) is not None:
+        yield from file.letters(name, tracking.series, tracking.retried, tracking.stored)
+
+
+@define(eq=False)
+class Retrier:
+    """Retries the dead letters that a source has at the start, in order."""
+
+    cluster: ServiceClient
+    file: DeadLetterFile
+    read: MessageReader
+    name: str
+    retried: int = field(default=0, init=False)
+    failed: int = field(default=0, init=False)
+
+    async def run(self) -> None:
+        """Raises OperatorError."""
+        await check_app(self.cluster, self.read, self.name)
+        state = await self._store({})
+        if (start := state.tracking) is None:
+            return
+        letters, window, done = (
+            waiting(self.file, self.name, state),
+            DEAD_LETTERS_MAX,
+            start.retried,
+        )
+        batch: list[Letter] = []
+        while batch := [*batch, *islice(letters, max(0, window - len(batch)))]:
+            if batch[0].number > done + 1:
+                raise self._missing(done + 1, batch[0].number - 1)
+            replies = await self.cluster.ask_all([self._request(one) for one in batch[:window]])
+            state = await self._store({one.number: one for one in batch})
+            if state.tracking is None or state.tracking.series != start.series:
+                raise OperatorError(f"The cluster was told to forget {self.name!r}.")
+            failed = sum(_retried_number(dead) > done for dead in state.source.dead_letters)
+            retried = sum(reply.changed for reply in replies)
+            self.retried, self.failed = self.retried + retried, self.failed + failed
+            window, done = next_window(retried, failed), state.tracking.retried
+            batch = [one for one in batch if one.number > done]
+        if done < start.stored:
+            raise self._missing(done + 1, start.stored)
+
+    def _request(self, letter: Letter) -> RetryDeadLetter:
+        message = letter.message
+        content = Content(unreadable=LOST) if message is None else self.read(message)
+        return RetryDeadLetter(self.name, letter.series, letter.number, *content)
+
+    async def _store(self, retried: Mapping[int, Letter]) -> SourceState:
+        outage = self.cluster.outage_of(f"the importer of {self.name!r}")
+        while unstored(state := await store(self.cluster, self.file, self.name, {}, retried)):
+            await outage.wait(ConnectionError("it has to store its last dead letters, so start it"))
+        return state
+
+    def _missing(self, first: int, last: int) -> OperatorError:
+        return OperatorError(
+            f"Dead letters {first} to {last} of {self.name!r} are not in {self.file.path}. Name the "
+            f"file of the importer that stored them, or do without them: --discard {last}."
+        )

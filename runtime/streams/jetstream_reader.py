@@ -1,0 +1,99 @@
+"""Reads a JetStream stream from a sequence on, through a consumer that the server forgets.
+
+It makes the pull requests itself, since `fetch` of nats-py sets a timer for each message and takes
+most of an import's time. Nothing is acknowledged, so every delivery is counted: a lost one is a
+ConnectionError, and never looks like a message that the stream has lost.
+"""
+# nats-py leaves some parameters without types:
+# pyright: reportUnknownMemberType=false
+
+import asyncio
+import json
+import os
+from contextlib import suppress
+
+from nats.aio.client import Client
+from nats.aio.msg import Msg
+from nats.aio.subscription import Subscription
+from nats.js import api
+from nats.js.errors import NotFoundError
+
+from .stream import BATCH_MAX, TIMEOUT_S
+
+CONSUMER_IDLE_S = 60.0
+PULL_BYTES = 8 << 20
+LOST = "messages were lost on the way"
+
+
+class PullReader:
+    """One consumer, for one connection."""
+
+    _subscription: Subscription
+    _ended: asyncio.Future[Msg | None]
+
+    def __init__(self, client: Client, stream: str) -> None:
+        self._client, self._stream = client, stream
+        self._jetstream = client.jetstream(timeout=TIMEOUT_S)
+        self._name, self._inbox = f"leftfold-{os.urandom(8).hex()}", client.new_inbox()
+        self._pulls = self._delivered = 0
+        self._received: list[Msg] = []
+
+    async def open(self, first: int) -> None:
+        """Create the consumer."""
+        config = api.ConsumerConfig(
+            name=self._name,
+            deliver_policy=api.DeliverPolicy.BY_START_SEQUENCE,
+            opt_start_seq=first,
+            ack_policy=api.AckPolicy.NONE,
+            inactive_threshold=CONSUMER_IDLE_S,
+            mem_storage=True,
+            num_replicas=1,
+        )
+        await self._jetstream.add_consumer(self._stream, config)
+        self._subscription = await self._client.subscribe(f"{self._inbox}.*", cb=self._receive)
+
+    async def close(self) -> None:
+        """Delete the consumer, since a stream may limit their number."""
+        await self._subscription.unsubscribe()
+        with suppress(NotFoundError):
+            await self._jetstream.delete_consumer(self._stream, self._name)
+
+    async def pull(self) -> list[tuple[int, bytes]]:
+        """The sequence and data of the next messages that are there."""
+        self._pulls += 1
+        self._ended = asyncio.get_running_loop().create_future()
+        bytes_max = max(PULL_BYTES, 2 * self._client.max_payload)
+        request = json.dumps({"batch": BATCH_MAX, "max_bytes": bytes_max, "no_wait": True})
+        subject = f"{api.DEFAULT_PREFIX}.CONSUMER.MSG.NEXT.{self._stream}.{self._name}"
+        await self._client.publish(subject, request.encode(), f"{self._inbox}.{self._pulls}")
+        async with asyncio.timeout(TIMEOUT_S):
+            status = await self._ended
+        received, self._received = self._received, []
+        if status is not None and not received:
+            headers = status.headers or {}
+            if headers.get("Status") not in ("404", "408"):
+                raise ConnectionError(headers.get("Description", "its consumer is gone"))
+        messages: list[tuple[int, bytes]] = []
+        for message in received:
+            # $JS.ACK.[DOMAIN.ACCOUNT.]STREAM.CONSUMER.DELIVERIES.SEQUENCE.DELIVERY.TIME.PENDING
+            words = message.reply.split(".")
+            at = 5 if len(words) == 9 else 7
+            self._delivered += 1
+            if int(words[at + 1]) != self._delivered:
+                raise ConnectionError(LOST)
+            messages.append((int(words[at]), message.data))
+        return messages
+
+    async def check(self) -> None:
+        """Raise ConnectionError unless all that the consumer has delivered has arrived."""
+        delivered = (await self._jetstream.consumer_info(self._stream, self._name)).delivered
+        if delivered and delivered.consumer_seq != self._delivered + len(self._received):
+            raise ConnectionError(LOST)
+
+    async def _receive(self, message: Msg) -> None:
+        if message.reply:
+            self._received.append(message)
+            if len(self._received) >= BATCH_MAX and not self._ended.done():
+                self._ended.set_result(None)
+        elif message.subject == f"{self._inbox}.{self._pulls}" and not self._ended.done():
+            self._ended.set_result(message)  # A status: this pull gets no more.

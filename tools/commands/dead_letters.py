@@ -1,0 +1,128 @@
+"""`leftfold dead-letters`: list the imported messages that failed; retry or discard them."""
+
+import sys
+from pathlib import Path
+from typing import Annotated
+
+import msgspec
+from cyclopts import Parameter
+
+from ...actors.protocol.plain_text import one_line
+from ...actors.protocol.system_requests import (
+    NO_KEY,
+    DiscardDeadLetters,
+    ReadOverview,
+    ReadSource,
+    SourceState,
+)
+from ...runtime.errors import OperatorError
+from ...runtime.logic.load_app import load_app, load_function
+from ...runtime.streams.dead_letter_file import DEFAULT_PATH, DeadLetterFile
+from ...runtime.streams.dead_letters import Retrier, waiting
+from ...runtime.streams.records import MessageReader
+from ..replicas.system_client import DEFAULT_ADDRESS, system_client
+from ..terminal.option_ranges import between
+from ..terminal.service import Service
+
+
+def dead_letters(
+    *,
+    connect: str = DEFAULT_ADDRESS,
+    file: Annotated[Path, Parameter(name=["--file", "--dead-letters"])] = DEFAULT_PATH,
+    name: str = "",
+    retry: str = "",
+    format: str = "",
+    discard: Annotated[int | None, between(1, 1 << 62)] = None,
+    json: bool = False,
+) -> int:
+    """List the imported messages that failed and still wait; retry or discard them.
+
+    A retry applies each once, in order. One that fails again becomes a new dead letter, and the exit
+    code is 1. To correct a message, edit its `data` in the file first.
+
+    Parameters
+    ----------
+    connect
+        The addresses of the replicas, as host:port, separated by commas.
+    file
+        The file in which `leftfold import` has stored them.
+    name
+        The source, as `leftfold streams` shows it. Needed to retry or discard if several have dead
+        letters.
+    retry
+        Retry them with this app, as module:attribute.
+    format
+        With --retry: the --format of the import.
+    discard
+        Give up those that wait, up to this number. They stay in the file.
+    json
+        Print one JSON object on each line.
+    """
+    if retry and discard:
+        raise OperatorError("Give either --retry or --discard.")
+    if format and not retry:
+        raise OperatorError("--format belongs to --retry: give that as well.")
+    with system_client(connect) as client:
+        names = [*client.query(NO_KEY, ReadOverview()).sources]
+        if name and name not in names:
+            raise OperatorError(f"There is no source {name!r}: see `leftfold streams`.")
+        states = {one: client.query(NO_KEY, ReadSource(one)) for one in ([name] if name else names)}
+        states = {one: state for one, state in states.items() if _count(state)}
+        if (retry or discard) and len(states) > 1:
+            raise OperatorError(f"Choose a source with --name: {', '.join(map(repr, states))}.")
+        for source, state in states.items() if discard else ():
+            assert discard is not None and state.tracking is not None
+            client.ask(NO_KEY, DiscardDeadLetters(source, state.tracking.series, discard))
+            after = client.query(NO_KEY, ReadSource(source))
+            counts = {"discarded": _count(state) - _count(after), "waiting": _count(after)}
+            text = "{discarded} discarded, {waiting} wait.".format(**counts)
+            print(msgspec.json.encode(counts).decode() if json else text)
+    if not states and not json:
+        print("No dead letter waits.")
+    if discard or not states:
+        return 0
+    if retry:
+        reader = MessageReader(
+            load_app(retry), load_function(format, "--format") if format else None
+        )
+        return _retry(connect, DeadLetterFile(file), reader, next(iter(states)), as_json=json)
+    missing = [_list(DeadLetterFile(file), *source, as_json=json) for source in states.items()]
+    return int(any(missing))
+
+
+def _count(state: SourceState) -> int:
+    return 0 if state.tracking is None else state.source.set_aside - state.tracking.retried
+
+
+def _list(file: DeadLetterFile, name: str, state: SourceState, *, as_json: bool) -> int:
+    """Returns how many are not in the file."""
+    missing = _count(state)
+    if not as_json:
+        print(f"{name!r}: {missing} wait")
+    for letter in waiting(file, name, state):
+        missing -= 1
+        if as_json:
+            print(msgspec.json.encode(letter).decode())
+        else:
+            print(f"    {letter.number}: message {letter.position}: {one_line(letter.reason)}")
+    if missing:
+        print(
+            f"leftfold: {missing} dead letters of {name!r} are not in {file.path}: name the "
+            "importer's file with --file, or start the importer if it has crashed.",
+            file=sys.stderr,
+        )
+    return missing
+
+
+def _retry(
+    connect: str, file: DeadLetterFile, reader: MessageReader, name: str, *, as_json: bool
+) -> int:
+    with Service(connect, as_json=as_json, once=True) as service:
+        retrier = Retrier(service.cluster, file, reader, name)
+        service.report("info", f"Retrying the dead letters of {name!r} in {file.path}.")
+        service.run(
+            retrier.run,
+            "{retried} retried, {failed} of them failed again.",
+            lambda: {"retried": retrier.retried, "failed": retrier.failed},
+        )
+    return int(retrier.failed > 0)
