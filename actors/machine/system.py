@@ -84,7 +84,9 @@ def inner_command(id: int, version: int | None, body: bytes) -> EncodedCommand |
     if id != SYSTEM or not version or requests.REQUESTS.get(version) not in wrappers:
         return None
     try:
-        request: requests.ImportMessage | requests.RetryDeadLetter | web_requests.RunOnce = DECODERS[version](body)
+        request: requests.ImportMessage | requests.RetryDeadLetter | web_requests.RunOnce = (
+            DECODERS[version](body)
+        )
     except (ValueError, RecursionError):
         return None
     if isinstance(request, web_requests.RunOnce) or request.post is None:

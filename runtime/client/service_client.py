@@ -32,6 +32,14 @@ RETRY_S = 0.25
 POLL_FIRST_S, POLL_MOST_S = 0.002, 0.05
 
 
+def _raise_if_cancelled() -> None:
+    """Before Python 3.12, `wait_for` swallows a cancellation that comes together with its result. The
+    streams' libraries use it, and the process would then ignore SIGTERM."""
+    task = asyncio.current_task()
+    if task is not None and task.cancelling():
+        raise asyncio.CancelledError
+
+
 @define
 class Poll:
     """The pauses between questions that find nothing to do: short after work, longer when idle."""
@@ -40,6 +48,7 @@ class Poll:
 
     async def wait(self, *, found_work: bool) -> None:
         """Pause, unless there was work."""
+        _raise_if_cancelled()
         if found_work:
             self._pause_s = POLL_FIRST_S
         else:
@@ -59,6 +68,7 @@ class Outage:
 
     async def wait(self, error: BaseException) -> None:
         """The server has failed: pause before the next try. OperatorError if it has for too long."""
+        _raise_if_cancelled()
         reason = redact(" ".join(str(error).split())).rstrip(".") or type(error).__name__
         if not self._reason:
             self._since_s = time.monotonic()

@@ -461,6 +461,24 @@ def test_exporters_share_a_connection_of_pgbouncer_in_transaction_mode(link):
     assert link.cluster.said == []
 
 
+@on("file")
+def test_an_export_stops_although_a_library_has_swallowed_the_cancellation(link):
+    def swallowing(event):
+        asyncio.current_task().cancel()
+        return {}
+
+    async def append(records, after):
+        with contextlib.suppress(asyncio.CancelledError):
+            await asyncio.sleep(0)
+        return await write(records, after)
+
+    link.emit(1)
+    exporter = link.exporter(swallowing, once=False)
+    write, exporter.sink.append = exporter.sink.append, append
+    with pytest.raises(asyncio.CancelledError):
+        run(exporter)
+
+
 @on("postgresql")
 def test_a_login_that_is_refused_is_not_waited_for(link):
     url = link.server.url.replace("test@", "nobody:secret@")
