@@ -11,9 +11,10 @@ from attrs import define, field
 
 from ...actors import App
 from ...actors.machine.machine import Machine, Outputs
-from ...actors.machine.system import inner_command
+from ...actors.machine.system import DECODERS, inner_command
 from ...actors.protocol.slot_layout import COMMAND, REPLY, EntryKind, SlotType, Status
 from ...actors.protocol.system_requests import SYSTEM, Done
+from ...actors.protocol.web_requests import KEY_REUSED, NO_KEYS_LEFT, Outcome, RunOnce
 from ...runtime.protocol.slots import EntryHeader, slots_of
 from ..history import decoding, outputs
 from ..history.decoding import Line
@@ -90,6 +91,8 @@ class Recorder:
     commands: LogTable | None
     events: LogTable | None
     _callers: dict[bytes, bytes] = field(factory=dict[bytes, bytes], init=False)
+    _receipts: dict[bytes, int] = field(factory=dict[bytes, int], init=False)
+    """When each idempotency key expires, which tells a repeat from a later use of the same key."""
     _decodes_replies: bool = field(init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -99,6 +102,7 @@ class Recorder:
         """Advance the machine to this position."""
         state, emitted = self.machine.state, Outputs()
         self._callers = {session.id: session.caller for session in state.sessions}
+        self._receipts = {key: one.expires_ns for key, one in state.receipts.by_key.items()}
         first = state.index + 1
         with progress("replaying", index - state.index, "entries") as advance:
             for entry, body in entries_between(history, first, index, ordinal):
@@ -149,8 +153,8 @@ class Recorder:
         if message_id != SYSTEM:
             reply_id = reply_id if self._decodes_replies else 0
             answer = outputs.answer(app, reply_id, Status(status), content, reply_version)
-        elif _is_import(body, version, status, content):
-            answer = {"status": "IMPORTED"}
+        elif wrapped := self._wrapped(app, body, version, status, content):
+            answer = wrapped
         else:
             return None
         row = decoding.describe(message_id, key, body, app, version)
@@ -165,9 +169,24 @@ class Recorder:
         )
         return row
 
-
-def _is_import(body: bytes, version: int, status: int, reply: bytes) -> bool:
-    """Whether a system request brought in a command, and not one that was taken before."""
-    if status != Status.OK or inner_command(SYSTEM, version, body) is None:
-        return False
-    return msgspec.msgpack.decode(reply, type=Done) == Done(True)
+    def _wrapped(
+        self, app: App, body: bytes, version: int, status: int, reply: bytes
+    ) -> Line | None:
+        """The answer to a command that came inside a system request, from an importer or with an
+        idempotency key. None if there is no such command, or if it ran before.
+        """
+        if status != Status.OK or inner_command(SYSTEM, version, body) is None:
+            return None
+        request = DECODERS[version](body)
+        if not isinstance(request, RunOnce):
+            is_new = msgspec.msgpack.decode(reply, type=Done) == Done(True)
+            return {"status": "IMPORTED"} if is_new else None
+        receipt = self.machine.state.receipts.by_key.get(request.key)
+        outcome = msgspec.msgpack.decode(reply, type=Outcome)
+        if receipt is None or outcome.status in (KEY_REUSED, NO_KEYS_LEFT):
+            return None
+        if self._receipts.get(request.key) == receipt.expires_ns:
+            return None
+        self._receipts[request.key] = receipt.expires_ns
+        ended = Status(outcome.status)
+        return outputs.answer(app, outcome.message_id, ended, outcome.body, outcome.version)

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any
 
 import duckdb
+import msgspec
 import pyarrow.parquet
 import pytest
 import warehouse
@@ -23,8 +24,15 @@ from attrs import evolve
 from imported_modules import imports_undone
 from msgspec import inspect as info
 from paths import APPS
-from written_log import START_NS, WrittenLog
+from written_log import SESSION, START_NS, WrittenLog
 
+from leftfold.actors.message import message_version
+from leftfold.actors.post import EncodedCommand
+from leftfold.actors.protocol.build_record import BuildRecord
+from leftfold.actors.protocol.rules import NEWEST
+from leftfold.actors.protocol.slot_layout import COMMAND, EntryKind, SlotType, padded
+from leftfold.actors.protocol.system_requests import SYSTEM, ImportMessage
+from leftfold.actors.protocol.web_requests import RunOnce
 from leftfold.runtime.errors import OperatorError
 from leftfold.tools.cli import call
 from leftfold.tools.sql import SqlLimits, run_sql, runner, worker
@@ -154,6 +162,36 @@ def test_each_command_is_listed_once_with_its_outcome(query: Query) -> None:
     ]
     assert query("select log_index from commands", "6", "4") == [(4,), (6,)]
     assert query("select log_index from commands", None, time_of(6)) == [(6,), (7,)]
+
+
+def test_a_command_inside_a_system_request_is_listed_once(tmp_path: Path) -> None:
+    log = WrittenLog(tmp_path / "data", warehouse.app, "warehouse:app")
+    log.append(EntryKind.TERM_START, [BuildRecord("one", NEWEST).encode()])
+    log.commands(log.open_session())
+
+    def stock(count: int) -> EncodedCommand:
+        message_id, body = warehouse.app.encode(warehouse.Stock("nails", count))
+        return EncodedCommand("str", b"north", message_id, message_version(warehouse.Stock), body)
+
+    def slot(request: object) -> bytes:
+        log.requests += 1
+        body, version = msgspec.msgpack.encode(request), message_version(type(request))
+        fields = SlotType.COMMAND, SYSTEM, SESSION, log.requests, 1, 0, version
+        return padded(COMMAND.pack(COMMAND.size + len(body), *fields) + body)
+
+    once = RunOnce(bytes(16), bytes(16), 10, stock(1))
+    imported = ImportMessage(
+        source="orders", previous="", position="1", checksum=0, command=stock(2)
+    )
+    log.commands(slot(once), slot(once), slot(imported), slot(imported))
+    log.commands(slot(once), slot(RunOnce(bytes(16), b"another request!", 10, stock(5))))
+    log.close()
+
+    statement = "select status, reply, (select total from Shelf) from commands"
+    assert run_sql(log.directory, statement, app="warehouse:app").rows == [
+        ["OK", '{"count":1}', "3"],
+        ["IMPORTED", None, "3"],
+    ]
 
 
 def test_events_join_with_the_state_of_the_same_position(query: Query) -> None:
