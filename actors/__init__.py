@@ -1,5 +1,6 @@
 """What an application is written with: actors, messages, and the App that puts them together.
 
+Actor, @command, @query, @timer, @event, @returned, index  actors as plain classes (plain/)
 App        the actors of one application              @actor     a class with one instance for each key
 @message   a command, query, reply or event           @handler   a method that takes a command
 Command    base of messages that are answered         @query     a method that answers and changes nothing
@@ -19,6 +20,7 @@ done: ledger.py (accounts), tickets.py (timers), exchange/ (events) and cache/ (
 The modules at this level are public, and the sources that logs store may import them: limits.py,
 errors.py and float_functions.py, besides those above. The implementation is in the folders:
 
+plain/          turns plain methods into messages; lookups and indexes
 schema/         what an app may declare, and what a change of its classes breaks
 determinism/    what a handler may call
 protocol/       what the machine reads from the log and writes to clients
@@ -32,13 +34,16 @@ snapshot/       the state as bytes, and back
 Nothing here does I/O, reads a clock, or knows of Raft and shared memory.
 """
 
-from .actor import actor, handler, on_result, on_returned, on_timer, query, state
+from .actor import actor, handler, on_result, on_returned, on_timer, returned, state
 from .app import App
 from .context import Context
 from .determinism.handler_code import unchecked
 from .effect import Cancelled, Effect, GaveUp, PermanentError, Retry, RetryAfter, effect, runs
 from .errors import ActorsError, DefinitionError, Rejected, TargetQuarantined
-from .message import Command, message
+from .message import Command, event, message
+from .plain.actor_class import Actor
+from .plain.indexes import index
+from .plain.methods import command, query, timer
 from .post import Returned
 from .private_events import audience
 from .settings import setting
@@ -46,6 +51,7 @@ from .table import Table
 from .versions import Fields, upcast
 
 __all__ = [
+    "Actor",
     "ActorsError",
     "App",
     "Cancelled",
@@ -64,16 +70,21 @@ __all__ = [
     "TargetQuarantined",
     "actor",
     "audience",
+    "command",
     "effect",
+    "event",
     "handler",
+    "index",
     "message",
     "on_result",
     "on_returned",
     "on_timer",
     "query",
+    "returned",
     "runs",
     "setting",
     "state",
+    "timer",
     "unchecked",
     "upcast",
 ]

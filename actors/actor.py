@@ -32,7 +32,7 @@ from .codec.message_codec import row_codec
 from .determinism.handler_code import check_factories, check_method
 from .effect import is_effect
 from .errors import DefinitionError
-from .message import ID_MAX, message_id, note_key
+from .message import Command, check_id, is_message, message_class, note_key
 from .schema.default_values import with_own_defaults
 from .schema.field_rules import check_body, check_fields, check_types
 from .versions import Versions, check_version, upcasters, versions_of
@@ -40,6 +40,7 @@ from .versions import Versions, check_version, upcasters, versions_of
 C = TypeVar("C", bound=type)
 F = TypeVar("F", bound=Callable[..., object])
 Kind = Literal["handler", "query", "on_timer", "on_result", "on_returned"]
+KEY_CLASSES, KEY_RULE = (str, int, bytes), "the key is str, int or bytes"
 RESULT_KINDS = ("on_result", "on_returned")
 """Methods that take a message which has left the cluster, and how that ended."""
 PARAMETERS: dict[Kind, tuple[tuple[int, ...], str]] = {
@@ -57,6 +58,13 @@ class Mark:
 
     kind: Kind
     internal: bool
+    is_plain: bool | None = False
+    """Whether its arguments are the message's fields (plain/methods.py); None: its signature tells."""
+    web: bool = False
+    was: tuple[str, ...] = ()
+    id: int | None = None
+    message: type | None = None
+    """The class that it takes, if no annotation can name that."""
 
 
 @attrs.frozen
@@ -69,17 +77,21 @@ class Method:
     function: Callable[..., object]
     takes_context: bool
     name: str
+    as_handler: "Callable[[Method], Callable[[Any, Any, Any], Any]] | None" = None
+    """Of a plain method: makes a function that takes the actor, the message and the context."""
 
 
 @attrs.frozen
 class Declaration:
     """What `@actor` knows about its class; the class carries it as `__actor__`."""
 
-    id: int
+    id: int | None
     key: type
     emits: tuple[type, ...]
     methods: tuple[Method, ...]
     versions: Versions
+    names: tuple[str, ...] = ()
+    """Of a plain actor: the name by which a log assigns its id, and then its former names."""
 
 
 @overload
@@ -100,11 +112,8 @@ def handler(method: Any = None, /, *, internal: bool = False) -> Any:
 
 
 def query(method: F, /) -> F:
-    """A method that answers a query: `(self, query) -> reply`. Queries are not in the log.
-
-    It may also take the context, for the time. It may not change state, send or emit.
-    """
-    method.__leftfold__ = Mark("query", False)  # type: ignore[attr-defined]
+    """`leftfold.query` (plain/methods.py) without options, under the name that stored sources import."""
+    method.__leftfold__ = Mark("query", False, None)  # type: ignore[attr-defined]
     return method
 
 
@@ -126,6 +135,21 @@ def on_returned(method: F, /) -> F:
     has not carried out: `(self, command, returned, context) -> None`."""
     method.__leftfold__ = Mark("on_returned", True)  # type: ignore[attr-defined]
     return method
+
+
+def returned(posted: Callable[..., Command[Any]], /) -> Callable[[F], F]:
+    """`@on_returned` for the posts of a plain method, whose class no annotation can name.
+
+    @returned(Account.deposit)
+    def refund(self, command: Any, returned: Returned) -> None:
+        self.cents += command.cents
+    """
+
+    def decorate(method: Any) -> Any:
+        method.__leftfold__ = Mark("on_returned", True, message=message_class(posted))
+        return method
+
+    return decorate
 
 
 @dataclass_transform(field_specifiers=(attrs.field,))
@@ -162,55 +186,60 @@ def actor(
     fields and their parts. Raise it by one when they change, unless all that is new are fields with
     defaults. `oldest`: the oldest version that can still be read.
     """
-    if type(id) is not int or not 1 <= id <= ID_MAX:
-        raise DefinitionError(f"@actor(id={id!r}): the id is an integer from 1 to {ID_MAX}")
-    if key not in (str, int, bytes):
-        raise DefinitionError(f"@actor(key={key!r}): the key is str, int or bytes")
+    check_id(0 if id is None else id, "@actor(")  # pyright: ignore[reportUnnecessaryComparison]
+    if key not in KEY_CLASSES:
+        raise DefinitionError(f"@actor(key={key!r}): {KEY_RULE}")
     check_version(version, oldest, f"@actor(id={id}, ")
 
     def decorate(cls: C) -> C:
-        check_body(cls, "actor")
-        made = attrs.define(
-            slots=True,
-            auto_attribs=True,
-            on_setattr=attrs.setters.NO_OP,
-            weakref_slot=False,
-            field_transformer=with_own_defaults,
-        )(cls)
-        owner = made.__qualname__
-        check_fields(made, owner)
-        check_types(made)
-        check_factories(made)
-        for field in attrs.fields(made):
-            if field.default is attrs.NOTHING:
-                raise DefinitionError(
-                    f"{owner}.{field.name} needs a default: an actor comes into being by itself "
-                    "at the first command for its key"
-                )
-        for event in emits:
-            if message_id(event) is None:
-                raise DefinitionError(f"{owner}: emits {event!r}, which is not a @message class")
+        made: Any = define_actor(cls, key, emits, eq=True)
         versions = versions_of(made, version, oldest)
-        made.__actor__ = Declaration(  # type: ignore[attr-defined]
-            id, key, emits, _methods(made), versions
-        )
-        for method in declaration(made).methods:
-            if method.kind not in RESULT_KINDS:
-                note_key(method.message, key, owner)
+        made.__actor__ = Declaration(id, key, emits, _methods(made, key), versions)
         return made
 
     return decorate
+
+
+def define_actor(cls: C, key: type | None, emits: tuple[type, ...], *, eq: bool) -> C:
+    """The attrs class of an actor of either style, checked."""
+    if key is not None and key not in KEY_CLASSES:
+        raise DefinitionError(f"{cls.__qualname__}: {KEY_RULE}")
+    check_body(cls, "actor")
+    made = attrs.define(
+        slots=True,
+        auto_attribs=True,
+        eq=None if eq else False,  # pyright: ignore[reportArgumentType]
+        on_setattr=attrs.setters.NO_OP,
+        weakref_slot=False,
+        field_transformer=with_own_defaults,
+    )(cls)
+    owner = made.__qualname__
+    check_fields(made, owner)
+    check_types(made)
+    check_factories(made)
+    for field in attrs.fields(made):
+        if field.default is attrs.NOTHING:
+            raise DefinitionError(
+                f"{owner}.{field.name} needs a default: an actor comes into being by itself "
+                "at the first command for its key"
+            )
+    for event in emits:
+        if not is_message(event):
+            raise DefinitionError(f"{owner}: emits {event!r}, which is not a @message class")
+    return made
 
 
 def declaration(cls: type) -> Declaration:
     """What `@actor` noted on this class."""
     found = vars(cls).get("__actor__")
     if not isinstance(found, Declaration):
-        raise DefinitionError(f"{cls!r} is not an actor; decorate it with @actor(id=..., key=...)")
+        raise DefinitionError(
+            f"{cls!r} is not an actor; derive it from Actor[str], or decorate it with @actor(id=..., key=...)"
+        )
     return found
 
 
-def _methods(cls: type) -> tuple[Method, ...]:
+def _methods(cls: type, key: type) -> tuple[Method, ...]:
     """Every marked method, bases first, each checked."""
     marked: dict[str, FunctionType] = {}
     for base in reversed(cls.__mro__):
@@ -219,12 +248,14 @@ def _methods(cls: type) -> tuple[Method, ...]:
                 marked[name] = value
     if not marked:
         raise DefinitionError(f"{cls.__qualname__} handles nothing; mark a method with @handler")
-    return tuple(_method(cls, name, function) for name, function in marked.items())
+    return tuple(
+        checked_method(cls, name, one, vars(one)["__leftfold__"], key)
+        for name, one in marked.items()
+    )
 
 
-def _method(cls: type, name: str, function: FunctionType) -> Method:
-    mark: Mark = function.__leftfold__  # type: ignore[attr-defined]
-    where = f"{cls.__qualname__}.{name}"
+def check_plain_function(function: object, where: str) -> None:
+    """Refuse a coroutine, a generator, and whatever is no function."""
     if inspect.iscoroutinefunction(function) or inspect.isgeneratorfunction(function):
         raise DefinitionError(
             f"{where} is async or a generator; handlers are plain functions: "
@@ -232,13 +263,35 @@ def _method(cls: type, name: str, function: FunctionType) -> Method:
         )
     if inspect.isasyncgenfunction(function) or not inspect.isfunction(function):
         raise DefinitionError(f"{where} must be a plain function")
+
+
+def checked_method(
+    cls: type,
+    name: str,
+    function: FunctionType,
+    mark: Mark,
+    key: type | None,
+    *,
+    context_is_optional: bool = False,
+) -> Method:
+    """A method that takes a message class."""
+    where = f"{cls.__qualname__}.{name}"
+    check_plain_function(function, where)
+    if mark.is_plain or mark.web or mark.was or mark.id:
+        raise DefinitionError(
+            f"{where}: @command, @timer and the options of @query are for methods with ordinary "
+            "arguments, in a subclass of Actor[...]"
+        )
     parameters = list(inspect.signature(function).parameters.values())
     positional = [p for p in parameters if p.kind in (p.POSITIONAL_ONLY, p.POSITIONAL_OR_KEYWORD)]
     counts, expected = PARAMETERS[mark.kind]
-    if len(positional) != len(parameters) or len(parameters) not in counts:
+    if (
+        len(positional) != len(parameters)
+        or not counts[0] - context_is_optional <= len(parameters) <= counts[-1]
+    ):
         raise DefinitionError(f"{where} must take {expected}")
-    found = _annotation(function, parameters[1], where)
-    if not isinstance(found, type) or message_id(found) is None:
+    found = mark.message or _annotation(function, parameters[1], where)
+    if not isinstance(found, type) or not is_message(found):
         raise DefinitionError(
             f"{where}: annotate `{parameters[1].name}` with one @message class, not {found!r}"
         )
@@ -249,7 +302,9 @@ def _method(cls: type, name: str, function: FunctionType) -> Method:
         )
     if mark.kind != "query":
         check_method(cls, function, where)
-    return Method(mark.kind, mark.internal, found, function, len(parameters) >= 3, where)
+    if key is not None and mark.kind not in RESULT_KINDS:
+        note_key(found, key, cls.__qualname__)
+    return Method(mark.kind, mark.internal, found, function, len(parameters) == counts[-1], where)
 
 
 def _annotation(function: FunctionType, parameter: inspect.Parameter, where: str) -> object:

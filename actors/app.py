@@ -7,21 +7,25 @@ are known: numbers that are used twice, replies that do not fit, types that are 
 and tools need only the App to write and read slots. `schema()` gives its classes as plain values.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
+from copy import copy
 from functools import cached_property
 from types import NoneType
 from typing import Any
 
 import msgspec
 
-from .actor import RESULT_KINDS, Declaration, Method, declaration
+from .actor import RESULT_KINDS, Declaration, Method
 from .codec.integers import decoder
 from .determinism.handler_code import check_method
 from .errors import DefinitionError
 from .limits import OUTSIDE_BYTES_MAX
 from .machine_state.pending_effects import Outcome, PendingEffect
-from .message import message_id, message_versions
+from .message import is_boxed, message_class, message_id, message_names, message_versions
+from .plain.contents import Contents
+from .plain.indexes import indexed_fields
 from .post import KEY_TYPES, Returned, decode_post
+from .protocol.assigned_ids import ACTOR, Claim, assign
 from .protocol.rules import Definitions
 from .schema.field_rules import check_types
 from .schema.resp_commands import RespCommand, resp_commands_of
@@ -52,8 +56,9 @@ class App:
         name: str = "app",
         build: str | None = None,
         resp: Mapping[str, type] | None = None,
-        web: Iterable[type] = (),
-        imports: Iterable[type] = (),
+        web: Iterable[Callable[..., object]] = (),
+        imports: Iterable[Callable[..., object]] = (),
+        functions: Iterable[Callable[..., object]] = (),
     ) -> None:
         """`resp`: the messages that Redis's clients may send, by the name of the command
         (resp_commands.py).
@@ -61,6 +66,8 @@ class App:
         `web`: the commands and queries that browsers may send, and the events that they may see.
 
         `imports`: the commands of internal handlers that may come from streams and other clusters.
+
+        `functions`: commands and queries without a key, unless they are in a module of its actors.
 
         `build`: a text that must change whenever the code answers differently. Without one, the
         build is computed from the sources (runtime/logic/app_build.py).
@@ -71,6 +78,28 @@ class App:
             )
         self.name = name
         self.build = build
+        self._contents = Contents(actors, functions)
+        if not self._contents.actors:
+            raise DefinitionError(f"App {name!r} has no actors")
+        self._resp = dict(resp or {})
+        listed = map(message_class, web)
+        marked = (cls for cls in self._contents.messages if vars(cls).get("__web__"))
+        self.web = tuple(dict.fromkeys((*listed, *marked)))
+        self.imports = tuple(map(message_class, imports))
+        self._written: App | None = None
+        self._connect(assign({}, self.claims))
+        if Definitions.are_checked:
+            for actor in self.actor_types.values():
+                self.shapes.check_defaults(actor.cls)
+        self._check_web()
+        for cls in self.imports:
+            if cls not in self._routes or self._routes[cls].method.kind != "handler":
+                raise DefinitionError(f"App(imports=[{cls!r}]): no @handler of its actors takes it")
+
+    def _connect(self, table: Mapping[str, int]) -> None:
+        """Make everything that depends on the ids."""
+        self.ids = {claim.names[0]: table[claim.names[0]] for claim in self.claims if claim.names}
+        """Those of the classes that have a name (protocol/assigned_ids.py)."""
         self.actor_types: dict[int, ActorType] = {}
         self.messages: dict[int, type] = {}
         self.commands: dict[int, Route] = {}
@@ -84,21 +113,40 @@ class App:
         self._types: dict[type, ActorType] = {}
         self._routes: dict[type, Route] = {}
         self._schema_json: bytes | None = None
-        for cls in actors:
-            self._add_actor(cls, declaration(cls))
-        if not self.actor_types:
-            raise DefinitionError(f"App {name!r} has no actors")
-        if Definitions.are_checked:
-            for actor in self.actor_types.values():
-                self.shapes.check_defaults(actor.cls)
+        for cls, declared in self._contents.actors:
+            self._add_actor(cls, declared)
         # By upper-case name.
-        self.resp_commands: dict[str, RespCommand] = resp_commands_of(resp or {}, self.route_for)
-        self.web = tuple(dict.fromkeys(web))
-        self._check_web()
-        self.imports = tuple(imports)
-        for cls in self.imports:
-            if cls not in self._routes or self._routes[cls].method.kind != "handler":
-                raise DefinitionError(f"App(imports=[{cls!r}]): no @handler of its actors takes it")
+        self.resp_commands: dict[str, RespCommand] = resp_commands_of(self._resp, self.route_for)
+
+    @property
+    def claims(self) -> list[Claim]:
+        """What its classes ask of a log's table of ids."""
+        return self._contents.claims
+
+    @property
+    def written(self) -> "App":
+        """The App as the application made it, before `numbered`."""
+        return self._written or self
+
+    def numbered(self, table: Mapping[str, int]) -> "App":
+        """This App with the ids of a log's table, and free ones for names that the table lacks.
+        Raises DefinitionError if the table has given one of its numbers to another class."""
+        if not table:
+            return self.written
+        table = assign(table, self.claims)
+        for app in (self.written, self):
+            if all(table[name] == id for name, id in app.ids.items()):
+                return app
+        other = copy(self.written)
+        other._written = self.written
+        other._connect(table)
+        return other
+
+    def id_of(self, cls: type) -> int | None:
+        """The wire id of a message class; None if it is not one of this App."""
+        names = message_names(cls)
+        id = self.ids.get(names[0]) if names else message_id(cls)
+        return id if self.messages.get(id or 0) is cls else None
 
     @cached_property
     def shapes(self) -> Shapes:
@@ -111,8 +159,8 @@ class App:
 
     def encode(self, message: object) -> tuple[int, bytes]:
         """The wire id and the body of a message."""
-        id = message_id(type(message))
-        if id is None or self.messages.get(id) is not type(message):
+        id = self.id_of(type(message))
+        if id is None:
             raise TypeError(f"{type(message).__qualname__} is not a message of App {self.name!r}")
         return id, encode_body(message)
 
@@ -122,18 +170,22 @@ class App:
             return None
         if version is not None and version != self.versions.get(id, 0):
             body = self.lift(id, version, bytes(body))
-        return self._decoders[id](body)  # type: ignore[arg-type]
+        found = self._decoders[id](body)  # type: ignore[arg-type]
+        return found.value if is_boxed(self.messages[id]) else found
 
     def decode_whole(self, id: int, body: bytes, version: int) -> Any:
         """As `decode`, but it raises for a field that the class lacks: newer code has written it."""
-        if version != self.versions.get(id, 0):
+        if version != self.versions.get(id, 0) or is_boxed(self.messages[id]):
             return self.decode(id, body, version)
         return known_fields_only(self.messages[id], self._decoders[id])(body)
 
     def encode_result(self, effect: object, result: object) -> Outcome:
         """The result of an effect as bytes; TypeError or ValueError if it cannot be its result."""
         name = type(result).__name__
-        if type(result) not in reply_types(type(effect)):
+        promised = reply_types(type(effect))
+        if is_boxed(promised[0]):
+            result = promised[0](result)
+        if type(result) not in promised:
             raise TypeError(f"{type(effect).__name__} does not promise {name} as its result")
         id, body = (0, b"") if result is None else self.encode(result)
         if len(body) > OUTSIDE_BYTES_MAX:
@@ -156,7 +208,7 @@ class App:
             post = decode_post(outcome.body)
             key = decode_key(KEY_TYPES[post.command.key_type], post.command.key)
             return message, Returned(post.to, key, post.failure or "")
-        if outcome.message_id not in (message_id(cls) or 0 for cls in reply_types(route.message)):
+        if outcome.message_id not in (self.id_of(cls) or 0 for cls in reply_types(route.message)):
             raise TypeError(f"{route.message.__name__} promises no message {outcome.message_id}")
         return message, self.decode(outcome.message_id, outcome.body, outcome.version)
 
@@ -166,9 +218,8 @@ class App:
 
     def schema(self) -> dict[str, Any]:
         """All classes as plain values; see schema/schema.py."""
-        return schema_of(
-            self.name, self.messages, self.actor_types, self.commands | self.queries | self.timers
-        )
+        routes = self.commands | self.queries | self.timers
+        return schema_of(self.name, self.messages, self.actor_types, routes, self.results, self.ids)
 
     def schema_json(self) -> bytes:
         """The schema as JSON, the same bytes for the same schema."""
@@ -221,7 +272,8 @@ class App:
                 raise DefinitionError(f"App(web=...): two classes are named {name}; rename one")
 
     def _add_actor(self, cls: type, declared: Declaration) -> None:
-        other = self.actor_types.get(declared.id)
+        id = self.ids[ACTOR + declared.names[0]] if declared.names else declared.id or 0
+        other = self.actor_types.get(id)
         if other is not None:
             raise DefinitionError(f"actors {other.name} and {cls.__qualname__} share id {other.id}")
         if not check_types(cls):
@@ -230,15 +282,17 @@ class App:
             )
         emits = {event: self._add_message(event) for event in declared.emits}
         actor = ActorType(
-            declared.id,
+            id,
             cls,
             declared.key,
             emits,
             decoder(cls),
             declared.versions,
             decoder(list[cls]),  # type: ignore[valid-type]
+            indexed_fields(cls),
+            cls is self._contents.keyless,
         )
-        self.actor_types[declared.id] = actor
+        self.actor_types[id] = actor
         self._types[cls] = actor
         for method in declared.methods:
             if method.kind != "query":  # It may call functions that the module defines later.
@@ -282,7 +336,8 @@ class App:
         tables[method.kind][id] = route
 
     def _add_message(self, cls: type) -> int:
-        id = message_id(cls)
+        names = message_names(cls)
+        id = self.ids[names[0]] if names else message_id(cls)
         if id is None:
             raise DefinitionError(f"{cls!r} is not a message; decorate it with @message(id=...)")
         other = self.messages.setdefault(id, cls)

@@ -13,13 +13,13 @@ from collections.abc import Callable, Iterable
 from datetime import datetime, timedelta
 from hashlib import blake2b
 from random import Random
-from typing import Any, Literal, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Literal, TypeVar, cast, overload
 from uuid import UUID
 
 import attrs
 from attrs import define, setters
 
-from .app import App
+from . import _native
 from .clock.instants import datetime_of, duration_ns, instant_ns
 from .codec.integers import encode_64_bits
 from .effect import Effect, options_of
@@ -29,11 +29,22 @@ from .machine_state.pending_effects import EFFECT, NEVER_NS, PendingEffect
 from .machine_state.state import State
 from .machine_state.wills import OnBehalf
 from .message import Command, message_id
-from .post import CLUSTER_NAME, CLUSTER_NAME_RULE, KEY_TYPES, EncodedCommand, Post, hold_name
+from .post import (
+    CLUSTER_NAME,
+    CLUSTER_NAME_RULE,
+    KEY_TYPES,
+    EncodedCommand,
+    Post,
+    by_name,
+    hold_name,
+)
 from .private_events import AUDIENCE_BYTES_MAX, encode_audience
 from .protocol.failure import Undecodable
 from .protocol.rules import FIRST, Rules
 from .schema.routes import ActorType, Key, Route, decode_key, encode_body, encode_key
+
+if TYPE_CHECKING:
+    from .app import App
 
 R = TypeVar("R")
 INT64_MAX = (1 << 63) - 1
@@ -83,7 +94,16 @@ class CancelTimer:
     key: bytes
 
 
-Output = Send | Emit | EmitTo | SetTimer | CancelTimer | Post
+@define(on_setattr=setters.NO_OP)
+class Lifetime:
+    """An actor was created, or deleted."""
+
+    actor_type: int
+    key: bytes
+    begins: bool
+
+
+Output = Lifetime | Send | Emit | EmitTo | SetTimer | CancelTimer | Post
 Mode = Literal["handler", "query"]
 
 
@@ -100,7 +120,7 @@ def _by_rule(rule: str, active: object, before: object) -> Any:
 class Context:
     """What a handler is given. The fields that begin with _ belong to the machine."""
 
-    _app: App
+    _app: "App"
     _state: State
     _limits: Limits
     _seed: int
@@ -205,7 +225,11 @@ class Context:
             raise TargetQuarantined(f"{route.actor.name} {key!r} is quarantined: {quarantine}")
         self._put(Send(route, encoded, self._encode(message), self._depth + 1))
 
-    def ask(self, key: Key, command: Command[R]) -> R:
+    @overload
+    def ask(self, key: Key, command: Command[R]) -> R: ...
+    @overload
+    def ask(self, key: Command[R]) -> R: ...
+    def ask(self, key: Any, command: Any = None) -> Any:
         """Run a command on the actor with this key now, and return its reply.
 
         If it raises, what it did is rolled back and the exception comes here. Catching it keeps this
@@ -213,9 +237,18 @@ class Context:
         """
         raise self._needs_transactions("ask")
 
-    def query(self, key: Key, query: Command[R]) -> R:
+    @overload
+    def query(self, key: Key, query: Command[R]) -> R: ...
+    @overload
+    def query(self, key: Command[R]) -> R: ...
+    def query(self, key: Any, query: Any = None) -> Any:
         """Answer a query from the actor with this key. Raises `Rejected` if there is no such actor."""
         raise self._needs_transactions("query")
+
+    def delete(self) -> None:
+        """Delete this actor, with its timers, pending effects and index entries. Lookups no longer find
+        it, and the next command for its key creates a new one."""
+        raise self._needs_transactions("delete")
 
     def _needs_transactions(self, name: str) -> Exception:
         # What older releases answer.
@@ -233,6 +266,11 @@ class Context:
         id = actor.emits.get(type(event))
         if id is None:
             name = type(event).__qualname__
+            if issubclass(actor.cls, _native.ActorBase):
+                raise ContextMisuse(
+                    f"{actor.name} emits {name}: mark that class with @event; if the actor's code does "
+                    f"not name it, write `class {actor.name}(Actor[...], emits=[{name}])`"
+                )
             raise ContextMisuse(f"{actor.name} emits {name}: declare it, @actor(emits=({name},))")
         body = self._encode_body(event)
         self._check_size(event, body)
@@ -282,7 +320,9 @@ class Context:
         self._check_handler("set_timer")
         actor = self._actor
         assert actor is not None
-        route = self._app.timers.get(message_id(type(message)) or 0)
+        route = self._app.timers.get(
+            self._app.id_of(type(message)) or message_id(type(message)) or 0
+        )
         if route is None or route.actor is not actor:
             name = type(message).__qualname__
             raise ContextMisuse(f"{actor.name} has no @on_timer method that takes {name}")
@@ -359,7 +399,7 @@ class Context:
             route.versions.current,
             body,
         )
-        self._put(Post(cluster, encoded, route.actor.id, self._key))
+        self._put(Post(cluster, by_name(encoded, route.message), route.actor.id, self._key))
 
     def _count_start(self, what: object) -> None:
         if self._starts_position != self.position:
@@ -370,7 +410,7 @@ class Context:
         """The method that learns how a message has ended outside, and the message's bytes."""
         actor, name = self._actor, type(message).__qualname__
         assert actor is not None
-        route = self._app.results.get((actor.id, message_id(type(message)) or 0))
+        route = self._app.results.get((actor.id, self._app.id_of(type(message)) or 0))
         if route is None or route.method.kind != kind or route.message is not type(message):
             raise ContextMisuse(f"{actor.name} has no @{kind} method that takes {name}")
         body = self._encode_body(message)

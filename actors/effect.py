@@ -13,9 +13,9 @@ result. This file has the declarations; machine/effects.py has what happens in t
 runtime/worker/ runs the functions.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from math import isfinite
-from typing import Any, Generic, TypeVar, dataclass_transform
+from typing import Any, Generic, TypeVar, dataclass_transform, overload
 
 import attrs
 
@@ -31,7 +31,8 @@ SECONDS_MAX = 10 * 366 * 86_400
 
 
 class Effect(Generic[Result_co]):
-    """The base of an effect. The parameter is its result: a message class, a union, or None."""
+    """The base of an effect. The parameter is its result: a message class, a union, or None; for an
+    effect without an id, any type that a field may have."""
 
     __slots__ = ()
 
@@ -93,16 +94,36 @@ class EffectOptions:
     lease_s: float
 
 
+@overload
+def effect(cls: C, /) -> C: ...
+@overload
+def effect(
+    *,
+    id: int | None = None,
+    retry: Retry | None = None,
+    lease_s: float = 30,
+    version: int = 0,
+    oldest: int = 0,
+    was: str | Iterable[str] = (),
+) -> Callable[[C], C]: ...
 @dataclass_transform(frozen_default=True, field_specifiers=(attrs.field,))
 def effect(
-    *, id: int, retry: Retry | None = None, lease_s: float = 30, version: int = 0, oldest: int = 0
-) -> Callable[[C], C]:
-    """Make the class an effect. `id`, `version` and `oldest` are those of a `@message`.
+    cls: Any = None,
+    /,
+    *,
+    id: int | None = None,
+    retry: Retry | None = None,
+    lease_s: float = 30,
+    version: int = 0,
+    oldest: int = 0,
+    was: str | Iterable[str] = (),
+) -> Any:
+    """Make the class an effect. `id`, `version`, `oldest` and `was` are those of a `@message`.
 
     `lease_s`: how long one attempt may take. After that, another worker gets the effect.
     """
     _check_seconds(f"@effect(id={id}, lease_s=", lease_s)
-    as_message = message(id=id, version=version, oldest=oldest)
+    as_message = message(id=id, version=version, oldest=oldest, was=was)
 
     def decorate(cls: C) -> C:
         if Effect not in cls.__bases__:
@@ -112,7 +133,7 @@ def effect(
         made.__effect__ = EffectOptions(retry or Retry(), lease_s)
         return made
 
-    return decorate
+    return decorate if cls is None else decorate(cls)
 
 
 def is_effect(cls: object) -> bool:

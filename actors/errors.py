@@ -70,6 +70,10 @@ class SnapshotRefused(SnapshotError):
     """The chunks are incomplete, corrupt, or written by an App that does not fit."""
 
 
+class IndexViolated(ActorsError):
+    """A new build declares an index that the data does not fit; the text names the actors."""
+
+
 class UnreadableVersion(ActorsError):
     """A value is of a version that its class does not read; the text names both versions."""
 

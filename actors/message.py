@@ -1,4 +1,4 @@
-"""Messages: typed values with a stable number, checked when the class is made.
+"""Messages: typed values with a stable number or name, checked when the class is made.
 
     @message(id=1)
     class Deposit(Command["Balance"]):
@@ -15,9 +15,9 @@ later needs a default. For any other change, raise the version and say how older
 """
 
 import inspect
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from types import FunctionType
-from typing import Any, Generic, TypeVar, cast, dataclass_transform
+from typing import Any, Generic, TypeVar, cast, dataclass_transform, overload
 
 import attrs
 
@@ -43,45 +43,133 @@ class Command(_native.Message, Generic[Reply_co]):
     __slots__ = ()
 
 
+@overload
+def message(cls: C, /) -> C: ...
+@overload
+def message(
+    *, id: int | None = None, version: int = 0, oldest: int = 0, was: str | Iterable[str] = ()
+) -> Callable[[C], C]: ...
 @dataclass_transform(frozen_default=True, field_specifiers=(attrs.field,))
-def message(*, id: int, version: int = 0, oldest: int = 0) -> Callable[[C], C]:
-    """Make the class a message with this id, 1 to 65535, which must never change.
+def message(
+    cls: Any = None,
+    /,
+    *,
+    id: int | None = None,
+    version: int = 0,
+    oldest: int = 0,
+    was: str | Iterable[str] = (),
+) -> Any:
+    """Make the class a message.
+
+    `id`: 1 to 65535, which must never change. Without one the message goes by the name of its class,
+    and `was` gives its former name after a rename.
 
     `version`: of its fields. Raise it by one when they change, unless all that is new are fields
     with defaults. `oldest`: the oldest version that can still be read. Update whoever reads the
     message first: clients for a reply or an event, the cluster for a command or a query.
     """
-    if type(id) is not int or not 1 <= id <= ID_MAX:
-        raise DefinitionError(f"@message(id={id!r}): the id is an integer from 1 to {ID_MAX}")
+    check_id(id, "@message(")
     check_version(version, oldest, f"@message(id={id}, ")
 
     def decorate(cls: C) -> C:
-        check_body(cls, "message")
-        for base in cls.__mro__[1:]:
-            if "__message_id__" in vars(base):
-                raise DefinitionError(
-                    f"{cls.__qualname__} inherits from the message {base.__qualname__}; "
-                    "messages do not inherit: put shared fields into an attrs class and hold it"
-                )
-        inherits = _has_fields_only(cls)
-        made = attrs.define(
-            init=not inherits,
-            slots=True,
-            auto_attribs=True,
-            on_setattr=attrs.setters.NO_OP,
-            unsafe_hash=True,
-            weakref_slot=False,
-            field_transformer=with_own_defaults,
-        )(_inheriting(cls) if inherits else cls)
-        if inherits:
-            _set_by_position(made)
-        made.__message_id__ = id  # type: ignore[attr-defined]
-        check_fields(made, made.__qualname__)
-        check_types(made)
-        made.__versions__ = versions_of(made, version, oldest)  # type: ignore[attr-defined]
+        names = (cls.__name__, *former_names(was)) if id is None or was else ()
+        return make_message(cls, id, names, version, oldest)
+
+    return decorate if cls is None else decorate(cls)
+
+
+@overload
+def event(cls: C, /) -> C: ...
+@overload
+def event(
+    *,
+    web: bool = False,
+    was: str | Iterable[str] = (),
+    id: int | None = None,
+    version: int = 0,
+    oldest: int = 0,
+) -> Callable[[C], C]: ...
+@dataclass_transform(frozen_default=True, field_specifiers=(attrs.field,))
+def event(
+    cls: Any = None,
+    /,
+    *,
+    web: bool = False,
+    was: str | Iterable[str] = (),
+    id: int | None = None,
+    version: int = 0,
+    oldest: int = 0,
+) -> Any:
+    """Make the class an event, which any `Actor` whose code names it may emit.
+
+        @event
+        class Sold:
+            cents: int
+
+    `web`: browsers may subscribe to it. The other options are those of `@message`.
+    """
+
+    def decorate(cls: Any) -> Any:
+        made: Any = message(id=id, version=version, oldest=oldest, was=was)(cls)
+        made.__event__, made.__web__ = True, web
         return made
 
-    return decorate
+    return decorate if cls is None else decorate(cls)
+
+
+def check_id(id: object, where: str) -> None:
+    """Refuse what cannot be an id. `where` is for the text."""
+    if id is not None and (type(id) is not int or not 1 <= id <= ID_MAX):
+        raise DefinitionError(f"{where}id={id!r}): the id is an integer from 1 to {ID_MAX}")
+
+
+def former_names(was: str | Iterable[str]) -> tuple[str, ...]:
+    """The value of a `was=` option."""
+    return (was,) if isinstance(was, str) else tuple(was)
+
+
+def make_message(
+    cls: C, id: int | None, names: tuple[str, ...], version: int = 0, oldest: int = 0
+) -> C:
+    """A message class with an id, or with names, the current one first; or with both."""
+    check_body(cls, "message")
+    for base in cls.__mro__[1:]:
+        if is_message(base):
+            raise DefinitionError(
+                f"{cls.__qualname__} inherits from the message {base.__qualname__}; "
+                "messages do not inherit: put shared fields into an attrs class and hold it"
+            )
+    inherits = _has_fields_only(cls)
+    made = attrs.define(
+        init=not inherits,
+        slots=True,
+        auto_attribs=True,
+        on_setattr=attrs.setters.NO_OP,
+        unsafe_hash=True,
+        weakref_slot=False,
+        field_transformer=with_own_defaults,
+    )(_inheriting(cls) if inherits else cls)
+    if inherits:
+        _set_by_position(made)
+    made.__message_id__, made.__message_names__ = id, names  # type: ignore[attr-defined]
+    check_fields(made, made.__qualname__)
+    check_types(made)
+    made.__versions__ = versions_of(made, version, oldest)  # type: ignore[attr-defined]
+    return made
+
+
+def box_of(request: type, hint: object) -> type:
+    """The message whose one field, `value`, carries a reply that is no message with an id."""
+    body = {"__module__": request.__module__, "__annotations__": {"value": hint}}
+    names = tuple(f"{name}:reply" for name in message_names(request))
+    made: Any = make_message(type(names[0], (), body), None, names)
+    made.__boxed__ = True
+    return made
+
+
+def is_boxed(cls: type) -> bool:
+    """Whether `box_of` made this class. Programs see only the value inside."""
+    return "__boxed__" in vars(cls)
 
 
 def _has_fields_only(cls: type) -> bool:
@@ -117,9 +205,25 @@ def _set_by_position(cls: Any) -> None:
 
 
 def message_id(cls: type) -> int | None:
-    """The wire id of a message class; None for any other class."""
+    """The id that a message class was given; None for one that has a name alone, and for any other
+    class. `App.id_of` has that of every message."""
     found: Any = vars(cls).get("__message_id__")
     return found
+
+
+def is_message(cls: type) -> bool:
+    """Whether it is a message class, with an id or with a name."""
+    return "__message_id__" in vars(cls)
+
+
+def message_names(cls: type) -> tuple[str, ...]:
+    """The name by which a log assigns its id, and then its former names; none if it has an id alone."""
+    return vars(cls).get("__message_names__", ())
+
+
+def message_class(given: Any) -> type:
+    """The class itself, or that of the messages of a plain method."""
+    return given.message if isinstance(given, _native.Method) else given
 
 
 def note_key(cls: Any, key: type, actor: str) -> None:

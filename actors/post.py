@@ -7,12 +7,14 @@ and the sender's `@on_returned` method gets it.
 """
 
 import re
+from collections.abc import Mapping
 from typing import Annotated, Literal
 
 import msgspec
-from attrs import frozen
+from attrs import evolve, frozen
 
 from .limits import CLUSTER_NAME_MAX
+from .message import message_id, message_names
 from .schema.routes import Key
 
 POST = 0
@@ -66,6 +68,21 @@ _decoder = msgspec.msgpack.Decoder(Post)
 def decode_post(body: bytes | memoryview) -> Post:
     """The post in the body of an event."""
     return _decoder.decode(body)
+
+
+def by_name(command: EncodedCommand, cls: type) -> EncodedCommand:
+    """The command as another log can read it. An id that this log has assigned means nothing there,
+    so the id is 0, and the name and a zero byte come before the body."""
+    if message_id(cls) is not None:
+        return command
+    return evolve(command, message_id=0, body=message_names(cls)[0].encode() + b"\0" + command.body)
+
+
+def by_id(command: EncodedCommand, ids: Mapping[str, int]) -> EncodedCommand:
+    """The way back, with the ids of this log. A name that it does not know stays as it is."""
+    name, _, body = command.body.partition(b"\0") if not command.message_id else (b"", b"", b"")
+    id = ids.get(name.decode(errors="replace")) if name else None
+    return command if id is None else evolve(command, message_id=id, body=body)
 
 
 def hold_name(cluster: str) -> str:

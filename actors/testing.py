@@ -12,9 +12,9 @@ addition, strict mode raises StrictViolation for a query that writes to the stat
 event that its receiver could not decode, and for a write that bypasses the undo log.
 """
 
-from functools import cache
+from functools import cache, partial
 from hashlib import blake2b
-from typing import Any, TypeVar
+from typing import Any, TypeVar, overload
 
 import msgspec
 from attrs import define, frozen
@@ -28,6 +28,7 @@ from .machine.system import QUERIES
 from .machine_state.pending_effects import PendingEffect, decode_effect
 from .machine_state.state import Quarantine
 from .message import Command, message_version
+from .plain.proxy import proxy
 from .post import POST, Post, decode_post
 from .private_events import decode_audience
 from .protocol import system_requests as requests
@@ -45,8 +46,9 @@ from .protocol.slot_layout import (
     padded,
     parse_event,
 )
-from .schema.routes import Key, encode_body, encode_key, reply_types
+from .schema.routes import Key, encode_body, encode_key, key_and_message, reply_types
 
+A = TypeVar("A")
 R = TypeVar("R")
 
 SESSION = b"the tests' own \x01"
@@ -112,6 +114,7 @@ class Folded:
     ) -> None:
         """`rules`: the cluster version, to see how a log of an older release behaves."""
         self.app = app
+        """The App, with the ids that this log has assigned."""
         self.machine = Machine(app, limits, seed, strict=strict)
         self.log: list[LoggedEntry] = []
         self.events: list[Event] = []
@@ -123,23 +126,38 @@ class Folded:
         self.apply(EntryKind.TERM_START, BuildRecord("", rules).encode())
         self._open("")
 
-    def ask(self, key: Key, command: Command[R], *, caller: str = "") -> R:
+    def at(self, actor: type[A], key: Key, *, caller: str = "") -> A:
+        """A plain actor as a client sees it: `fold.at(Account, "alice").deposit(100)`."""
+        ask: Any = partial(self.ask, caller=caller)
+        return proxy(actor, key, ask, ask)
+
+    @overload
+    def ask(self, key: Key, command: Command[R], *, caller: str = "") -> R: ...
+    @overload
+    def ask(self, key: Command[R], *, caller: str = "") -> R: ...
+    def ask(self, key: Any, command: Any = None, *, caller: str = "") -> Any:
         """The reply to a command or a query; `caller` is what the handler's `context.caller` says.
 
         Rejected is raised as in the handler; any other bad end is CommandFailed.
         """
+        key, command = key_and_message(key, command)
         if caller not in self._requests:
             self._open(caller)
         slot = self.slot(key, command, caller)
-        if self.app.is_query(type(command)):
+        if self.app.is_query(command.__class__):
             return self._reply(self.machine.query(slot, self.machine.state.index))
         self._requests[caller] += 1
         egress = self.apply(EntryKind.COMMANDS, slot)
         return self._reply(slots_of(egress)[-1])
 
-    def query(self, key: Key, query: Command[R], *, caller: str = "") -> R:
+    @overload
+    def query(self, key: Key, query: Command[R], *, caller: str = "") -> R: ...
+    @overload
+    def query(self, key: Command[R], *, caller: str = "") -> R: ...
+    def query(self, key: Any, query: Any = None, *, caller: str = "") -> Any:
         """The answer to a query, as a client's `query` gives it."""
-        if not self.app.is_query(type(query)):
+        key, query = key_and_message(key, query)
+        if not self.app.is_query(query.__class__):
             raise TypeError(f"{type(query).__qualname__} is a command: send it with `ask`")
         return self.ask(key, query, caller=caller)
 
@@ -241,6 +259,7 @@ class Folded:
         outputs = Outputs()
         index = self.machine.state.index + 1
         self.machine.apply(index, self.time_ns, kind, body, outputs=outputs)
+        self.app = self.machine.app
         egress = bytes(outputs.egress)
         self.log.append(LoggedEntry(self.time_ns, kind, body, egress))
         for slot in slots_of(egress):

@@ -32,7 +32,7 @@ def codec_for(cls: type) -> _native.MessageCodec | None:
 
 def _codec(cls: type, hints: dict[str, Any]) -> _native.MessageCodec | None:
     holds = {field.name: _described(field, hints[field.name]) for field in attrs.fields(cls)}
-    if not 0 < len(holds) <= FIELDS_MAX or not all(holds.values()):
+    if len(holds) > FIELDS_MAX or not all(holds.values()):
         return None
     if any(len(name.encode()) > NAME_BYTES_MAX or not _has_own_slot(cls, name) for name in holds):
         return None
@@ -50,7 +50,9 @@ def row_codec(cls: type) -> _native.MessageCodec | None:
     try:
         hints = get_type_hints(cls, include_extras=True)
         is_flat = all(kinds_of(hints[field.name]) for field in attrs.fields(cls))
-        is_row = is_flat and is_bare(cls) and not hasattr(cls, "__del__")
+        is_row = (
+            bool(attrs.fields(cls)) and is_flat and is_bare(cls) and not hasattr(cls, "__del__")
+        )
         return _codec(cls, hints) if is_row else None
     except Exception:  # noqa: BLE001 (such as a type that is not defined yet; rows are optional)
         return None
@@ -119,9 +121,10 @@ def table_paths(cls: type, before: FieldPath = ()) -> list[FieldPath]:
 def is_bare(cls: type) -> bool:
     """Whether an instance is nothing but its fields, and no code runs when one is set."""
     fields = attrs.fields(cls)
+    base = _native.ActorBase if _native.ActorBase in cls.__mro__ else object  # Its key is no state.
     word = object().__sizeof__() // 2
     return (
-        cls.__basicsize__ == object.__basicsize__ + word * len(fields)
+        cls.__basicsize__ == base.__basicsize__ + word * len(fields)
         and cls.__dictoffset__ == 0
         and all(getattr(cls, name) is getattr(object, name) for name in OWN)
         and not any(hasattr(cls, hook) for hook in HOOKS)

@@ -4,6 +4,7 @@ machine.py        `Machine`: applies entries, answers queries, takes and restore
 execution.py      one command, timer or query, in every case       execution.c     the common case
 transactions.py   runs each as a transaction; transaction.c has its steps
 transaction_context.py  the context of their handlers; context_calls.c has its common cases
+lifetimes.py      what follows from creating and deleting an actor
 failures.py       the messages and stacks of recent failures, which are no state
 adoption.py       hands the actors of older rules over to transactions
 command_loop.c    the commands of an entry, one after the other    outputs.c       what an entry puts out

@@ -19,6 +19,8 @@ from ..app import App
 from ..codec.message_codec import is_bare
 from ..limits import Limits
 from ..machine_state.state import State
+from ..plain import indexes
+from ..protocol.assigned_ids import assign
 from ..schema.routes import ActorType
 from ..snapshot import reader, writer
 from ..snapshot.actor_codec import ActorCodec
@@ -37,6 +39,8 @@ def convert(
 ) -> State:
     """The state as `new` reads it, by the rules in the record `build`, if one is given. Raises
     ActorsError if that is not possible."""
+    ids = ids_with(new, old, state)
+    new = new.numbered(ids)
     reader.check_fits(new, writer.header(old, state, seed))
     moved: dict[int, Table[bytes, Any]] = {}
     for id, instances in state.actors.items():
@@ -59,6 +63,7 @@ def convert(
             id: Table[bytes, Any]() if id in moved else found for id, found in state.actors.items()
         },
         build=build or state.build,
+        ids=ids,
     )
     chunk_bytes = limits.snapshot_chunk_bytes
     chunks = writer.write(old, rest, seed, chunk_bytes=chunk_bytes, verify=False)
@@ -67,7 +72,14 @@ def convert(
     converted.receipts = state.receipts
     converted.actors |= moved
     converted.actors_count = state.actors_count
+    for actor in new.actor_types.values():
+        indexes.build(actor, converted, checks=True)
     return converted
+
+
+def ids_with(new: App, old: App, state: State) -> dict[str, int]:
+    """The log's table of ids once this App is active."""
+    return assign(state.ids, new.claims, old.claims if state.build else ())
 
 
 def as_written(actor: ActorType, instances: Table[bytes, Any], state: State) -> Table[bytes, Any]:

@@ -122,7 +122,11 @@ static PyObject *ask(PyObject *module, PyObject *const *arguments, Py_ssize_t co
     PyObject *new_reply = call_route(self, route, new_key, new_message);
     Py_DECREF(new_key);
     release_message(new_message);
-    return new_reply;
+    if (!new_reply || !route->is_boxed)
+        return new_reply;
+    PyObject *new_value = PyObject_GetAttrString(new_reply, "value");
+    release_message(new_reply);
+    return new_value;
 }
 
 static PyObject *emit(PyObject *module, PyObject *const *arguments, Py_ssize_t count, PyObject *names)

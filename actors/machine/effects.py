@@ -29,6 +29,7 @@ from ..protocol.system_requests import Done
 from ..schema.routes import encode_body
 from ..snapshot.writer import named
 from .execution import Executor
+from .lifetimes import ORPHANED, is_orphaned
 
 T = TypeVar("T")
 
@@ -194,6 +195,9 @@ class Effects:
 
     def _deliver(self, timer: Timer, effect: PendingEffect, message: Any, result: Any) -> None:
         self.state.timers.take(timer.id)
+        if is_orphaned(self.state, timer.actor_type, timer.key, effect):
+            self.state.timers.park(timer, ORPHANED)
+            return
         failure = self.executor.run_result(timer.actor_type, timer.key, message, result, effect.key)
         if failure is not None:
             if effect.phase is not Phase.FINISHED:  # It was given up: no worker may take it.

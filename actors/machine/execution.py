@@ -21,14 +21,13 @@ import attrs
 from .. import _native
 from ..app import App
 from ..codec.message_codec import codec_for
-from ..context import CancelTimer, Context, EmitTo, Output, SetTimer
+from ..context import CancelTimer, Context, EmitTo, Lifetime, Output, SetTimer
 from ..determinism import handler_calls
 from ..errors import Rejected, StrictViolation
 from ..limits import HOLDS_MAX, Limits
 from ..machine_state.state import State
 from ..machine_state.streams import Hold
 from ..machine_state.timers import Timer
-from ..message import message_id
 from ..post import POST, EncodedCommand, Post, hold_name
 from ..protocol.failure import (
     Code,
@@ -44,7 +43,7 @@ from ..protocol.slot_layout import AUDIENCE_SHIFT, Status
 from ..protocol.system_requests import SYSTEM
 from ..schema.default_values import DefaultValue
 from ..schema.routes import ActorType, Route, decode_key, encode_body
-from . import strict_mode
+from . import lifetimes, strict_mode
 from .change_log import ChangeLog
 from .failures import Failure, Failures
 from .targets import Target, Targets
@@ -123,7 +122,10 @@ class Executor(ABC):
             {id: route for id, route in app.commands.items() if not route.method.internal},
             known_fields=rules.unknown_fields_refused,
         )
-        self._queries = targets.of(app.queries)
+        self._all_queries = targets.of(app.queries)
+        self._queries = {
+            id: one for id, one in self._all_queries.items() if not one.route.method.internal
+        }
         self._query_codecs = {
             (id, target.route.versions.current): codec_for(target.route.message)
             for id, target in self._queries.items()
@@ -238,9 +240,9 @@ class Executor(ABC):
         """Run an @on_result or @on_returned method. The caller parks what has failed."""
         if self.context.position in self._skips:
             return None
-        id = self._position[2] = message_id(type(message)) or 0
+        id = self._position[2] = self._app.id_of(type(message)) or 0
         self.note_actor(self._app.results[actor_type, id], key)
-        cause = effect_key, message_id(type(result))
+        cause = effect_key, self._app.id_of(type(result))
         return self._run_without_reply(self._results[actor_type, id], key, (message, result), cause)
 
     def _run_without_reply(
@@ -269,7 +271,7 @@ class Executor(ABC):
             raise
         except Exception as error:  # noqa: BLE001 (a validator may raise anything)
             return self.refuse_body(error)
-        if key not in target.instances:
+        if key not in target.instances and not (actor.is_keyless and not key):
             return Status.NO_SUCH_ACTOR, 0, b"no command has reached this actor"
         quarantine = self._state.quarantined.get((actor.id, key))
         if quarantine is not None:
@@ -337,7 +339,7 @@ class Executor(ABC):
             return self._text(Status.QUARANTINED, quarantine)
         if key in self._state.actors[actor.id]:
             return None
-        if len(key) > self._limits.key_bytes_max:
+        if len(key) > (0 if actor.is_keyless else self._limits.key_bytes_max):
             return self._text(Status.BAD_REQUEST, "the key is too long")
         try:
             decode_key(actor.key, key)
@@ -360,7 +362,9 @@ class Executor(ABC):
             elif type(output) is EmitTo:
                 number += 1
                 self._emit(*output.event, number, output.audience)
-            elif type(output) is SetTimer:
+            elif type(output) is Lifetime:
+                lifetimes.apply(self._state, output, self.context.position)
+            elif type(output) is SetTimer and output.key in self._state.actors[output.actor_type]:
                 self._state.timers.set(
                     Timer(
                         output.id,

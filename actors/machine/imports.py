@@ -27,8 +27,9 @@ from ..machine_state.pending_effects import EFFECT, NEVER_NS, Outcome, PendingEf
 from ..machine_state.state import State
 from ..machine_state.streams import RETRY_MARK, DeadLetter, Source, Tracking
 from ..machine_state.timers import Timer
-from ..post import CLUSTER_NAME, CLUSTER_NAME_RULE, POST, EncodedCommand, Post
+from ..post import CLUSTER_NAME, CLUSTER_NAME_RULE, POST, EncodedCommand, Post, by_id
 from ..protocol.failure import describe_error, shortened
+from ..protocol.plain_text import shown
 from ..protocol.slot_layout import Status
 from ..protocol.system_requests import (
     DiscardDeadLetters,
@@ -43,6 +44,7 @@ from ..protocol.system_requests import (
 )
 from ..schema.routes import encode_body
 from .execution import Executor
+from .lifetimes import ORPHANED, is_orphaned
 
 RENAME = " (`leftfold streams --rename` corrects a wrong name)"
 
@@ -196,6 +198,9 @@ class Imports:
 
     def _run(self, command: EncodedCommand, cause: object) -> str | None:
         """Run a command; returns why it failed, if it did."""
+        command = by_id(command, self.state.ids)
+        if not command.message_id and self.state.ids:
+            return f"no actor takes {shown(command.body.partition(bytes(1))[0].decode(errors='replace'))}"
         route = self.app.commands.get(command.message_id)
         if route is not None and route.actor.key.__name__ != command.key_type:
             return f"the keys of {route.actor.name} are {route.actor.key.__name__}"
@@ -210,7 +215,7 @@ class Imports:
 
     def _give_back(self, post: Post, cause: object) -> str | None:
         """Give a post that has failed to its sender; returns why that is impossible, if it is."""
-        state, command = self.state, post.command
+        state, command = self.state, by_id(post.command, self.state.ids)
         sender = post.sender_type, post.sender_key
         route = self.app.results.get((post.sender_type, command.message_id))
         if route is None or route.method.kind != "on_returned":
@@ -233,19 +238,23 @@ class Imports:
             raise
         except Exception as error:  # noqa: BLE001 (a validator may raise anything)
             return f"the returned post cannot be read: {describe_error(error)}"
-        failure = None
-        if sender not in state.quarantined:
+        failure, is_orphan = None, is_orphaned(state, *sender, effect)
+        if sender not in state.quarantined and not is_orphan:
             failure = self.executor.run_result(*sender, message, returned, effect.key)
             if failure is None:
                 quarantine = state.quarantined.get(sender)
                 return None if quarantine is None else str(quarantine)
         if len(state.timers.by_id) >= self.executor.timers_max:
+            if is_orphan:
+                return f"{ORPHANED}, and there is no room to park it"
             if failure is not None:
                 return f"{failure.replicated}, and there is no room to park it"
             return "its sender is quarantined, and there is no room to keep it"
         id = state.timers.reserve(self.executor.context.position)
         timer = Timer(id, state.time_ns, *sender, EFFECT, encode_body(effect))
-        if failure is None:
+        if is_orphan:
+            state.timers.park(timer, ORPHANED)
+        elif failure is None:
             state.timers.set(timer)
         self.executor.park(timer, failure)
         return None

@@ -28,6 +28,7 @@ from ..limits import Limits
 from ..machine_state.pending_effects import EFFECT
 from ..machine_state.state import State
 from ..machine_state.timers import Timer
+from ..protocol.assigned_ids import assign
 from ..protocol.build_record import BuildRecord
 from ..protocol.rules import FIRST, Rules
 from ..protocol.slot_layout import CALLER_FOLLOWS, COMMAND, EntryKind, SlotType, Status, reply_slot
@@ -123,6 +124,9 @@ class Machine:
     def _prepare(self) -> None:
         """Make what runs commands: for this App, on this state, by the rules in force."""
         state, limits = self.state, self.limits
+        if state.build and self.app.ids and not self.app.ids.keys() <= state.ids.keys():
+            state.ids = assign(state.ids, self.app.claims)
+        self.app = self.app.numbered(state.ids)
         self.build = BuildRecord.read(state.build)
         """The build in force, or None if the log has not named one."""
         self.active_rules = rules = Rules(self.rules)
@@ -259,7 +263,7 @@ class Machine:
         self.refused_name = self.refused_build = ""
         if self._load is not None:
             app = self._load(found)
-            if app is not self.app:
+            if app.written is not self.app.written:
                 try:
                     self.state = build_change.convert(
                         self.app, app, self.state, self.limits, self.seed, body
@@ -470,7 +474,11 @@ class Machine:
     def instance(self, cls: type, key: Key) -> Any:
         """The live actor, for tests and tools, which must not change it; KeyError if none."""
         actor = self.app.actor_type(cls)
-        return self.state.actors[actor.id][encode_key(actor.key, key)]
+        encoded = encode_key(actor.key, key)
+        instance = self.state.actors[actor.id][encoded]
+        if isinstance(instance, _native.ActorBase):
+            _native.set_key(instance, encoded)
+        return instance
 
     def describe(self, cls: type, key: Key) -> dict[str, Any]:
         """An actor as plain values, ready for JSON; KeyError if there is none."""

@@ -20,6 +20,7 @@ from ..machine_state.streams import Hold
 from ..post import EncodedCommand
 from ..protocol import system_requests as requests
 from ..protocol import web_requests
+from ..protocol.assigned_ids import ACTOR, Claim, assign
 from ..protocol.failure import shortened
 from ..protocol.slot_layout import Status
 from ..protocol.system_requests import SYSTEM, Done
@@ -151,6 +152,17 @@ def _fence(_: State, request: requests.Fence) -> Refusal:
     return Refusal(Status.UNKNOWN_MESSAGE, request.memo[:OUTSIDE_BYTES_MAX])
 
 
+def _read_ids(state: State, request: requests.ReadIds) -> requests.Ids:
+    unknown = sorted(set(request.names) - state.ids.keys())
+    table = (
+        assign(state.ids, (Claim((name,), None, name.startswith(ACTOR), name) for name in unknown))
+        if unknown
+        else state.ids
+    )
+    assigned = {name: table[name] for name in request.names if name in state.ids}
+    return requests.Ids(assigned, {name: table[name] for name in unknown})
+
+
 class Keys:
     """Tells clients that lack an actor's class whether their keys fit."""
 
@@ -213,5 +225,6 @@ QUERIES: Methods = {
     requests.ReadEvents: (None, _read_events),
     requests.ReadSource: (Imports, Imports.read),
     requests.ReadOverview: (None, _overview),
+    requests.ReadIds: (None, _read_ids),
     requests.CheckKey: (Keys, Keys.check),
 }

@@ -212,10 +212,10 @@ static int deliver_sends(struct transaction *self)
     return 1;
 }
 
-int prepare_commit(struct transaction *self)
+static int check_state(struct transaction *self)
 {
     size_t height = 0;
-    if ((self->sends.count && !deliver_sends(self)) || (self->log.has_shifts && !follow_shifts(&self->log)))
+    if (self->log.has_shifts && !follow_shifts(&self->log))
         return 0;
     int is_valid = check_changes(&self->log, &height);
     if (is_valid && !(self->inspects && self->log.count))
@@ -229,6 +229,11 @@ int prepare_commit(struct transaction *self)
     Py_XDECREF(new_touched);
     Py_XDECREF(new_height);
     return is_valid;
+}
+
+int prepare_commit(struct transaction *self)
+{
+    return (!self->sends.count || deliver_sends(self)) && check_state(self) && (!self->has_indexes || prepare_indexes(self));
 }
 
 static inline void end_transaction(struct transaction *self)
@@ -412,17 +417,18 @@ static int read_tables(struct transaction *self, PyObject *all_actors, PyObject 
         return PyErr_NoMemory() != NULL;
     for (Py_ssize_t at = 0; at < actors_count; at++) {
         struct actors *actors = &self->all_actors[at];
-        if (!PyArg_ParseTuple(PyTuple_GetItem(all_actors, at), "OOO!O!O!pp", &actors->actor, &actors->id, table_type,
-                              &actors->instances, &PyDict_Type, &actors->emits, &PyType_Type, &actors->key_type,
-                              &actors->is_inspected, &actors->keeps_key))
+        if (!PyArg_ParseTuple(PyTuple_GetItem(all_actors, at), "OOOO!O!O!O!pp", &actors->actor, &actors->id, &actors->class,
+                              table_type, &actors->instances, &PyDict_Type, &actors->emits, &PyTuple_Type, &actors->indexes,
+                              &PyType_Type, &actors->key_type, &actors->is_inspected, &actors->keeps_key))
             return 0;
+        self->has_indexes |= Py_SIZE(actors->indexes) != 0;
     }
     for (Py_ssize_t at = 0; at < self->routes_count; at++) {
         struct route *route = &self->routes[at];
         Py_ssize_t actors;
         PyObject *codec;
-        if (!PyArg_ParseTuple(PyTuple_GetItem(routes, at), "nOO!Onpp", &actors, &route->call, &PyDict_Type, &route->replies,
-                              &codec, &route->row, &route->is_query, &route->is_command))
+        if (!PyArg_ParseTuple(PyTuple_GetItem(routes, at), "nOO!Onppp", &actors, &route->call, &PyDict_Type, &route->replies,
+                              &codec, &route->row, &route->is_query, &route->is_command, &route->is_boxed))
             return 0;
         if (actors < 0 || actors >= actors_count || !has_handler_row(self->command_times, route->row)) {
             PyErr_SetString(PyExc_ValueError, "a route names actors or a row that are not there");

@@ -13,7 +13,8 @@ enum { CALL_DEPTH_MAX = 64, DECIMAL_BYTES_MAX = 112 };
 
 /* The actors of one type. */
 struct actors {
-    PyObject *actor, *id, *instances;
+    PyObject *actor, *id, *class, *instances;
+    PyObject *indexes; /* a tuple (plain/index.c) */
     PyObject *emits; /* (message id, codec) by class, for the events that need no Python */
     PyTypeObject *key_type;
     int is_inspected; /* their depth has no bound, so it has to be watched */
@@ -31,7 +32,7 @@ struct route {
     PyObject *call, *replies;
     const struct message_codec *codec; /* NULL: only Python copies its messages */
     size_t row;
-    int is_query, is_command;
+    int is_query, is_command, is_boxed; /* is_boxed: its reply is the one field of a message */
 };
 
 /* An actor that the transaction has reached, or a message that it has yet to deliver. */
@@ -60,6 +61,7 @@ struct transaction {
     int send_depth_max, is_strict;
     size_t actor_at, key_at, mode_at, asking_at, reads_at, changes_at; /* slots of the context */
 
+    int has_indexes;
     int is_broken; /* a rollback has failed */
     int is_query, is_read_only, call_depth, send_depth, inspects;
     struct actors *current;
@@ -113,6 +115,9 @@ int add_visit(struct visits *visits, struct visit visit);
 int begin_call(struct transaction *self, struct savepoint *savepoint, struct actors *actors, PyObject *key, int is_query);
 PyObject *end_call(struct transaction *self, struct savepoint *savepoint, PyObject *new_reply, int is_query);
 PyObject *call_route(struct transaction *self, const struct route *route, PyObject *key, PyObject *message);
+
+/* plain/index.c: bring the indexes up to date, and check those that are unique. */
+int prepare_indexes(struct transaction *self);
 
 /* context_calls.c */
 

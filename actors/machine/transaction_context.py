@@ -6,21 +6,23 @@ or a machine that is replaced would wait for a garbage collection.
 """
 # pyright: reportPrivateUsage=false
 
-from typing import Any, TypeVar
+from functools import partial
+from typing import Any
 
 from attrs import Factory, define, field, setters
 
 from .. import _native
-from ..context import Context
+from ..context import Context, Lifetime
 from ..errors import ContextMisuse, LimitExceeded, Rejected, TargetQuarantined
-from ..message import Command
+from ..message import is_boxed
+from ..plain import indexes
+from ..plain.lookups import SCAN_MAX, Lookup
 from ..protocol.failure import Undecodable, WrongReply, WrongValue
 from ..protocol.plain_text import shown
-from ..schema.routes import ActorType, Key, Route, decode_key, encode_key
+from ..schema.routes import ActorType, Key, Route, decode_key, encode_key, key_and_message
 from ..transaction.shapes import field_names
 from . import strict_mode
 
-R = TypeVar("R")
 Touched = list[tuple[ActorType, bytes, Any]]
 
 DEPTHS_KEPT_MAX = 100_000
@@ -32,8 +34,13 @@ class TransactionContext(Context):
     """A `Context` whose handlers can call each other."""
 
     _call_mode: int = field(default=0, kw_only=True, alias="call_mode")
+    _indexes: dict[int, dict[str, _native.Index]] = field(init=False)
+    _posting: set[int] = field(init=False)
+    """The actor types to which posts may return."""
+    _scan_max: int = field(default=SCAN_MAX, init=False)
     _reads: set[object] | None = field(default=None, init=False)
-    """If it is a set, it gets (actor type id, key) of each actor that a query reaches."""
+    """If it is a set, it gets (actor type id, key) of each actor that a query reaches, and
+    (actor type id, None) for a lookup."""
     _changes: set[object] | None = field(default=None, init=False)
     """The same for the transactions that change something."""
     _depths: dict[tuple[int, bytes], int] = field(factory=dict[tuple[int, bytes], int], init=False)
@@ -50,26 +57,41 @@ class TransactionContext(Context):
 
     def __attrs_post_init__(self) -> None:
         self._has_reserve, self._asking = False, None
+        actors, results = self._app.actor_types, self._app.results
+        self._indexes = {id: indexes.build(actor, self._state) for id, actor in actors.items()}
+        self._posting = {id for (id, _), one in results.items() if one.method.kind == "on_returned"}
 
     def __repr__(self) -> str:
         return f"<Context at {self.position}>"
 
-    def query(self, key: Key, query: Command[R]) -> R:
+    def query(self, key: Any, query: Any = None) -> Any:
+        key, query = key_and_message(key, query)
         route, encoded, copy = self._prepare_call("query", key, query)
-        if encoded not in self._state.actors[route.actor.id]:
-            if self._reads is not None and self._asking is not None:
-                self._reads.add((route.actor.id, encoded))
+        if not route.actor.is_keyless and not self._exists(route.actor.cls, key):
             raise Rejected(f"there is no {route.actor.name} {key!r}")
-        return _native.call_actor(encoded, copy)
+        return _unboxed(_native.call_actor(encoded, copy))
 
-    def _ask(self, key: Key, command: Command[R]) -> R:
+    def delete(self) -> None:
+        self._check_handler("delete")
+        actor, key, state = self._actor, self._key, self._state
+        assert actor is not None
+        instance = state.actors[actor.id].get(key)
+        if instance is None:
+            return
+        self._put(Lifetime(actor.id, key, begins=False))
+        if actor.indexes:
+            _native.index_actor(instance, False)
+        del state.actors[actor.id][key]
+        state.actors_count -= 1
+
+    def _ask(self, key: Any, command: Any = None) -> Any:
         self._check_handler("ask")
-        _, encoded, copy = self._prepare_call("handler", key, command)
-        return _native.call_actor(encoded, copy)
+        _, encoded, copy = self._prepare_call("handler", *key_and_message(key, command))
+        return _unboxed(_native.call_actor(encoded, copy))
 
-    def _send(self, key: Key, message: object) -> None:
+    def _send(self, key: Any, message: object = None) -> None:
         self._check_handler("send")
-        _, encoded, copy = self._prepare_call("handler", key, message)
+        _, encoded, copy = self._prepare_call("handler", *key_and_message(key, message))
         if _native.sends_so_far()[1] >= self._limits.send_depth_max:
             raise LimitExceeded(f"sends are nested deeper than {self._limits.send_depth_max}")
         self._check_room()
@@ -82,7 +104,7 @@ class TransactionContext(Context):
             verbs = {"handler": "ask or send", "query": "query"}
             remedy = f"use context.{verbs.get(route.method.kind, 'set_timer')}"
             raise ContextMisuse(f"{route.method.name} is a {route.method.kind}: {remedy}")
-        encoded = self._check_key(encode_key(route.actor.key, key))
+        encoded = self._encode_key(route.actor, key)
         self._check_not_quarantined(route.actor, encoded)
         body = self._encode(message)
         try:
@@ -105,6 +127,35 @@ class TransactionContext(Context):
         if quarantine is not None:
             raise TargetQuarantined(f"{_named(actor, key)} is quarantined: {quarantine}")
 
+    # For plain actors
+
+    def _actor_type(self, cls: type) -> ActorType:
+        try:
+            return self._app.actor_type(cls)
+        except TypeError as error:
+            raise ContextMisuse(f"{error}: list it in App(actors=[...])") from None
+
+    def _encode_key(self, actor: ActorType, key: Key) -> bytes:
+        return self._check_key(encode_key(actor.key, key))
+
+    def _exists(self, cls: type, key: Key) -> bool:
+        actor = self._actor_type(cls)
+        encoded = encode_key(actor.key, key)
+        self._note_read(actor, encoded)
+        return encoded in self._state.actors[actor.id]
+
+    def _lookup(self, cls: type) -> Lookup:
+        actor = self._actor_type(cls)
+        self._note_read(actor, None)
+        return Lookup(actor, self._state, self._indexes[actor.id], self._scan_max)
+
+    def _note_read(self, actor: ActorType, key: bytes | None) -> None:
+        if self._reads is not None and self._asking is not None:
+            self._reads.add((actor.id, key))
+
+    def _bound_to(self, instance: object) -> "ContextOf":
+        return ContextOf(self, instance)
+
     # What transaction.c calls
 
     def _admit(self, actor: ActorType, key: bytes) -> None:
@@ -122,6 +173,11 @@ class TransactionContext(Context):
         instances[key] = instance
         state.actors_count += 1
         self._depths.pop((actor.id, key), None)
+        if actor.id in self._posting:
+            self._outputs.append(Lifetime(actor.id, key, begins=True))
+        if actor.indexes:
+            _native.set_key(instance, key)
+            _native.index_actor(instance, True)
         try:
             shape.check(instance)
         except TypeError:
@@ -140,7 +196,7 @@ class TransactionContext(Context):
         for (actor, key), instance in {(one[0], one[1]): one[2] for one in touched}.items():
             name, is_recursive = (actor.id, key), shapes.is_recursive(actor.cls)
             if self._state.actors[actor.id].get(key) is not instance:
-                continue  # Its creation was rolled back.
+                continue  # It was deleted, or its creation was rolled back.
             depth = depths.get(name, _native.DEPTH_MAX + 1) + growth
             if has_wrong_write or (is_recursive and depth > _native.DEPTH_MAX):
                 depth = check_actor(shapes.classes[actor.cls], _named(actor, key), instance)
@@ -164,6 +220,22 @@ class TransactionContext(Context):
             if instance is not None:  # A test may have set its fields.
                 self._app.shapes.classes[actor.cls].adopt(instance)
             self._before[actor, key] = strict_mode.encoded(actor, key, instance)
+
+
+@define
+class ContextOf:
+    """The context of an actor other than the one whose method runs."""
+
+    _context: Context
+    _instance: object
+
+    def __getattr__(self, name: str) -> Any:
+        value = _native.call_as(self._instance, getattr, self._context, name)
+        return partial(_native.call_as, self._instance, value) if callable(value) else value
+
+
+def _unboxed(reply: Any) -> Any:
+    return reply.value if is_boxed(reply.__class__) else reply
 
 
 def check_actor(shape: _native.Shape, name: str, instance: object) -> int:

@@ -15,6 +15,7 @@ a test compares the two.
 # pyright: reportPrivateUsage=false
 
 import decimal
+import sys
 from collections.abc import Callable
 from typing import Any, TypeVar
 
@@ -23,6 +24,7 @@ from ..codec.message_codec import codec_for
 from ..errors import NoHoldsLeft, NoTimersLeft, Rejected, StrictViolation
 from ..machine_state.state import State
 from ..machine_state.timers import Timers
+from ..message import is_boxed
 from ..protocol.failure import Code, RefusedCall
 from ..protocol.slot_layout import Status
 from ..schema.routes import ActorType, encode_body
@@ -62,7 +64,7 @@ class TransactionExecutor(Executor):
             _native.track_table(state.actors[id])
             app.shapes.classes[actor.cls].track(state.actors[id], True)
         actors = list(app.actor_types.values())
-        called = [*self._sends.values(), *self._queries.values()]
+        called = [*self._sends.values(), *self._all_queries.values()]
         self._routes = [*called, *self._timers.values(), *self._results.values()]
         self._numbers = {target.route: number for number, target in enumerate(self._routes)}
         self.transaction = self._transaction = _native.Transaction(
@@ -89,7 +91,19 @@ class TransactionExecutor(Executor):
         codecs = {cls: (id, codec_for(cls)) for cls, id in actor.emits.items()}
         emits = {cls: known for cls, known in codecs.items() if known[1] and not actor.audience}
         instances, is_recursive = self._state.actors[actor.id], self._app.shapes.is_recursive
-        return actor, actor.id, instances, emits, actor.key, is_recursive(actor.cls), False
+        indexes = tuple(self.context._indexes[actor.id].values())
+        keeps_key = issubclass(actor.cls, _native.ActorBase)
+        return (
+            actor,
+            actor.id,
+            actor.cls,
+            instances,
+            emits,
+            indexes,
+            actor.key,
+            is_recursive(actor.cls),
+            keeps_key,
+        )
 
     def targets(self) -> dict[int, tuple[Any, ...]]:
         return {
@@ -195,7 +209,11 @@ class TransactionExecutor(Executor):
         return OK, reply_id, body
 
     def read(self, function: Callable[[], T]) -> T:
-        return self._read(lambda: self._transaction.read(function), function.__qualname__)
+        limit, self.context._scan_max = self.context._scan_max, sys.maxsize  # No client waits.
+        try:
+            return self._read(lambda: self._transaction.read(function), function.__qualname__)
+        finally:
+            self.context._scan_max = limit
 
     def _read(self, run: Callable[[], T], name: str) -> T:
         try:
@@ -223,4 +241,14 @@ def _describe_route(target: Target, actors_number: int) -> tuple[Any, ...]:
     route, kind = target.route, target.route.method.kind
     codec = codec_for(route.message)
     row = target.row
-    return actors_number, target.call, route.replies, codec, row, kind == "query", kind == "handler"
+    is_boxed_reply = any(map(is_boxed, route.replies))
+    return (
+        actors_number,
+        target.call,
+        route.replies,
+        codec,
+        row,
+        kind == "query",
+        kind == "handler",
+        is_boxed_reply,
+    )

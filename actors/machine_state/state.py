@@ -59,6 +59,12 @@ class State:
     unchecked_build: str = field(default="", repr=False)
     receipts: Receipts = field(factory=Receipts, repr=False)
     wills: Wills = field(factory=Wills, repr=False)
+    # The ids that the log has given to names (protocol/assigned_ids.py).
+    ids: dict[str, int] = field(factory=dict[str, int], repr=False)
+    # Where in the log the actors were created to which posts may return (machine/lifetimes.py).
+    creations: dict[tuple[int, bytes], tuple[int, int]] = field(
+        factory=dict[tuple[int, bytes], tuple[int, int]], repr=False
+    )
 
     @property
     def clock_ns(self) -> int:

@@ -57,6 +57,10 @@ class Timers:
     effects: EffectIndex = field(factory=EffectIndex, repr=False, eq=False)
     parked: dict[int, Parked] = field(factory=dict[int, Parked], repr=False)
     """By timer id. These timers stay in `by_id`, and are never due."""
+    _by_actor: dict[tuple[int, bytes], dict[int, None]] | None = field(
+        default=None, init=False, repr=False, eq=False
+    )
+    """The ids of each actor's timers. An app that deletes no actors never needs this index."""
 
     def reserve(self, position: tuple[int, int] | None = None) -> int:
         """The id of the next timer. Only a transaction that is rolled back gives its ids back.
@@ -98,8 +102,7 @@ class Timers:
         if timer is None or (timer.actor_type, timer.key) != (actor_type, key):
             return
         if timer.message_id != EFFECT:
-            del self.by_id[timer.id]
-            self.parked.pop(timer.id, None)
+            self.take(timer.id)
             self._limit_heap()
         elif isinstance(id, str):
             self._cancel_effect(timer)
@@ -114,6 +117,15 @@ class Timers:
             timer = evolve(timer, deadline_ns=CANCELLED_NS)
         body = msgspec.msgpack.encode(evolve(effect, give_up_ns=CANCELLED_NS))
         self.replace(evolve(timer, body=body))
+
+    def of_actor(self, actor_type: int, key: bytes) -> list[Timer]:
+        """The timers and effects of one actor."""
+        if self._by_actor is None:
+            self._by_actor = {}
+            for timer in self.by_id.values():
+                self._by_actor.setdefault((timer.actor_type, timer.key), {})[timer.id] = None
+        self._limit_heap()
+        return [self.by_id[id] for id in self._by_actor.get((actor_type, key), ())]
 
     def due(
         self, now_ns: int, maximum: int, waiting: Container[tuple[int, bytes]] = ()
@@ -141,6 +153,10 @@ class Timers:
     def take(self, id: int) -> Timer | None:
         """Take out a timer; None if it was cancelled meanwhile."""
         timer = self.by_id.pop(id, None)
+        if timer is not None and self._by_actor is not None:
+            del self._by_actor[timer.actor_type, timer.key][id]
+            if not self._by_actor[timer.actor_type, timer.key]:
+                del self._by_actor[timer.actor_type, timer.key]
         if self.parked:
             self.parked.pop(id, None)
         if timer is not None and timer.message_id == EFFECT:
@@ -163,6 +179,8 @@ class Timers:
     def restore(self, timer: Timer) -> None:
         """Keep a timer read from a snapshot, in the snapshot's order."""
         self.by_id[timer.id] = timer
+        if self._by_actor is not None:
+            self._by_actor.setdefault((timer.actor_type, timer.key), {})[timer.id] = None
         heappush(self._heap, (timer.deadline_ns, timer.id))
         if timer.message_id == EFFECT:
             self.effects.add(timer.id, timer.body)

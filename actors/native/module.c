@@ -7,6 +7,7 @@
  *   Transaction     machine/transaction.c             runs handlers, and commits or rolls back what they did
  *   send, ask, emit machine/context_calls.c           what a handler asks of its transaction
  *   Shape           transaction/                      the undo log, tracked containers, and declared types
+ *   ActorBase, Method, Index  plain/                  actors as plain classes
  *   HandlerTimes    machine/handler_times.c           how often each handler was called, and how long it took
  *   intercept       determinism/handler_calls.c       the clock, files and `**`, when a handler reaches them
  *   call_and_check  machine/nested_values.c           wrong values inside of an actor
@@ -28,8 +29,8 @@
  * is made once in a process, and does not support subinterpreters.
  */
 #include "client_request.h"
+#include "plain.h"
 #include "tracked.h"
-#include "transaction.h"
 
 static PyMethodDef functions[] = {
     {"put_event", put_event_from_python, METH_VARARGS,
@@ -76,6 +77,9 @@ PyMODINIT_FUNC PyInit__native(void)
         add_type(module, &message_codec_spec, &message_codec_type) &&
         add_type(module, &handler_times_spec, &handler_times_type) && add_type(module, &message_spec, &message_type) &&
         add_type(module, &shape_spec, &shape_type) && add_type(module, &transaction_spec, &transaction_type) &&
+        add_type(module, &actor_base_spec, &actor_base_type) && add_type(module, &method_spec, &method_type) &&
+        add_type(module, &index_spec, &index_type) && add_actor_functions(module) && add_method_functions(module) &&
+        add_index_functions(module) &&
         add_tracked_fields(module) && add_list_functions(module) && add_savepoint_functions(module) &&
         add_context_calls(module) && add_handler_calls(module) && add_nested_values(module))
         return module;

@@ -24,6 +24,7 @@ class Code(StrEnum):
     UNDECODABLE = "A105"  # a message it sent, or put into a timer, holds a wrong value
     REFUSED_CALL = "A110"  # the handler reached the clock, randomness, I/O or the like
     WRONG_VALUE = "A111"  # it left a value in the state that does not fit the declared type
+    ORPHANED = "A112"  # a post has returned to an actor that was deleted
     # Codes of quarantines alone:
     LOST_STATE = "A106"  # the handler left a value that no snapshot can hold
     DIFFERENT = "A107"  # it came to different results on the replicas; all have the leader's state

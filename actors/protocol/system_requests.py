@@ -379,6 +379,22 @@ class CheckKey(Command[Done]):
     key_type: str
 
 
+@system_message()
+class Ids:
+    """By name (assigned_ids.py)."""
+
+    assigned: dict[str, int]
+    expected: dict[str, int]
+    """For the names that the log does not know: the ids that the next build would give them."""
+
+
+@system_message(20, since=6)
+class ReadIds(Command[Ids]):
+    """A query: the ids of these names."""
+
+    names: Annotated[list[Annotated[str, Meta(max_length=200)]], Meta(max_length=1_000)]
+
+
 @system_message(40, since=6, role="read")
 class Denied(Command[Done]):
     """What a gateway puts in the place of a command that its client's token does not permit. It uses

@@ -141,17 +141,25 @@ def _message_gone(was: Schema, taken: Schema | None) -> Fault:
         case "handler":
             return Fault(
                 "it is gone, and logs may hold it and clients send it",
-                remedy="keep the class and its handler, which may raise Rejected",
+                remedy=_keep(was, "keep the class and its handler, which may raise Rejected"),
             )
         case "on_timer":
             return Fault(
                 "it is gone, and timers in snapshots may hold it",
-                remedy="keep the class and its method, which may do nothing",
+                remedy=_keep(was, "keep the class and its method, which may do nothing"),
             )
         case "query":
             return Fault("it is gone, and old clients that ask it are refused", False)
         case _:
             return Fault("it is gone, and kept replies and events may hold it", False)
+
+
+def _keep(was: Schema, remedy: str) -> str:
+    """The remedy for a message that is gone; another one if it was a plain method's."""
+    name: str = was["name"]
+    if name != was["taken"]["method"]:
+        return remedy
+    return f'keep the method, or mark its new name with was="{name.rpartition(".")[2]}"'
 
 
 def _reply(schema: Schema, id: int) -> str:
@@ -162,7 +170,9 @@ def _actor(comparison: FieldComparison, was: Schema, now: Schema | None) -> Iter
     if now is None:
         yield Fault(
             "it is gone, and snapshots may hold actors of it",
-            remedy="keep the class, with its fields and one handler",
+            remedy=f'keep the class, with its fields and one handler; a renamed Actor takes was="{was["name"]}"'
+            if "@" + was["name"] in comparison.old.get("ids", ())
+            else "keep the class, with its fields and one handler",
         )
         return
     for id in was.get("results", ()):
@@ -195,6 +205,8 @@ def _versions_and_fields(comparison: FieldComparison, was: Schema, now: Schema) 
             f"raise the version to {version + 1} and lift version {version} with "
             f"@upcast(from_version={version})"
         )
+        if name.endswith(":reply") or name == now.get("taken", {}).get("method"):
+            lift = "keep the method as it was, and add one with a new name"
         for fault in faults:
             remedy = f"{fault.remedy} {lift}" if fault.remedy else lift
             hooked = not fault.breaks and not fault.remedy

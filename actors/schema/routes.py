@@ -14,9 +14,9 @@ import msgspec
 
 from ..actor import RESULT_KINDS, Method
 from ..codec import integers
-from ..effect import Effect
+from ..effect import Effect, is_effect
 from ..errors import DefinitionError, UnreadableVersion
-from ..message import Command, message_id
+from ..message import Command, box_of, is_message, message_id, message_names
 from ..private_events import DefaultAudience, default_audience
 from ..versions import Versions
 
@@ -26,6 +26,19 @@ Decode = Callable[[bytes], Any]
 encode_body: Callable[[object], bytes] = integers.encode
 
 KEY_INT_BYTES = 8
+NO_KEY = b""
+"""The key of a command or a query that is a function, and no method."""
+
+
+def key_and_message(first: Any, second: Any) -> tuple[Key, Any]:
+    """The arguments of `ask`, `query` or `send`, of which a function's has no key."""
+    if second is not None:
+        return first, second
+    if not getattr(first, "__is_keyless__", False):
+        raise TypeError(
+            f"give a key and a message; only a function's message needs no key, and {first!r} is none"
+        )
+    return NO_KEY, first
 
 
 def encode_key(kind: type, key: Key) -> bytes:
@@ -61,6 +74,10 @@ class ActorType:
     decode: Decode
     versions: Versions
     _decode_many: Callable[[bytes], list[Any]]
+    indexes: dict[str, Any] = attrs.field(factory=dict[str, Any], repr=False)
+    """An `IndexedField` (plain/indexes.py) for each field that has an index."""
+    is_keyless: bool = attrs.field(default=False, repr=False)
+    """Whether it stands in for the actor of the app's functions."""
     audience: DefaultAudience | None = attrs.field(
         default=attrs.Factory(lambda self: default_audience(self.cls), takes_self=True),
         init=False,
@@ -109,6 +126,10 @@ class Route:
         """The function as (actor, message, context), whether or not it wants the context. The
         message of a method that takes a result is the pair of both."""
         function = self.method.function
+        if self.method.as_handler is not None:
+            return self.method.as_handler(self.method)
+        if self.method.kind in RESULT_KINDS and not self.method.takes_context:
+            return lambda instance, pair, _: function(instance, *pair)
         if self.method.kind in RESULT_KINDS:
             return lambda instance, pair, context: function(instance, *pair, context)
         if self.method.takes_context:
@@ -117,13 +138,16 @@ class Route:
 
 
 def reply_types(message: type) -> tuple[type, ...]:
-    """The classes in `Command[...]` or `Effect[...]` of this class; without one, None."""
-    for base in getattr(message, "__orig_bases__", ()):
-        if get_origin(base) in (Command, Effect):
-            found = get_args(base)[0]
-            break
-    else:
-        return (NoneType,)
+    """The classes in `Command[...]` or `Effect[...]` of this class; without one, None. A plain method
+    or an effect without an id may declare any type, which then travels in a box (message.py)."""
+    if "__box__" in vars(message):
+        return (vars(message)["__box__"],)
+    declared = [
+        get_args(base)[0]
+        for base in getattr(message, "__orig_bases__", ())
+        if get_origin(base) in (Command, Effect)
+    ]
+    found = vars(message).get("__returns__", declared[0] if declared else None)
     if isinstance(found, ForwardRef):
         found = found.__forward_arg__
     if isinstance(found, str):
@@ -135,12 +159,28 @@ def reply_types(message: type) -> tuple[type, ...]:
             ) from error
     parts = get_args(found) if get_origin(found) in (Union, UnionType) else (found,)
     replies = tuple(NoneType if part is None else part for part in parts)
-    for reply in replies:
-        if not isinstance(reply, type) or (reply is not NoneType and message_id(reply) is None):
-            raise DefinitionError(
-                f"{message.__qualname__}: a reply is a @message class or None, not {reply!r}"
-            )
-    return replies
+    wrong = [
+        one
+        for one in replies
+        if one is not NoneType and not (isinstance(one, type) and is_message(one))
+    ]
+    named = [
+        one
+        for one in replies
+        if one not in wrong and one is not NoneType and message_id(one) is None
+    ]
+    # A client tells the replies apart by their ids, and takes any other id for the one with a name.
+    is_ambiguous = len(named) > 1 and not is_effect(message)
+    if not wrong and not is_ambiguous:
+        return replies
+    if "__returns__" in vars(message) or (is_effect(message) and message_names(message)):
+        message.__box__ = box_of(message, found)  # type: ignore[attr-defined]
+        return reply_types(message)
+    if wrong:
+        raise DefinitionError(
+            f"{message.__qualname__}: a reply is a @message class or None, not {wrong[0]!r}"
+        )
+    raise DefinitionError(f"{message.__qualname__}: give its replies ids; only one may be without")
 
 
 _decode_names = msgspec.msgpack.Decoder(dict[str, msgspec.Raw]).decode

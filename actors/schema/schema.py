@@ -14,6 +14,9 @@ Messages that an actor handles have `taken` and `replies`; the reply 0 is None. 
 a type, and whether it has a default. Validators, and hooks that run when an instance is made, are
 listed too. An actor that starts effects or posts commands has their ids as `results`.
 
+An app with plain actors also has `ids`, the id of each name (protocol/assigned_ids.py). A reply that is
+`boxed` stands for its one field, and the actor that is `keyless` for the app's functions.
+
 A type is a word ("int", "str"), or an object with one item: {"list": T}, {"dict": [K, V]},
 {"tuple": [T, ...]}, {"sequence": T} for tuple[T, ...], {"union": [T, ...]}, {"literal": [...]},
 {"class": name}, {"enum": name}. Limits are further items of the object: {"int": null, "ge": 0}.
@@ -21,15 +24,14 @@ A type is a word ("int", "str"), or an object with one item: {"list": T}, {"dict
 The same classes have the same schema, wherever and in whatever order they are defined and listed.
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any, cast
 
 import attrs
 import msgspec.inspect
 from attrs import Factory, define
 
-from ..actor import RESULT_KINDS, declaration
-from ..message import message_id, message_versions
+from ..message import is_boxed, message_versions
 from ..table import table_hint
 from ..versions import Versions
 from .routes import ActorType, Route
@@ -62,14 +64,19 @@ def schema_of(
     message_classes: Mapping[int, type],
     actor_types: Mapping[int, ActorType],
     routes: Mapping[int, Route],
+    results: Iterable[tuple[int, int]] = (),
+    ids: Mapping[str, int] | None = None,
 ) -> dict[str, Any]:
-    """The schema of the App of this name. Messages, actor types and routes are given by id."""
+    """The schema of the App of this name. Messages, actor types and routes are given by id, and
+    `results` as (actor type, message)."""
     classes = [*message_classes.values(), *(actor.cls for actor in actor_types.values())]
     infos = dict(zip(classes, msgspec.inspect.multi_type_info(classes), strict=True))
     described = Description()
     messages: dict[str, Any] = {}
     for id, cls in sorted(message_classes.items()):
         found = _head(cls, message_versions(cls)) | described.body(infos[cls])
+        if is_boxed(cls):
+            found["boxed"] = True
         if id in routes:
             found |= _taken(routes[id])
         messages[str(id)] = found
@@ -80,10 +87,10 @@ def schema_of(
             "key": actor.key.__name__,
             **described.body(infos[actor.cls]),
             "emits": sorted(actor.emits.values()),
+            **({"keyless": True} if actor.is_keyless else {}),
         }
-        methods = declaration(actor.cls).methods
-        if results := [message_id(one.message) or 0 for one in methods if one.kind in RESULT_KINDS]:
-            actors[str(id)]["results"] = sorted(results)
+        if awaited := [message for actor_type, message in results if actor_type == id]:
+            actors[str(id)]["results"] = sorted(awaited)
     return {
         "format": FORMAT,
         "app": app,
@@ -91,6 +98,7 @@ def schema_of(
         "actors": actors,
         "classes": described.classes,
         "enums": described.enums,
+        **({"ids": dict(ids)} if ids else {}),
     }
 
 
@@ -100,7 +108,7 @@ def _head(cls: type, versions: Versions) -> dict[str, Any]:
 
 def _taken(route: Route) -> dict[str, Any]:
     taken = {
-        "actor": declaration(route.actor.cls).id,
+        "actor": route.actor.id,
         "kind": route.method.kind,
         "internal": route.method.internal,
         "method": route.method.name,

@@ -4,7 +4,8 @@
 
     BUILD        a msgpack array: the records of the build in force and of the one before it
                  (build_record.py), and the name of one that was taken back; then, if there is one,
-                 the name of the build whose calls are not checked. Missing if the log has named no
+                 the name of the build whose calls are not checked, and the table of assigned ids.
+                 Missing if the log has named no
                  build
     HEADER       u32 format, then a msgpack map: `Header`
     ACTORS       many actors of one type: `ACTORS`, a msgpack array of keys, one of states
@@ -14,6 +15,7 @@
     SESSIONS     a msgpack array of (id, last, floor, active_ns, replies); the caller follows the id
     TIMERS       a msgpack array of `Timer`, pending effects among them
     PARKED       a msgpack array of `Parked`; from cluster version 6 on
+    CREATIONS    a msgpack array of ((actor type, key), (index, ordinal)); from version 6 on
     STREAMS      a msgpack map: `Streams`; missing if it is empty
     RECEIPTS     a msgpack array of `Receipt`, oldest first; from cluster version 6 on
     WILLS        a msgpack array of `Testator`; from cluster version 6 on
@@ -66,6 +68,7 @@ class Builds(NamedTuple):
     previous: bytes
     withdrawn: str
     unchecked: str = ""
+    ids: dict[str, int] | None = None
 
 
 class Kind(IntEnum):
@@ -84,11 +87,13 @@ class Kind(IntEnum):
     PARKED = 16
     RECEIPTS = 20
     WILLS = 21
+    CREATIONS = 17
 
 
 ORDER: tuple[int, ...] = (
     *range(Kind.EVENTS),
     Kind.PARKED,
+    Kind.CREATIONS,
     Kind.STREAMS,
     Kind.RECEIPTS,
     Kind.WILLS,
@@ -165,6 +170,7 @@ decode_quarantines = msgspec.msgpack.Decoder(list[Quarantined]).decode
 decode_sessions = msgspec.msgpack.Decoder(list[SessionFields]).decode
 decode_timers = msgspec.msgpack.Decoder(list[Timer]).decode
 decode_parked = msgspec.msgpack.Decoder(list[Parked]).decode
+decode_creations = msgspec.msgpack.Decoder(list[tuple[tuple[int, bytes], tuple[int, int]]]).decode
 decode_streams = msgspec.msgpack.Decoder(Streams).decode
 decode_receipts = msgspec.msgpack.Decoder(list[Receipt]).decode
 decode_wills = msgspec.msgpack.Decoder(list[Testator]).decode

@@ -105,6 +105,7 @@ class Reader:
             Kind.SESSIONS: self._sessions,
             Kind.TIMERS: self._timers,
             Kind.PARKED: self._parked,
+            Kind.CREATIONS: self._creations,
             Kind.STREAMS: self._streams,
             Kind.RECEIPTS: self._receipts,
             Kind.WILLS: self._wills,
@@ -156,12 +157,14 @@ class Reader:
             builds = records.decode_builds(payload)
         except msgspec.DecodeError as error:
             raise SnapshotRefused(f"record 1 of the snapshot, BUILD: {error}") from error
-        state.build, state.previous_build, state.withdrawn_build, state.unchecked_build = builds
+        state.build, state.previous_build, state.withdrawn_build, state.unchecked_build = builds[:4]
+        state.ids = builds.ids or {}
         found = BuildRecord.read(state.build)
         if found is not None:
             DefaultValue.rules = Rules(found.rules)
             if self.load is not None:
                 self.app = self.load(found)
+        self.app = self.app.numbered(state.ids)
 
     def _header(self, payload: memoryview) -> None:
         header = records.decode_header(payload)
@@ -250,6 +253,9 @@ class Reader:
 
     def _parked(self, payload: memoryview) -> None:
         self.state.timers.parked |= {one.timer_id: one for one in records.decode_parked(payload)}
+
+    def _creations(self, payload: memoryview) -> None:
+        self.state.creations.update(records.decode_creations(payload))
 
     def _streams(self, payload: memoryview) -> None:
         self.state.streams = records.decode_streams(payload)

@@ -120,9 +120,11 @@ class Writer:
         """Everything but the end."""
         state = self.state
         if state.build:
-            builds = [state.build, state.previous_build, state.withdrawn_build]
-            if state.unchecked_build:
+            builds: list[object] = [state.build, state.previous_build, state.withdrawn_build]
+            if state.unchecked_build or state.ids:
                 builds.append(state.unchecked_build)
+            if state.ids:
+                builds.append(state.ids)
             yield records.record(Kind.BUILD, encode_body(builds))
         header = self.header()
         payload = records.encode_header(header)
@@ -139,6 +141,7 @@ class Writer:
         yield from self._items(Kind.SESSIONS, sessions, records.decode_sessions)
         yield from self._items(Kind.TIMERS, state.timers.by_id.values(), records.decode_timers)
         yield from self._items(Kind.PARKED, state.timers.parked.values(), records.decode_parked)
+        yield from self._items(Kind.CREATIONS, state.creations.items(), records.decode_creations)
         if state.streams != Streams():
             yield records.record(Kind.STREAMS, encode_body(state.streams))
         yield from self._items(

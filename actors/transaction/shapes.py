@@ -120,7 +120,7 @@ class Shapes:
             else:
                 values.append(self._value(one))
         parts: list[Part] = [(value, "", None) for value in values]
-        return self._define(place, Kind.PLACE, None, parts, holds, _converter(hint))
+        return self._define(place, Kind.PLACE, None, parts, holds, converter(hint))
 
     def _value(self, info: inspect.Type) -> Shape:
         hint = hint_of(info)
@@ -254,7 +254,7 @@ def hint_of(info: inspect.Type) -> Any:
     return Annotated[hint, msgspec.Meta(**limits)] if limits else hint
 
 
-def _converter(hint: Any) -> Callable[[Any], Any]:
+def converter(hint: Any) -> Callable[[Any], Any]:
     """Gives a value as a snapshot would give it back: the value itself, if that is the same."""
     decode = cache(lambda: decoder(hint))  # Most places never need one.
 

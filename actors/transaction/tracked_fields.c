@@ -91,7 +91,7 @@ static inline int write_field(PyObject *object, const struct part *field, PyObje
     }
     /* A field that is not set belongs to an object under construction, or was deleted, which is logged. */
     if (log && old && old != value) {
-        struct change *change = log->count > log->floor ? &log->changes[log->count - 1] : NULL;
+        struct change *change = log->count > log->floor && log->count > log->indexed ? &log->changes[log->count - 1] : NULL;
         int is_repeated = change && change->owner == object && change->kind == &field_written && field->offset &&
                           (size_t)change->at == field->offset && change->is_pending && !change->value && value && kind_of(value);
         if (!is_repeated) {

@@ -34,8 +34,8 @@ static inline void release(struct change *change)
 
 static void reset(struct undo_log *log)
 {
-    log->count = log->floor = log->covered = log->uncounted = 0;
-    log->has_shifts = 0;
+    log->count = log->floor = log->covered = log->uncounted = log->indexed = 0;
+    log->has_shifts = log->has_unindexed = 0;
     if (log->capacity > CAPACITY_KEPT) {
         free(log->changes);
         log->changes = NULL;

@@ -127,9 +127,13 @@ class Client(ClusterClient):
 
     # Asking
 
+    @overload
     async def ask(
         self, key: Key, command: Command[Reply], *, deadline_s: float | None = None
-    ) -> Reply:
+    ) -> Reply: ...
+    @overload
+    async def ask(self, key: Command[Reply], *, deadline_s: float | None = None) -> Reply: ...
+    async def ask(self, key: Any, command: Any = None, *, deadline_s: float | None = None) -> Any:
         """Have the actor with this key handle the command, once; return its reply."""
         request = self._submit(key, command, False, deadline_s)
         try:  # As `_wait`, without the cost of a second coroutine.
@@ -167,9 +171,13 @@ class Client(ClusterClient):
 
         return Replies(start)
 
+    @overload
     async def query(
         self, key: Key, query: Command[Reply], *, deadline_s: float | None = None
-    ) -> Reply:
+    ) -> Reply: ...
+    @overload
+    async def query(self, key: Command[Reply], *, deadline_s: float | None = None) -> Reply: ...
+    async def query(self, key: Any, query: Any = None, *, deadline_s: float | None = None) -> Any:
         """Have the actor answer from its state, which includes every command acknowledged
         before."""
         return await self._wait(self._submit(key, query, True, deadline_s))
@@ -293,7 +301,7 @@ class Client(ClusterClient):
         wanted = EventFilter.of(actor, key, message)
         came = asyncio.Event()
         subscription = self.session.subscribe(
-            wanted.actor_type, wanted.key, after, came.set, all_private=all_private
+            wanted.actor_type, wanted.key, after, came.set, all_private=all_private, named=wanted
         )
         self._flush_soon()
         events = self._events(wanted, subscription, came)

@@ -27,6 +27,7 @@ from typing import Any, Self, TypeVar, cast, overload
 from attrs import define, field
 
 from ...actors.message import Command
+from ...actors.plain.proxy import proxy
 from ...actors.schema.routes import Key
 from ..protocol import client_frames as frames
 from ..protocol.client_frames import BEFORE_ALL, Position
@@ -45,6 +46,9 @@ NOT_YET = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
 TURN_S = 0.05
 HANDOVER_S = 0.0001
 """How long a thread that waits for events has the client for itself, and leaves it to others."""
+
+
+A = TypeVar("A")
 
 
 class _Leave(Exception):
@@ -118,7 +122,18 @@ class BlockingClient(ClusterClient):
 
     # Asking
 
-    def ask(self, key: Key, command: Command[Reply], *, deadline_s: float | None = None) -> Reply:
+    def at(self, actor: type[A], key: Key) -> A:
+        """A plain actor, whose commands and queries are sent when they are called:
+        `client.at(Account, "alice").deposit(100)`."""
+        return proxy(actor, key, self.ask, self.query)
+
+    @overload
+    def ask(
+        self, key: Key, command: Command[Reply], *, deadline_s: float | None = None
+    ) -> Reply: ...
+    @overload
+    def ask(self, key: Command[Reply], *, deadline_s: float | None = None) -> Reply: ...
+    def ask(self, key: Any, command: Any = None, *, deadline_s: float | None = None) -> Any:
         """Have the actor with this key handle the command, once; return its reply."""
         return self._ask(key, command, False, deadline_s)
 
@@ -147,7 +162,13 @@ class BlockingClient(ClusterClient):
                 batch.close()
         return replies
 
-    def query(self, key: Key, query: Command[Reply], *, deadline_s: float | None = None) -> Reply:
+    @overload
+    def query(
+        self, key: Key, query: Command[Reply], *, deadline_s: float | None = None
+    ) -> Reply: ...
+    @overload
+    def query(self, key: Command[Reply], *, deadline_s: float | None = None) -> Reply: ...
+    def query(self, key: Any, query: Any = None, *, deadline_s: float | None = None) -> Any:
         """Have the actor answer from its state, which includes every command acknowledged
         before."""
         return self._ask(key, query, True, deadline_s)
@@ -243,7 +264,12 @@ class BlockingClient(ClusterClient):
         with self._one_thread():
             wanted = EventFilter.of(actor, key, message)
             subscription = self.session.subscribe(
-                wanted.actor_type, wanted.key, after, lambda: None, all_private=all_private
+                wanted.actor_type,
+                wanted.key,
+                after,
+                lambda: None,
+                all_private=all_private,
+                named=wanted,
             )
             events = self._events(wanted, subscription, silence_s)
             next(events)

@@ -12,7 +12,7 @@ from typing import Any, Self
 from attrs import define, field
 
 from ...actors.message import Command
-from ...actors.schema.routes import Key
+from ...actors.schema.routes import Key, key_and_message
 from ..protocol import client_frames as frames
 from ..protocol.client_frames import CALLER_BYTES_MAX
 from . import reconnect as addresses
@@ -79,6 +79,7 @@ class ClusterClient:
         self._addresses = Addresses([(self.host, self.port), *self.others])
         self._liveness = Liveness(self.patience_s)
         self._tls = Credentials(self.authority, self.token).context()
+        self._codec.ids = self.session.ids
         self.session.caller = self.caller.encode()
         if len(self.session.caller) > CALLER_BYTES_MAX:
             raise ValueError(f"the name of a caller has at most {CALLER_BYTES_MAX} bytes")
@@ -177,7 +178,9 @@ class ClusterClient:
 
     # A call and its outcome
 
-    def _request(self, key: Key, message: Command[Any], is_query: bool) -> Request:
+    def _request(self, key: Key, message: Any, is_query: bool) -> Request:
+        if message is None:
+            key, message = key_and_message(key, message)
         request = self._codec.request(key, message, is_query)
         if self._recorder is not None:
             request.recording = self._recorder.invoke(key, message)

@@ -7,7 +7,7 @@ This is the only place where the clients interpret messages. `call`, `Call.decod
 `EventFilter.event` define every case. A `Route` and its `Readers` let C repeat the common one.
 """
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeAlias, TypeVar
 
@@ -15,17 +15,28 @@ import msgspec
 from attrs import define, evolve, field, frozen
 
 from ...actors import _native
-from ...actors.actor import declaration
 from ...actors.codec.integers import decoder
 from ...actors.codec.message_codec import codec_for
 from ...actors.errors import UnreadableVersion, UpcastFailed
-from ...actors.message import Command, keys_of, message_id, message_version, message_versions
+from ...actors.message import (
+    Command,
+    is_boxed,
+    is_message,
+    keys_of,
+    message_id,
+    message_names,
+    message_version,
+    message_versions,
+)
+from ...actors.plain.contents import complete_declaration
 from ...actors.post import POST
+from ...actors.protocol.assigned_ids import ACTOR
 from ...actors.protocol.system_requests import SYSTEM
 from ...actors.schema.routes import Key, encode_body, encode_key, reply_types
 from ..protocol import client_frames as frames
 from ..protocol.client_frames import Position
 from .errors import Unreadable, failure_of
+from .key_checks import NAMED
 from .request import Request
 
 if TYPE_CHECKING:
@@ -78,7 +89,8 @@ class Call:
     message: type
     version: int = 0
     key_type: str = ""
-    """Of the key, if only the replica can say whether that is right (key_checks.py)."""
+    """Of the key, if only the replica can say whether that is right (key_checks.py). For a message
+    whose id only the replica knows, NAMED and its name."""
 
     def result(self, reply: "frames.Reply | frames.Answer") -> Any:
         """The reply object, or what the reply says went wrong, raised."""
@@ -92,7 +104,8 @@ class Call:
 
     def decode(self, reply: "frames.Reply | frames.Answer") -> Any:
         """The reply object."""
-        decode = _reply_decoders(self.message).get(reply.message_id)
+        decoders = _reply_decoders(self.message)
+        decode = decoders.get(reply.message_id, decoders.get(None) if reply.message_id else None)
         try:
             if decode is not None:
                 return decode(reply.version, reply.body)
@@ -145,6 +158,8 @@ class Codec:
 
     routes: dict[type, Route] = field(factory=dict[type, Route])
     """By message class, for those that were sent before. It is a cache, and may be cleared."""
+    ids: dict[str, int] = field(factory=dict[str, int])
+    """The ids of names, as far as the session has learned them (key_checks.py)."""
 
     def request(self, key: Key, message: Command[Any], is_query: bool) -> Request:
         """Encode a message. Whatever is wrong with it is raised here, before it gets a number."""
@@ -155,8 +170,13 @@ class Codec:
         """Encode any message in Python, and add a route for the next one of its class."""
         encoded, cls = call(key, message), type(message)
         id, version, key_type = encoded.message_id, encoded.version, encoded.key_type
+        is_unknown = key_type.startswith(NAMED)
+        if is_unknown and (id := self.ids.get(key_type.removeprefix(NAMED), 0)):
+            key_type, is_unknown = "", False
         request = Request(id, encoded.key, encoded.body, None, version, key_type, is_query)
         request.call = encoded
+        if is_unknown:
+            return request
         if len(self.routes) >= ROUTES_MAX:
             self.routes.clear()
         readers, blank = _reply_readers(cls), evolve(encoded, key=b"", body=b"")
@@ -181,17 +201,20 @@ def call(key: Key, message: Command[Any]) -> Call:
         _check_key(cls, key)
         if id != SYSTEM and not keys_of(cls):
             key_type = "str" if isinstance(key, str) else "int" if isinstance(key, int) else "bytes"
+    if message_id(cls) is None:
+        key_type = NAMED + message_names(cls)[0]
     return Call(id, encode_key(kind, key), encode_body(message), cls, version, key_type)
 
 
 @lru_cache(maxsize=4096)
 def _id_and_version(cls: type) -> tuple[int, int]:
     """Those of a message class; TypeError if it cannot be sent."""
-    id = message_id(cls)
-    if id is None:
+    if _native.Method in cls.__mro__:
+        raise TypeError("call the method to build its message, as in Account.deposit(100)")
+    if not is_message(cls):
         raise TypeError(f"{cls.__qualname__} is not a message; decorate it with @message(id=...)")
     _reply_decoders(cls)  # It fails if a reply's class is not defined.
-    return id, message_version(cls)
+    return message_id(cls) or 0, message_version(cls)
 
 
 def _check_key(cls: type, key: Any) -> None:
@@ -207,13 +230,9 @@ def _check_key(cls: type, key: Any) -> None:
 
 
 @lru_cache(maxsize=4096)
-def _reply_decoders(message: type) -> dict[int, Any]:
-    found: dict[int, Any] = {}
-    for reply in reply_types(message):
-        id = message_id(reply)
-        if id is not None:
-            found[id] = _decoder(reply)
-    return found
+def _reply_decoders(message: type) -> dict[int | None, Any]:
+    """By id. A reply that has a name alone is under None, and takes whichever id the log gave it."""
+    return {message_id(cls): _decoder(cls) for cls in reply_types(message) if is_message(cls)}
 
 
 @lru_cache(maxsize=4096)
@@ -222,11 +241,18 @@ def _reply_readers(message: type) -> Readers:
 
 
 def _readers(classes: Iterable[type]) -> Readers:
-    return {
-        id: (message_version(cls), _native_codec(cls) or _declining_decoder(cls))
-        for cls in classes
-        if (id := message_id(cls)) is not None
-    }
+    return {message_id(cls): _reader(cls) for cls in classes if is_message(cls)}
+
+
+def _reader(cls: type) -> tuple[int, Reader]:
+    return message_version(cls), (
+        None if is_boxed(cls) else _native_codec(cls)
+    ) or _declining_decoder(cls)
+
+
+def _body_decoder(cls: type) -> Callable[[bytes], Any]:
+    decode: Any = decoder(cls)
+    return (lambda body: decode(body).value) if is_boxed(cls) else decode
 
 
 @lru_cache(maxsize=4096)
@@ -238,7 +264,7 @@ def _native_codec(cls: type) -> "_native.MessageCodec | None":
 
 
 def _declining_decoder(cls: type) -> Callable[[bytes], Any]:
-    decode: Any = decoder(cls)
+    decode = _body_decoder(cls)
 
     def decoded(body: bytes) -> Any:
         try:
@@ -252,7 +278,7 @@ def _declining_decoder(cls: type) -> Callable[[bytes], Any]:
 def _decoder(cls: type) -> Callable[[int, bytes], Any]:
     """Decodes what a version of the class wrote, lifted to the present one."""
     versions = message_versions(cls)
-    decode: Any = decoder(cls)
+    decode = _body_decoder(cls)
 
     def decoded(version: int, body: bytes) -> Any:
         if version != versions.current:
@@ -280,6 +306,10 @@ class EventFilter:
     decoded_only: bool = False
     """Whether it wants no messages but those that it can decode."""
     readers: Readers = field(factory=dict[int | None, Any], kw_only=True, repr=False)
+    classes: tuple[type, ...] = field(default=(), kw_only=True, repr=False)
+    names: list[str] = field(factory=list[str], kw_only=True, repr=False)
+    """Those whose ids only the cluster knows."""
+    actor_name: str = field(default="", kw_only=True, repr=False)
 
     @classmethod
     def of(
@@ -290,25 +320,44 @@ class EventFilter:
     ) -> "EventFilter":
         """From what the caller named."""
         messages = () if message is None else message if isinstance(message, tuple) else (message,)
-        decoders: dict[int, Any] = {}
-        declared = None if actor is None else declaration(actor)
+        declared = None if actor is None else complete_declaration(actor)
         classes = messages or (declared.emits if declared else ())
         for emitted in classes:
-            id = message_id(emitted)
-            if id is None:
+            if not is_message(emitted):
                 raise TypeError(f"{emitted!r} is not a message; decorate it with @message(id=...)")
             if declared and emitted not in declared.emits:
                 raise TypeError(f"{actor!r} does not emit {emitted.__qualname__}: see its `emits=`")
-            decoders[id] = _decoder(emitted)
-        readers = _readers(classes)
-        if not messages:
-            readers |= {None: None, POST: (0, lambda _: NotImplemented)}
-        if declared is None:
-            if key is not None:
-                raise TypeError("whose key is it? Give the actor's class as well, with actor=")
-            return cls(0, b"", bytes, decoders, bool(messages), readers=readers)
-        encoded = b"" if key is None else encode_key(declared.key, key)
-        return cls(declared.id, encoded, declared.key, decoders, bool(messages), readers=readers)
+        if declared is None and key is not None:
+            raise TypeError("whose key is it? Give the actor's class as well, with actor=")
+        kind = declared.key if declared else bytes
+        encoded = b"" if key is None else encode_key(kind, key)
+        actor_type = (declared.id or 0) if declared else 0
+        names = [message_names(one)[0] for one in classes if message_id(one) is None]
+        actor_name = ACTOR + declared.names[0] if declared and not actor_type else ""
+        names += filter(None, [actor_name])
+        wanted = cls(
+            actor_type,
+            encoded,
+            kind,
+            {},
+            bool(messages),
+            classes=classes,
+            names=names,
+            actor_name=actor_name,
+        )
+        wanted.take_ids({})
+        return wanted
+
+    def take_ids(self, ids: Mapping[str, int]) -> int:
+        """Decode events by these ids of `names`. Returns the id of the actor type."""
+        self.decoders.clear()
+        self.readers.clear()
+        for cls in self.classes:
+            if id := message_id(cls) or ids.get(message_names(cls)[0]):
+                self.decoders[id], self.readers[id] = _decoder(cls), _reader(cls)
+        if not self.decoded_only:
+            self.readers.update({None: None, POST: (0, lambda _: NotImplemented)})
+        return ids.get(self.actor_name, self.actor_type)
 
     def wants(self, frame: "frames.EventFrame") -> bool:
         """Whether the event's message is one of those that the caller named. A post is none."""

@@ -3,17 +3,45 @@
 A command holds only the bytes of its key, and those of 5 are a text too. So before the first request
 with a message and a type of key, a query asks about the two, and this request and all later ones
 wait. A replica that does not know the query gets the request unchecked. No I/O.
+
+In the same way it asks for the id of a message that has a name alone, once for each session.
 """
 
+import msgspec
 from attrs import define, field
 
 from ...actors.message import message_version
+from ...actors.protocol.assigned_ids import ACTOR
 from ...actors.protocol.slot_layout import Status
-from ...actors.protocol.system_requests import NO_KEY, SYSTEM, CheckKey
+from ...actors.protocol.system_requests import NO_KEY, SYSTEM, CheckKey, Ids, ReadIds
 from ...actors.schema.routes import encode_body
 from ..protocol import client_frames as frames
-from .errors import BadRequest
+from .errors import BadRequest, UnknownMessage
 from .request import Request
+
+NAMED = "#"
+"""In `Request.key_type`: what follows is the name of a message whose id is not known yet."""
+
+_decode_ids = msgspec.msgpack.Decoder(Ids).decode
+
+
+def ids_query(session: bytes, number: int, names: list[str]) -> bytes:
+    """The frame that asks for the ids of these names."""
+    return frames.query(
+        SYSTEM, session, number, NO_KEY, encode_body(ReadIds(names)), message_version(ReadIds)
+    )
+
+
+def ids_in(answer: frames.Answer) -> Ids:
+    """A cluster that does not know the query has assigned none."""
+    return Ids({}, {}) if answer.status else _decode_ids(answer.body)
+
+
+def unknown_name(name: str) -> UnknownMessage:
+    """The cluster has never run a build with this name."""
+    return UnknownMessage(
+        f"the cluster's app has no {name.removeprefix(ACTOR)}: start the replicas with the code that has it"
+    )
 
 
 @define(eq=False)
@@ -28,6 +56,8 @@ class KeyChecks:
     def ask(self, request: Request, session: bytes, number: int) -> bytes:
         """The query about this request."""
         self.waiting[number] = request
+        if request.key_type.startswith(NAMED):
+            return ids_query(session, number, [request.key_type.removeprefix(NAMED)])
         body = encode_body(CheckKey(request.message_id, request.key_type))
         return frames.query(SYSTEM, session, number, NO_KEY, body, message_version(CheckKey))
 

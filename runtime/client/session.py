@@ -37,10 +37,10 @@ from .._native import lib
 from ..protocol import client_frames as frames
 from ..protocol.client_frames import KEY_BYTES_MAX, Position
 from .errors import BadRequest, DiskFull, OutOfOrder, SessionExpired, WrongCluster, failure_of
-from .key_checks import KeyChecks
+from .key_checks import NAMED, KeyChecks, ids_in, unknown_name
 from .request import Request, Settle
 from .session_resume import PROBE, Resumption
-from .subscriptions import Subscription, Subscriptions
+from .subscriptions import LOOKUPS, Named, Subscription, Subscriptions
 
 NOT_LEADER, NOT_READY = lib.REFUSED_NOT_LEADER, lib.REFUSED_NOT_READY
 DISK_FULL, DRAINING = lib.REFUSED_DISK_FULL, lib.REFUSED_DRAINING
@@ -93,6 +93,8 @@ class Session(SessionCore):
         """OPEN was answered: requests may go out."""
         self._found = False
         """The probe of a resumed session was answered."""
+        self.ids: dict[str, int] = {}
+        """Of names. A cluster never changes one."""
         self._keys = KeyChecks()
         self._out: list[bytes] = []
         self.subscriptions = Subscriptions(self.id, self._out)
@@ -202,11 +204,12 @@ class Session(SessionCore):
         wake: Callable[[], Any],
         *,
         all_private: bool = False,
+        named: Named | None = None,
     ) -> Subscription:
         """Start a stream of events."""
         self._check_alive()
         return self.subscriptions.subscribe(
-            actor_type, key, after, wake, caller=self.caller, all_private=all_private
+            actor_type, key, after, wake, caller=self.caller, all_private=all_private, named=named
         )
 
     # Connecting
@@ -311,6 +314,8 @@ class Session(SessionCore):
                     _settle(request, frame)
                 elif request := self._keys.waiting.pop(frame.request, None):
                     self._take_key_check(request, frame)
+                else:
+                    self.subscriptions.take_ids(frame)
             case frames.Subscribed():
                 self.replies += 1
                 self.subscriptions.take_subscribed(frame)
@@ -322,13 +327,29 @@ class Session(SessionCore):
                 pass
 
     def _take_key_check(self, request: Request, answer: frames.Answer) -> None:
-        error, number = self._keys.take(request, answer), request.number
-        if error is not None and self._queries.get(number) is request:
+        is_named = request.key_type.startswith(NAMED)
+        error = self._take_id(request, answer) if is_named else self._keys.take(request, answer)
+        if error is not None:
+            self._fail_unsent(request, error)
+
+    def _fail_unsent(self, request: Request, error: Exception) -> None:
+        number = request.number
+        if self._queries.get(number) is request:
             request.settle(None, error)
             self._queries.pop(number, None)
-        elif error is not None and self._commands.get(number) is request:
+        elif self._commands.get(number) is request:
             request.settle(None, error)
             self._commands[number] = _filler(number, exposed=request.exposed)
+
+    def _take_id(self, request: Request, answer: frames.Answer) -> Exception | None:
+        marked, name = request.key_type, request.key_type.removeprefix(NAMED)
+        self.ids.update(ids_in(answer).assigned)
+        if name not in self.ids:
+            return unknown_name(name)
+        for one in (request, *self.waiting()):
+            if one.key_type == marked:
+                one.message_id, one.key_type = self.ids[name], ""
+        return None
 
     def _take_reply(self, reply: frames.Reply) -> None:
         if reply.request == 0:
@@ -519,8 +540,14 @@ class Session(SessionCore):
             self._come_back(request, why(frame))
         elif kind == SlotType.QUERY and (request := self._keys.waiting.pop(frame.request, None)):
             request.why = why(frame)
+            if frame.reason == DISK_FULL and request.key_type.startswith(NAMED):
+                self._fail_unsent(request, DiskFull(frame.hint or WHY[DISK_FULL]))
+                return
             if frame.reason == DISK_FULL:  # The request is to be refused itself.
                 request.key_type = ""
+                return
+        elif kind == SlotType.QUERY and frame.request > LOOKUPS:
+            if not self.subscriptions.ask_again(frame.request - LOOKUPS):
                 return
         elif kind == SlotType.QUERY:
             query = self._queries.get(frame.request)

@@ -12,8 +12,8 @@ missed.
 """
 
 from collections import deque
-from collections.abc import Callable
-from typing import Any
+from collections.abc import Callable, Mapping
+from typing import Any, Protocol
 
 from attrs import define, field
 
@@ -21,8 +21,23 @@ from ...actors.private_events import may_receive
 from ..protocol import client_frames as frames
 from ..protocol.client_frames import BEFORE_ALL, END_OF_INDEX, Position
 from .errors import EventsLost
+from .key_checks import ids_in, ids_query, unknown_name
 
 EVENTS_QUEUED_MAX = 4096
+
+
+LOOKUPS = 1 << 62
+"""The query for a subscription's ids has its number plus this."""
+
+
+class Named(Protocol):
+    """A filter with classes whose ids only the cluster knows (codec.py)."""
+
+    @property
+    def names(self) -> list[str]: ...
+    @property
+    def actor_name(self) -> str: ...
+    def take_ids(self, ids: Mapping[str, int]) -> int: ...
 
 
 @define(eq=False)
@@ -41,6 +56,8 @@ class Subscription:
     error: Exception | None = None
     caller: bytes = b""
     all_private: bool = False
+    named: Named | None = None
+    """Until the cluster has told all of its ids."""
 
     def wants(self, event: frames.EventFrame) -> bool:
         """Whether the filter takes it and it is not queued already."""
@@ -93,10 +110,17 @@ class Subscriptions:
         *,
         caller: bytes = b"",
         all_private: bool = False,
+        named: Named | None = None,
     ) -> Subscription:
         """Start a stream of events."""
         subscription = Subscription(
-            actor_type, key, after, wake, caller=caller, all_private=all_private
+            actor_type,
+            key,
+            after,
+            wake,
+            caller=caller,
+            all_private=all_private,
+            named=named if named and named.names else None,
         )
         self._ask(subscription)
         if after is None:
@@ -159,6 +183,22 @@ class Subscriptions:
 
     # What comes
 
+    def take_ids(self, answer: frames.Answer) -> None:
+        """An event class that the cluster does not know yet is expected with its next build."""
+        subscription = self._by_number.get(answer.request - LOOKUPS)
+        if subscription is None or (named := subscription.named) is None:
+            return
+        ids = ids_in(answer)
+        if named.actor_name and named.actor_name not in ids.assigned:
+            subscription.error = unknown_name(named.actor_name)
+            self.unsubscribe(subscription)
+            subscription.wake()
+            return
+        subscription.actor_type = named.take_ids(ids.expected | ids.assigned)
+        if len(ids.assigned) == len(named.names):
+            subscription.named = None
+        self._subscribe(subscription)
+
     def take_subscribed(self, frame: frames.Subscribed) -> None:
         """The answer to SUBSCRIBE; its retained events follow."""
         subscription = self._by_number.get(frame.request)
@@ -206,6 +246,14 @@ class Subscriptions:
             self._send(subscription)
 
     def _send(self, subscription: Subscription) -> None:
+        if subscription.named is None:
+            self._subscribe(subscription)
+        else:
+            self.out.append(
+                ids_query(self.session, LOOKUPS + subscription.number, subscription.named.names)
+            )
+
+    def _subscribe(self, subscription: Subscription) -> None:
         self.out.append(
             frames.subscribe(
                 self.session,

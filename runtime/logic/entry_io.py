@@ -70,7 +70,7 @@ class EntryIO:
         self.io.bell = ffi.cast("struct doorbell *", doorbell.handle)
         self.io.spin_ns, self.io.park_ns = spin_ns, park_ns
 
-    def finish(self, machine: Machine, write: Callable[[Producer, bytes], None]) -> int:
+    def finish(self, machine: Machine, write: Callable[[Producer, bytes | bytearray], None]) -> int:
         """After the machine's loop: write what found no space. Returns the bytes that passed."""
         io = self.io
         rest, io.bell = io.rest, ffi.NULL

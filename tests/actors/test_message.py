@@ -64,7 +64,7 @@ def test_a_field_added_later_takes_its_default() -> None:
     assert msgspec.msgpack.decode(encode_body({"x": 5}), type=Point) == Point(5, 2)
 
 
-@pytest.mark.parametrize("id", [0, -1, 65_536, True, "1", None])
+@pytest.mark.parametrize("id", [0, -1, 65_536, True, "1"])
 def test_an_id_is_an_integer_from_1_to_65535(id: object) -> None:
     with pytest.raises(DefinitionError, match="integer from 1 to 65535"):
         message(id=id)  # type: ignore[arg-type]

@@ -269,10 +269,14 @@ def test_missing_fields_and_bad_text_are_left_to_msgspec(body: bytes) -> None:
 
 
 @pytest.mark.parametrize(
-    "cls", [Nothing, Ranged, Chosen, Listed, Either, Validated, Hooked, LongNamed, type(None)]
+    "cls", [Ranged, Chosen, Listed, Either, Validated, Hooked, LongNamed, type(None)]
 )
 def test_classes_that_need_more_than_their_fields_are_left_to_msgspec(cls: type) -> None:
     assert codec_for(cls) is None
+
+
+def test_a_message_without_fields_is_read() -> None:
+    assert reader(Nothing).decode(b"\x80") == Nothing()
 
 
 def test_nothing_is_held_of_what_was_read_or_written() -> None:

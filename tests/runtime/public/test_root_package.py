@@ -26,8 +26,8 @@ def test_the_root_package_has_what_applications_and_clients_need() -> None:
 
 
 def test_a_name_that_is_not_there_is_an_ordinary_import_error() -> None:
-    with pytest.raises(ImportError, match="cannot import name 'Actor' from 'leftfold'"):
-        from leftfold import Actor  # noqa: F401  # type: ignore[attr-defined]
+    with pytest.raises(ImportError, match="cannot import name 'Actress' from 'leftfold'"):
+        from leftfold import Actress  # noqa: F401  # type: ignore[attr-defined]
 
 
 def test_importing_the_root_package_imports_nothing_but_the_table_of_former_paths() -> None:

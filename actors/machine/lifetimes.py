@@ -1,0 +1,41 @@
+"""What follows from the creation and the deletion of an actor, when its command commits.
+
+A deleted actor's timers and pending effects end. A post that returns to it is parked: it must not be
+lost, and must not reach a new actor with the same key. So the state notes when each actor that can post
+was created, and a post that is older than its sender was sent by an earlier one.
+"""
+
+from ..context import Lifetime
+from ..machine_state.pending_effects import EFFECT, PendingEffect, decode_effect
+from ..machine_state.state import State
+from ..post import POST, decode_post
+from ..protocol.failure import Code
+
+ORPHANED = f"{Code.ORPHANED} the post has returned, and the actor that sent it was deleted"
+
+
+def apply(state: State, change: Lifetime, position: tuple[int, int]) -> None:
+    """One output of a command."""
+    name = change.actor_type, change.key
+    if change.begins:
+        state.creations[name] = position
+        return
+    state.creations.pop(name, None)
+    for timer in state.timers.of_actor(*name):
+        if timer.message_id != EFFECT or not _is_returned_post(decode_effect(timer.body)):
+            state.timers.take(timer.id)
+
+
+def is_orphaned(state: State, actor_type: int, key: bytes, effect: PendingEffect) -> bool:
+    """Whether this is a returned post whose sender is gone."""
+    if effect.outcome is None or not _is_returned_post(effect):
+        return False
+    _, *posted, _ = decode_post(effect.outcome.body).stamp
+    return key not in state.actors[actor_type] or state.creations.get(
+        (actor_type, key), (0, 0)
+    ) > tuple(posted)
+
+
+def _is_returned_post(effect: PendingEffect) -> bool:
+    outcome = effect.outcome
+    return outcome is not None and outcome.message_id == POST and bool(outcome.body)

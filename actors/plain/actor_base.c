@@ -1,0 +1,162 @@
+/* The base of `Actor`: an instance knows its key, and finds its context in the running transaction. */
+#include "plain.h"
+
+struct actors *actors_of(struct transaction *transaction, PyObject *instance)
+{
+    PyObject *class = (PyObject *)Py_TYPE(instance);
+    if (!((struct keyed_actor *)instance)->key)
+        return NULL;
+    return transaction->current && transaction->current->class == class ? transaction->current : actors_for(transaction, class);
+}
+
+static PyObject *actor_key(PyObject *self, void *unused)
+{
+    (void)unused;
+    static PyObject *name;
+    PyObject *key = ((struct keyed_actor *)self)->key;
+    if (!key)
+        return PyErr_Format(PyExc_AttributeError, "this object has no key: get an actor with `at`, and not by calling its class");
+    PyObject *new_type = name || (name = PyUnicode_InternFromString("__key_type__")) ? PyObject_GetAttr(self, name) : NULL;
+    if (!new_type)
+        return NULL;
+    Py_DECREF(new_type); /* the class keeps it */
+    if (new_type == (PyObject *)&PyUnicode_Type)
+        return PyUnicode_DecodeUTF8(PyBytes_AsString(key), Py_SIZE(key), NULL);
+    return PyObject_CallMethod(self, "__decode_key__", "OO", new_type, key);
+}
+
+static PyObject *actor_context(PyObject *self, void *unused)
+{
+    (void)unused;
+    struct transaction *transaction = active_transaction();
+    if (!transaction)
+        return NULL;
+    PyObject *key = ((struct keyed_actor *)self)->key, *current = *context_slot(transaction, transaction->key_at);
+    struct actors *actors = actors_of(transaction, self);
+    if (!actors)
+        return PyErr_Format(PyExc_AttributeError, "this object has no context: get an actor with `at`, and not by calling its class");
+    if (actors == transaction->current && (key == current || PyObject_RichCompareBool(key, current, Py_EQ) == 1))
+        return Py_NewRef(transaction->context);
+    return PyObject_CallMethod(transaction->context, "_bound_to", "O", self);
+}
+
+/* NULL: the context has raised for a class that is not the app's. */
+static struct actors *checked_actors(struct transaction *transaction, PyObject *class)
+{
+    struct actors *actors = transaction ? actors_for(transaction, class) : NULL;
+    if (transaction && !actors)
+        Py_XDECREF(PyObject_CallMethod(transaction->context, "_actor_type", "O", class));
+    return actors;
+}
+
+static PyObject *actor_at(PyObject *class, PyObject *key)
+{
+    struct transaction *transaction = active_transaction();
+    struct actors *actors = checked_actors(transaction, class);
+    if (!actors)
+        return NULL;
+    PyObject *new_key = encode_key(transaction, actors, key);
+    if (!new_key)
+        new_key = PyObject_CallMethod(transaction->context, "_encode_key", "OO", actors->actor, key);
+    PyObject *instance = new_key ? reach_actor(transaction, actors, new_key, NULL) : NULL;
+    Py_XDECREF(new_key);
+    return Py_XNewRef(instance);
+}
+
+static void actor_end(PyObject *self)
+{
+    Py_CLEAR(((struct keyed_actor *)self)->key);
+    end_instance(self);
+}
+
+static PyMethodDef methods[] = {
+    {"at", actor_at, METH_O | METH_CLASS, "The actor with this key. It is created if there is none."},
+    {NULL, NULL, 0, NULL},
+};
+
+static PyGetSetDef attributes[] = {
+    {"key", actor_key, NULL, "The key of this actor.", NULL},
+    {"context", actor_context, NULL, "The context of the running command, for this actor.", NULL},
+    {NULL, NULL, NULL, NULL, NULL},
+};
+
+static PyType_Slot parts[] = {
+    {Py_tp_doc, "The base of leftfold.Actor."},
+    {Py_tp_dealloc, actor_end},
+    {Py_tp_methods, methods},
+    {Py_tp_getset, attributes},
+    {0, NULL},
+};
+
+PyTypeObject *actor_base_type;
+PyType_Spec actor_base_spec = {
+    .name = "leftfold.actors._native.ActorBase",
+    .basicsize = sizeof(struct keyed_actor),
+    .flags = Py_TPFLAGS_DEFAULT | Py_TPFLAGS_BASETYPE,
+    .slots = parts,
+};
+
+/* Functions */
+
+static PyObject *active_context(PyObject *module, PyObject *unused)
+{
+    (void)module, (void)unused;
+    struct transaction *transaction = active_transaction();
+    return transaction ? Py_NewRef(transaction->context) : NULL;
+}
+
+static PyObject *set_key(PyObject *module, PyObject *arguments)
+{
+    (void)module;
+    struct keyed_actor *instance;
+    PyObject *key;
+    if (!PyArg_ParseTuple(arguments, "O!S", actor_base_type, &instance, &key))
+        return NULL;
+    if (!instance->key)
+        instance->key = Py_NewRef(key);
+    Py_RETURN_NONE;
+}
+
+static PyObject *reach_actors(PyObject *module, PyObject *arguments)
+{
+    (void)module;
+    PyObject *class, *keys;
+    struct transaction *transaction = active_transaction();
+    if (!transaction || !PyArg_ParseTuple(arguments, "OO!", &class, &PyList_Type, &keys))
+        return NULL;
+    struct actors *actors = checked_actors(transaction, class);
+    PyObject *new_found = actors ? PyList_New(0) : NULL;
+    for (Py_ssize_t at = 0; new_found && at < Py_SIZE(keys); at++) {
+        PyObject *instance = reach_actor(transaction, actors, PyList_GetItem(keys, at), NULL);
+        if (!instance || PyList_Append(new_found, instance) < 0)
+            Py_CLEAR(new_found);
+    }
+    return new_found;
+}
+
+static PyObject *call_as(PyObject *module, PyObject *const *arguments, Py_ssize_t count, PyObject *names)
+{
+    (void)module;
+    struct transaction *transaction = active_transaction();
+    struct actors *actors =
+        transaction && count >= 2 && PyObject_TypeCheck(arguments[0], actor_base_type) ? actors_of(transaction, arguments[0]) : NULL;
+    struct savepoint savepoint;
+    if (transaction && !actors)
+        return PyErr_Format(PyExc_TypeError, "it takes an actor and a function");
+    if (!transaction || !begin_call(transaction, &savepoint, actors, ((struct keyed_actor *)arguments[0])->key, 0))
+        return NULL;
+    return end_call(transaction, &savepoint, PyObject_Vectorcall(arguments[1], arguments + 2, (size_t)count - 2, names), 0);
+}
+
+int add_actor_functions(PyObject *module)
+{
+    static PyMethodDef functions[] = {
+        {"active_context", active_context, METH_NOARGS, "The context of the running transaction."},
+        {"set_key", set_key, METH_VARARGS, "(actor, key as bytes): for one that no transaction has reached."},
+        {"reach_actors", reach_actors, METH_VARARGS, "(class, keys as bytes): as `at` for each."},
+        {"call_as", (PyCFunction)(void (*)(void))call_as, METH_FASTCALL | METH_KEYWORDS,
+         "(actor, function, its arguments): call it while the context is that actor's."},
+        {NULL, NULL, 0, NULL},
+    };
+    return PyModule_AddFunctions(module, functions) == 0;
+}

@@ -1,0 +1,187 @@
+"""`Actor`: the base of actors that are plain classes.
+
+A subclass is an actor type from the moment it is defined. Its annotated attributes are its state, and
+each `@command`, `@query` and `@timer` gets a message class (methods.py). It is an attrs class with
+slots, as `@actor` makes one, so snapshots and versions are the same for both styles.
+"""
+# The lookups are the context's, which keeps them out of its public names:
+# pyright: reportPrivateUsage=false
+
+from collections.abc import Iterable
+from types import FunctionType
+from typing import (
+    TYPE_CHECKING,
+    Any,
+    Generic,
+    Self,
+    TypeVar,
+    cast,
+    dataclass_transform,
+    get_args,
+    get_origin,
+)
+
+import attrs
+
+from .. import _native
+from ..actor import Declaration, Mark, Method, checked_method, define_actor
+from ..context import Context
+from ..errors import DefinitionError
+from ..message import check_id, former_names, is_message
+from ..schema.routes import decode_key
+from ..versions import check_version, versions_of
+from .methods import make_method
+
+K = TypeVar("K")
+RESERVED = ("key", "context", "at", "exists", "all", "find")
+
+
+@dataclass_transform(eq_default=False, field_specifiers=(attrs.field,))
+class ActorClass(type):
+    """Makes the subclasses of `Actor`."""
+
+    def __new__(
+        cls,
+        name: str,
+        bases: tuple[type, ...],
+        namespace: dict[str, Any],
+        *,
+        was: str | Iterable[str] = (),
+        id: int | None = None,
+        emits: Iterable[type] = (),
+        version: int = 0,
+        oldest: int = 0,
+    ) -> "ActorClass":
+        written = super().__new__(cls, name, bases, namespace)
+        # attrs makes the class a second time, to give it slots.
+        if "__attrs_attrs__" in namespace or _native.ActorBase in bases:
+            return written
+        where = f"class {name}(Actor[...], "
+        check_id(id, where)
+        check_version(version, oldest, where)
+        key = _key_type(written)
+        made: Any = define_actor(written, key, tuple(emits), eq=False)
+        for reserved in set(RESERVED) & {*namespace, *attrs.fields_dict(made)}:
+            raise DefinitionError(
+                f"{name}.{reserved}: every Actor has this name already; choose another"
+            )
+        if "__classcell__" in namespace:
+            namespace["__classcell__"].cell_contents = made
+        names = (name, *former_names(was))
+        methods = tuple(_methods(made, names, key))
+        made.__key_type__ = key
+        versions = versions_of(made, version, oldest)
+        made.__actor__ = Declaration(id, key or object, tuple(emits), methods, versions, names)
+        return made
+
+
+def _key_type(cls: type) -> type | None:
+    """None: it is a generic base, and a subclass names the type."""
+    for base in cls.__mro__:
+        for written in vars(base).get("__orig_bases__", ()):
+            if isinstance(get_origin(written), ActorClass) and isinstance(
+                get_args(written)[0], type
+            ):
+                return get_args(written)[0]
+    return None
+
+
+def _methods(cls: type, names: tuple[str, ...], key: type | None) -> Iterable[Method]:
+    """An inherited method gets a message of this class, and an override inherits the decorator."""
+    functions: dict[str, FunctionType] = {}
+    marks: dict[str, Mark] = {}
+    for base in reversed(cls.__mro__):
+        for name, value in vars(base).items():
+            functions[name] = value.function if isinstance(value, _native.Method) else value
+            if isinstance(mark := getattr(functions[name], "__leftfold__", None), Mark):
+                marks[name] = mark if base is cls else attrs.evolve(mark, id=None)
+    for name, mark in marks.items():
+        function = functions[name]
+        if mark.is_plain or (mark.is_plain is None and not _takes_message(function)):
+            method: Any = make_method(cls, name, function, mark, names, key)
+            setattr(cls, name, method)
+            yield method.declared
+        else:
+            yield checked_method(cls, name, function, mark, key, context_is_optional=True)
+
+
+def _takes_message(function: FunctionType) -> bool:
+    """Whether a query is written in the other style, `(self, query: SomeCommand)`."""
+    second = function.__code__.co_varnames[1 : function.__code__.co_argcount][:1]
+    try:
+        hint = function.__annotations__.get("".join(second))
+    except NameError:  # From Python 3.14 on, for a class that is defined later.
+        return False
+    hint = function.__globals__.get(hint) if isinstance(hint, str) else hint
+    return isinstance(hint, type) and is_message(hint) and hasattr(hint, "__orig_bases__")
+
+
+class Actor(_native.ActorBase, Generic[K], metaclass=ActorClass):
+    """The base of an actor type. There is one actor for each key, here a `str`:
+
+        class Account(Actor[str]):
+            cents: int = 0
+
+            @command
+            def transfer(self, to: str, cents: int) -> None:
+                self.cents -= cents
+                Account.at(to).deposit(cents)
+
+    The first command for a key creates its actor, with the defaults of the fields. Options go after
+    the base class: `was="OldName"` after a rename; `id=` to keep the data of an `@actor` class;
+    `version=` and `oldest=` with upcasters; `emits=` for events that the code does not name.
+    """
+
+    __slots__ = ()
+    __decode_key__ = staticmethod(decode_key)
+
+    if TYPE_CHECKING:
+
+        @property
+        def key(self) -> K:
+            """The key of this actor."""
+            ...
+
+        @property
+        def context(self) -> Context:
+            """The context of the running command or query, for this actor."""
+            ...
+
+        @classmethod
+        def at(cls, key: K, /) -> Self:
+            """The actor with this key. It is created if there is none."""
+            ...
+
+    @classmethod
+    def exists(cls, key: K, /) -> bool:
+        """Whether there is an actor with this key."""
+        return _context()._exists(cls, key)
+
+    @classmethod
+    def all(cls) -> list[Self]:
+        """All actors of this type, oldest first. It refuses more than 100,000: page with `find`."""
+        return _context()._lookup(cls).all()
+
+    @classmethod
+    def find(
+        cls,
+        *,
+        order_by: str | None = None,
+        limit: int | None = None,
+        after: Any = None,
+        **conditions: Any,
+    ) -> list[Self]:
+        """The actors whose fields meet all conditions.
+
+            Wallet.find(email="ann@example.com")
+            Wallet.find(cents__gte=100, order_by="-cents", limit=10)
+
+        A condition is `field=value`, or a range with `__gt`, `__gte`, `__lt` or `__lte`. The result is
+        sorted by `order_by`, descending after a `-`, and then by key. For the next page, `after` is
+        `(value, key)` of the last actor, or its key if there is no `order_by`.
+        """
+        return _context()._lookup(cls).find(conditions, order_by, limit, after)
+
+
+def _context() -> Any:
+    return cast(Any, _native.active_context())

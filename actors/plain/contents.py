@@ -1,0 +1,111 @@
+"""What an App consists of, before it has ids: the actors that it lists, and what their code implies.
+
+A plain actor lists neither its events nor its effects, and functions need not be listed at all. They are
+found here, from the code alone.
+"""
+
+import sys
+from collections.abc import Iterable
+from types import NoneType, new_class
+from typing import Any
+
+from attrs import evolve
+
+from .. import _native
+from ..actor import Declaration, Method, declaration
+from ..effect import is_effect
+from ..errors import DefinitionError
+from ..message import message_id, message_names
+from ..protocol.assigned_ids import ACTOR, Claim
+from ..schema.routes import reply_types
+from .actor_class import Actor
+from .mentions import messages_named_by
+
+KEYLESS = "App"
+"""The name of the actor type that stands in where a function has no actor."""
+
+
+class Contents:
+    """The classes of one App."""
+
+    def __init__(self, classes: Iterable[type], functions: Iterable[object]) -> None:
+        classes = list(classes)
+        self.actors = [(cls, complete_declaration(cls)) for cls in classes]
+        self.keyless: type | None = None
+        modules = [sys.modules.get(cls.__module__) for cls in classes]
+        nearby = [
+            one
+            for module in filter(None, modules)
+            for one in vars(module).values()
+            if _is_function(one)
+        ]
+        if functions := list(dict.fromkeys((*functions, *nearby))):
+            self._add_functions(functions)
+        self.messages = list(
+            dict.fromkeys(one for _, each in self.actors for one in _messages(each))
+        )
+        self.claims = [
+            *(
+                Claim(tuple(ACTOR + name for name in one.names), one.id, True, cls.__qualname__)
+                for cls, one in self.actors
+            ),
+            *(
+                Claim(message_names(cls), message_id(cls), False, cls.__qualname__)
+                for cls in self.messages
+            ),
+        ]
+
+    def _add_functions(self, functions: list[Any]) -> None:
+        for function in functions:
+            if not _is_function(function):
+                raise DefinitionError(
+                    f"App(functions=[{function!r}]): list functions with @command or @query"
+                )
+        module = {"__module__": functions[0].__module__}
+        cls = self.keyless = new_class(
+            KEYLESS, (Actor[bytes],), exec_body=lambda body: body.update(module)
+        )
+        declared = evolve(declaration(cls), methods=tuple(one.declared for one in functions))
+        self.actors.append((cls, _with_mentions(declared, functions)))
+
+
+def _is_function(thing: object) -> bool:
+    return type(thing) is _native.Method and vars(thing.message)["__is_keyless__"]
+
+
+def complete_declaration(cls: type) -> Declaration:
+    """That of an actor class, with the events and effects that the code of a plain one names."""
+    declared = declaration(cls)
+    if not declared.names:
+        return declared
+    if declared.key is object:
+        raise DefinitionError(f"{cls.__qualname__}: name the type of its keys, as in Actor[str]")
+    return _with_mentions(declared, [cls])
+
+
+def _with_mentions(declared: Declaration, roots: list[Any]) -> Declaration:
+    named = sorted(messages_named_by(roots), key=lambda cls: cls.__qualname__)
+    events = (cls for cls in named if vars(cls).get("__event__"))
+    awaited = {method.message for method in declared.methods}
+    ignored = (
+        Method("on_result", True, cls, _ignore_result, False, cls.__qualname__)
+        for cls in named
+        if is_effect(cls) and cls not in awaited
+    )
+    return evolve(
+        declared,
+        emits=tuple(dict.fromkeys((*declared.emits, *events))),
+        methods=(*declared.methods, *ignored),
+    )
+
+
+def _ignore_result(actor: object, effect: object, result: object) -> None:
+    """Stands in for the @on_result method of an actor that has none."""
+
+
+def _messages(declared: Declaration) -> Iterable[type]:
+    yield from declared.emits
+    for method in declared.methods:
+        yield method.message
+        if method.kind not in ("on_timer", "on_returned"):
+            yield from (reply for reply in reply_types(method.message) if reply is not NoneType)

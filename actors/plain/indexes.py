@@ -1,0 +1,215 @@
+"""Indexes on the fields of plain actors: how they are declared, and how their values are ordered.
+
+An index holds (value, key) of each actor as bytes that sort as the values do. None comes first,
+strings go by their UTF-8, enums by their values, and ties by the key. It is built from the state
+whenever a machine is made, so snapshots do not hold it. index.c keeps it current.
+"""
+
+from collections.abc import Callable
+from datetime import UTC, date, datetime, timedelta
+from decimal import Decimal
+from enum import Enum
+from functools import partial
+from math import isnan
+from struct import pack
+from types import NoneType
+from typing import Any, TypeVar, cast
+from uuid import UUID
+
+import attrs
+from msgspec import inspect
+
+from .. import _native
+from ..codec.message_codec import KINDS
+from ..errors import DefinitionError, IndexViolated, Rejected
+from ..machine_state.state import State
+from ..protocol.failure import WrongValue
+from ..protocol.plain_text import shown
+from ..schema.routes import ActorType, decode_key
+from ..table import Table
+from ..transaction.shapes import SCALARS, converter, hint_of, slot_owner
+
+T = TypeVar("T")
+ABSENT, PRESENT, END = b"\0", b"\1", b"\xff"
+"""The first bytes of None and of a value other than an integer; and what is above all entries."""
+MICROSECOND = timedelta(microseconds=1)
+EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+DUPLICATES_SHOWN_MAX = 5
+INVERTED = bytes(range(255, -1, -1))
+
+
+@attrs.frozen
+class Options:
+    """What `index` notes on a field."""
+
+    is_unique: bool
+    is_ordered: bool
+
+
+def index(default: T, *, unique: bool = False, ordered: bool = False) -> T:
+    """Declare a field by which `find` looks actors up without a scan.
+
+        class Wallet(Actor[str]):
+            email: str | None = index(None, unique=True)
+            cents: int = index(0, ordered=True)
+
+    `unique`: a command that leaves two actors with the same value, other than None, is rejected.
+    `ordered`: the index also serves ranges and `order_by`.
+    """
+    return attrs.field(default=default, metadata={Options: Options(unique, ordered)})
+
+
+@attrs.frozen
+class IndexedField:
+    """One index of an actor class."""
+
+    name: str
+    options: Options
+    kind: type
+    """Of its values, or of an enum's values."""
+    convert: Callable[[Any], Any]
+    where: str
+
+    def encode(self, value: Any) -> bytes:
+        """The bytes of a value. No value's are the beginning of another's."""
+        if value is None:
+            return ABSENT
+        if type(value) is not self.kind:
+            value = self.convert(value)
+        try:
+            return ENCODERS[self.kind](value.value if isinstance(value, Enum) else value)
+        except ValueError as error:
+            raise WrongValue(f"{self.where} has an index, and {error}") from None
+
+
+def indexed_fields(cls: type) -> dict[str, IndexedField]:
+    """The indexes that a class declares; DefinitionError for a type that has no order."""
+    declared = {one.name: one.metadata.get(Options) for one in attrs.fields(cls)}
+    if not any(declared.values()):
+        return {}
+    if not issubclass(cls, _native.ActorBase):
+        raise DefinitionError(f"{cls.__qualname__}: index() is for the fields of an Actor subclass")
+    found: dict[str, IndexedField] = {}
+    for field in cast(inspect.DataclassType, inspect.type_info(cls)).fields:
+        if options := declared[field.name]:
+            where, info = f"{cls.__qualname__}.{field.name}", field.type
+            members = info.types if isinstance(info, inspect.UnionType) else (info,)
+            kinds = {kind for one in members for kind in _kinds(one)} - {NoneType}
+            if len(kinds) != 1 or not kinds <= ENCODERS.keys():
+                raise DefinitionError(
+                    f"{where}: an index needs a single type that has an order, such as int, str, "
+                    "datetime or an enum, with or without `| None`"
+                )
+            convert = converter(hint_of(info))
+            found[field.name] = IndexedField(field.name, options, kinds.pop(), convert, where)
+    return found
+
+
+def _kinds(info: inspect.Type) -> set[type]:
+    if isinstance(info, inspect.EnumType):
+        return {member.value.__class__ for member in info.cls}
+    if isinstance(info, inspect.LiteralType):
+        return set(map(type, info.values))
+    return {SCALARS.get(type(info), object)}
+
+
+def build(actor: ActorType, state: State, *, checks: bool = False) -> dict[str, _native.Index]:
+    """The indexes of one actor type. With `checks`, raises IndexViolated if its data does not fit."""
+    instances = state.actors.get(actor.id) or Table[bytes, object]()
+    if actor.indexes and any(id == actor.id for id, _ in state.quarantined):
+        in_service = (
+            one for one in instances.items() if (actor.id, one[0]) not in state.quarantined
+        )
+        instances = Table(in_service)  # Replicas may disagree about the others.
+    built: dict[str, _native.Index] = {}
+    for name, field in actor.indexes.items():
+        owner, holds = slot_owner(actor.cls, name), KINDS.get(field.kind, 0)
+        refuse = partial(_refuse, f"another {actor.name} has this {name}")
+        is_unique, has_int_keys = field.options.is_unique, actor.key is int
+        built[name] = _native.Index(
+            owner, name, holds, is_unique, has_int_keys, field.encode, refuse
+        )
+        try:
+            duplicates = built[name].fill(instances)
+        except TypeError as error:
+            raise IndexViolated(f"{error}: correct the data with the present build") from error
+        if duplicates and checks:
+            pairs = [
+                f"{decode_key(actor.key, one)!r} and {decode_key(actor.key, other)!r} both have "
+                f"{shown(getattr(instances[one], name))}"
+                for one, other in duplicates[:DUPLICATES_SHOWN_MAX]
+            ]
+            more = len(duplicates) - len(pairs)
+            raise IndexViolated(
+                f"{field.where} is to be unique, but {'; '.join(pairs)}"
+                f"{f'; and {more} more' if more else ''}: correct the data with the present build"
+            )
+    return built
+
+
+def _refuse(reason: str) -> None:
+    raise Rejected(reason)
+
+
+def sortable_key(kind: type, key: bytes) -> bytes:
+    """The bytes of a key as they follow the value in an entry."""
+    return bytes([key[-1] ^ 0x80]) + key[-2::-1] if kind is int else key
+
+
+def after_all_with(prefix: bytes) -> bytes:
+    """The least bytes that are above all that begin with these."""
+    kept = prefix.rstrip(END)
+    return kept[:-1] + bytes([kept[-1] + 1])
+
+
+def _integer(number: int) -> bytes:
+    """Its length, counted away from 0x80 by its sign, and then its two's complement."""
+    length = ((~number | 1 if number < 0 else number).bit_length() + 7) // 8
+    digits = (number % (1 << 8 * length)).to_bytes(length)
+    if length <= 8:
+        return bytes([0x80 - length if number < 0 else 0x80 + length]) + digits
+    head = b"\x89" + pack(">I", length)
+    return (head.translate(INVERTED) if number < 0 else head) + digits
+
+
+def _bytes(data: bytes) -> bytes:
+    return PRESENT + data.replace(b"\0", b"\0\xff") + b"\0\0"
+
+
+def _float(number: float) -> bytes:
+    if isnan(number):
+        raise ValueError("NaN has no order")
+    bits = pack(">d", abs(number))
+    return b"\1" + bits.translate(INVERTED) if number < 0 else b"\2" + bits
+
+
+def _decimal(number: Decimal) -> bytes:
+    if number.is_nan():
+        raise ValueError("NaN has no order")
+    if not number:
+        return b"\2"
+    size = END
+    if number.is_finite():
+        digits = "".join(map(str, number.as_tuple().digits)).rstrip("0")
+        size = _integer(number.adjusted()) + digits.encode() + b"\0"
+    return b"\1" + size.translate(INVERTED) if number.is_signed() else b"\3" + size
+
+
+def _datetime(moment: datetime) -> bytes:
+    if moment.tzinfo is None:
+        raise ValueError("a datetime needs a time zone")
+    return _integer((moment - EPOCH) // MICROSECOND)
+
+
+ENCODERS: dict[type, Callable[[Any], bytes]] = {
+    bool: _integer,
+    int: _integer,
+    float: _float,
+    str: lambda text: _bytes(text.encode()),
+    bytes: _bytes,
+    Decimal: _decimal,
+    date: lambda day: _integer(day.toordinal()),
+    datetime: _datetime,
+    timedelta: lambda span: _integer(span // MICROSECOND),
+    UUID: lambda id: PRESENT + id.bytes,
+}

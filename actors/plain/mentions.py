@@ -1,0 +1,83 @@
+"""Finds the events and effects of a plain actor, so that it need not list them.
+
+They are the classes that its code names: in its methods, and in the functions and classes that these
+name in turn, in any module of the application. The result depends on the code alone, and not on what
+else a process has imported, so all replicas agree on it.
+"""
+
+import sys
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from types import CodeType, FunctionType, ModuleType
+from typing import cast
+
+from .. import _native
+from ..message import is_message
+
+OWN = __name__.partition(".")[0]
+
+
+def messages_named_by(roots: Iterable[object]) -> list[type]:
+    """The message classes that these classes and functions lead to, without those of methods."""
+    found: dict[int, object] = {id(root): root for root in roots}
+    waiting = list(found.values())
+    packages = {_package(base) for root in waiting for base in getattr(root, "__mro__", (root,))}
+    while waiting:
+        for named in _named_by(waiting.pop(), packages - {OWN, *sys.stdlib_module_names}):
+            is_other_actor = _native.ActorBase in getattr(named, "__mro__", ())
+            if id(named) not in found and not is_other_actor:
+                found[id(named)] = named
+                waiting.append(named)
+    return [one for one in found.values() if isinstance(one, type) and is_message(one)]
+
+
+def _package(thing: object) -> str:
+    return str(getattr(thing, "__module__", "")).partition(".")[0]
+
+
+def _is_library(thing: object, packages: set[str]) -> bool:
+    """An installed application has its own package; any other may have modules next to it."""
+    if _package(thing) in packages:
+        return False
+    file = getattr(sys.modules.get(str(getattr(thing, "__module__", ""))), "__file__", None)
+    return _package(thing) in (OWN, *sys.stdlib_module_names) or "-packages/" in (file or "")
+
+
+def _named_by(thing: object, packages: set[str]) -> Iterator[object]:
+    if isinstance(thing, _native.Method):
+        thing = thing.function
+    if isinstance(thing, staticmethod | classmethod):
+        yield cast(object, thing.__func__)  # pyright: ignore[reportUnknownMemberType]
+    elif isinstance(thing, property):
+        yield from filter(None, (thing.fget, thing.fset))
+    elif isinstance(thing, type):
+        for base in thing.__mro__:
+            yield from () if _is_library(base, packages) else vars(base).values()
+    elif type(thing) in (dict, list, tuple):  # Such as a table of event classes.
+        items = cast("dict[object, object] | list[object]", thing)
+        values = items.values() if isinstance(items, dict) else items
+        yield from (one for one in values if isinstance(one, type | FunctionType))
+    elif isinstance(thing, FunctionType):
+        yield getattr(thing, "__wrapped__", None)
+        if not _is_library(thing, packages):
+            yield from _named_by_function(thing)
+
+
+def _named_by_function(function: FunctionType) -> Iterator[object]:
+    names = list(dict.fromkeys(_names(function.__code__)))
+    values = [function.__globals__[name] for name in names if name in function.__globals__]
+    for cell in function.__closure__ or ():
+        with suppress(ValueError):  # It gets its value later.
+            values.append(cell.cell_contents)
+    for value in values:  # It grows while it is walked, by what `module.name` may mean.
+        if isinstance(value, ModuleType):
+            inside = (vars(value)[name] for name in names if name in vars(value))
+            values += [one for one in inside if not any(one is known for known in values)]
+    yield from values
+
+
+def _names(code: CodeType) -> Iterator[str]:
+    yield from code.co_names
+    for constant in code.co_consts:
+        if isinstance(constant, CodeType):
+            yield from _names(constant)

@@ -1,0 +1,192 @@
+/* A method of a plain actor, in both of its roles.
+ *
+ * With an actor as its first argument it is a call: the function runs behind a savepoint, with that actor's context.
+ * With any other arguments it builds its message. `unpacking` is the way back, from a message to a call.
+ */
+#include "plain.h"
+
+#include <structmember.h>
+
+/* Python 3.11 has both, and 3.12 has taken them into the stable ABI as they were. */
+#define HAS_VECTORCALL (1UL << 11)
+PyAPI_FUNC(PyObject *) PyVectorcall_Call(PyObject *, PyObject *, PyObject *);
+
+enum { ARGUMENTS_MAX = 64 };
+
+struct method {
+    PyObject_HEAD
+    PyObject *(*call)(PyObject *, PyObject *const *, size_t, PyObject *);
+    PyObject *function, *message, *bind, *attributes;
+    int is_query;
+};
+
+static PyObject *call_method(PyObject *object, PyObject *const *arguments, size_t flagged_count, PyObject *names)
+{
+    struct method *self = (struct method *)object;
+    size_t count = flagged_count & (SIZE_MAX >> 1);
+    if (!count || !PyObject_TypeCheck(arguments[0], actor_base_type))
+        return PyObject_Vectorcall(self->message, arguments, count, names);
+    struct transaction *transaction = active_log ? active_transaction() : NULL;
+    struct actors *actors = transaction ? actors_of(transaction, arguments[0]) : NULL;
+    if (!actors) /* an object of its own, in a unit test for example */
+        return PyObject_Vectorcall(self->function, arguments, count, names);
+    const struct route *route = route_for(transaction, self->message); /* there is none for a base class */
+    struct savepoint savepoint;
+    if (!begin_call(transaction, &savepoint, actors, ((struct keyed_actor *)arguments[0])->key, self->is_query))
+        return NULL;
+    PyObject *new_reply = route ? call_handler(transaction->times, route->row, self->function, arguments, count, names)
+                                : PyObject_Vectorcall(self->function, arguments, count, names);
+    return end_call(transaction, &savepoint, new_reply, self->is_query);
+}
+
+static PyObject *method_get(PyObject *self, PyObject *instance, PyObject *class)
+{
+    (void)class;
+    return instance && instance != Py_None ? PyObject_CallFunctionObjArgs(((struct method *)self)->bind, self, instance, NULL)
+                                           : Py_NewRef(self);
+}
+
+static PyObject *method_new(PyTypeObject *type, PyObject *arguments, PyObject *names)
+{
+    (void)names;
+    PyObject *function, *message, *bind;
+    int is_query;
+    struct method *self = PyArg_ParseTuple(arguments, "OOpO", &function, &message, &is_query, &bind) ? new_instance(type) : NULL;
+    if (self) {
+        self->call = call_method;
+        self->function = Py_NewRef(function);
+        self->message = Py_NewRef(message);
+        self->bind = Py_NewRef(bind);
+        self->is_query = is_query;
+    }
+    return (PyObject *)self;
+}
+
+static PyObject *method_repr(PyObject *self) { return PyType_GetQualName((PyTypeObject *)((struct method *)self)->message); }
+
+/* There is no tp_clear: every cycle also passes through a function or a class. */
+static int method_traverse(PyObject *object, visitproc visit, void *arg)
+{
+    struct method *self = (struct method *)object;
+    Py_VISIT(Py_TYPE(object));
+    Py_VISIT(self->function);
+    Py_VISIT(self->message);
+    Py_VISIT(self->attributes);
+    return 0;
+}
+
+static void method_end(PyObject *object)
+{
+    struct method *self = (struct method *)object;
+    PyObject_GC_UnTrack(object);
+    Py_XDECREF(self->function);
+    Py_XDECREF(self->message);
+    Py_XDECREF(self->bind);
+    Py_XDECREF(self->attributes);
+    end_instance(object);
+}
+
+static PyMemberDef members[] = {
+    {"function", T_OBJECT, offsetof(struct method, function), READONLY, "The function as it was written."},
+    {"message", T_OBJECT, offsetof(struct method, message), READONLY, "The class of its messages."},
+    {"__vectorcalloffset__", T_PYSSIZET, offsetof(struct method, call), READONLY, NULL},
+    {"__dictoffset__", T_PYSSIZET, offsetof(struct method, attributes), READONLY, NULL},
+    {NULL, 0, 0, 0, NULL},
+};
+
+static PyGetSetDef attributes[] = {{"__dict__", PyObject_GenericGetDict, NULL, NULL, NULL}, {NULL, NULL, NULL, NULL, NULL}};
+
+static PyType_Slot parts[] = {
+    {Py_tp_doc, "(function, message class, is_query, types.MethodType): a method of a plain actor."},
+    {Py_tp_new, method_new},
+    {Py_tp_dealloc, method_end},
+    {Py_tp_traverse, method_traverse},
+    {Py_tp_call, PyVectorcall_Call},
+    {Py_tp_descr_get, method_get},
+    {Py_tp_repr, method_repr},
+    {Py_tp_members, members},
+    {Py_tp_getset, attributes},
+    {0, NULL},
+};
+
+PyTypeObject *method_type;
+PyType_Spec method_spec = {
+    .name = "leftfold.actors._native.Method",
+    .basicsize = sizeof(struct method),
+    .flags = Py_TPFLAGS_DEFAULT | Py_TPFLAGS_HAVE_GC | Py_TPFLAGS_IMMUTABLETYPE | Py_TPFLAGS_METHOD_DESCRIPTOR | HAS_VECTORCALL,
+    .slots = parts,
+};
+
+/* From a message to a call */
+
+struct unpacking {
+    PyObject *function, *keywords, *box_reply; /* keywords: the names of the last arguments, or NULL */
+    PyTypeObject *message, *box;               /* box: the class whose one field carries the reply, or NULL */
+    size_t box_offset, count, offsets[ARGUMENTS_MAX];
+    unsigned int holds; /* the replies that need no check */
+    int takes_actor, takes_context;
+};
+
+/* `self` is a tuple: a struct unpacking as bytes, and then all that this points to. */
+static PyObject *call_unpacked(PyObject *self, PyObject *const *given, Py_ssize_t count)
+{
+    const struct unpacking *unpacking = (void *)PyBytes_AsString(PyTuple_GetItem(self, 0));
+    if (count != 3 || Py_TYPE(given[1]) != unpacking->message)
+        return PyErr_Format(PyExc_TypeError, "it takes an actor, its message and a context");
+    PyObject *arguments[ARGUMENTS_MAX + 1];
+    size_t total = 0;
+    if (unpacking->takes_actor || unpacking->takes_context)
+        arguments[total++] = given[unpacking->takes_actor ? 0 : 2];
+    for (size_t at = 0; at < unpacking->count; at++)
+        if (!(arguments[total++] = *(PyObject **)((char *)given[1] + unpacking->offsets[at])))
+            return PyErr_Format(PyExc_TypeError, "the message lacks a field");
+    total -= unpacking->keywords ? (size_t)Py_SIZE(unpacking->keywords) : 0;
+    PyObject *new_reply = PyObject_Vectorcall(unpacking->function, arguments, total, unpacking->keywords);
+    if (!new_reply || !unpacking->box)
+        return new_reply;
+    int is_plain = (kind_of(new_reply) & unpacking->holds) != 0;
+    PyObject *new_box = is_plain ? empty_message(unpacking->box) : PyObject_Vectorcall(unpacking->box_reply, &new_reply, 1, NULL);
+    if (is_plain && new_box)
+        *(PyObject **)((char *)new_box + unpacking->box_offset) = new_reply;
+    else
+        Py_DECREF(new_reply);
+    return new_box;
+}
+
+static PyObject *new_unpacking(PyObject *module, PyObject *arguments)
+{
+    (void)module;
+    static PyMethodDef definition = {"unpacked", (PyCFunction)(void (*)(void))call_unpacked, METH_FASTCALL, NULL};
+    struct unpacking unpacking = {0};
+    PyObject *names, *box;
+    if (!PyArg_ParseTuple(arguments, "OppO!O!O!OIO", &unpacking.function, &unpacking.takes_actor, &unpacking.takes_context,
+                          &PyType_Type, &unpacking.message, &PyTuple_Type, &names, &PyTuple_Type, &unpacking.keywords, &box,
+                          &unpacking.holds, &unpacking.box_reply))
+        return NULL;
+    if (Py_SIZE(names) > ARGUMENTS_MAX || Py_SIZE(unpacking.keywords) > Py_SIZE(names))
+        return PyErr_Format(PyExc_ValueError, "too many arguments");
+    for (; unpacking.count < (size_t)Py_SIZE(names); unpacking.count++) {
+        const char *name = PyUnicode_AsUTF8AndSize(PyTuple_GetItem(names, (Py_ssize_t)unpacking.count), NULL);
+        if (!name || !(unpacking.offsets[unpacking.count] = slot_offset(unpacking.message, name)))
+            return NULL;
+    }
+    if (!Py_SIZE(unpacking.keywords))
+        unpacking.keywords = NULL;
+    if (PyType_Check(box) && !(unpacking.box_offset = slot_offset(unpacking.box = (PyTypeObject *)box, "value")))
+        return NULL;
+    PyObject *new_self = Py_BuildValue("y#O", &unpacking, (Py_ssize_t)sizeof unpacking, arguments);
+    PyObject *new_function = new_self ? PyCFunction_New(&definition, new_self) : NULL;
+    Py_XDECREF(new_self);
+    return new_function;
+}
+
+int add_method_functions(PyObject *module)
+{
+    static PyMethodDef functions[] = {
+        {"unpacking", new_unpacking, METH_VARARGS,
+         "(function, takes the actor, takes the context, message class, its fields, those of them that go by keyword, class "
+         "of the boxed reply or None, plain replies, function that boxes the others): the function as a handler."},
+        {NULL, NULL, 0, NULL},
+    };
+    return PyModule_AddFunctions(module, functions) == 0 && PyModule_AddIntMacro(module, ARGUMENTS_MAX) == 0;
+}

@@ -1,0 +1,301 @@
+"""Plain methods and functions as messages: `@command`, `@timer`, and the plain forms of `@query`.
+
+    @command
+    def deposit(self, cents: int) -> int: ...
+
+Its arguments become the fields of a message class that is named after it, `Account.deposit`. On the
+class, the method builds that message. On an actor it is a call, behind a savepoint (method.c).
+"""
+
+import inspect
+import sys
+from collections.abc import Callable, Iterable
+from functools import update_wrapper
+from types import FunctionType, MethodType
+from typing import (
+    TYPE_CHECKING,
+    Any,
+    Concatenate,
+    Generic,
+    ParamSpec,
+    Protocol,
+    TypeVar,
+    get_type_hints,
+    overload,
+)
+
+import attrs
+
+from .. import _native
+from ..actor import Mark, Method, check_plain_function
+from ..codec.message_codec import kinds_of
+from ..context import Context
+from ..determinism.handler_code import check_method
+from ..errors import DefinitionError
+from ..message import Command, former_names, is_boxed, make_message, note_key
+from ..protocol.failure import WrongReply
+from ..schema.routes import reply_types
+from ..transaction.shapes import Shapes
+
+if TYPE_CHECKING:
+    from .actor_class import Actor
+
+A = TypeVar("A", bound="Actor[Any]")
+F = TypeVar("F", bound=Callable[..., object])
+P = ParamSpec("P")
+R = TypeVar("R")
+Q = TypeVar("Q", bound=Command[Any])
+
+
+class OnClass(Generic[A, P, R]):
+    """For type checkers: a method, taken from its class."""
+
+    if TYPE_CHECKING:
+
+        @overload
+        def __call__(self, actor: A, /, *args: P.args, **kwargs: P.kwargs) -> R: ...  # type: ignore[overload-overlap]
+        @overload
+        def __call__(self, *args: P.args, **kwargs: P.kwargs) -> Command[R]: ...
+        def __call__(self, *args: Any, **kwargs: Any) -> Any: ...
+
+
+class PlainMethod(Generic[A, P, R]):
+    """For type checkers: what `@command` makes of a method."""
+
+    if TYPE_CHECKING:
+
+        @overload
+        def __get__(self, instance: None, owner: type, /) -> OnClass[A, P, R]: ...
+        @overload
+        def __get__(self, instance: object, owner: type, /) -> Callable[P, R]: ...
+        def __get__(self, instance: object, owner: type, /) -> Any: ...
+
+
+class Decorator(Protocol):
+    """For type checkers: `@command(...)` with its options."""
+
+    @overload
+    def __call__(self, method: Callable[Concatenate[A, P], R], /) -> PlainMethod[A, P, R]: ...  # type: ignore[overload-overlap]
+    @overload
+    def __call__(
+        self, function: Callable[Concatenate[Context, P], R], /
+    ) -> Callable[P, Command[R]]: ...
+    @overload
+    def __call__(self, function: Callable[P, R], /) -> Callable[P, Command[R]]: ...
+
+
+@overload
+def command(method: Callable[Concatenate[A, P], R], /) -> PlainMethod[A, P, R]: ...  # type: ignore[overload-overlap]
+@overload
+def command(function: Callable[Concatenate[Context, P], R], /) -> Callable[P, Command[R]]: ...
+@overload
+def command(function: Callable[P, R], /) -> Callable[P, Command[R]]: ...
+@overload
+def command(
+    *,
+    internal: bool = False,
+    web: bool = False,
+    was: str | Iterable[str] = (),
+    id: int | None = None,
+) -> Decorator: ...
+def command(
+    function: Any = None,
+    /,
+    *,
+    internal: bool = False,
+    web: bool = False,
+    was: str | Iterable[str] = (),
+    id: int | None = None,
+) -> Any:
+    """Mark a method of an `Actor`, or a function of its module, that changes the state.
+
+        @command
+        def deposit(self, cents: int) -> int:
+            self.cents += cents
+            return self.cents
+
+    It runs as a transaction. `internal`: only other actors may call it. `web`: browsers may.
+    `was`: its former name, after a rename. `id`: that of the message class which it replaces.
+    A function has no key, and gets the context if its first parameter is a `Context`.
+    """
+    return _decorator(function, Mark("handler", internal, True, web, former_names(was), id))
+
+
+@overload
+def query(method: Callable[Concatenate[A, P], R], /) -> PlainMethod[A, P, R]: ...  # type: ignore[overload-overlap]
+@overload
+def query(method: Callable[[Any, Q], R], /) -> Callable[[Any, Q], R]: ...  # type: ignore[overload-overlap]
+@overload
+def query(method: Callable[[Any, Q, Context], R], /) -> Callable[[Any, Q, Context], R]: ...  # type: ignore[overload-overlap]
+@overload
+def query(function: Callable[Concatenate[Context, P], R], /) -> Callable[P, Command[R]]: ...
+@overload
+def query(function: Callable[P, R], /) -> Callable[P, Command[R]]: ...
+@overload
+def query(
+    *,
+    internal: bool = False,
+    web: bool = False,
+    was: str | Iterable[str] = (),
+    id: int | None = None,
+) -> Decorator: ...
+def query(  # pyright: ignore[reportInconsistentOverload]
+    method: Any = None,
+    /,
+    *,
+    internal: bool = False,
+    web: bool = False,
+    was: str | Iterable[str] = (),
+    id: int | None = None,
+) -> Any:
+    """Mark a method or a function that reads the state. Queries are not in the log, and whatever
+    they write is rolled back.
+
+        @query
+        def balance(self) -> int:
+            return self.cents
+
+    The options are those of `@command`. In a class that is made with `@actor`, the method takes
+    `(self, query)` or `(self, query, context)`, where `query` is a message class.
+    """
+    return _decorator(method, Mark("query", internal, None, web, former_names(was), id))
+
+
+@overload
+def timer(method: Callable[Concatenate[A, P], None], /) -> PlainMethod[A, P, None]: ...
+@overload
+def timer(*, was: str | Iterable[str] = (), id: int | None = None) -> Decorator: ...
+def timer(method: Any = None, /, *, was: str | Iterable[str] = (), id: int | None = None) -> Any:
+    """Mark a method of an `Actor` that a timer calls.
+
+    self.context.set_timer(Order.expire(), after=timedelta(minutes=15))
+    """
+    return _decorator(method, Mark("on_timer", False, True, False, former_names(was), id))
+
+
+def _decorator(function: Any, mark: Mark) -> Any:
+    def decorate(function: Any) -> Any:
+        if not inspect.isfunction(function):
+            raise DefinitionError(f"{function!r} must be a plain function")
+        function.__leftfold__ = mark  # pyright: ignore[reportFunctionMemberAccess]
+        scope = function.__qualname__.rpartition(".")[0]
+        in_class = bool(scope) and not scope.endswith("<locals>")
+        if in_class or function.__code__.co_varnames[: function.__code__.co_argcount][:1] == (
+            "self",
+        ):
+            return function
+        if mark.kind == "on_timer":
+            raise DefinitionError(f"{function.__name__}: a @timer is a method of an actor")
+        return make_method(None, function.__name__, function, mark, (), bytes)
+
+    return decorate if function is None else decorate(function)
+
+
+def make_method(
+    cls: type | None,
+    name: str,
+    function: FunctionType,
+    mark: Mark,
+    owners: Iterable[str],
+    key: type | None,
+) -> _native.Method:
+    """A method of this class, or a function without one. `owners`: the names that the class has had,
+    the current one first."""
+    names = [f"{owner}.{one}" for owner in owners for one in (name, *mark.was)] or [name, *mark.was]
+    where = names[0]
+    check_plain_function(function, where)
+    signature = _signature(function)
+    parameters = list(signature.parameters.values())
+    if cls is not None and not parameters:
+        raise DefinitionError(f"{where} must take self")
+    takes_context = cls is None and bool(parameters) and _is_context(parameters[0].annotation)
+    parameters = parameters[cls is not None or takes_context :]
+    body: dict[str, Any] = {"__module__": function.__module__, "__doc__": function.__doc__}
+    body["__annotations__"] = {one.name: one.annotation for one in parameters}
+    for parameter in parameters:
+        _check_parameter(parameter, where, len(parameters))
+        default = attrs.NOTHING if parameter.default is parameter.empty else parameter.default
+        body[parameter.name] = attrs.field(
+            default=default, kw_only=parameter.kind is parameter.KEYWORD_ONLY
+        )
+    message: Any = make_message(type(where, (Command,), body), mark.id, tuple(names))
+    returns = signature.return_annotation
+    message.__returns__ = None if returns is signature.empty else returns
+    message.__web__, message.__is_query__, message.__is_keyless__ = (
+        mark.web,
+        mark.kind == "query",
+        cls is None,
+    )
+    if key is not None:
+        note_key(message, key, where.partition(".")[0])
+    if mark.kind != "query":
+        check_method(cls or object, function, where)
+    made: Any = _native.Method(function, message, mark.kind == "query", MethodType)
+    update_wrapper(made, function, updated=())
+    made.declared = Method(
+        mark.kind, mark.internal, message, function, takes_context, where, as_handler
+    )
+    return made
+
+
+def _signature(function: FunctionType) -> inspect.Signature:
+    if sys.version_info >= (
+        3,
+        14,
+    ):  # Annotations are evaluated on demand, and may name later classes.
+        import annotationlib
+
+        return inspect.signature(function, annotation_format=annotationlib.Format.FORWARDREF)
+    return inspect.signature(function)
+
+
+def _is_context(annotation: object) -> bool:
+    return annotation is Context or str(annotation).rpartition(".")[2] == "Context"
+
+
+def _check_parameter(parameter: inspect.Parameter, where: str, count: int) -> None:
+    if parameter.kind in (parameter.VAR_POSITIONAL, parameter.VAR_KEYWORD):
+        raise DefinitionError(
+            f"{where}: name each argument; for `{parameter}` take a list or a dict"
+        )
+    if parameter.annotation is parameter.empty:
+        raise DefinitionError(
+            f"{where}: annotate `{parameter.name}`, since it travels in a message"
+        )
+    if _is_context(parameter.annotation):
+        raise DefinitionError(f"{where}: leave `{parameter.name}` out, and use self.context")
+    if count > _native.ARGUMENTS_MAX:
+        raise DefinitionError(f"{where} has more than {_native.ARGUMENTS_MAX} arguments")
+
+
+def as_handler(method: Method) -> Callable[[Any, Any, Any], Any]:
+    """The method as the machine calls it: with the actor, the message and the context."""
+    fields = attrs.fields(method.message)
+    keywords = tuple(field.name for field in fields if field.kw_only)
+    box = next(filter(is_boxed, reply_types(method.message)), None)
+    holds = kinds_of(get_type_hints(box, include_extras=True)["value"]) if box else 0
+    return _native.unpacking(
+        method.function,
+        not vars(method.message)["__is_keyless__"],
+        method.takes_context,
+        method.message,
+        tuple(field.name for field in fields),
+        keywords,
+        box,
+        holds,
+        box and _boxing(box),
+    )
+
+
+def _boxing(box: type) -> Callable[[object], object]:
+    shape = Shapes([box]).classes[box]
+
+    def checked(reply: object) -> object:
+        boxed = box(reply)
+        try:
+            shape.check(boxed)
+        except TypeError as error:
+            raise WrongReply(f"its reply is not of the type that it declares: {error}") from None
+        return boxed
+
+    return checked

@@ -1,0 +1,13 @@
+/* The C of plain actors; see __init__.py. */
+#pragma once
+#include "transaction.h"
+
+extern PyTypeObject *actor_base_type, *method_type, *index_type;
+extern PyType_Spec actor_base_spec, method_spec, index_spec;
+
+int add_actor_functions(PyObject *module);
+int add_method_functions(PyObject *module);
+int add_index_functions(PyObject *module);
+
+/* The actors of this one's type, if it is in the state of the running transaction or was; NULL without an exception. */
+struct actors *actors_of(struct transaction *transaction, PyObject *instance);

@@ -1,0 +1,54 @@
+"""What `at` of a blocking client or of `Folded` returns: an object whose method calls are requests."""
+
+from collections.abc import Callable
+from typing import Any, TypeVar, cast
+
+from .. import _native
+
+A = TypeVar("A")
+Send = Callable[[Any, Any], Any]
+"""Takes a key and a message, and returns the reply."""
+
+
+class Proxy:
+    """Stands for one actor. It has the actor's commands and queries, and none of its fields."""
+
+    __slots__ = ("__dict__", "__target")
+
+    def __init__(self, cls: type, key: object, ask: Send, query: Send) -> None:
+        self.__target = cls, key, ask, query
+
+    def __getattr__(self, name: str) -> Any:
+        cls, key, ask, query = self.__target
+        method = getattr(cls, name, None)
+        if name == "key":
+            return key
+        if not isinstance(method, _native.Method):
+            raise AttributeError(  # noqa: TRY004 (what `hasattr` expects)
+                f"{cls.__qualname__} has no @command or @query named {name}; to read a field, add a @query"
+            )
+        build, send = method.message, query if vars(method.message)["__is_query__"] else ask
+
+        def call(*arguments: object, **named: object) -> Any:
+            return send(key, build(*arguments, **named))
+
+        vars(self)[name] = call
+        return call
+
+    def __setattr__(self, name: str, value: object) -> None:
+        if name != "_Proxy__target":
+            raise AttributeError(f"a client cannot set {name}: only a @command changes an actor")
+        object.__setattr__(self, name, value)
+
+    def __repr__(self) -> str:
+        cls, key, _, _ = self.__target
+        return f"<{cls.__qualname__} {key!r}>"
+
+
+def proxy(cls: type[A], key: object, ask: Send, query: Send) -> A:
+    """To type checkers it is the actor itself."""
+    if not issubclass(cls, _native.ActorBase):
+        raise TypeError(
+            f"`at` takes a subclass of Actor; send {cls.__qualname__} its messages with `ask`"
+        )
+    return cast(A, Proxy(cls, key, ask, query))

@@ -1,0 +1,205 @@
+/* See sorted_entries.h. */
+#include "sorted_entries.h"
+
+#include <stdlib.h>
+#include <string.h>
+
+/* Entries */
+
+static int is_short(const struct entry *entry) { return entry->rest & 1; }
+
+int make_entry(struct entry *entry, const uint8_t *bytes, size_t length, size_t value_length)
+{
+    memset(entry->words, 0, sizeof entry->words);
+    memcpy(entry->words, bytes, length < ENTRY_INLINE_BYTES ? length : ENTRY_INLINE_BYTES);
+    for (int at = 0; at < 3; at++)
+        entry->words[at] = __builtin_bswap64(entry->words[at]);
+    entry->rest = length << 16 | value_length << 1 | 1;
+    if (length <= ENTRY_INLINE_BYTES)
+        return 1;
+    struct long_entry *whole = malloc(sizeof *whole + length);
+    entry->rest = whole ? (uintptr_t)whole : 1;
+    if (whole) {
+        *whole = (struct long_entry){(uint32_t)length, (uint32_t)value_length};
+        memcpy(whole->bytes, bytes, length);
+    }
+    return whole != NULL;
+}
+
+void free_entry(struct entry *entry)
+{
+    if (!is_short(entry))
+        free((void *)entry->rest);
+    entry->rest = 1;
+}
+
+static size_t length_of(const struct entry *entry)
+{
+    return is_short(entry) ? entry->rest >> 16 : ((struct long_entry *)entry->rest)->length;
+}
+
+const uint8_t *entry_bytes(const struct entry *entry, uint8_t buffer[ENTRY_INLINE_BYTES], size_t *length, size_t *value_length)
+{
+    *length = length_of(entry);
+    if (!is_short(entry)) {
+        *value_length = ((struct long_entry *)entry->rest)->value_length;
+        return ((struct long_entry *)entry->rest)->bytes;
+    }
+    *value_length = (entry->rest & 0xffff) >> 1;
+    for (int at = 0; at < 3; at++)
+        memcpy(buffer + 8 * at, &(uint64_t){__builtin_bswap64(entry->words[at])}, 8);
+    return buffer;
+}
+
+static inline int compare(const struct entry *one, const struct entry *other)
+{
+    for (int at = 0; at < 3; at++)
+        if (one->words[at] != other->words[at])
+            return one->words[at] < other->words[at] ? -1 : 1;
+    size_t left = length_of(one), right = length_of(other);
+    int order = is_short(one) || is_short(other) ? 0
+                                                 : memcmp(((struct long_entry *)one->rest)->bytes,
+                                                          ((struct long_entry *)other->rest)->bytes, left < right ? left : right);
+    return order ? order : (left > right) - (left < right);
+}
+
+int compare_entries(const struct entry *one, const struct entry *other) { return compare(one, other); }
+
+/* Places */
+
+struct place find_place(const struct sorted_entries *tree, const struct entry *entry)
+{
+    size_t low = 0, high = tree->count;
+    while (high - low > 1) {
+        size_t middle = low + (high - low) / 2;
+        uint64_t first = tree->firsts[middle];
+        int is_after = first == entry->words[0] ? compare(&tree->leaves[middle].first, entry) > 0 : first > entry->words[0];
+        high = is_after ? middle : high;
+        low = is_after ? low : middle;
+    }
+    if (!tree->count)
+        return (struct place){0, 0};
+    const struct leaf *leaf = &tree->leaves[low];
+    /* All at once: a search would wait for one line after the other, and a change moves half of them anyway. */
+    for (size_t at = 0; at < leaf->count; at += 2)
+        __builtin_prefetch(&leaf->entries[at]);
+    size_t at = 0;
+    for (size_t end = leaf->count; at < end;) {
+        size_t middle = at + (end - at) / 2;
+        int is_less = compare(&leaf->entries[middle], entry) < 0;
+        at = is_less ? middle + 1 : at;
+        end = is_less ? end : middle;
+    }
+    return at < leaf->count ? (struct place){low, at} : (struct place){low + 1, 0};
+}
+
+void step_forward(const struct sorted_entries *tree, struct place *place)
+{
+    if (++place->at == tree->leaves[place->leaf].count)
+        *place = (struct place){place->leaf + 1, 0};
+}
+
+int step_back(const struct sorted_entries *tree, struct place *place)
+{
+    if (!place->at && !place->leaf)
+        return 0;
+    if (!place->at)
+        place->at = tree->leaves[--place->leaf].count;
+    place->at--;
+    return 1;
+}
+
+/* Changes */
+
+static void note_first(struct sorted_entries *tree, size_t number)
+{
+    tree->leaves[number].first = tree->leaves[number].entries[0];
+    tree->firsts[number] = tree->leaves[number].first.words[0];
+}
+
+static int add_leaf(struct sorted_entries *tree, size_t number)
+{
+    if (tree->count == tree->capacity) {
+        size_t capacity = tree->capacity ? 2 * tree->capacity : 4;
+        struct leaf *leaves = realloc(tree->leaves, capacity * sizeof *leaves);
+        tree->leaves = leaves ? leaves : tree->leaves;
+        uint64_t *firsts = leaves ? realloc(tree->firsts, capacity * sizeof *firsts) : NULL;
+        if (!firsts)
+            return 0;
+        tree->firsts = firsts;
+        tree->capacity = capacity;
+    }
+    struct entry *entries = malloc(LEAF_ENTRIES_MAX * sizeof *entries);
+    if (!entries)
+        return 0;
+    memmove(tree->leaves + number + 1, tree->leaves + number, (tree->count - number) * sizeof *tree->leaves);
+    memmove(tree->firsts + number + 1, tree->firsts + number, (tree->count - number) * sizeof *tree->firsts);
+    tree->leaves[number] = (struct leaf){.entries = entries};
+    tree->count++;
+    return 1;
+}
+
+static void drop_leaf(struct sorted_entries *tree, size_t number)
+{
+    free(tree->leaves[number].entries);
+    tree->count--;
+    memmove(tree->leaves + number, tree->leaves + number + 1, (tree->count - number) * sizeof *tree->leaves);
+    memmove(tree->firsts + number, tree->firsts + number + 1, (tree->count - number) * sizeof *tree->firsts);
+}
+
+int insert_entry(struct sorted_entries *tree, struct place place, struct entry entry)
+{
+    if (!tree->count && !add_leaf(tree, 0))
+        return 0;
+    int is_last = place.leaf == tree->count;
+    if (is_last)
+        place = (struct place){place.leaf - 1, tree->leaves[place.leaf - 1].count};
+    if (tree->leaves[place.leaf].count == LEAF_ENTRIES_MAX) {
+        /* Entries that come in order leave the leaves three quarters full. */
+        size_t kept = is_last ? LEAF_ENTRIES_MAX * 3 / 4 : LEAF_ENTRIES_MAX / 2;
+        if (!add_leaf(tree, place.leaf + 1))
+            return 0;
+        struct leaf *full = &tree->leaves[place.leaf];
+        full[1].count = LEAF_ENTRIES_MAX - kept;
+        memcpy(full[1].entries, full->entries + kept, full[1].count * sizeof entry);
+        full->count = kept;
+        note_first(tree, place.leaf + 1);
+        if (place.at > kept)
+            place = (struct place){place.leaf + 1, place.at - kept};
+    }
+    struct leaf *leaf = &tree->leaves[place.leaf];
+    memmove(leaf->entries + place.at + 1, leaf->entries + place.at, (leaf->count++ - place.at) * sizeof entry);
+    leaf->entries[place.at] = entry;
+    if (!place.at)
+        note_first(tree, place.leaf);
+    return 1;
+}
+
+struct entry remove_entry(struct sorted_entries *tree, struct place place)
+{
+    struct leaf *leaf = &tree->leaves[place.leaf];
+    struct entry entry = leaf->entries[place.at];
+    memmove(leaf->entries + place.at, leaf->entries + place.at + 1, (--leaf->count - place.at) * sizeof entry);
+    if (place.leaf + 1 < tree->count && leaf->count + leaf[1].count <= LEAF_ENTRIES_MAX / 2) {
+        memcpy(leaf->entries + leaf->count, leaf[1].entries, leaf[1].count * sizeof entry);
+        leaf->count += leaf[1].count;
+        drop_leaf(tree, place.leaf + 1);
+    }
+    if (!leaf->count)
+        drop_leaf(tree, place.leaf);
+    else if (!place.at)
+        note_first(tree, place.leaf);
+    return entry;
+}
+
+void clear_entries(struct sorted_entries *tree)
+{
+    for (size_t number = 0; number < tree->count; number++) {
+        for (size_t at = 0; at < tree->leaves[number].count; at++)
+            free_entry(&tree->leaves[number].entries[at]);
+        free(tree->leaves[number].entries);
+    }
+    free(tree->leaves);
+    free(tree->firsts);
+    *tree = (struct sorted_entries){0};
+}

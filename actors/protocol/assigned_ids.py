@@ -1,0 +1,80 @@
+"""The ids of actor types and messages that have a name in place of a number.
+
+The wire has 16 bits for an id, and hashes of that size collide. So the log assigns them: its table of
+names and ids is replicated state, and grows at each entry that activates a build with new names. An id
+is never taken back, so a client may keep what it has learned of a cluster for as long as it likes.
+Ids are private to one log. Whatever leaves it, such as a post or an export, has the name.
+
+A new name gets the first free id from its hash on. So logs with different histories rarely differ,
+and an `App` has ids of its own for use without a log.
+"""
+
+from collections.abc import Iterable, Mapping
+from typing import NamedTuple
+from zlib import crc32
+
+from ..errors import DefinitionError
+
+FIRST_ASSIGNED, LAST_ASSIGNED = 1 << 15, (1 << 16) - 1
+ACTOR = "@"
+"""The names of actor types begin with this. They have a series of ids of their own."""
+
+
+class Claim(NamedTuple):
+    """What one class of an app asks of the table."""
+
+    names: tuple[str, ...]
+    """The current name, and then the former ones; none if the class has a number alone."""
+    id: int | None
+    is_actor: bool
+    shown: str
+
+
+def assign(
+    table: Mapping[str, int], claims: Iterable[Claim], retired: Iterable[Claim] = ()
+) -> dict[str, int]:
+    """The table, with an id for each name. `retired`: those of the build before, whose numbers may
+    still be in use. Raises DefinitionError if a number is another name's."""
+    table, claims = dict(table), sorted(claims, key=lambda claim: (claim.id is None, claim.names))
+    named = {(name.startswith(ACTOR), id): name for name, id in table.items()}
+    taken = {*named, *((one.is_actor, one.id) for one in (*claims, *retired))}
+    owners: dict[str | tuple[bool, int], Claim] = {}
+    for claim in claims:
+        id = next((table[name] for name in claim.names if name in table), claim.id)
+        if claim.id is not None:
+            _check_number(claim, id, named.get((claim.is_actor, claim.id)), table)
+        if not claim.names:
+            continue
+        if id is None:
+            id = _free_id(claim, taken)
+            taken.add((claim.is_actor, id))
+        for mine in (claim.names[0], (claim.is_actor, id)):
+            other = owners.setdefault(mine, claim)
+            if other is not claim:
+                raise DefinitionError(
+                    f"{other.shown} and {claim.shown} have or had the same name: give one of them a "
+                    "name that was never used"
+                )
+        table[claim.names[0]] = id
+    return table
+
+
+def _check_number(
+    claim: Claim, id: int | None, owner: str | None, table: Mapping[str, int]
+) -> None:
+    if id != claim.id:
+        raise DefinitionError(f"{claim.shown} has the id {id} in this log: remove `id={claim.id}`")
+    if owner is not None and not any(table.get(name) == id for name in claim.names):
+        raise DefinitionError(
+            f"{claim.shown}: this log has given the id {id} to {owner.removeprefix(ACTOR)}; take one "
+            f"below {FIRST_ASSIGNED} that was never used, or declare the rename with `was=`"
+        )
+
+
+def _free_id(claim: Claim, taken: set[tuple[bool, int | None]]) -> int:
+    count, first = LAST_ASSIGNED + 1 - FIRST_ASSIGNED, crc32(claim.names[0].encode())
+    for step in range(count):
+        id = FIRST_ASSIGNED + (first + step) % count
+        if (claim.is_actor, id) not in taken:
+            return id
+    raise DefinitionError(f"there is no id left for {claim.shown}")

@@ -1,0 +1,165 @@
+"""A lookup gives what a scan of all actors would, whatever commands, rollbacks and snapshots came before."""
+
+import itertools
+import operator
+from datetime import UTC, date, datetime, timedelta
+from decimal import Decimal
+from enum import Enum
+from random import Random
+from uuid import UUID
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from leftfold import Actor, ActorFailed, App, Folded, Rejected, command, index, query
+from leftfold.actors.machine.machine import Machine
+from leftfold.actors.plain import lookups
+from leftfold.actors.plain.indexes import ENCODERS
+
+KEYS = range(-150, 150)
+
+
+class Color(Enum):
+    RED, BLUE = "red", "blue"
+
+
+VALUES = {
+    "cents": [0, 1, -1, 255, 256, -256, -257, 2**63, -(2**63), 2**70, -(2**70), *range(5, 40)],
+    "name": [None, "", "a", "a\0", "a\0b", "é", "long" * 9, "long" * 9 + "er", "x" * 300],
+    "price": [0, -0.0, 0.5, -3.25, float("inf")],
+    "color": [*Color],
+    "seat": [None] * 50 + [*range(400)],
+    "plain": [1, 2, 3],
+}
+RANGES = {"gt": operator.gt, "gte": operator.ge, "lt": operator.lt, "lte": operator.le}
+
+
+def plain(value):
+    return value.value if isinstance(value, Enum) else value
+
+
+def check_lookup(rng):
+    """Compare one random lookup, page by page, with its definition."""
+    conditions, expected = {}, Item.all()
+    for field in rng.sample([*VALUES], rng.randrange(3)):
+        value, suffix = rng.choice(VALUES[field]), rng.choice(["", "", *RANGES])
+        suffix = "" if value is None else suffix
+        conditions[f"{field}__{suffix}" if suffix else field] = value
+        expected = [
+            one
+            for one in expected
+            if (found := plain(getattr(one, field))) is not None or not suffix
+            if RANGES.get(suffix, operator.eq)(found, plain(value))
+        ]
+    field, sign = rng.choice([None, *VALUES]), rng.choice(["", "-"])
+    expected.sort(key=lambda one: one.key, reverse=bool(field and sign))
+    if field:
+        values = {one.key: plain(getattr(one, field)) for one in expected}
+        expected.sort(
+            key=lambda one: (values[one.key] is not None, values[one.key]), reverse=bool(sign)
+        )
+    found, after, limit = [], None, rng.choice([None, 7, 100])
+    while page := Item.find(
+        order_by=field and sign + field, limit=limit, after=after, **conditions
+    ):
+        found += page
+        after = (getattr(page[-1], field), page[-1].key) if field else page[-1].key
+    assert found == expected, (conditions, sign, field)
+
+
+class Item(Actor[int]):
+    cents: int = index(0, ordered=True)
+    name: str | None = index(None, ordered=True)
+    price: float = index(0.0, ordered=True)
+    color: Color = index(Color.RED)
+    seat: int | None = index(None, unique=True)
+    plain: int = 1
+
+    @command
+    def shuffle(self, seed: int, depth: int = 0) -> None:
+        rng = Random(seed)
+        for _ in range(rng.randrange(12)):
+            choice, other = rng.random(), rng.choice([self, Item.at(rng.choice(KEYS))])
+            if choice < 0.7:
+                field = rng.choice([*VALUES])
+                setattr(other, field, rng.choice(VALUES[field]))
+            elif choice < 0.8:
+                other.context.delete()
+            elif choice < 0.9 and depth < 2:
+                try:
+                    other.shuffle(rng.getrandbits(32), depth + 1)
+                except Rejected:
+                    check_lookup(rng)
+            elif choice < 0.93:
+                check_lookup(rng)
+            elif choice < 0.97:
+                raise Rejected("on purpose")
+
+    @command
+    def set_price(self, price: float) -> None:
+        self.price = price
+
+    @query
+    def count(self, field: str, value: int) -> int:
+        return len(Item.find(**{field: value}, limit=2))
+
+
+app = App(actors=[Item])
+
+
+@pytest.mark.parametrize("seed", [0, pytest.param(1, marks=pytest.mark.campaign)])
+def test_every_index_equals_a_scan(seed, monkeypatch):
+    monkeypatch.setattr(lookups, "FEW", 20)
+    rng, fold = Random(seed), Folded(app, strict=False)
+    for number in range(4000 if seed else 400):
+        try:
+            fold.at(Item, rng.choice(KEYS)).shuffle(rng.getrandbits(32))
+        except Rejected:
+            fold.machine.read(lambda: check_lookup(rng))
+        if number % 150 == 149:
+            seats = fold.machine.read(
+                lambda: [one.seat for one in Item.all() if one.seat is not None]
+            )
+            assert len(seats) == len(set(seats)) > 10
+            fold.machine = Machine.restore(app, None, fold.machine.seed, fold.machine.snapshot())
+
+
+@pytest.mark.parametrize(
+    ("kind", "values"),
+    [
+        (int, st.integers()),
+        (float, st.floats(allow_nan=False)),
+        (str, st.text()),
+        (bytes, st.binary()),
+        (Decimal, st.decimals(allow_nan=False)),
+        (date, st.dates()),
+        (datetime, st.datetimes(timezones=st.just(UTC))),
+        (timedelta, st.timedeltas()),
+        (UUID, st.uuids()),
+    ],
+)
+@given(st.data())
+def test_the_bytes_of_values_sort_as_the_values_do(kind, values, data):
+    for one, other in itertools.pairwise(sorted(data.draw(st.lists(values, min_size=2)))):
+        first, second = ENCODERS[kind](one), ENCODERS[kind](other)
+        assert first == second if one == other else first + b"\xff" * 9 < second
+
+
+def test_nan_fails_the_command_that_puts_it_into_an_index():
+    with pytest.raises(
+        ActorFailed, match=r"A111 .* Item\.price has an index, and NaN has no order"
+    ):
+        Folded(app).at(Item, 1).set_price(float("nan"))
+
+
+def test_a_lookup_that_would_scan_too_many_is_refused_with_advice():
+    fold = Folded(app, strict=False)
+    fold.machine._executor.context._scan_max = 10
+    for key in range(11):
+        fold.at(Item, key).set_price(key)
+    assert fold.at(Item, 0).count("cents", 0) == 2
+    with pytest.raises(ActorFailed, match=r"declare an index\(\) .* page with"):
+        fold.at(Item, 0).count("plain", 1)
+    with pytest.raises(ActorFailed, match="has no field cent;"):
+        fold.at(Item, 0).count("cent", 1)

@@ -1,0 +1,52 @@
+"""Plain actors on a real replica, through both clients."""
+
+import asyncio
+
+import pytest
+from plain_bank import Account, Paid, richest
+from replica import replica
+
+from leftfold import Actor, BlockingClient, Client, Rejected, UnknownMessage, command
+
+
+class Stranger(Actor[str]):
+    @command
+    def greet(self) -> None: ...
+
+
+def test_the_blocking_client_asks_for_ids_and_survives_a_kill(tmp_path):
+    with replica(tmp_path, "plain_bank:app") as running:
+        with BlockingClient("127.0.0.1", running.port) as client:
+            events = client.events(actor=Account, key="alice", after=None, silence_s=30)
+            alice = client.at(Account, "alice")
+            assert alice.deposit(100) == 100
+            with pytest.raises(UnknownMessage, match=r"has no Stranger\.greet"):
+                client.at(Stranger, "x").greet()
+            with pytest.raises(UnknownMessage, match="has no Stranger"):
+                next(client.events(actor=Stranger, silence_s=30))
+            with pytest.raises(Rejected, match="insufficient funds"):
+                alice.transfer("bob", 101)
+            assert alice.transfer("bob", 30) is None
+            event = next(events)
+            assert (event.key, event.message) == ("alice", Paid("bob", 30))
+        running.kill("logic")
+        running.wait_for("ready", generation=1)
+        with BlockingClient("127.0.0.1", running.port) as client:
+            assert client.query(richest()) == [("alice", 70), ("bob", 30)]
+            deposits = client.ask_many(("carol", Account.deposit(1)) for _ in range(5000))
+            assert deposits == [*range(1, 5001)]
+
+
+def test_the_asyncio_client_keeps_the_order_of_calls_while_it_asks(tmp_path):
+    async def main(port):
+        async with Client("127.0.0.1", port) as client:
+            events = client.subscribe(message=Paid, after=None)
+            calls = [Account.deposit(10), Account.transfer("bob", 10), Account.deposit(1)]
+            replies = await asyncio.gather(*(client.ask("alice", call) for call in calls))
+            assert replies == [10, None, 1]
+            assert await client.query("bob", Account.balance()) == 10
+            assert (await anext(events)).message == Paid("bob", 10)
+            await events.aclose()
+
+    with replica(tmp_path, "plain_bank:app") as running:
+        asyncio.run(main(running.port))
