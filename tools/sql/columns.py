@@ -8,12 +8,12 @@ not of its declared type, as a quarantined actor may hold, becomes NULL and is r
 import importlib
 import json
 from collections.abc import Callable, Iterable, Sequence
-from datetime import date, timedelta
+from datetime import date, datetime, timedelta
 from decimal import Decimal
 from itertools import accumulate, chain
 from operator import attrgetter
 from types import NoneType
-from typing import Any
+from typing import Any, get_origin
 from uuid import UUID
 
 import msgspec
@@ -103,6 +103,20 @@ def _uuids(values: Sequence[UUID | None]) -> Array:
     return pa.array([one and one.bytes for one in values], pa.uuid())
 
 
+def _datetimes(values: Sequence[datetime | None]) -> Array:
+    is_aware = {one.tzinfo is not None for one in values if one is not None}
+    if len(is_aware) > 1:  # No timestamp type holds both without guessing a zone.
+        return strings([one and one.isoformat() for one in values])
+    return pa.array(values, pa.timestamp("us", None if False in is_aware else "UTC"))
+
+
+def _sorted(members: Iterable[Any]) -> list[Any]:
+    try:
+        return sorted(members)
+    except TypeError:  # Enums and records have no `<`.
+        return sorted(members, key=repr)
+
+
 def _plain(arrow_type: object) -> Callable[[Sequence[Any]], Array]:
     return lambda values: pa.array(values, arrow_type)
 
@@ -114,6 +128,7 @@ SCALARS: dict[type, tuple[tuple[type, ...], Callable[[Sequence[Any]], Array]]] =
     info.StrType: ((str,), strings),
     info.BytesType: ((bytes,), _plain(pa.large_binary())),
     info.DateType: ((date,), _plain(pa.date32())),
+    info.DateTimeType: ((datetime,), _datetimes),
     info.TimeDeltaType: ((timedelta,), _plain(pa.duration("us"))),
     info.UUIDType: ((UUID,), _uuids),
     info.DecimalType: ((Decimal,), _decimals),
@@ -145,6 +160,10 @@ class Converter:
                 members = self.checked(values, (kind.cls,), where)
                 inner = _common_type(member.value for member in kind.cls)
                 return self.array(inner, attribute(members, "value"), where)
+            case info.SetType() | info.FrozenSetType():
+                sets = self.checked(values, (set, frozenset), where)
+                ordered = [None if one is None else _sorted(one) for one in sets]
+                return self.array(info.ListType(kind.item_type), ordered, where, outer)
             case info.ListType() | info.VarTupleType():
                 lists = self.checked(values, (list, tuple), where)
                 flat = list(chain.from_iterable(filter(None, lists)))
@@ -158,7 +177,8 @@ class Converter:
                 if not keys.null_count:
                     return pa.MapArray.from_arrays(_offsets(dicts), keys, items, mask=_nulls(dicts))
             case info.DataclassType() if kind.fields and kind.cls not in outer:
-                records, outer = self.checked(values, (kind.cls,), where), (*outer, kind.cls)
+                records = self.checked(values, (get_origin(kind.cls) or kind.cls,), where)
+                outer = (*outer, kind.cls)
                 names = [one.name for one in kind.fields]
                 arrays = [
                     self.array(one.type, attribute(records, one.name), f"{where}.{one.name}", outer)

@@ -273,6 +273,18 @@ def test_a_value_of_an_undeclared_type_is_null_and_reported() -> None:
     assert converter.notes == ["A.cents holds values of an undeclared type (float); they are NULL."]
 
 
+def test_datetimes_keep_their_instant_and_sets_are_sorted() -> None:
+    def converted(hint: object, *values: object) -> list[object]:
+        return Converter().array(info.type_info(hint), values, "A.field").to_pylist()
+
+    aware, naive = datetime.fromisoformat("2026-12-24T18:00+01:00"), datetime.max
+
+    assert converted(datetime, aware, None) == [aware, None]
+    assert converted(datetime, naive) == [naive]
+    assert converted(datetime, aware, naive) == [aware.isoformat(), naive.isoformat()]
+    assert converted(set[int] | None, {8, 1}, None) == [[1, 8], None]
+
+
 # With a real worker
 
 
