@@ -31,9 +31,11 @@ SUSPECT_S = 0.5
 """SIGKILL comes from outside. A query is blamed for it only if it has run this long, since it may
 have used up the memory."""
 CRASHED_QUERIES_MAX = 256
+IGNORED_MS_MIN = 1_000
 STACK_S = 1.0
+TAKEN_S = 2.0
 SENT_S = 0.2
-"""The time that the gateway gets to send an answer."""
+"""The time that the gateway gets to send an answer that it has taken."""
 KEY_SHOWN_MAX = 64
 
 
@@ -54,6 +56,8 @@ class Stalls:
     _seen: tuple[tuple[int, int] | None, int] = field(default=(None, 0), init=False)
     _polled_s: float = field(default=0.0, init=False)
     _running_s: float = field(default=0.0, init=False)
+    _interrupted_ms: float = field(default=0.0, init=False)
+    """How long the running query had run at its first interrupt, or 0."""
     _has_stack: bool = field(default=False, init=False)
 
     def poll(self, now_s: float, send_signal: Callable[[int], None], *, served: bool) -> None:
@@ -64,6 +68,7 @@ class Stalls:
         self._polled_s = now_s
         if seen != self._seen or place is None:
             self._seen, self._running_s, self._has_stack, self.stuck = seen, 0.0, False, None
+            self._interrupted_ms = 0.0
             return
         running_ms = self._running_s * 1e3
         if running_ms >= config.handler_budget_ms and not self._has_stack:
@@ -109,11 +114,12 @@ class Stalls:
 
     def _interrupt(self, query: int, running_ms: float, send_signal: Callable[[int], None]) -> None:
         budget_ms = self.config.query_budget_ms
-        if self.running.words[OVERDUE] != query:
+        if not self._interrupted_ms:
+            self._interrupted_ms = running_ms
             self.running.words[OVERDUE] = query
             said = f"{self._query()} has run for more than {budget_ms} ms, and is interrupted."
             self.observer("warning", {"sentence": said})
-        is_ignored = running_ms >= budget_ms + max(budget_ms, 1e3)
+        is_ignored = running_ms >= self._interrupted_ms + max(budget_ms, IGNORED_MS_MIN)
         send_signal(signal.SIGKILL if is_ignored else signal.SIGUSR2)
 
     def _query(self) -> str:
@@ -140,9 +146,11 @@ class Stalls:
         # Logic is gone, so `egress` still has only one producer (I2).
         attachment = memory.attach(LOGIC, generation)
         why = "the query has crashed the replica's logic process"
-        attachment.producers["egress"].write(
-            failed_answer(running.query, running.words[INDEX], why)
-        )
+        egress = attachment.producers["egress"]
+        egress.write(failed_answer(running.query, running.words[INDEX], why))
+        deadline = time.monotonic() + TAKEN_S
+        while egress.free() < egress.capacity and time.monotonic() < deadline:
+            time.sleep(0.01)
         attachment.close()
         time.sleep(SENT_S)
 

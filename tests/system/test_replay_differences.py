@@ -129,7 +129,7 @@ def test_a_member_with_a_changed_library_takes_a_peers_snapshot(tmp_path, buy) -
         repaired = running.start(odd, app_directory=installed(tmp_path / "changed", 121))
         assert repaired.wait_for("ready")["generation"] == 3
         running.agree()
-        assert "Buy for 'ann') has other results" in repaired.events("warning")[0]["sentence"]
+        assert "Buy for 'ann') has other results" in repaired.output()
         with BlockingClient.connect(running.addresses) as client:
             assert client.ask("ann", buy(0)).cents == 8 * 119
         assert not any(one.events("quarantined") for one in running.replicas.values())
@@ -190,9 +190,7 @@ def test_after_an_upgrade_no_member_needs_the_old_library(tmp_path, buy, capsys)
             if id == 2:
                 shutil.rmtree(running.path(id) / "snapshots")
             running.start(id).wait_for("ready")
-        assert (
-            "No module named 'tax_tables'" in running.replicas[2].events("warning")[-1]["sentence"]
-        )
+        assert "No module named 'tax_tables'" in running.replicas[2].output()
         with BlockingClient.connect(running.addresses) as client:
             assert client.ask("ann", buy(100)).cents == 219
 

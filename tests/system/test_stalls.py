@@ -63,7 +63,7 @@ def test_a_crashing_query_does_not_reach_the_next_leader(tmp_path: Path) -> None
 def test_one_command_gets_a_stuck_cluster_going_again(tmp_path: Path) -> None:
     with (
         ThreadPoolExecutor(1) as pool,
-        cluster(tmp_path, APP, handler_budget_ms=100) as running,
+        cluster(tmp_path, APP, handler_budget_ms=100, election_ms=1_000) as running,
         BlockingClient.connect(running.addresses, deadline_s=2 * DEADLINE_S) as client,
     ):
         client.ask("a", Work())
