@@ -2,17 +2,24 @@
 
 import json
 import random
+import subprocess
+import sys
 import threading
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 
 import pytest
 from campaign_length import rounds
 from cluster import cluster
-from replica import DEADLINE_S, replica, wait_until
-from shaky_bank import Balance, Deposit, Everything, SetFault, Transfer
+from replica import APPS, DEADLINE_S, replica, wait_until
+from shaky_bank import Balance, Deposit, Everything, SetFault, Transfer, app
+from written_log import SESSION, WrittenLog, environment_for
 
 from leftfold import ActorFailed, BlockingClient, Rejected
+from leftfold.actors.protocol.build_record import BuildRecord
+from leftfold.actors.protocol.rules import NEWEST
+from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.tools.cli import call
 from leftfold.tools.commands.run import Display
 from leftfold.tools.metrics.prometheus import Collector
@@ -72,6 +79,23 @@ def test_an_operator_sees_failures_and_retries_what_is_parked(tmp_path, capsys):
             wait_until(lambda: again.query("a", Balance()).cents == 11, "the timer fires")
             assert again.query("b", Balance()).cents == 1
         wait_until(lambda: failures()["parked"] == 0, "nothing is parked")
+
+
+def test_the_tools_that_replay_a_log_show_the_message(tmp_path):
+    with closing(WrittenLog(tmp_path / "data", app, APP)) as log:
+        log.append(EntryKind.TERM_START, [BuildRecord("", NEWEST).encode()])
+        log.commands(log.open_session())
+        log.commands(log.command("a", Deposit(1)), log.command("a", Deposit(4, "bug")))
+    until = "'5 cents' in (reason or '')"
+
+    for command, *options in (["trace", SESSION.hex(), "2"], ["replay", "--until", until]):
+        shown = subprocess.check_output(
+            [sys.executable, "-m", "leftfold.tools", command, log.directory, *options],
+            cwd=APPS,
+            env=environment_for(log.directory),
+            text=True,
+        )
+        assert "IndexError: with 5 cents" in " ".join(shown.split())
 
 
 @pytest.mark.campaign
