@@ -17,6 +17,7 @@ from typing import Any
 
 import duckdb
 import msgspec
+import plain_bank
 import pyarrow.parquet
 import pytest
 import warehouse
@@ -24,8 +25,10 @@ from attrs import evolve
 from imported_modules import imports_undone
 from msgspec import inspect as info
 from paths import APPS
+from replica import replica
 from written_log import SESSION, START_NS, WrittenLog
 
+from leftfold import BlockingClient
 from leftfold.actors.message import message_version
 from leftfold.actors.post import EncodedCommand
 from leftfold.actors.protocol.build_record import BuildRecord
@@ -340,3 +343,24 @@ def test_without_the_extra_it_says_what_to_install(directory: Path, monkeypatch,
 
     assert call(["sql", "--dir", str(directory)]) == 1
     assert "pip install duckdb pyarrow" in capsys.readouterr().err
+
+
+@pytest.mark.campaign
+def test_a_running_replica_of_plain_actors(tmp_path: Path) -> None:
+    statement = """
+        select message, fields.cents, status, caller, cents, (select count(*) from events)
+        from commands join Account using (key) order by log_index
+    """
+    with (
+        replica(tmp_path / "data", "plain_bank:app") as running,
+        BlockingClient("127.0.0.1", running.port, caller="ann") as client,
+    ):
+        client.at(plain_bank.Account, "alice").deposit(100)
+        client.at(plain_bank.Account, "alice").transfer("bob", 30)
+        rows = run_sql(running.directory, statement).rows
+
+    assert [row[1:] for row in rows] == [
+        ["100", "OK", "ann", "70", "1"],
+        ["30", "OK", "ann", "70", "1"],
+    ]
+    assert "deposit" in rows[0][0] and "transfer" in rows[1][0]
