@@ -113,6 +113,8 @@ class WebRequests:
         finally:
             executor.observe(None, executor.change_log.changed)
             context.__class__ = cls
+        if route is not None and route.actor.is_keyless:
+            reads.discard((route.actor.id, key))  # It has no state, but every function touches it.
         types = {id for id, _ in reads} if len(reads) < OBSERVED_MAX else {*self.app.actor_types}
         whole = types if len(reads) > READS_MAX else {id for id, key in reads if key is None}
         actors = [actor_hash(id, key) for id, key in reads if key is not None and id not in whole]

@@ -9,13 +9,18 @@ from pathlib import Path
 from attrs import define, field
 
 from ...actors.app import App
+from ...actors.errors import DefinitionError
 from ...actors.protocol.build_record import BuildRecord
 from ...actors.protocol.rules import NEWEST
+from ...actors.protocol.system_requests import ReadIds
 from ...actors.protocol.web_requests import ReadBuild
+from ..errors import OperatorError
 from ..logic.app_build import build_of
 from ..logic.build_loader import BuildLoader
 from ..logic.source_archive import SourceArchive
 from .cluster_calls import ClusterCalls
+
+NAME_BYTES_MAX = 256
 
 
 @define(eq=False)
@@ -34,7 +39,20 @@ class ActiveBuild:
         self._loader = BuildLoader(self.own, BuildRecord(names, NEWEST), Path.cwd(), self.name)
 
     async def load(self) -> App:
-        """The App to serve now. Raises OperatorError if the active build cannot be imported."""
+        """The App to serve now, with the ids of this cluster. Raises OperatorError if the active
+        build cannot be imported."""
+        app = await self._import()
+        names, ids = [*app.ids], dict[str, int]()
+        step = max(1, self.calls.frame_bytes_max // NAME_BYTES_MAX)
+        for at in range(0, len(names), step):
+            _, found = await self.calls.system_query(ReadIds(names[at : at + step]))
+            ids |= {} if found is None else found.assigned
+        try:
+            return app.numbered(ids)
+        except DefinitionError as error:
+            raise OperatorError(f"{error}.") from None
+
+    async def _import(self) -> App:
         record = await self._read()
         if record is None or not record.sources:
             return self.own

@@ -11,8 +11,9 @@ import msgspec
 from attrs import define, field
 
 from ...actors.app import App
+from ...actors.message import is_boxed
 from ...actors.protocol.slot_layout import EVENT, SlotType, Status
-from ...actors.schema.routes import Route
+from ...actors.schema.routes import Route, encode_body
 from ..protocol.client_frames import EventFrame
 from .web_schema import web_schema
 
@@ -80,7 +81,8 @@ class Exposure:
         is_current = version == self.app.versions.get(id, 0) and id in self.app.messages
         if id == 0 or (is_current and not may_be_old):
             return body
-        return self.app.encode(self.decode(id, version, body))[1]
+        value, cls = self.decode(id, version, body), self.app.messages[id]
+        return encode_body(cls(value) if is_boxed(cls) else value)
 
     def event_frame(self, event: EventFrame, *, may_be_old: bool) -> bytes:
         """An event as pages get it. Raises Unreadable."""

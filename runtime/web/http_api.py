@@ -3,6 +3,7 @@
     POST /ask/OrderBook/BTC/Limit      the fields as JSON; the reply
     GET  /query/OrderBook/BTC/DepthOf  the fields as parameters; the answer
     GET  /events/OrderBook/BTC/Traded  server-sent events; without the key, those of all actors
+    GET  /query/App/leaderboard        a function, which has no key
 
 A command with an `Idempotency-Key` runs once: the cluster keeps the key, a fingerprint of the request
 and the reply (actors/machine_state/receipts.py), so any web server may get the second attempt.
@@ -126,7 +127,7 @@ class HttpApi:
         if len(server.calls) >= WAITING_MAX or not server.writable.is_set():
             raise _busy("Too many requests wait.")
         route = self._route(verb, names)
-        key = key_of(route.actor.key, names[1])
+        key = b"" if route.actor.is_keyless else key_of(route.actor.key, names[1])
         try:
             async with asyncio.timeout(ANSWER_S_MAX):
                 if verb == "ask":
@@ -154,7 +155,11 @@ class HttpApi:
         actor, message = unquote(names[0]), unquote(names[-1])
         route = exposure.routes.get((actor, message))
         listed = exposure.commands if verb == "ask" else exposure.queries
-        if len(names) != 3 or route is None or route.message_id not in listed:
+        if (
+            route is None
+            or route.message_id not in listed
+            or len(names) != 3 - route.actor.is_keyless
+        ):
             what = "command" if verb == "ask" else "query"
             detail = f"{actor} takes no {what} {message}: see /openapi.json."
             raise Problem(HTTPStatus.NOT_FOUND, "NoSuchMessage", detail)

@@ -224,7 +224,8 @@ export class Reader {
     const found = this.schema.messages[id];
     const first = this.view.getUint8(this.take(1));
     const length = first < 0x90 ? first & 15 : this.size(16 << (first - 0xde));
-    return this.fields(length, found.fields, found.name);
+    const message = this.fields(length, found.fields, found.name);
+    return found.boxed ? message.value : message;
   }
 }
 

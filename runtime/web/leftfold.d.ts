@@ -62,6 +62,6 @@ export interface AnyActor extends AnyActors {
   live(query: string, fields: object, draw: (answer: any, at: string) => void, options?: LiveOptions): () => void;
 }
 
-export type Leftfold = Connection & {
+export type Leftfold = Connection & AnyActor & {
   actor(name: string): AnyActors & ((key: Key) => AnyActor);
 } & Record<Capitalize<string>, AnyActors & ((key: Key) => AnyActor)>;

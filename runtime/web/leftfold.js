@@ -50,6 +50,7 @@ const CALLER_BYTES_MAX = 256;           // the web server adds the caller's name
 const JOINED_BYTES = 256 * 1024;        // of commands in one WebSocket message, and one more
 const END = 0xffffffff;
 const ADDRESS = Symbol.for("leftfold.address"); // by which react.js compares actors
+const KEYLESS = "App";                  // the actor of commands and queries without a key
 const ALL_KEYS = Symbol("all keys");
 
 /** A call that ended without a reply. `name` says why: Rejected (the handler said no), Unknown (nobody can tell
@@ -364,7 +365,7 @@ class Client {
   encode(kind, actor, key, name, fields) {
     const found = Object.entries(this.schema.messages)
       .find(([, one]) => one.name === name && one.actor === actor && one.kind === kind);
-    if (!found) throw new TypeError(`${actor} takes no ${kind} ${name} from browsers: see App(web=[...])`);
+    if (!found) throw new TypeError(`${actor} takes no ${kind} ${name} from browsers: list it in App(web=[...]), or give it web=True`);
     const [id, { fields: types, version }] = found;
     const out = new Writer();
     writeFields(out, types, fields, name, this.schema);
@@ -615,7 +616,7 @@ class Client {
       else if (from) guarded(() => gap?.());
       one.begin = () => {
         const found = Object.entries(this.schema.messages).find(([, each]) => each.name === name && each.emitted?.includes(actor));
-        if (!found) throw new TypeError(`${actor} has no event ${name} for browsers: see App(web=[...])`);
+        if (!found) throw new TypeError(`${actor} has no event ${name} for browsers: list it in App(web=[...]), or give it web=True`);
         const { id, key: kind } = this.schema.actors[actor];
         one.kind = kind;
         this.text({ type: "subscribe", number, actor: id, message: Number(found[0]),
@@ -724,6 +725,7 @@ function actorOf(client, name) {
 export function connect(options = {}) {
   const client = new Client(options);
   const known = {
+    ...actorOf(client, KEYLESS)(new Uint8Array()),
     /** Tell now, and whenever it changes: "live", "reconnecting", "behind" (events come late) or "lost", and why. */
     status(watcher) {
       client.watchers.add(watcher);

@@ -5,6 +5,7 @@ from typing import Any
 
 import msgspec
 
+from ...actors.message import is_boxed
 from ...actors.schema.routes import ActorType, Route
 from .config import WebConfig
 from .exposure import Exposure
@@ -43,18 +44,23 @@ def openapi(exposure: Exposure, config: WebConfig) -> dict[str, Any]:
         classes, ref_template="#/components/schemas/{name}"
     )
     schemas = dict(zip(classes, found, strict=True))
+    for cls in filter(is_boxed, classes):
+        schemas[cls] = components.pop(schemas[cls]["$ref"].rpartition("/")[2])["properties"][
+            "value"
+        ]
     paths: dict[str, Any] = {}
     uses = Counter(name for _, name in exposure.routes)
     for (actor, name), route in exposure.routes.items():
         operation = _operation(route, name if uses[name] == 1 else f"{actor}_{name}", schemas)
+        path = f"{actor}/{name}" if route.actor.is_keyless else f"{actor}/{{key}}/{name}"
         if route.message_id in exposure.queries:
             operation["parameters"] += _parameters(schemas[route.message], components)
-            paths[f"/query/{actor}/{{key}}/{name}"] = {"get": operation}
+            paths[f"/query/{path}"] = {"get": operation}
         else:
             operation["parameters"].append(_header("Idempotency-Key"))
             operation["requestBody"] = {"content": _json(schemas[route.message])}
             operation["responses"] |= _problems(COMMAND_FAILURES)
-            paths[f"/ask/{actor}/{{key}}/{name}"] = {"post": operation}
+            paths[f"/ask/{path}"] = {"post": operation}
     for (actor, name), (actor_type, id) in exposure.events.items():
         events = app.actor_types[actor_type], name, schemas[app.messages[id]]
         paths[f"/events/{actor}/{{key}}/{name}"] = {"get": _events(*events, by_key=True)}
@@ -77,7 +83,7 @@ def _operation(route: Route, id: str, schemas: dict[type, Any]) -> dict[str, Any
     return {
         "operationId": id,
         "summary": (route.message.__doc__ or id).partition("\n")[0],
-        "parameters": [_key(route.actor)],
+        "parameters": [] if route.actor.is_keyless else [_key(route.actor)],
         "responses": {"200": {"description": "The reply", "content": _json(replies)}}
         | _problems(FAILURES),
     }

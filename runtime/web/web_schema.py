@@ -9,14 +9,15 @@
      "enums": {"Side": {"BUY": "buy"}}}
 
 A field is its name, its type, and whether it has a default. A type is a word ("int"), or a list of a
-word and what it is made of: ["dict", "int", ["list", "str"]]. Replies pass with their commands.
+word and what it is made of: ["dict", "int", ["list", "str"]]. Replies pass with their commands. A
+method is named without its actor, a reply that is `boxed` stands for its one field, and the actor that
+is `keyless` for the functions of the app. Ids are those of one cluster, so pages use names alone.
 """
 
 from collections.abc import Iterator
 from typing import Any, cast
 
 from ...actors.app import App
-from ...actors.message import message_id
 from ...actors.schema.schema import split_type
 from ..errors import OperatorError
 
@@ -28,13 +29,13 @@ def web_schema(app: App) -> dict[str, Any]:
     if not app.web:
         raise OperatorError(
             f"App {app.name!r} lets nothing pass to browsers: list its commands, queries and events, as in "
-            "App(actors=[...], web=[...])."
+            "App(actors=[...], web=[...]), or mark them, as in @command(web=True)."
         )
     whole = app.schema()
     messages: dict[str, Any] = {}
     actors: dict[str, Any] = {}
     for cls in app.web:
-        id = str(message_id(cls))
+        id = str(app.id_of(cls))
         message = messages[id] = _message(whole["messages"][id])
         taken = whole["messages"][id].get("taken")
         if taken is not None and taken["kind"] in KINDS and not taken["internal"]:
@@ -63,7 +64,9 @@ def web_schema(app: App) -> dict[str, Any]:
 
 
 def _message(found: dict[str, Any]) -> dict[str, Any]:
-    return {"name": found["name"], "version": found["version"], "fields": _fields(found)}
+    name = found["name"].rpartition(".")[2]
+    message = {"name": name, "version": found["version"], "fields": _fields(found)}
+    return message | {"boxed": True} if found.get("boxed") else message
 
 
 def _actor(whole: dict[str, Any], id: int | str, actors: dict[str, Any]) -> str:
@@ -73,6 +76,8 @@ def _actor(whole: dict[str, Any], id: int | str, actors: dict[str, Any]) -> str:
         raise OperatorError(
             f"Two actors are named {name}, so browsers cannot tell them apart: rename one."
         )
+    if found.get("keyless"):
+        actors[name]["keyless"] = True
     return name
 
 

@@ -477,3 +477,40 @@ def test_a_web_server_and_its_pages_follow_an_upgrade(
                 assert page.run("all[0]") == {"words": "old", "likes": 0}
                 assert page.errors == []
             chromium.close(page)
+
+
+def test_pages_use_the_marked_methods_of_plain_actors_by_name(
+    chromium: Browser, directory: Path, tmp_path: Path
+) -> None:
+    options = ("--static", str(directory / "pages"), "--caller", "whispers:who")
+    with (
+        replica(tmp_path / "data", "tips:app") as started,
+        web_server(tmp_path, f"127.0.0.1:{started.port}", *options, app="tips:app") as web,
+    ):
+        page = chromium.open(web.url)
+        shown, tips, unmarked = run(
+            page,
+            """const app = connect({ token: "ann" }), shown = [], tips = [];
+            let fullest, total;
+            app.live("fullest", {}, jars => { fullest = jars.join(" "); });
+            app.Jar("bob").live("total", {}, cents => { total = cents; });
+            app.Jar.on("Tipped", ({ cents }) => tips.push(cents));
+            for (const [jar, method, fields] of [["bob", "tip", { cents: 5 }], ["ann", "tip"], ["bob", "delete"]]) {
+              const reply = await app.Jar(jar).ask(method, fields);
+              await app.synced();
+              shown.push([reply, total, fullest]);
+            }
+            return [shown, tips, await failure(app.Jar("ann").ask("empty"))]""",
+        )
+        chromium.close(page)
+        paths = call(web, "ann", "/openapi.json")[1]["paths"]
+        reply = paths["/ask/Jar/{key}/tip"]["post"]["responses"]["200"]["content"]
+
+        assert shown == [[5, 5, "bob,5"], [1, 5, "bob,5 ann,1"], [None, None, "ann,1"]]
+        assert tips == [1]
+        assert unmarked.startswith("TypeError: Jar takes no command empty")
+        assert call(web, "ann", "/ask/Jar/ann/tip", {"cents": 2}, Idempotency_Key="1") == (200, 3)
+        assert call(web, "ann", "/ask/Jar/ann/empty", {})[0] == 404
+        assert call(web, "ann", "/query/App/fullest") == (200, [["ann", 3]])
+        assert reply["application/json"]["schema"] == {"anyOf": [{"type": "integer"}]}
+        assert "/query/App/fullest" in paths

@@ -88,16 +88,22 @@ class Declarations:
         parts = [f"// What browsers may send to App {app} and see of it, by `leftfold types`.\n"]
         parts.append(COMMON.read_text().partition("\n\n")[2].partition(APP_PART)[0].rstrip() + "\n")
         for id, message in messages.items():
+            if message.get("boxed"):
+                continue
+            name = message["name"]
+            if "kind" in message and not name[0].isupper():  # A method may be called `delete`.
+                name = message["actor"] + name.title().replace("_", "")
             parts.append(
-                self._interface(
-                    ("message", id), message["name"], message["fields"], "kind" in message
-                )
+                self._interface(("message", id), name, message["fields"], "kind" in message)
             )
         actors: list[str] = []
         for name, actor in self.schema["actors"].items():
             key = self._type(actor["key"], sent=True)
             shown = self._name(("actor", name), name)
             events = [*self._events(name, actor["key"])]
+            if actor.get("keyless"):
+                actors += (*self._calls(name), *events)
+                continue
             parts.append(_block(shown, [*self._calls(name), *events]))
             actors.append(f"{name}: {{ (key: {key}): {shown}; {' '.join(events)} }};")
         done: set[tuple[str, bool]] = set()
@@ -132,17 +138,20 @@ class Declarations:
         ]
         return _block(self._name(of, name), lines)
 
+    def _reply(self, id: int) -> str:
+        message = self.schema["messages"].get(str(id))
+        if message is None:
+            return "null"
+        if message.get("boxed"):
+            return self._type(message["fields"][0][1], sent=False)
+        return self._name(("message", str(id)), message["name"])
+
     def _calls(self, actor: str) -> Iterator[str]:
         queries: list[str] = []
         for id, message in self.schema["messages"].items():
             if message.get("actor") != actor:
                 continue
-            reply = " | ".join(
-                self._name(("message", str(one)), self.schema["messages"][str(one)]["name"])
-                if one
-                else "null"
-                for one in message["replies"]
-            )
+            reply = " | ".join(map(self._reply, message["replies"]))
             name, given = json.dumps(message["name"]), self._names["message", id]
             needed = "" if any(not optional for _, _, optional in message["fields"]) else "?"
             if message["kind"] == "command":

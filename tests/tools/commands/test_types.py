@@ -50,3 +50,13 @@ def test_an_app_that_lists_nothing_for_browsers_is_told_how(
 ) -> None:
     assert call(["types", "counting:app"]) == 1
     assert "list its commands, queries and events" in capsys.readouterr().err
+
+
+def test_methods_have_plain_replies_and_functions_belong_to_the_app(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    assert call(["types", "tips:app"]) == 0
+    actors, _, app = capsys.readouterr().out.partition("export interface Leftfold extends")
+
+    assert 'ask(command: "tip", fields?: JarTip): Promise<number>;' in actors
+    assert 'query(query: "fullest", fields?: AppFullest): Promise<Array<[string, number]>>;' in app
