@@ -118,6 +118,8 @@ class LoginWatch:
     """Takes the reason."""
     expiring: Callable[[], None] = lambda: None
     _timers: list[asyncio.TimerHandle] = field(factory=list[asyncio.TimerHandle], init=False)
+    _renewal: tuple[float, float] = field(default=(0.0, 0.0), init=False)
+    """An expiry, and how long before it a new token is asked for."""
     _checking: "asyncio.Task[None] | None" = field(default=None, init=False)
 
     def start(self) -> None:
@@ -128,7 +130,9 @@ class LoginWatch:
         self._timers.append(later(self.logins.config.recheck_s, lambda: self.renew(self.token)))
         left_s = self.login.expires_s - time.time()
         if left_s < math.inf:
-            self._timers.append(later(max(left_s - RENEW_BEFORE_S, left_s / 2), self.expiring))
+            if self._renewal[0] != self.login.expires_s:  # A recheck must not postpone it.
+                self._renewal = self.login.expires_s, min(RENEW_BEFORE_S, left_s / 2)
+            self._timers.append(later(left_s - self._renewal[1], self.expiring))
             self._timers.append(later(left_s, self.end, EXPIRED))
 
     def renew(self, token: str) -> None:

@@ -28,7 +28,7 @@ window.reaches = (app, wanted) => new Promise(done => app.status((state, why) =>
 window.failure = promise => promise.then(() => null, error => `${error.name}: ${error.message}`);
 </script>"""
 OPTIONS = (
-    *("--caller", "whispers:who", "--recheck-s", "0.2", "--grace-s", "3", "--origin", ORIGIN),
+    *("--caller", "whispers:who", "--recheck-s", "0.2", "--grace-s", "6", "--origin", ORIGIN),
     *("--caller-keys", "3", "--caller-actors", "5", "--caller-live-queries", "3"),
     *("--caller-connections", "4", "--prefix", "/chat", "--single-page"),
 )
@@ -359,7 +359,7 @@ def test_a_user_leaves_once_with_the_last_page_and_not_with_a_reload(
     chromium.close(tab)
     page.wait("said.length > 1")
 
-    assert time.monotonic() - closed_s > 2.5
+    assert time.monotonic() - closed_s > 5
     assert page.run("said") == ["brief left", "guest left"]
 
 
