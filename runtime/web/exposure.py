@@ -19,6 +19,8 @@ from .web_schema import web_schema
 
 INTERNAL_ERROR = b"the application failed; the server's log has the details"
 EXCEPTION = re.compile(rb"(\w+): ")
+QUARANTINE = re.compile(rb" is quarantined: A1\d\d ")
+"""In the reason of a TargetQuarantined, which continues with the exception behind the quarantine."""
 VALIDATION_ERRORS = (b"ValidationError", b"DecodeError", b"ValueError")
 """These say what is wrong with a request. Any other exception of a validator is the app's bug."""
 
@@ -98,4 +100,6 @@ def is_internal(status: int, text: bytes) -> bool:
     if status == Status.BAD_REQUEST:
         raised = EXCEPTION.match(text)
         return raised is not None and raised[1] not in VALIDATION_ERRORS
+    if status == Status.REJECTED:
+        return QUARANTINE.search(text) is not None
     return status in (Status.FAILED, Status.QUARANTINED)
