@@ -37,6 +37,7 @@ class PullReader:
         self._name, self._inbox = f"leftfold-{os.urandom(8).hex()}", client.new_inbox()
         self._pulls = self._delivered = 0
         self._received: list[Msg] = []
+        self._is_requested = False
 
     async def open(self, first: int) -> None:
         """Create the consumer."""
@@ -60,15 +61,13 @@ class PullReader:
 
     async def pull(self) -> list[tuple[int, bytes]]:
         """The sequence and data of the next messages that are there."""
-        self._pulls += 1
-        self._ended = asyncio.get_running_loop().create_future()
-        bytes_max = max(PULL_BYTES, 2 * self._client.max_payload)
-        request = json.dumps({"batch": BATCH_MAX, "max_bytes": bytes_max, "no_wait": True})
-        subject = f"{api.DEFAULT_PREFIX}.CONSUMER.MSG.NEXT.{self._stream}.{self._name}"
-        await self._client.publish(subject, request.encode(), f"{self._inbox}.{self._pulls}")
+        if not self._is_requested:
+            await self._request()
         async with asyncio.timeout(TIMEOUT_S):
             status = await self._ended
-        received, self._received = self._received, []
+        received, self._received, self._is_requested = self._received, [], False
+        if status is None:  # There may be more: the server sends them while these are processed.
+            await self._request()
         if status is not None and not received:
             headers = status.headers or {}
             if headers.get("Status") not in ("404", "408"):
@@ -83,6 +82,14 @@ class PullReader:
                 raise ConnectionError(LOST)
             messages.append((int(words[at]), message.data))
         return messages
+
+    async def _request(self) -> None:
+        self._pulls, self._is_requested = self._pulls + 1, True
+        self._ended = asyncio.get_running_loop().create_future()
+        bytes_max = max(PULL_BYTES, 2 * self._client.max_payload)
+        request = json.dumps({"batch": BATCH_MAX, "max_bytes": bytes_max, "no_wait": True})
+        subject = f"{api.DEFAULT_PREFIX}.CONSUMER.MSG.NEXT.{self._stream}.{self._name}"
+        await self._client.publish(subject, request.encode(), f"{self._inbox}.{self._pulls}")
 
     async def check(self) -> None:
         """Raise ConnectionError unless all that the consumer has delivered has arrived."""
