@@ -141,6 +141,8 @@ class Client(ClusterClient):
         except BaseException as error:
             self._abandon(request, error)
             raise
+        if request.settled and request.recording is None:
+            return request.outcome()
         return self._outcome(request)
 
     def ask_many(
@@ -193,7 +195,9 @@ class Client(ClusterClient):
     def _submit(
         self, key: Key, message: Command[Any], is_query: bool, deadline_s: float | None
     ) -> Request:
-        loop = self._running_loop()
+        loop = asyncio.get_running_loop()
+        if loop is not self._loop:
+            self._running_loop()
         request = self._request(key, message, is_query)
         due_s = loop.time() + (self.deadline_s if deadline_s is None else deadline_s)
         request.loop, request.deadline_s = loop, due_s

@@ -11,6 +11,7 @@ from typing import Any, TypeAlias
 
 from attrs import define, field
 
+from ...actors._native import encode_request
 from ...actors.errors import Rejected
 from ...actors.message import Command
 from ...actors.schema.routes import Key
@@ -32,6 +33,8 @@ class Batch:
     encode: Callable[[Key, Command[Any], bool], Request]
     outcome: Callable[[Request], Any]
     abandon: Callable[[Request, BaseException], None]
+    routes: dict[type, Any]
+    """Messages of these classes need nothing but the encoder in C (codec.py)."""
     requests: deque[Request] = field(factory=deque[Request], init=False)
     """Those whose outcomes were not taken yet, in order."""
 
@@ -44,10 +47,10 @@ class Batch:
     def add(self, pairs: Iterable[Pair], count: int) -> list[Request]:
         """Submit up to `count` commands. One that cannot be encoded has the error as its outcome."""
         encode, submit, append = self.encode, self.session.submit, self.requests.append
-        before = len(self.requests)
+        before, routes = len(self.requests), self.routes
         for key, command in islice(pairs, count):
             try:
-                request = encode(key, command, False)
+                request = encode_request(routes, key, command, False) or encode(key, command, False)
             except Exception as error:
                 if not _repeats(error, encode, key, command, False):
                     raise
@@ -67,7 +70,8 @@ class Batch:
         while requests and (overdue or requests[0].settled or requests[0].overdue):
             request = requests.popleft()
             try:
-                outcomes.append(outcome(request))
+                is_simple = request.settled and request.recording is None
+                outcomes.append(request.outcome() if is_simple else outcome(request))
             except (Rejected, ClientError) as error:
                 outcomes.append(error)
             except Exception as error:

@@ -5,8 +5,8 @@
         replies = client.ask_many((name, Deposit(name, 1)) for name in names)
 
 `ask_many` fills the window, so it is as fast as many tasks. Threads may share a client: they take
-turns, and the one that has its turn also sends the requests of those that wait. So eight threads do
-nearly as much with one client as with eight. While a thread waits for events, the others may have
+turns, and the one that has its turn also sends the requests of those that wait. A client for each
+thread is still faster. While a thread waits for events, the others may have
 to wait for 50 ms. A forked child gets a session of its own.
 
 The client uses its connection only inside calls. After a long silence the gateway may have closed

@@ -187,7 +187,8 @@ class ClusterClient:
         return request
 
     def _batch(self) -> Batch:
-        return Batch(self.session, self._request, self._outcome, self._abandon)
+        routes = self._codec.routes if self._recorder is None else {}
+        return Batch(self.session, self._request, self._outcome, self._abandon, routes)
 
     def _outcome(self, request: Request) -> Any:
         """The wait is over: return the reply or raise the error, and record it."""

@@ -9,6 +9,7 @@ This is the only place where the clients interpret messages. `call`, `Call.decod
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import lru_cache
+from itertools import islice
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeAlias, TypeVar
 
 import msgspec
@@ -55,6 +56,8 @@ ATTEMPT_S = 1.0
 """How long one address may take to greet, when there are others."""
 
 ROUTES_MAX = 4096
+EVENTS_CHUNK = 128
+"""Events that are decoded at a time: few enough to be freed before the garbage collector runs."""
 
 Reader: TypeAlias = "_native.MessageCodec | Callable[[bytes], Any]"
 Readers: TypeAlias = "dict[int | None, tuple[int, Reader] | None]"
@@ -366,11 +369,13 @@ class EventFilter:
     def events(self, received: Iterable[frames.EventFrame]) -> Iterator[Event[Any]]:
         """The event objects of the frames that it wants."""
         classes = (frames.EventFrame, Event, self.key_kind)
-        for item in _native.read_events(received, *classes, self.readers):
-            if type(item) is not frames.EventFrame:
-                yield item
-            elif self.wants(item):
-                yield self.event(item)
+        unread = iter(received)
+        while items := _native.read_events(islice(unread, EVENTS_CHUNK), *classes, self.readers):
+            for item in items:
+                if type(item) is not frames.EventFrame:
+                    yield item
+                elif self.wants(item):
+                    yield self.event(item)
 
     def event(self, frame: "frames.EventFrame") -> Event[Any]:
         """The event object of a frame."""

@@ -58,6 +58,8 @@ static PyObject *new_position(const struct event *head)
         if (!number || PyTuple_SetItem(position, at, number) < 0)
             Py_CLEAR(position);
     }
+    if (position)
+        PyObject_GC_UnTrack(position);
     return position;
 }
 
@@ -74,7 +76,11 @@ PyObject *new_event_frame(const struct event_frame_class *class, const struct ev
         [VERSION] = PyLong_FromUnsignedLong(head->version),
         [AUDIENCE] = bytes_from(frame + audience_at, head->audience_length),
     };
-    return new_filled(class->type, class->offsets, values);
+    PyObject *event = new_filled(class->type, class->offsets, values);
+    /* Numbers and bytes form no cycles, and thousands of queued frames would make every collection slow. */
+    if (event && PyType_IS_GC(class->type))
+        PyObject_GC_UnTrack(event);
+    return event;
 }
 
 /* NULL without an exception if the bytes are not a key of this class. */

@@ -1,4 +1,7 @@
-"""The asyncio tasks that wait until a window has room: first come, first served."""
+"""The asyncio tasks that wait until a window has room: first come, first served.
+
+The client now queues requests in its session. This class remains because it was released.
+"""
 
 import asyncio
 from collections import deque

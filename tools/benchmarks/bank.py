@@ -1,7 +1,7 @@
 """What users get: an app with an actor for each account, called through leftfold's own clients.
 
     python -m leftfold.tools.benchmarks.bank [--accounts N] [--seconds S] [--runs N] [--load NAME ...]
-    [--beside DIR] [--dir DIR] [--json]
+    [--plain] [--beside DIR] [--dir DIR] [--json]
 
 One replica syncs each command before it replies. The client is one Python process, which builds each
 message and decodes each reply (load/bank_client.py). `--beside` names a directory with another release
@@ -49,11 +49,13 @@ Results = dict[str, float] | None
 
 
 @contextmanager
-def bank_replica(directory: Path | None, release: Path | None = None) -> Generator[Child]:
+def bank_replica(
+    directory: Path | None, release: Path | None = None, source: str = "bank_app.py"
+) -> Generator[Child]:
     """A replica of the bank, which is the module `bank` in the parent of its directory."""
     with tempfile.TemporaryDirectory(prefix="leftfold-bench-", dir=directory) as name:
         place = Path(name).absolute()
-        shutil.copy(SOURCES / "bank_app.py", place / "bank.py")
+        shutil.copy(SOURCES / source, place / "bank.py")
         paths = [release and release.absolute(), place, os.environ.get("PYTHONPATH")]
         environment = {"PYTHONPATH": os.pathsep.join(str(path) for path in paths if path)}
         child = Child("bank:app", place / "replica", environment=environment)
@@ -105,18 +107,21 @@ def run(
     loads: Annotated[Sequence[str], Flag("only these", "--load", list(LOADS))] = (),
     beside: Annotated[Path | None, Flag("an unpacked release to compare with")] = None,
     directory: Directory = None,
+    plain: Annotated[bool, Flag("this release runs the bank with plain methods")] = False,
 ) -> dict[str, Any]:
     """For each load and release, the results of each run."""
     if beside is not None and not (beside / "leftfold").is_dir():
         raise OperatorError(f"{beside} has no folder leftfold: unpack a wheel there.")
-    releases = {"this": None} | ({"other": beside} if beside else {})
+    releases = {
+        "this": bank_replica(directory, None, "bank_plain_app.py" if plain else "bank_app.py")
+    }
+    if beside is not None:
+        releases["other"] = bank_replica(directory, beside)
     rows: dict[str, dict[str, list[Results]]] = {load: {} for load in loads or LOADS}
     with ExitStack() as stack, progress("the bank", runs * len(rows), "runs") as done:
         clients = {
-            name: stack.enter_context(
-                _client(stack.enter_context(bank_replica(directory, release)), accounts, seconds)
-            )
-            for name, release in releases.items()
+            name: stack.enter_context(_client(stack.enter_context(replica), accounts, seconds))
+            for name, replica in releases.items()
         }
         for count, load in enumerate(runs * list(rows), 1):
             for name, measure in clients.items():

@@ -109,6 +109,7 @@ def test_the_sanitizers_report_nothing(tmp_path: Path) -> None:
         "test_cache_plain_sets.py",
         "machine/test_message_reuse.py",
         "test_shipped_tables.py",
+        "../runtime/client/test_fast_path.py",
         "transaction",
     )
     # The longest cases, which the suite runs without the sanitizers.

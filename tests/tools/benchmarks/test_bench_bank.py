@@ -8,8 +8,11 @@ from leftfold.tools.benchmarks import bank
 
 
 @pytest.mark.campaign
-def test_it_runs_every_load(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    found = bank.run(accounts=50, seconds=0.01, runs=1, directory=tmp_path)
+@pytest.mark.parametrize("plain", [False, True])
+def test_it_runs_every_load(
+    plain: bool, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    found = bank.run(accounts=50, seconds=0.01, runs=1, directory=tmp_path, plain=plain)
     bank.show(found)
 
     assert found["loads"].keys() == bank.LOADS.keys()
