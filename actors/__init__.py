@@ -23,6 +23,7 @@ errors.py and float_functions.py, besides those above. The implementation is in 
 plain/          turns plain methods into messages; lookups and indexes
 schema/         what an app may declare, and what a change of its classes breaks
 determinism/    what a handler may call
+clock/          log time as datetimes, and schedules
 protocol/       what the machine reads from the log and writes to clients
 codec/          messages and state as msgpack
 native/         the glue between CPython and the C files of all these folders

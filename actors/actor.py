@@ -25,6 +25,7 @@ import sys
 from collections.abc import Callable
 from types import FunctionType
 from typing import Any, Literal, TypeVar, dataclass_transform, overload
+from uuid import UUID
 
 import attrs
 
@@ -40,7 +41,7 @@ from .versions import Versions, check_version, upcasters, versions_of
 C = TypeVar("C", bound=type)
 F = TypeVar("F", bound=Callable[..., object])
 Kind = Literal["handler", "query", "on_timer", "on_result", "on_returned"]
-KEY_CLASSES, KEY_RULE = (str, int, bytes), "the key is str, int or bytes"
+KEY_CLASSES, KEY_RULE = (str, int, bytes, UUID), "the key is a UUID, str, int or bytes"
 RESULT_KINDS = ("on_result", "on_returned")
 """Methods that take a message which has left the cluster, and how that ended."""
 PARAMETERS: dict[Kind, tuple[tuple[int, ...], str]] = {
@@ -181,8 +182,8 @@ def actor(
 ) -> Callable[[C], C]:
     """Make the class an actor type.
 
-    `id`: 1 to 65535; it must never change. `key`: the type of the keys: str, int (64 bits, signed)
-    or bytes. `emits`: the message classes that its handlers may emit as events. `version`: of its
+    `id`: 1 to 65535; it must never change. `key`: the type of the keys: str, int (64 bits, signed),
+    bytes or UUID. `emits`: the message classes that its handlers may emit as events. `version`: of its
     fields and their parts. Raise it by one when they change, unless all that is new are fields with
     defaults. `oldest`: the oldest version that can still be read.
     """

@@ -17,7 +17,9 @@ import msgspec
 
 from .actor import RESULT_KINDS, Declaration, Method
 from .codec.integers import decoder
+from .codec.set_order import holds_sets
 from .determinism.handler_code import check_method
+from .determinism.secure_random import uses_secure_rng
 from .errors import DefinitionError
 from .limits import OUTSIDE_BYTES_MAX
 from .machine_state.pending_effects import Outcome, PendingEffect
@@ -152,6 +154,16 @@ class App:
     def shapes(self) -> Shapes:
         """The types of the state, as transactions check them."""
         return Shapes(actor.cls for actor in self.actor_types.values())
+
+    @cached_property
+    def has_sets(self) -> bool:
+        """Whether a set is declared anywhere. Then all sets are sorted in this App's handlers."""
+        return holds_sets([*self.messages.values(), *self._types])
+
+    @cached_property
+    def needs_entropy(self) -> bool:
+        """Whether its code uses `context.secure_rng`."""
+        return uses_secure_rng([actor.cls for actor in self.actor_types.values()])
 
     def message_for(self, id: int) -> type:
         """The message class with this wire id; KeyError if there is none."""

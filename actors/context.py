@@ -21,12 +21,15 @@ from attrs import define, setters
 
 from . import _native
 from .clock.instants import datetime_of, duration_ns, instant_ns
+from .clock.schedules import new_schedule
 from .codec.integers import encode_64_bits
+from .determinism.secure_random import SecureRandom
 from .effect import Effect, options_of
 from .errors import ContextMisuse, LimitExceeded, NoHoldsLeft, NoTimersLeft, TargetQuarantined
 from .limits import HOLDS_MAX, OUTSIDE_BYTES_MAX, SECOND_NS, Limits
 from .machine_state.pending_effects import EFFECT, NEVER_NS, PendingEffect
 from .machine_state.state import State
+from .machine_state.timers import Schedule, TimerCause
 from .machine_state.wills import OnBehalf
 from .message import Command, message_id
 from .post import (
@@ -83,6 +86,7 @@ class SetTimer:
     key: bytes
     message_id: int
     body: bytes
+    schedule: Schedule | None = attrs.field(default=None, repr=False)
 
 
 @define(on_setattr=setters.NO_OP)
@@ -163,6 +167,7 @@ class Context:
     # no key.
     _starts: Counter[object] = attrs.field(factory=Counter[object], repr=False)
     _starts_position: tuple[int, int] = attrs.field(default=(-1, -1), repr=False)
+    _secure_rng: SecureRandom | None = attrs.field(default=None, init=False, repr=False)
 
     @property
     def position(self) -> tuple[int, int]:
@@ -175,6 +180,14 @@ class Context:
         if not self._rules.calendar_time:
             raise self._needs_transactions("now")
         return datetime_of(self.time_ns)
+
+    @property
+    def due(self) -> datetime:
+        """When the running timer, or this run of a schedule, was due; elsewhere the same as `now`."""
+        if not self._rules.calendar_time:
+            raise self._needs_transactions("due")
+        cause = self._cause
+        return datetime_of(cause.deadline_ns if isinstance(cause, TimerCause) else self.time_ns)
 
     @property
     def key(self) -> Key:
@@ -202,6 +215,18 @@ class Context:
             self._rng = Random(self._seed << 96 | self._index << 32 | position[1])
             self._rng_position = position
         return self._rng
+
+    @property
+    def secure_rng(self) -> Random:
+        """Random numbers that clients cannot predict, for games with stakes. They are the same on
+        every replica: a secret key in the replicated state seeds them."""
+        if not self._rules.secure_random:
+            raise self._needs_transactions("secure_rng")
+        self._check_handler("secure_rng")
+        origin = (*self.position, self.time_ns)
+        if self._secure_rng is None or self._secure_rng.origin != origin:
+            self._secure_rng = SecureRandom(self._state.random_key, origin)
+        return self._secure_rng
 
     def uuid(self) -> UUID:
         """A version 4 UUID drawn from `rng`."""
@@ -335,8 +360,31 @@ class Context:
             raise ContextMisuse("a timer's time is an integer of nanoseconds, 0 or more")
         return self._put_timer(deadline, route, route.message_id, message)
 
+    def schedule(
+        self,
+        message: object,
+        cron: str | None = None,
+        *,
+        every: timedelta | None = None,
+        zone: str | None = None,
+        catch_up: bool = True,
+    ) -> int:
+        """Like `set_timer`, but recurring: by a `cron` expression in a `zone` (default: UTC), or
+        `every` so often from now on. Returns an id for `cancel_timer`.
+
+        Runs that were missed while the cluster was down all happen, in order, and `due` tells them
+        apart. With `catch_up=False`, only the first of them does.
+        """
+        if not self._rules.calendar_time:
+            raise self._needs_transactions("schedule")
+        self._check_handler("schedule")
+        schedule, first_ns = new_schedule(cron, every, zone, catch_up, self.time_ns)
+        id = self.set_timer(message, at_ns=first_ns)
+        cast(SetTimer, self._outputs[-1]).schedule = attrs.evolve(schedule, timer_id=id)
+        return id
+
     def cancel_timer(self, id: int) -> None:
-        """Cancel a timer that this actor has set. If it has fired, nothing happens."""
+        """Cancel a timer or a schedule that this actor has set. If it has fired, nothing happens."""
         self._check_handler("cancel_timer")
         assert self._actor is not None
         is_ignored = isinstance(id, str) and not self._rules.effects_cancelled
@@ -387,7 +435,7 @@ class Context:
         route, body = self._encode_outgoing(command, "on_returned")
         if not CLUSTER_NAME.fullmatch(cluster):
             raise ContextMisuse(f"post to {cluster!r}: {CLUSTER_NAME_RULE}")
-        if type(key) not in KEY_TYPES.values():
+        if type(key) not in KEY_TYPES.values() or (type(key) is UUID and not self._rules.uuid_keys):
             raise ContextMisuse(f"a key is str, int or bytes, not {type(key).__name__}")
         if not self._state.streams.has_room_for(hold_name(cluster), with_reserve=self._has_reserve):
             # The name of the class is in the reply.

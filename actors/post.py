@@ -9,6 +9,7 @@ and the sender's `@on_returned` method gets it.
 import re
 from collections.abc import Mapping
 from typing import Annotated, Literal
+from uuid import UUID
 
 import msgspec
 from attrs import evolve, frozen
@@ -21,7 +22,7 @@ POST = 0
 """The message id and the actor type of an event that holds a post."""
 CLUSTER_NAME = re.compile(rf"[A-Za-z0-9_-]{{1,{CLUSTER_NAME_MAX}}}")
 CLUSTER_NAME_RULE = f"the name of a cluster has 1 to {CLUSTER_NAME_MAX} letters, digits, - and _"
-KEY_TYPES: dict[str, type] = {"str": str, "int": int, "bytes": bytes}
+KEY_TYPES: dict[str, type] = {"str": str, "int": int, "bytes": bytes, "UUID": UUID}
 
 Uint16 = Annotated[int, msgspec.Meta(ge=0, le=65_535)]
 Int63 = Annotated[int, msgspec.Meta(ge=0, le=(1 << 63) - 1)]
@@ -42,7 +43,7 @@ class Returned:
 class EncodedCommand:
     """A command as bytes, with the key of the actor that it is for."""
 
-    key_type: Literal["str", "int", "bytes"]
+    key_type: Literal["str", "int", "bytes", "UUID"]
     key: bytes
     message_id: Uint16
     version: Uint16

@@ -124,6 +124,8 @@ class Folded:
         self._requests: dict[str, int] = {}
         """By caller, the last request of the caller's session."""
         self.apply(EntryKind.TERM_START, BuildRecord("", rules).encode())
+        if app.needs_entropy:
+            self.apply(EntryKind.TIME, b"seed %d" % seed)
         self._open("")
 
     def at(self, actor: type[A], key: Key, *, caller: str = "") -> A:

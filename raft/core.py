@@ -403,6 +403,11 @@ class Raft:
             self._append_own(TERM_START, further, time_ns)
         return self._term_start_index
 
+    def follow_up(self, kind: int, body: bytes, time_ns: int) -> int:
+        """Append a small entry that must directly follow the one just appended; no limit applies."""
+        assert self.role is LEADER and self._term_start_index and kind != CONFIGURATION
+        return self._append_own(kind, body, time_ns)
+
     def propose(self, kind: int, body: bytes, time_ns: int, note: int = 0) -> int | None:
         """Append an entry, and return its index. The shell may repeat a TERM_START; the first one
         of a term is start_term()'s.

@@ -4,4 +4,8 @@ message_codec.py   decides which classes C can encode and decode itself; message
 message_base.c     the base of all message classes, which makes instances cheaply
 msgpack_writer.h   writes msgpack from C
 integers.py        integers of any size
+records.py         attrs classes and dataclasses alike
+set_order.py       sets in sorted order
+unions.py          unions of classes, tagged by name
+json_values.py     the same values as JSON
 """

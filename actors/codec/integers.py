@@ -7,34 +7,51 @@ no such numbers pays for nothing.
 Logs of older rules know no such integers (rules.py): `encode_64_bits` raises OverflowError there, and
 a message with one is refused.
 
-A Table is written as the dict with the same items, and made from one.
+A Table is written as the dict with the same items, and made from one. A set is written in sorted order
+(set_order.py), and a member of a union with its tag (unions.py).
 """
 
 from collections.abc import Callable
+from datetime import date, datetime
 from struct import pack
 from typing import Any, TypeVar, cast
 
 import msgspec
 
+from .. import _native
 from ..table import Table, dict_hint
+from .set_order import SetOrder
+from .unions import TaggedUnion, decode_member, is_tagged_union, tagged
 
 T = TypeVar("T")
 EXTENSION = 1
 LEAST, MOST = -(1 << 63), (1 << 64) - 1
+NATIVE = (bytes, datetime)
+"""What msgpack has and JSON lacks."""
 
 
 def _from_table(value: Any) -> object:
     if type(value) is Table:
         return dict(cast(Table[Any, Any], value).items())
+    if isinstance(value, date) and type(value).__module__ == "freezegun.api":
+        return _real_date(value)
     return msgspec.msgpack.encode(value)  # It raises, with the text that replies have always had.
 
 
-def _to_table(hint: Any, items: object) -> object:
+def _real_date(fake: date) -> date:
+    """A test's frozen clock makes subclasses of `date` and `datetime`, which msgspec refuses."""
+    real: Any = next(cls for cls in type(fake).__mro__ if cls.__module__ == "datetime")
+    return real.fromisoformat(fake.isoformat())
+
+
+def _decode_custom(hint: Any, items: object) -> object:
+    if is_tagged_union(hint):
+        return decode_member(hint, items, _convert)
     return Table(_convert(items, dict_hint(hint)))
 
 
 def _convert(value: object, cls: Any) -> Any:
-    return msgspec.convert(value, cls, builtin_types=(bytes,), dec_hook=_to_table)
+    return msgspec.convert(value, cls, builtin_types=(bytes,), dec_hook=_decode_custom)
 
 
 encode_64_bits: Callable[[object], bytes] = msgspec.msgpack.Encoder(enc_hook=_from_table).encode
@@ -42,18 +59,30 @@ encode_64_bits: Callable[[object], bytes] = msgspec.msgpack.Encoder(enc_hook=_fr
 
 def encode(value: object) -> bytes:
     """The msgpack of a value."""
+    if SetOrder.is_encoded_sorted:
+        return _native.with_sorted_sets(_encode, value)
+    if TaggedUnion.exists:
+        return _encode(value)
+    try:  # Most apps take this path, so it saves a call.
+        return encode_64_bits(value)
+    except OverflowError:
+        return _encode(value)
+
+
+def _encode(value: object) -> bytes:
+    value = tagged(value)
     try:
         return encode_64_bits(value)
     except OverflowError:
         out = bytearray()
-        _write(msgspec.to_builtins(value, builtin_types=(bytes,), enc_hook=_from_table), out)
+        _write(msgspec.to_builtins(value, builtin_types=NATIVE, enc_hook=_from_table), out)
         return bytes(out)
 
 
 def decoder(cls: type[T]) -> Callable[[bytes], T]:
     """Reads values of this class from msgpack."""
     decode_64_bits = msgspec.msgpack.Decoder(
-        cls, dec_hook=_to_table, ext_hook=read_extension
+        cls, dec_hook=_decode_custom, ext_hook=read_extension
     ).decode
 
     def decode(body: bytes) -> T:

@@ -3,5 +3,6 @@
 advice.py          the sources of nondeterminism, and what to use in place of each
 handler_code.py    checks a handler's bytecode when its class is defined
 handler_calls.py   checks the calls that a handler makes while it runs; with handler_calls.c
+secure_random.py   random numbers that clients cannot predict
 portable_math.py   `**` and `math` with the same results on every machine
 """

@@ -113,7 +113,8 @@ typedef PyObject *(*named_function)(PyObject *, PyObject *const *, Py_ssize_t, P
 __attribute__((noinline)) static PyObject *call_fast(struct intercepted *function, PyObject *self,
                                                      PyObject *const *arguments, Py_ssize_t count, PyObject *names)
 {
-    if (applies(function, self))
+    /* dict.fromkeys is intercepted for sets only: a generator that it consumes is the handler's own code. */
+    if (applies(function, self) && (function->mode != SORTED_SETS || (count && PyAnySet_Check(arguments[0]))))
         return substitute(function, self, arguments, count, names);
     if (function->original.ml_flags & METH_KEYWORDS)
         return CAST(named_function, function->original.ml_meth)(self, arguments, count, names);
@@ -242,6 +243,61 @@ static PyObject *intercept_power(PyObject *module, PyObject *instead)
     Py_RETURN_NONE;
 }
 
+/* The order of sets; see codec/set_order.py */
+
+static getiterfunc original_set_iterator;
+static PyObject *sort_members;
+
+PyObject *sorted_members(PyObject *set)
+{
+    if (!sort_members)
+        return PySequence_List(set);
+    PyObject *new_iterator = original_set_iterator(set);
+    PyObject *new_members = new_iterator ? PySequence_List(new_iterator) : NULL;
+    Py_XDECREF(new_iterator);
+    if (!new_members || Py_SIZE(new_members) < 2)
+        return new_members;
+    return call_plainly(sort_members, Py_BuildValue("(N)", new_members), NULL);
+}
+
+static PyObject *iterate_set(PyObject *set)
+{
+    if (!(running.mode & SORTED_SETS))
+        return original_set_iterator(set);
+    PyObject *new_members = sorted_members(set), *new_iterator = new_members ? PyObject_GetIter(new_members) : NULL;
+    Py_XDECREF(new_members);
+    return new_iterator;
+}
+
+static PyObject *intercept_set_iteration(PyObject *module, PyObject *sort)
+{
+    (void)module;
+    if (sort_members)
+        Py_RETURN_NONE;
+    void *volatile types[] = {&PySet_Type, &PyFrozenSet_Type};
+    void *original = PyType_GetSlot(&PySet_Type, Py_tp_iter);
+    for (size_t at = 0; at < 2; at++)
+        if ((void *)((struct type_object *)types[at])->iterate != original)
+            return unknown_python(types[at]);
+    sort_members = Py_NewRef(sort);
+    original_set_iterator = ((struct type_object *)types[0])->iterate;
+    for (size_t at = 0; at < 2; at++)
+        ((struct type_object *)types[at])->iterate = iterate_set;
+    Py_RETURN_NONE;
+}
+
+static PyObject *with_sorted_sets(PyObject *module, PyObject *const *arguments, Py_ssize_t count)
+{
+    (void)module;
+    if (count != 2)
+        return PyErr_Format(PyExc_TypeError, "it takes two arguments");
+    int mode = running.mode;
+    running.mode |= SORTED_SETS;
+    PyObject *new_result = PyObject_Vectorcall(arguments[0], arguments + 1, 1, NULL);
+    running.mode = mode;
+    return new_result;
+}
+
 /* For Python */
 
 static PyObject *if_checked(PyObject *module, PyObject *const *arguments, Py_ssize_t count)
@@ -282,6 +338,8 @@ static PyMethodDef methods[] = {
     {"intercept", intercept, METH_VARARGS,
      "(built-in function, mode, substitute[, the only self]): in this mode, substitute(original, ...) is called."},
     {"intercept_power", intercept_power, METH_O, "(substitute): it computes `**` of two floats, in PORTABLE_FLOATS."},
+    {"intercept_set_iteration", intercept_set_iteration, METH_O, "(sort): in SORTED_SETS, sets iterate over sort(members)."},
+    {"with_sorted_sets", CAST(PyCFunction, with_sorted_sets), METH_FASTCALL, "(function, value): call it in SORTED_SETS."},
     {"if_checked", CAST(PyCFunction, if_checked), METH_FASTCALL,
      "(checks by event, event, details): in CHECKED_CALLS, call check(event, details), if there is one."},
     {"swap_call_mode", swap_call_mode, METH_VARARGS, "(mode): set it for this thread; returns the one before."},
@@ -293,5 +351,6 @@ static PyMethodDef methods[] = {
 int add_handler_calls(PyObject *module)
 {
     return PyModule_AddFunctions(module, methods) == 0 && PyModule_AddIntMacro(module, PORTABLE_FLOATS) == 0 &&
-           PyModule_AddIntMacro(module, CHECKED_CALLS) == 0 && PyModule_AddIntMacro(module, TRACKED_WRITES) == 0;
+           PyModule_AddIntMacro(module, CHECKED_CALLS) == 0 && PyModule_AddIntMacro(module, TRACKED_WRITES) == 0 &&
+           PyModule_AddIntMacro(module, SORTED_SETS) == 0;
 }

@@ -15,9 +15,11 @@ struct handler_thread {
 };
 
 /* The bits of a mode: which calls of a handler are intercepted. */
-enum { PORTABLE_FLOATS = 1, CHECKED_CALLS = 2, TRACKED_WRITES = 4 };
+enum { PORTABLE_FLOATS = 1, CHECKED_CALLS = 2, TRACKED_WRITES = 4, SORTED_SETS = 16 };
 /* As PyObject_Vectorcall: a new reference, or NULL with what it raised or was refused. */
 PyObject *call_in_mode(int mode, PyObject *call, PyObject *const *arguments, size_t count, PyObject *names);
+/* The members of a set or a frozenset, as a new list; sorted if any app declares a set. */
+PyObject *sorted_members(PyObject *set);
 int add_handler_calls(PyObject *module);
 /* The parts of call_in_mode, for many calls in a row. No garbage is collected from begin to end. */
 struct handler_thread begin_handlers(void);

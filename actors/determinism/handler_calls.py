@@ -202,6 +202,8 @@ def _check(source: Source, call: str) -> None:
         f"{source.remedy}"
     )
     refusal.line = f"{call} at {', called from '.join(places)}"
+    if source is CLOCK and any(_package(frame) == "dateutil" for frame in frames):
+        refusal.line += "; dateutil's parse asks for today's date: pass default=, or use isoparse"
     _native.fail_handler(refusal)
     raise refusal
 

@@ -21,13 +21,14 @@ import attrs
 from .. import _native
 from ..app import App
 from ..codec.message_codec import codec_for
+from ..codec.set_order import SetOrder
 from ..context import CancelTimer, Context, EmitTo, Lifetime, Output, SetTimer
 from ..determinism import handler_calls
 from ..errors import Rejected, StrictViolation
 from ..limits import HOLDS_MAX, Limits
 from ..machine_state.state import State
 from ..machine_state.streams import Hold
-from ..machine_state.timers import Timer
+from ..machine_state.timers import Timer, TimerCause
 from ..post import POST, EncodedCommand, Post, hold_name
 from ..protocol.failure import (
     Code,
@@ -101,6 +102,7 @@ class Executor(ABC):
         self.quarantined = state.quarantined
         query_mode = _native.PORTABLE_FLOATS if rules.floats_portable else 0
         query_mode |= _native.TRACKED_WRITES if rules.transactions else 0
+        query_mode |= _native.SORTED_SETS if app.has_sets else 0
         self._call_mode = query_mode | (_native.CHECKED_CALLS if checks_calls else 0)
         self.context = self._new_context(seed)
         self.outputs: list[Output] = self.context._outputs
@@ -152,6 +154,7 @@ class Executor(ABC):
     def begin_entry(self, index: int, time_ns: int) -> None:
         """The executions that follow belong to this entry."""
         DefaultValue.rules = self._rules
+        SetOrder.is_encoded_sorted = self._app.has_sets
         self.context._index = index
         self.context.time_ns = time_ns
         self._position[0] = index
@@ -225,14 +228,17 @@ class Executor(ABC):
         """Run the method of a timer that was taken out, and park the timer if that fails."""
         if (timer.actor_type, timer.key) not in self._state.quarantined:
             self.begin(ordinal, timer.message_id)
-            cause = timer.id, timer.deadline_ns, timer.body
+            cause = TimerCause(timer.id, timer.deadline_ns, timer.body)
             target = self._timers[timer.message_id]
             self.park(timer, self._run_without_reply(target, timer.key, timer.body, cause))
 
     def park(self, timer: Timer, failure: Failure | None) -> None:
         """Keep a timer or an effect whose method has failed, until it is retried or discarded."""
-        if failure is not None:
-            self._state.timers.park(timer, failure.replicated)
+        timers = self._state.timers
+        if failure is not None and timer.id in timers.schedules:
+            timers.park_run(timer, failure.replicated, self.context.position, self.timers_max)
+        elif failure is not None:
+            timers.park(timer, failure.replicated)
 
     def run_result(
         self, actor_type: int, key: bytes, message: object, result: object, effect_key: str
@@ -375,6 +381,8 @@ class Executor(ABC):
                         output.body,
                     )
                 )
+                if output.schedule is not None:
+                    self._state.timers.schedules[output.id] = output.schedule
             elif type(output) is CancelTimer:
                 self._state.timers.cancel(output.id, output.actor_type, output.key)
             elif type(output) is Post:

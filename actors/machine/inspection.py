@@ -11,10 +11,12 @@ import math
 from enum import Enum
 from typing import Any, cast
 
-import attrs
 import msgspec
 
 from ..app import App
+from ..codec.records import field_names, is_record
+from ..codec.set_order import in_order
+from ..codec.unions import TAG, tag_of
 from ..machine_state.state import State
 from ..protocol.slot_layout import Status
 from ..schema.routes import ActorType, decode_key
@@ -75,8 +77,11 @@ def plain(value: Any, depth: int = 0) -> Any:
     if depth == DEPTH_MAX:
         return "..."
     deeper = depth + 1
-    if attrs.has(cls):
-        return {f.name: plain(getattr(value, f.name, None), deeper) for f in attrs.fields(cls)}
+    if is_record(cls):
+        fields = {name: plain(getattr(value, name, None), deeper) for name in field_names(cls)}
+        return {TAG: tag_of(cls), **fields} if depth and tag_of(cls) else fields
+    if issubclass(cls, set | frozenset):
+        return [plain(member, deeper) for member in in_order(list(value))]
     if issubclass(cls, dict | Table):
         return _plain_dict(cast(dict[Any, Any], value), deeper)
     if issubclass(cls, list | tuple):

@@ -23,6 +23,8 @@ from attrs import Factory, define
 
 from .. import _native
 from ..app import App
+from ..clock.schedules import take_run
+from ..determinism.secure_random import mix_entropy
 from ..errors import ActorsError
 from ..limits import Limits
 from ..machine_state.pending_effects import EFFECT
@@ -92,7 +94,7 @@ class Machine:
         `load` gives the App of a build that the log puts in force. Without it, `app` applies all
         entries.
         """
-        self.app = app
+        self.app: App = app
         self.limits = limits or Limits()
         self.seed = seed
         self.state = state or writer.empty(self.limits)
@@ -196,6 +198,8 @@ class Machine:
             skips = self._skips or None
             self.has_failed_reply = self._commands.apply(body, index, time_ns, clock_ns, skips)
         elif kind == EntryKind.TIME:
+            if len(body) and self.active_rules.secure_random:
+                state.random_key = mix_entropy(state.random_key, bytes(body))
             state.sessions.expire(state.clock_ns)
             self._fire_timers()
             state.receipts.expire(state.clock_ns)
@@ -492,11 +496,13 @@ class Machine:
         self.fired = [timers.by_id[id] for id in due]
         for ordinal, id in enumerate(due):
             timer = timers.by_id.get(id)
-            if timer is None or (state.index, ordinal) in self._skips:
-                timers.take(id)
+            if timer is None:
+                continue
+            if (state.index, ordinal) in self._skips:
+                take_run(timers, timer, state.time_ns)
             elif timer.message_id == EFFECT:
                 self._executor.begin(ordinal, EFFECT)
                 Effects(self.app, state, self._executor).fire(timer)
             else:
-                timers.take(id)
+                take_run(timers, timer, state.time_ns)
                 self._executor.run_timer(ordinal, timer)

@@ -30,7 +30,7 @@ from attrs import evolve, frozen
 
 from ..app import App
 from ..machine_state.state import Quarantine, State
-from ..machine_state.timers import Timer
+from ..machine_state.timers import Schedule, Timer
 from ..protocol.failure import Code
 from ..schema.routes import ActorType, encode_body
 from ..snapshot.actor_codec import ActorCodec
@@ -56,6 +56,7 @@ class QuarantineRecord:
     state: bytes = b""
     """The actor's state, as in a snapshot; empty in the first entry."""
     timers: tuple[Timer, ...] = ()
+    schedules: tuple[Schedule, ...] = ()
 
     @property
     def is_first(self) -> bool:
@@ -148,7 +149,8 @@ def with_state(actor: ActorType, state: State, key: bytes) -> QuarantineRecord |
         return None
     quarantine = evolve(quarantine, code=str(Code.DIFFERENT))
     timers = tuple(_timers_of(state, actor.id, key))
-    record = QuarantineRecord(actor.id, key, quarantine, actor.version, found, timers)
+    schedules = tuple(filter(None, (state.timers.schedules.get(timer.id) for timer in timers)))
+    record = QuarantineRecord(actor.id, key, quarantine, actor.version, found, timers, schedules)
     return record if len(record.encode()) <= STATE_BYTES_MAX else None
 
 
@@ -174,6 +176,7 @@ def _give_timers(state: State, record: QuarantineRecord) -> None:
     for timer in record.timers:
         if timer.id not in state.timers.by_id:
             state.timers.restore(timer)
+    state.timers.schedules |= {schedule.timer_id: schedule for schedule in record.schedules}
 
 
 def marked(quarantine: Quarantine, actor: ActorType, instance: Any) -> Quarantine:

@@ -7,12 +7,13 @@ client would do. The cost grows with the size of the actor, so production runs w
 """
 
 from collections.abc import Iterable, Iterator
+from dataclasses import is_dataclass
 from math import isnan
 from typing import Any, cast
 
-import attrs
-
 from ..app import App
+from ..codec.records import field_names, is_record
+from ..codec.set_order import in_order
 from ..errors import StrictViolation
 from ..machine_state.state import State
 from ..schema.routes import ActorType, encode_body
@@ -84,7 +85,7 @@ def _compare(live: Any, decoded: Any, where: str) -> None:
             f"{where} is {cls.__name__} {live!r} and comes back as "
             f"{type(decoded).__name__} {decoded!r}"
         )
-    if attrs.has(cls) or issubclass(cls, dict | Table | list | tuple):
+    if is_record(cls) or issubclass(cls, dict | Table | list | tuple | set | frozenset):
         parts, others = dict(_parts(live)), dict(_parts(decoded))
         if list(parts) != list(others):
             raise StrictViolation(f"{where} has {list(parts)} and comes back with {list(others)}")
@@ -112,9 +113,14 @@ def _check_shared(value: Any, where: str, seen: Places) -> None:
 def _parts(value: Any) -> Iterator[tuple[str, Any]]:
     """What a value is made of, each with its place in it."""
     cls = cast(type[Any], type(value))
-    if attrs.has(cls):
-        for field in attrs.fields(cls):
-            yield f".{field.name}", getattr(value, field.name)
+    if is_record(cls):
+        # A dataclass without slots takes attributes that are no fields, and a snapshot drops them.
+        extra: Iterable[str] = getattr(value, "__dict__", ()) if is_dataclass(cls) else ()
+        for name in dict.fromkeys((*field_names(cls), *extra)):
+            yield f".{name}", getattr(value, name)
+    elif isinstance(value, set | frozenset):
+        for number, member in enumerate(in_order(list(cast(set[Any], value)))):
+            yield f": member {number}", member
     elif isinstance(value, dict | Table):
         mapping = cast(dict[Any, Any], value)
         for number, (key, item) in enumerate(mapping.items()):

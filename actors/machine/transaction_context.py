@@ -12,6 +12,7 @@ from typing import Any
 from attrs import Factory, define, field, setters
 
 from .. import _native
+from ..codec.records import field_names
 from ..context import Context, Lifetime
 from ..errors import ContextMisuse, LimitExceeded, Rejected, TargetQuarantined
 from ..message import is_boxed
@@ -20,7 +21,6 @@ from ..plain.lookups import SCAN_MAX, Lookup
 from ..protocol.failure import Undecodable, WrongReply, WrongValue
 from ..protocol.plain_text import shown
 from ..schema.routes import ActorType, Key, Route, decode_key, encode_key, key_and_message
-from ..transaction.shapes import field_names
 from . import strict_mode
 
 Touched = list[tuple[ActorType, bytes, Any]]

@@ -57,6 +57,8 @@ class State:
     streams: Streams = field(factory=Streams, repr=False)
     # The name of the build that was in force before calls were checked (rules.py), if it stayed.
     unchecked_build: str = field(default="", repr=False)
+    # The secret behind `context.secure_rng`; empty if the log holds no entropy.
+    random_key: bytes = field(default=b"", repr=False, kw_only=True)
     receipts: Receipts = field(factory=Receipts, repr=False)
     wills: Wills = field(factory=Wills, repr=False)
     # The ids that the log has given to names (protocol/assigned_ids.py).

@@ -13,6 +13,7 @@ timer, or a deadline that was moved, stays in it until it comes to the top.
 
 from collections.abc import Container
 from heapq import heapify, heappop, heappush
+from typing import NamedTuple
 
 import msgspec
 from attrs import Factory, define, evolve, field, frozen
@@ -23,6 +24,8 @@ ORDINAL_SHIFT = 14
 """More timers than one command sets."""
 INDEX_SHIFT = 13 + ORDINAL_SHIFT
 """More commands than an entry holds."""
+PARKED_RUNS_MAX = 100
+"""Of one schedule."""
 
 
 @frozen
@@ -47,6 +50,27 @@ class Parked:
     failure: str
 
 
+@frozen
+class Schedule:
+    """How a timer recurs (clock/schedules.py): at a fixed interval, or else by a cron expression."""
+
+    timer_id: int
+    every_ns: int
+    cron: str
+    zone: str
+    catch_up: bool
+    failed_runs: tuple[int, ...] = ()
+    """The ids of its runs that were parked."""
+
+
+class TimerCause(NamedTuple):
+    """Which run of which timer a handler serves. The keys of its effects are derived from this."""
+
+    id: int
+    deadline_ns: int
+    body: bytes
+
+
 @define
 class Timers:
     """All timers of a machine."""
@@ -55,6 +79,8 @@ class Timers:
     by_id: dict[int, Timer] = Factory(dict[int, Timer])
     _heap: list[tuple[int, int]] = Factory(list[tuple[int, int]])
     effects: EffectIndex = field(factory=EffectIndex, repr=False, eq=False)
+    schedules: dict[int, Schedule] = field(factory=dict[int, Schedule], repr=False, kw_only=True)
+    """By timer id."""
     parked: dict[int, Parked] = field(factory=dict[int, Parked], repr=False)
     """By timer id. These timers stay in `by_id`, and are never due."""
     _by_actor: dict[tuple[int, bytes], dict[int, None]] | None = field(
@@ -91,6 +117,16 @@ class Timers:
         """Keep a timer that was taken out, and let it wait for `unpark`."""
         self.restore(evolve(timer, deadline_ns=NEVER_NS))
         self.parked[timer.id] = Parked(timer.id, timer.deadline_ns, failure)
+
+    def park_run(self, run: Timer, failure: str, position: tuple[int, int], most: int) -> None:
+        """Park the failed run of a schedule as a timer of its own, so that the schedule continues.
+        Without room for that, or at `most` timers, the schedule itself is parked at this run."""
+        schedule = self.schedules[run.id]
+        failed = tuple(id for id in schedule.failed_runs if id in self.by_id)
+        if len(failed) < PARKED_RUNS_MAX and len(self.by_id) < most:
+            run = evolve(run, id=self.reserve(position))
+            self.schedules[schedule.timer_id] = evolve(schedule, failed_runs=(*failed, run.id))
+        self.park(run, failure)
 
     def unpark(self, id: int) -> None:
         """Let a parked timer be due again."""
@@ -159,6 +195,8 @@ class Timers:
                 del self._by_actor[timer.actor_type, timer.key]
         if self.parked:
             self.parked.pop(id, None)
+        if self.schedules:
+            self.schedules.pop(id, None)
         if timer is not None and timer.message_id == EFFECT:
             self.effects.remove(timer.body)
             self._limit_heap()

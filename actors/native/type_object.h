@@ -25,7 +25,9 @@ struct type_object {
     struct number_methods *number;
     void *sequence, *mapping;
     hashfunc hash;
-    void *before_set[19];
+    void *before_iterate[11];
+    getiterfunc iterate;
+    void *before_set[7];
     descrsetfunc set;
     Py_ssize_t dict_offset;
     initproc init;

@@ -80,6 +80,10 @@ class Rules:
     dead_letters_kept = Rule(6)
     """An import waits until its dead letters are stored, and they can be retried (machine/imports.py).
     Before, all but the last ones were forgotten."""
+    secure_random = Rule(6)
+    """The body of a TIME entry is entropy for `context.secure_rng`. Before, it was ignored."""
+    uuid_keys = Rule(6)
+    """A post may go to a UUID key. Before, that was refused."""
     private_events = Rule(6)
     """An event may be addressed to callers (private_events.py). Before, every subscriber received it."""
     transactions = Rule(6)

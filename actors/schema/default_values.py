@@ -14,6 +14,7 @@ from typing import Any, cast
 
 import attrs
 
+from ..codec.records import is_record
 from ..protocol.rules import NEWEST, Rules
 from ..table import Table
 
@@ -55,4 +56,4 @@ def can_change(value: object) -> bool:
     """Whether a handler could change this value, or a part of it."""
     if isinstance(value, tuple):
         return any(map(can_change, cast(tuple[object, ...], value)))
-    return isinstance(value, list | dict | Table) or attrs.has(type(value))
+    return isinstance(value, list | dict | set | Table) or is_record(type(value))

@@ -2,7 +2,8 @@
 
 Both are given as the schema has them. A value can be read if msgspec decodes its bytes to an equal
 one: more members of an enum or a union, wider limits, a fixed tuple as tuple[T, ...], a literal as
-its type, int as Decimal, int within 53 bits as float. A new field needs a default. A field that is
+its type, int as Decimal, int within 53 bits as float, a set as a frozenset or a list. The classes of a
+union are matched by name, which is their tag. A new field needs a default. A field that is
 gone is skipped: its data is lost, which is a warning. But if a new field has its type, it was
 probably renamed, and that is a fault. All else is a fault too.
 
@@ -16,6 +17,7 @@ from typing import Any
 
 from attrs import Factory, define, frozen
 
+from ..codec.unions import TAG
 from .schema import Type, split_type, text_of
 
 Schema = dict[str, Any]
@@ -29,11 +31,14 @@ GROUPS = {
     "list": "array",
     "sequence": "array",
     "tuple": "array",
+    "set": "array",
+    "frozenset": "array",
     "dict": "map",
     "class": "map",
     "str": "text",
     "bytes": "text",
     "date": "text",
+    "datetime": "text",
     "timedelta": "text",
     "UUID": "text",
     "Decimal": "text",
@@ -119,8 +124,16 @@ class FieldComparison:
         if len(olds) == len(news) == 1:
             yield from self._one(olds[0], news[0], where)
             return
+        old_classes, new_classes = _classes(olds), _classes(news)
+        if len(old_classes) == 1 and len(new_classes) > 1:
+            yield Fault(
+                f"{where} was {text_of(old)} and is {text_of(new)}, whose values carry the name of "
+                f"their class in `{TAG}`, and old bytes lack it"
+            )
+            return
         for one in olds:
-            other = self._taker(one, news)
+            is_tagged = len(old_classes) > 1 and one in old_classes.values()
+            other = new_classes.get(_tag(one)) if is_tagged else self._taker(one, news)
             if other is None:
                 yield _changed(where, old, new)
                 return
@@ -155,7 +168,11 @@ class FieldComparison:
             case "literal", "int" | "str":
                 if not all(_fits(value, other, wider) for value in inner):
                     yield changed
-            case ("list", "list") | ("sequence", "sequence"):
+            case (
+                ("list", "list")
+                | ("sequence", "sequence")
+                | ("set" | "frozenset", "set" | "frozenset" | "list" | "sequence")
+            ):
                 if not within(limits, wider, other):
                     yield changed
                 yield from self.types(inner, others, where)
@@ -200,6 +217,15 @@ class FieldComparison:
 
 def _changed(where: str, old: Type, new: Type) -> Fault:
     return Fault(f"{where} was {text_of(old)} and is {text_of(new)}")
+
+
+def _tag(cls: Type) -> str:
+    """The schema numbers classes of the same name; their tags have no number."""
+    return split_type(cls)[1].partition("~")[0]
+
+
+def _classes(types: list[Type]) -> dict[str, Type]:
+    return {_tag(one): one for one in types if split_type(one)[0] == "class"}
 
 
 def alternatives(schema: Schema, type_: Type) -> list[Type]:

@@ -1,21 +1,26 @@
 """Which fields messages and actors may have. Checked when the class is made.
 
-msgspec encodes attrs classes, but loses some things silently: it drops private fields, skips
-converters, reads a set back in another order, and a value of a subclass as one of its base. Such
+msgspec encodes attrs classes and dataclasses, but loses some things: it drops private fields, skips
+converters, and reads a value of a subclass as one of its base. Such
 fields are refused here, with a remedy, before the first byte is written. If a class names types
 that are not defined yet, it is checked again when the App is made.
 """
 
+import dataclasses
 import sys
 from collections.abc import Collection, Iterator
-from typing import Any, get_args, get_origin
+from contextlib import suppress
+from typing import Any, get_args, get_origin, get_type_hints
 
 import attrs
 import msgspec.inspect
 
+from ..codec.records import is_frozen
+from ..codec.unions import expanded
 from ..errors import DefinitionError
 from ..protocol.rules import Definitions
 from ..table import Table, table_hint
+from .annotations import GENERIC, generic_field, prepare_annotations
 from .default_values import DefaultValue, can_change
 
 SCALARS = (
@@ -26,6 +31,7 @@ SCALARS = (
     msgspec.inspect.StrType,
     msgspec.inspect.BytesType,
     msgspec.inspect.DateType,
+    msgspec.inspect.DateTimeType,
     msgspec.inspect.TimeDeltaType,
     msgspec.inspect.UUIDType,
     msgspec.inspect.DecimalType,
@@ -34,17 +40,24 @@ SCALARS = (
 )
 
 REMEDIES: dict[str, str] = {
-    "SetType": "a set comes back from a snapshot in another order; use dict[T, None] or a list",
-    "FrozenSetType": "a frozenset comes back in another order; use dict[T, None] or a tuple",
     "AnyType": "Any and object lose the type; name the type",
-    "DateTimeType": "a datetime loses its zone; store integer nanoseconds",
-    "TimeType": "a time loses its zone; store integer nanoseconds",
-    "StructType": "use an attrs class instead of a msgspec.Struct",
-    "TypedDictType": "use an attrs class instead of a TypedDict",
-    "NamedTupleType": "use an attrs class instead of a NamedTuple",
+    "TimeType": "a time loses its zone; use a datetime, or a timedelta since midnight",
+    "StructType": "use a dataclass or a @state class instead of a msgspec.Struct",
+    "TypedDictType": "use a dataclass or a @state class instead of a TypedDict",
+    "NamedTupleType": "use a dataclass or a @state class instead of a NamedTuple",
     "ByteArrayType": "use bytes",
     "MemoryViewType": "use bytes",
+    "deque": "use a list",
+    "defaultdict": "use a dict, and its setdefault",
+    "Counter": "use dict[T, int]",
+    "OrderedDict": "use a dict, which keeps its order",
 }
+ANY_REMEDY = (
+    "use numbers, text, bytes, datetime, list, tuple, dict, set, dataclasses or @state classes"
+)
+SETS = (msgspec.inspect.SetType, msgspec.inspect.FrozenSetType)
+UNORDERED = (msgspec.inspect.FloatType, msgspec.inspect.DecimalType)
+"""NaN has no place in an order, and equal values such as 1.0 and 1.00 can be told apart."""
 
 
 def check_body(cls: type, kind: str) -> None:
@@ -98,36 +111,62 @@ def check_fields(cls: type, owner: str) -> None:
             raise DefinitionError(f"{where}: init=False is reset on decoding; remove it")
 
 
+def _check_dataclass(cls: Any) -> None:
+    owner = cls.__qualname__
+    if "__del__" in vars(cls):
+        raise DefinitionError(f"{owner}: __del__ runs at moments that differ; remove it")
+    for field in dataclasses.fields(cls):
+        if field.name.startswith("_"):
+            raise DefinitionError(f"{owner}.{field.name}: private fields are not kept; rename it")
+
+
 def check_types(cls: type) -> bool:
-    """Check the types of all fields, and of attrs classes inside them; False: not all defined."""
+    """Check the types of all fields, and of the classes inside them; False: not all defined."""
     seen: set[type] = set()
     try:
+        prepare_annotations(cls)
         found = msgspec.inspect.type_info(cls)
         _check_type(found, cls.__qualname__, seen)
-    except DefinitionError:
-        raise
     except NameError:
         return False
-    except TypeError as error:
+    except (DefinitionError, TypeError) as error:
+        if where := generic_field(cls):
+            raise DefinitionError(f"{where}: {GENERIC}") from error
+        if isinstance(error, DefinitionError):
+            raise
         raise DefinitionError(
-            f"{cls.__qualname__}: {error}; put what they share into one attrs class, or hold them "
-            "in two fields of which one is None"
+            f"{_culprit(cls)}: {error}; wrap the alternatives in classes, or hold them in two "
+            "fields of which one is None"
         ) from error
     if Table in seen and "__message_id__" in vars(cls):
         raise DefinitionError(f"{cls.__qualname__}: a Table is for state; in a message, use a dict")
     return True
 
 
+def _culprit(cls: type) -> str:
+    """The field whose type msgspec refuses; else the class."""
+    with suppress(NameError, TypeError):
+        for name, hint in get_type_hints(cls, include_extras=True).items():
+            try:
+                msgspec.inspect.type_info(hint)
+            except TypeError:
+                return f"{cls.__qualname__}.{name}"
+    return cls.__qualname__
+
+
 def _check_type(found: msgspec.inspect.Type, where: str, seen: set[type]) -> None:
-    if isinstance(found, SCALARS):
+    if isinstance(expanded(found), SCALARS):
         return
     if isinstance(found, msgspec.inspect.DataclassType):
         if found.cls in seen:
             return
         seen.add(found.cls)
-        if not attrs.has(found.cls):
-            raise DefinitionError(f"{where}: {found.cls.__qualname__} must be an attrs class")
-        check_fields(found.cls, found.cls.__qualname__)
+        if get_origin(found.cls) and not attrs.has(found.cls):
+            raise DefinitionError(f"{where}: {GENERIC}")
+        if attrs.has(found.cls):
+            check_fields(found.cls, found.cls.__qualname__)
+        else:
+            _check_dataclass(found.cls)
         for field in found.fields:
             if table_hint(field.type) and _makes_dict(field.default_factory):
                 raise DefinitionError(
@@ -135,6 +174,15 @@ def _check_type(found: msgspec.inspect.Type, where: str, seen: set[type]) -> Non
                 )
             _check_type(field.type, f"{found.cls.__qualname__}.{field.name}", seen)
         return
+    if isinstance(found, SETS):
+        _check_member(found.item_type, where, ())
+    if isinstance(found, msgspec.inspect.DictType) and not _is_key(found.key_type):
+        raise DefinitionError(
+            f"{where}: a key cannot be a union of classes, a dataclass or a set; use a tuple"
+        )
+    if expanded(found) is not found:
+        found = expanded(found)
+        _check_plain_keys(found, where, set())
     if hint := table_hint(found):
         if len(get_args(hint)) != 2 or get_args(hint)[0] not in (str, bytes, int):
             raise DefinitionError(f"{where}: write Table[K, V], with str, bytes or int for K")
@@ -145,10 +193,60 @@ def _check_type(found: msgspec.inspect.Type, where: str, seen: set[type]) -> Non
     parts = list(_parts(found))
     if not parts:
         name = type(found).__name__
-        remedy = REMEDIES.get(name, "use numbers, text, bytes, list, tuple, dict or attrs classes")
+        if isinstance(found, msgspec.inspect.CustomType):
+            name = getattr(get_origin(found.cls) or found.cls, "__name__", name)
+        remedy = REMEDIES.get(name, ANY_REMEDY)
         raise DefinitionError(f"{where}: {name.removesuffix('Type')} is refused: {remedy}")
     for part in parts:
         _check_type(part, where, seen)
+
+
+def _check_member(found: msgspec.inspect.Type, where: str, above: tuple[type, ...]) -> None:
+    """Refuse members of a set that have no order (codec/set_order.py), or could change."""
+    found = expanded(found)
+    if isinstance(found, msgspec.inspect.DataclassType):
+        cls = get_origin(found.cls) or found.cls
+        if not is_frozen(cls) or cls.__eq__ is object.__eq__:
+            raise DefinitionError(
+                f"{where}: the members of a set must be frozen and compare by value; make "
+                f"{cls.__qualname__} a @dataclass(frozen=True), or use a list"
+            )
+        for field in () if cls in above else found.fields:
+            _check_member(field.type, where, (*above, cls))
+    elif isinstance(found, (*UNORDERED, *SETS, msgspec.inspect.ListType, msgspec.inspect.DictType)):
+        name = type(found).__name__.removesuffix("Type")
+        raise DefinitionError(
+            f"{where}: sets are kept sorted, and a {name} has no reliable order; use a list, or "
+            "members such as int, str, enums and tuples of them"
+        )
+    else:
+        for part in _parts(found):
+            _check_member(part, where, above)
+
+
+def _is_key(found: msgspec.inspect.Type) -> bool:
+    """Upcasters and large integers need the state as plain values, where an object is no key. attrs
+    classes stay allowed, since released applications may have them."""
+    if isinstance(found, msgspec.inspect.DataclassType):
+        return attrs.has(found.cls)
+    is_plain = expanded(found) is found and not isinstance(found, SETS)
+    return is_plain and all(map(_is_key, _parts(found)))
+
+
+def _has_class(found: msgspec.inspect.Type) -> bool:
+    return isinstance(found, msgspec.inspect.DataclassType) or any(map(_has_class, _parts(found)))
+
+
+def _check_plain_keys(found: msgspec.inspect.Type, where: str, seen: set[type]) -> None:
+    """The members of a union are first decoded without types, where an object cannot be a key."""
+    if isinstance(found, msgspec.inspect.DictType) and _has_class(found.key_type):
+        raise DefinitionError(f"{where}: inside a union of classes, use a tuple as a dict's key")
+    if isinstance(found, msgspec.inspect.DataclassType) and found.cls not in seen:
+        seen.add(found.cls)
+        for field in found.fields:
+            _check_plain_keys(field.type, f"{found.cls.__qualname__}.{field.name}", seen)
+    for part in _parts(found):
+        _check_plain_keys(part, where, seen)
 
 
 def _makes_dict(factory: Any) -> bool:
@@ -161,7 +259,7 @@ def _parts(found: msgspec.inspect.Type) -> Iterator[msgspec.inspect.Type]:
     """The types inside a container type; nothing for a type that is refused."""
     if isinstance(found, msgspec.inspect.UnionType):
         yield from found.types
-    elif isinstance(found, msgspec.inspect.ListType | msgspec.inspect.VarTupleType):
+    elif isinstance(found, (msgspec.inspect.ListType, msgspec.inspect.VarTupleType, *SETS)):
         yield found.item_type
     elif isinstance(found, msgspec.inspect.TupleType):
         yield from found.item_types

@@ -8,6 +8,7 @@ import sys
 from collections.abc import Callable
 from types import NoneType, UnionType
 from typing import Any, ForwardRef, Union, get_args, get_origin
+from uuid import UUID
 
 import attrs
 import msgspec
@@ -20,12 +21,13 @@ from ..message import Command, box_of, is_message, message_id, message_names
 from ..private_events import DefaultAudience, default_audience
 from ..versions import Versions
 
-Key = str | int | bytes
+Key = str | int | bytes | UUID
 Decode = Callable[[bytes], Any]
 
 encode_body: Callable[[object], bytes] = integers.encode
 
 KEY_INT_BYTES = 8
+KEY_UUID_BYTES = 16
 NO_KEY = b""
 """The key of a command or a query that is a function, and no method."""
 
@@ -42,14 +44,14 @@ def key_and_message(first: Any, second: Any) -> tuple[Key, Any]:
 
 
 def encode_key(kind: type, key: Key) -> bytes:
-    """The canonical bytes of a key: UTF-8, 8 bytes little-endian signed, or the bytes."""
+    """The canonical bytes of a key: UTF-8, 8 bytes little-endian signed, the bytes, or a UUID's 16."""
     if type(key) is not kind:
         raise TypeError(f"the key must be {kind.__name__}, not {type(key).__name__}")
     if isinstance(key, str):
         return key.encode()
     if isinstance(key, int):
         return key.to_bytes(KEY_INT_BYTES, "little", signed=True)
-    return key
+    return key.bytes if isinstance(key, UUID) else key
 
 
 def decode_key(kind: type, encoded: bytes) -> Key:
@@ -60,6 +62,10 @@ def decode_key(kind: type, encoded: bytes) -> Key:
         if len(encoded) != KEY_INT_BYTES:
             raise ValueError("an int key has 8 bytes")
         return int.from_bytes(encoded, "little", signed=True)
+    if kind is UUID:
+        if len(encoded) != KEY_UUID_BYTES:
+            raise ValueError("a UUID key has 16 bytes")
+        return UUID(bytes=encoded)
     return encoded
 
 

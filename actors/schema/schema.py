@@ -18,8 +18,9 @@ An app with plain actors also has `ids`, the id of each name (protocol/assigned_
 `boxed` stands for its one field, and the actor that is `keyless` for the app's functions.
 
 A type is a word ("int", "str"), or an object with one item: {"list": T}, {"dict": [K, V]},
-{"tuple": [T, ...]}, {"sequence": T} for tuple[T, ...], {"union": [T, ...]}, {"literal": [...]},
-{"class": name}, {"enum": name}. Limits are further items of the object: {"int": null, "ge": 0}.
+{"tuple": [T, ...]}, {"sequence": T} for tuple[T, ...], {"set": T}, {"frozenset": T},
+{"union": [T, ...]}, {"literal": [...]}, {"class": name}, {"enum": name}. Limits are further items of
+the object: {"int": null, "ge": 0}. If a union has several classes, their values are tagged.
 
 The same classes have the same schema, wherever and in whatever order they are defined and listed.
 """
@@ -31,6 +32,7 @@ import attrs
 import msgspec.inspect
 from attrs import Factory, define
 
+from ..codec.unions import expanded
 from ..message import is_boxed, message_versions
 from ..table import table_hint
 from ..versions import Versions
@@ -51,6 +53,7 @@ WORDS: dict[type, str] = {
     msgspec.inspect.StrType: "str",
     msgspec.inspect.BytesType: "bytes",
     msgspec.inspect.DateType: "date",
+    msgspec.inspect.DateTimeType: "datetime",
     msgspec.inspect.TimeDeltaType: "timedelta",
     msgspec.inspect.UUIDType: "UUID",
     msgspec.inspect.DecimalType: "Decimal",
@@ -130,7 +133,7 @@ class Description:
         assert isinstance(info, msgspec.inspect.DataclassType)
         # The class itself, if this is a generic class with arguments.
         cls = cast(type, getattr(info.cls, "__origin__", info.cls))
-        attributes = attrs.fields_dict(cls)
+        attributes = attrs.fields_dict(cls) if attrs.has(cls) else {}
         fields: list[dict[str, Any]] = []
         for field in info.fields:
             found = {
@@ -138,16 +141,19 @@ class Description:
                 "type": self.type(field.type),
                 "default": not field.required,
             }
-            if attributes[field.name].validator is not None:
+            if attributes and attributes[field.name].validator is not None:
                 found["validator"] = True
             fields.append(found)
         body: dict[str, Any] = {"fields": fields}
-        if hooks := [hook for hook in HOOKS if hasattr(cls, hook)]:
+        if hooks := [
+            hook for hook in (HOOKS if attrs.has(cls) else ("__post_init__",)) if hasattr(cls, hook)
+        ]:
             body["hooks"] = hooks
         return body
 
     def type(self, info: msgspec.inspect.Type) -> Type:
         """A type. The classes in it are described as well."""
+        info = expanded(info)
         if hint := table_hint(info):
             info = msgspec.inspect.type_info(hint)
         limits = {
@@ -159,6 +165,10 @@ class Description:
         match info:
             case msgspec.inspect.ListType():
                 return {"list": self.type(info.item_type), **limits}
+            case msgspec.inspect.SetType():
+                return {"set": self.type(info.item_type), **limits}
+            case msgspec.inspect.FrozenSetType():
+                return {"frozenset": self.type(info.item_type), **limits}
             case msgspec.inspect.VarTupleType():
                 return {"sequence": self.type(info.item_type), **limits}
             case msgspec.inspect.TupleType():
@@ -224,8 +234,8 @@ def text_of(type_: Type) -> str:
     """A type as Python writes it."""
     kind, inner, limits = split_type(type_)
     match kind:
-        case "list":
-            text = f"list[{text_of(inner)}]"
+        case "list" | "set" | "frozenset":
+            text = f"{kind}[{text_of(inner)}]"
         case "sequence":
             text = f"tuple[{text_of(inner)}, ...]"
         case "tuple":

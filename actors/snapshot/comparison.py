@@ -140,9 +140,10 @@ def _table(state: State, group: Group) -> Table:
     for timer in state.timers.by_id.values():
         name = timer.actor_type, timer.key
         if name not in state.quarantined:
-            add(*name, encode_body(timer))
+            schedule = state.timers.schedules.get(timer.id)
+            add(*name, encode_body(timer if schedule is None else (timer, schedule)))
     rest = crc32(state.build + state.previous_build + state.withdrawn_build.encode())
-    rest = crc32(state.unchecked_build.encode(), rest)
+    rest = crc32(state.unchecked_build.encode() + state.random_key, rest)
     for part in _sessions(state):
         rest = crc32(part, rest)
     values[REST] = rest
@@ -183,4 +184,4 @@ def _timers(state: State) -> Timers:
         for id, timer in timers.by_id.items()
         if (timer.actor_type, timer.key) not in state.quarantined
     }
-    return Timers(0, kept)
+    return Timers(0, kept, schedules={id: s for id, s in timers.schedules.items() if id in kept})

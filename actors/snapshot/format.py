@@ -16,6 +16,8 @@
     TIMERS       a msgpack array of `Timer`, pending effects among them
     PARKED       a msgpack array of `Parked`; from cluster version 6 on
     CREATIONS    a msgpack array of ((actor type, key), (index, ordinal)); from version 6 on
+    SCHEDULES    a msgpack array of `Schedule`; from cluster version 6 on
+    RANDOM_KEY   32 bytes; from cluster version 6 on, if the app uses `context.secure_rng`
     STREAMS      a msgpack map: `Streams`; missing if it is empty
     RECEIPTS     a msgpack array of `Receipt`, oldest first; from cluster version 6 on
     WILLS        a msgpack array of `Testator`; from cluster version 6 on
@@ -45,7 +47,7 @@ from ..errors import SnapshotRefused
 from ..machine_state.receipts import Receipt
 from ..machine_state.state import Quarantine
 from ..machine_state.streams import Streams
-from ..machine_state.timers import Parked, Timer
+from ..machine_state.timers import Parked, Schedule, Timer
 from ..machine_state.wills import Testator
 from ..schema.routes import encode_body
 
@@ -85,6 +87,8 @@ class Kind(IntEnum):
     END = 8
     STREAMS = 9
     PARKED = 16
+    SCHEDULES = 30
+    RANDOM_KEY = 31
     RECEIPTS = 20
     WILLS = 21
     CREATIONS = 17
@@ -94,6 +98,8 @@ ORDER: tuple[int, ...] = (
     *range(Kind.EVENTS),
     Kind.PARKED,
     Kind.CREATIONS,
+    Kind.SCHEDULES,
+    Kind.RANDOM_KEY,
     Kind.STREAMS,
     Kind.RECEIPTS,
     Kind.WILLS,
@@ -171,6 +177,7 @@ decode_sessions = msgspec.msgpack.Decoder(list[SessionFields]).decode
 decode_timers = msgspec.msgpack.Decoder(list[Timer]).decode
 decode_parked = msgspec.msgpack.Decoder(list[Parked]).decode
 decode_creations = msgspec.msgpack.Decoder(list[tuple[tuple[int, bytes], tuple[int, int]]]).decode
+decode_schedules = msgspec.msgpack.Decoder(list[Schedule]).decode
 decode_streams = msgspec.msgpack.Decoder(Streams).decode
 decode_receipts = msgspec.msgpack.Decoder(list[Receipt]).decode
 decode_wills = msgspec.msgpack.Decoder(list[Testator]).decode

@@ -106,6 +106,8 @@ class Reader:
             Kind.TIMERS: self._timers,
             Kind.PARKED: self._parked,
             Kind.CREATIONS: self._creations,
+            Kind.SCHEDULES: self._schedules,
+            Kind.RANDOM_KEY: self._random_key,
             Kind.STREAMS: self._streams,
             Kind.RECEIPTS: self._receipts,
             Kind.WILLS: self._wills,
@@ -256,6 +258,13 @@ class Reader:
 
     def _creations(self, payload: memoryview) -> None:
         self.state.creations.update(records.decode_creations(payload))
+
+    def _schedules(self, payload: memoryview) -> None:
+        found = records.decode_schedules(payload)
+        self.state.timers.schedules |= {schedule.timer_id: schedule for schedule in found}
+
+    def _random_key(self, payload: memoryview) -> None:
+        self.state.random_key = bytes(payload)
 
     def _streams(self, payload: memoryview) -> None:
         self.state.streams = records.decode_streams(payload)

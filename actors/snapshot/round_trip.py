@@ -13,10 +13,12 @@ from operator import attrgetter, methodcaller
 from sys import getrefcount
 from typing import Any, cast, get_args, get_origin, get_type_hints
 
-import attrs
 from attrs import Factory, define
 
 from ..codec.integers import decoder, encode
+from ..codec.records import field_names, is_frozen, is_record
+from ..codec.set_order import in_order
+from ..codec.unions import is_tagged_union
 from ..protocol.plain_text import shown
 from ..table import Table
 
@@ -93,13 +95,16 @@ def class_of(value: object) -> type[Any]:
 
 def _alike_of(cls: type, live: list[Any], decoded: list[Any], seen: Seen | None) -> bool:
     """The same for the parts of values of one type."""
-    if attrs.has(cls):
-        for field in attrs.fields(cls):
-            get = attrgetter(field.name)
+    if is_record(cls):
+        for name in field_names(cls):
+            get = attrgetter(name)
             if not alike(list(map(get, live)), list(map(get, decoded)), seen):
                 return False
         return True
-    if not issubclass(cls, dict | Table | list | tuple):
+    if issubclass(cls, set | frozenset):
+        live, decoded = ([in_order(list(one)) for one in column] for column in (live, decoded))
+        seen = None  # Members cannot change.
+    elif not issubclass(cls, dict | Table | list | tuple):
         return True
     flat = chain.from_iterable
     if not alike(list(flat(live)), list(flat(decoded)), seen):
@@ -113,9 +118,9 @@ def _alike_of(cls: type, live: list[Any], decoded: list[Any], seen: Seen | None)
 def is_mutable(cls: type[Any]) -> bool:
     """Whether an object must not be in two places, as it can change. Messages and frozen ones
     may."""
-    if attrs.has(cls):
-        return "__message_id__" not in vars(cls) and not attrs.inspect(cls).is_frozen
-    return issubclass(cls, dict | Table | list)
+    if is_record(cls):
+        return "__message_id__" not in vars(cls) and not is_frozen(cls)
+    return issubclass(cls, dict | Table | list | set)
 
 
 def fault(declared: Any, value: Any, where: str) -> str | None:
@@ -148,6 +153,8 @@ def shared(value: Any, where: str, seen: Places) -> str | None:
 
 def _why(declared: Any, value: Any) -> str | None:
     """Why a value does not come back as declared; None if it does."""
+    if is_tagged_union(declared):  # A member gets its tag from what holds it.
+        return _why(list[declared], [value])
     try:
         body = encode(value)
     except Exception as error:  # noqa: BLE001 (an encoder may call the application's code)
@@ -170,13 +177,13 @@ def _why(declared: Any, value: Any) -> str | None:
 def _parts(declared: Any, value: Any) -> Iterator[tuple[str, Any, Any]]:
     """What a value is made of: the place of each part, the part, and what it is declared as."""
     cls = class_of(value)
-    if attrs.has(cls):
+    if is_record(cls):
         try:
             hints = get_type_hints(cls)
         except NameError:
             hints = {}
-        for field in attrs.fields(cls):
-            yield f".{field.name}", getattr(value, field.name, MISSING), hints.get(field.name, Any)
+        for name in field_names(cls):
+            yield f".{name}", getattr(value, name, MISSING), hints.get(name, Any)
         return
     options = [declared, *get_args(declared)]
     inner = next((get_args(o) for o in options if get_origin(o) is cls), ())

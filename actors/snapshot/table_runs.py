@@ -13,6 +13,7 @@ from typing import Any, Union, get_args, get_origin
 import attrs
 
 from ..codec.message_codec import KINDS, row_codec
+from ..codec.unions import tag_of
 from ..table import KEYS, PLACES, VALUES, Table
 from .batching import BYTES_MAX, P, cut
 
@@ -31,7 +32,7 @@ def runs(
 ) -> Iterator[Run | P]:
     """The batches of a `Table[key, value]`. `encode` gets the keys and values of those that C leaves."""
     codec = None
-    if isinstance(value, type) and attrs.has(value):
+    if isinstance(value, type) and attrs.has(value) and not tag_of(value):
         noted = vars(value).get("__row_codec__")
         codec = noted or row_codec(value)
     declared = _plain_kinds(key), _plain_kinds(value), codec

@@ -16,6 +16,7 @@ from typing import Any
 from attrs import Factory, define
 
 from ..app import App
+from ..codec.set_order import SetOrder
 from ..errors import StateNotEncodable
 from ..limits import Limits
 from ..machine_state.pending_effects import EFFECT
@@ -119,6 +120,7 @@ class Writer:
     def records(self) -> Iterator[bytes]:
         """Everything but the end."""
         state = self.state
+        SetOrder.is_encoded_sorted = self.app.has_sets
         if state.build:
             builds: list[object] = [state.build, state.previous_build, state.withdrawn_build]
             if state.unchecked_build or state.ids:
@@ -142,6 +144,10 @@ class Writer:
         yield from self._items(Kind.TIMERS, state.timers.by_id.values(), records.decode_timers)
         yield from self._items(Kind.PARKED, state.timers.parked.values(), records.decode_parked)
         yield from self._items(Kind.CREATIONS, state.creations.items(), records.decode_creations)
+        schedules = state.timers.schedules.values()
+        yield from self._items(Kind.SCHEDULES, schedules, records.decode_schedules)
+        if state.random_key:
+            yield records.record(Kind.RANDOM_KEY, state.random_key)
         if state.streams != Streams():
             yield records.record(Kind.STREAMS, encode_body(state.streams))
         yield from self._items(

@@ -5,6 +5,7 @@
  */
 #include "shape.h"
 
+#include "handler_calls.h"
 #include "tracked.h"
 
 int ignore_wrong_value(void)
@@ -101,15 +102,17 @@ static PyObject *copy_of(const struct shape *shape, PyObject *value)
     }
 }
 
-/* A tuple or a frozenset is replaced if one of its items is. */
+/* A tuple is replaced if one of its items is. A frozenset is always built again, to get the layout that decoding gives it. */
 static int adopt_frozen(const struct shape *shape, PyObject *value, size_t depth, PyObject **new_value)
 {
     int is_tuple = shape->kind != FROZENSET, is_shared = Py_REFCNT(value) > 1;
     if (shape->kind == TUPLE && Py_SIZE(value) != shape->count)
         return 1;
     /* The list gives the items of a shared tuple their second reference. */
-    PyObject *new_items = is_tuple && !(is_shared && shape->flags & IS_MUTABLE) ? NULL : PySequence_List(value);
-    int done = !PyErr_Occurred(), differs = 0;
+    PyObject *new_items = !is_tuple                                ? sorted_members(value)
+                          : is_shared && shape->flags & IS_MUTABLE ? PySequence_List(value)
+                                                                   : NULL;
+    int done = !PyErr_Occurred(), differs = !is_tuple;
     for (Py_ssize_t at = 0; done && at < Py_SIZE(is_tuple ? value : new_items); at++) {
         PyObject *new_item, *item = is_tuple ? PyTuple_GetItem(value, at) : PyList_GetItem(new_items, at);
         done = adopt_value(shape->parts[shape->kind == TUPLE ? at : 0].shape, item, depth, &new_item);
@@ -158,6 +161,21 @@ static int adopt_inside(const struct shape *shape, PyObject *value, size_t depth
     return done;
 }
 
+/* Whether an object that cannot change is what a snapshot would give back, so that it may be shared. -1: an error. */
+static int is_adopted(const struct shape *shape, PyObject *object, size_t depth)
+{
+    for (Py_ssize_t at = 0; at < shape->count; at++) {
+        /* With a second reference, nothing is converted in place. */
+        PyObject *new_field = Py_XNewRef(get_field(object, &shape->parts[at])), *new_value = NULL;
+        int done = !new_field || adopt_value(shape->parts[at].shape, new_field, depth, &new_value);
+        Py_XDECREF(new_field);
+        Py_XDECREF(new_value);
+        if (!done || new_value)
+            return done ? 0 : -1;
+    }
+    return 1;
+}
+
 int adopt_value(const struct shape *place, PyObject *value, size_t depth, PyObject **new_value)
 {
     *new_value = NULL;
@@ -183,6 +201,9 @@ int adopt_value(const struct shape *place, PyObject *value, size_t depth, PyObje
         return 1;
     if (shape->kind == TUPLE || shape->kind == SEQUENCE || shape->kind == FROZENSET)
         return adopt_frozen(shape, value, depth + 1, new_value);
+    int may_be_shared = Py_REFCNT(value) > 1 && !(shape->flags & (IS_MUTABLE | IS_RECURSIVE));
+    if (may_be_shared && (may_be_shared = is_adopted(shape, value, depth + 1)))
+        return may_be_shared > 0;
     if (Py_REFCNT(value) > 1 && !(value = *new_value = copy_of(shape, value)))
         return 0;
     if (adopt_inside(shape, value, depth + 1))

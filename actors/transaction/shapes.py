@@ -23,6 +23,8 @@ from .. import _native
 from .._native import Shape
 from ..codec.integers import decoder, encode
 from ..codec.message_codec import KINDS
+from ..codec.records import HOOKS, field_names, is_frozen
+from ..codec.unions import DATES, expanded, is_tagged_union
 from ..errors import DefinitionError
 from ..protocol.plain_text import shown
 from ..schema.default_values import DefaultValue
@@ -48,7 +50,6 @@ SCALARS: dict[type, type] = {
     inspect.DecimalType: Decimal,
 }
 LIMITS = ("gt", "ge", "lt", "le", "multiple_of", "min_length", "max_length", "pattern")
-HOOKS = ("__attrs_post_init__", "__post_init__")
 
 Part = tuple[Shape, str, type | None]
 """What is inside of a shape; for a field also its name, and the class that has its slot."""
@@ -107,9 +108,10 @@ class Shapes:
             return self._known[Kind.PLACE, hint]
         place = self._known[Kind.PLACE, hint] = Shape()
         holds, values = 0, list[Shape]()
-        for one in info.types if isinstance(info, inspect.UnionType) else (info,):
+        info = expanded(info)
+        for one in map(expanded, info.types) if isinstance(info, inspect.UnionType) else (info,):
             cls = SCALARS.get(type(one))
-            if cls is datetime or (cls is not None and _limits(one)):
+            if isinstance(one, inspect.DateTimeType) or (cls is not None and _limits(one)):
                 continue  # Each value is converted, which checks it.
             if cls in KINDS:
                 holds |= KINDS[cls]
@@ -159,7 +161,7 @@ class Shapes:
         _define(shape, kind, cls, parts, holds, function, lengths)
         self._inside[shape] = [part for part, _, _ in parts]
         self._flags[shape] = IS_MUTABLE | HAS_CONTAINERS if cls in CONTAINERS else 0
-        if kind is Kind.OBJECT:
+        if kind is Kind.OBJECT and cls is not None and not is_frozen(cls):
             self._flags[shape] = IS_MUTABLE
         return shape
 
@@ -236,10 +238,14 @@ def _limits(info: inspect.Type) -> dict[str, Any]:
 def hint_of(info: inspect.Type) -> Any:
     """The type hint that msgspec describes in this way."""
     hint: Any
+    if isinstance(info, inspect.CustomType) and info.cls in DATES:
+        return info.cls
     if items := table_hint(info):
         return cast(Any, Table)[get_args(items)]
     if isinstance(info, inspect.UnionType):
         return cast(Any, Union)[tuple(map(hint_of, info.types))]
+    if isinstance(info, inspect.CustomType) and is_tagged_union(info.cls):
+        return info.cls
     if isinstance(info, inspect.LiteralType):
         return cast(Any, Literal)[info.values]
     if isinstance(info, inspect.DataclassType | inspect.EnumType):
@@ -257,26 +263,26 @@ def hint_of(info: inspect.Type) -> Any:
 def converter(hint: Any) -> Callable[[Any], Any]:
     """Gives a value as a snapshot would give it back: the value itself, if that is the same."""
     decode = cache(lambda: decoder(hint))  # Most places never need one.
+    moment = SCALARS[inspect.DateTimeType]  # freezegun replaces the name `datetime`.
+    takes_moments = hint is moment or (get_origin(hint) is Union and moment in get_args(hint))
 
     def convert(value: Any) -> Any:
+        if takes_moments and type(value) is moment and value.tzinfo is UTC:
+            return value
         try:
             decoded = decode()(encode(value))
         except (msgspec.MsgspecError, TypeError, ValueError, OverflowError) as error:
             kind = type(value).__name__
             raise TypeError(f"{shown(value)}, of type {kind}, does not fit: {error}") from None
-        if type(decoded) is datetime:
+        if type(decoded) is moment:
             if decoded.tzinfo is None:
                 raise TypeError(f"{shown(value)} has no time zone: use context.now, or add tzinfo")
-            return value if type(value) is datetime and value.tzinfo is UTC else decoded
+            return (
+                value if type(value) is moment and value.tzinfo is UTC else decoded.astimezone(UTC)
+            )
         return value if type(decoded) is type(value) and type(value) in KINDS else decoded
 
     return convert
-
-
-def field_names(cls: type) -> list[str]:
-    """Of an attrs class or a dataclass."""
-    fields = attrs.fields(cls) if attrs.has(cls) else dataclasses.fields(cast(Any, cls))
-    return [field.name for field in fields]
 
 
 def _is_validated(cls: type, name: str) -> bool:
@@ -291,6 +297,7 @@ def _validator(cls: type) -> Callable[[Any], None] | None:
     names = field_names(cls)
     if not any(_is_validated(cls, name) for name in names):
         return None
+    has_dict = cls.__dictoffset__ != 0 and not attrs.has(cls)
     hook = next((getattr(cls, name) for name in HOOKS if hasattr(cls, name)), None)
 
     def validate(instance: Any) -> None:
@@ -302,6 +309,8 @@ def _validator(cls: type) -> Callable[[Any], None] | None:
         for _ in range(2):
             before = [getattr(instance, name) for name in names]
             hook(instance)
+            if has_dict and (extra := set[str](instance.__dict__).difference(names)):
+                raise TypeError(f"{cls.__qualname__}.{min(extra)} is not a field: declare it")
             if before == [getattr(instance, name) for name in names]:
                 return
         raise TypeError(f"{hook.__qualname__} changes the object each time that it is decoded")

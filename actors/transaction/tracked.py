@@ -9,6 +9,7 @@ from types import BuiltinFunctionType
 from typing import Any, Self, cast
 
 from .. import _native
+from ..codec import set_order
 
 HEAP_FUNCTIONS = ("heappush", "heappop", "heapreplace", "heappushpop", "heapify")
 
@@ -51,6 +52,8 @@ class _Dict(dict[Any, Any]):
 
 
 class _Set(set[Any]):
+    __iter__ = set_order.iterate
+
     def remove(self, member: Any, /) -> None:
         if member not in self:
             raise KeyError(member)

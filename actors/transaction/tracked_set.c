@@ -63,7 +63,8 @@ static PyObject *stored_member(PyObject *set, PyObject *value)
 {
     if (is_canonical(shape_of(set)->parts[0].shape, value))
         return Py_NewRef(value);
-    PyObject *new_iterator = PyObject_GetIter(set), *new_member = NULL;
+    /* The base's iterator does not sort. */
+    PyObject *new_iterator = PyObject_CallMethod((PyObject *)&PySet_Type, "__iter__", "O", set), *new_member = NULL;
     while (new_iterator && (new_member = PyIter_Next(new_iterator)) && !PyObject_RichCompareBool(new_member, value, Py_EQ))
         Py_DECREF(new_member);
     Py_XDECREF(new_iterator);

@@ -8,6 +8,7 @@ This is the only place where the clients interpret messages. `call`, `Call.decod
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import suppress
 from functools import lru_cache
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeAlias, TypeVar
@@ -30,9 +31,11 @@ from ...actors.message import (
     message_versions,
 )
 from ...actors.plain.contents import complete_declaration
-from ...actors.post import POST
+from ...actors.post import KEY_TYPES, POST
 from ...actors.protocol.assigned_ids import ACTOR
+from ...actors.protocol.slot_layout import Status
 from ...actors.protocol.system_requests import SYSTEM
+from ...actors.schema.annotations import prepare_annotations
 from ...actors.schema.routes import Key, encode_body, encode_key, reply_types
 from ..protocol import client_frames as frames
 from ..protocol.client_frames import Position
@@ -97,6 +100,11 @@ class Call:
 
     def result(self, reply: "frames.Reply | frames.Answer") -> Any:
         """The reply object, or what the reply says went wrong, raised."""
+        if reply.status == Status.UNKNOWN_MESSAGE:
+            is_command = isinstance(reply, frames.Reply)
+            kind, verb = ("a query", "query") if is_command else ("a command", "ask")
+            hint = f"; if {self.message.__qualname__} is {kind}, send it with `{verb}`"
+            raise failure_of(reply, hint)
         if reply.status:
             raise failure_of(reply)
         return self.decode(reply)
@@ -203,7 +211,7 @@ def call(key: Key, message: Command[Any]) -> Call:
     if kind not in keys_of(cls):
         _check_key(cls, key)
         if id != SYSTEM and not keys_of(cls):
-            key_type = "str" if isinstance(key, str) else "int" if isinstance(key, int) else "bytes"
+            key_type = next(name for name, one in KEY_TYPES.items() if isinstance(key, one))
     if message_id(cls) is None:
         key_type = NAMED + message_names(cls)[0]
     return Call(id, encode_key(kind, key), encode_body(message), cls, version, key_type)
@@ -217,14 +225,23 @@ def _id_and_version(cls: type) -> tuple[int, int]:
     if not is_message(cls):
         raise TypeError(f"{cls.__qualname__} is not a message; decorate it with @message(id=...)")
     _reply_decoders(cls)  # It fails if a reply's class is not defined.
-    return message_id(cls) or 0, message_version(cls)
+    return message_id(cls) or 0, message_version(_prepared(cls))
+
+
+def _prepared(cls: type) -> type:
+    """A class may name types that were defined after it, and a client needs no App that checks it."""
+    with suppress(NameError):
+        prepare_annotations(cls)
+    return cls
 
 
 def _check_key(cls: type, key: Any) -> None:
     """Refuse a key of a type that no actor has, or not the actor that takes this message."""
     keys = keys_of(cls)
-    if not isinstance(key, str | int | bytes):
-        raise TypeError(f"the key of an actor is str, int or bytes, not {type(key).__name__}")
+    if not isinstance(key, tuple(KEY_TYPES.values())):
+        raise TypeError(
+            f"the key of an actor is a UUID, str, int or bytes, not {type(key).__name__}"
+        )
     if keys and not isinstance(key, tuple(keys)):
         kind, actor = next(iter(keys.items()))
         raise TypeError(
@@ -254,7 +271,7 @@ def _reader(cls: type) -> tuple[int, Reader]:
 
 
 def _body_decoder(cls: type) -> Callable[[bytes], Any]:
-    decode: Any = decoder(cls)
+    decode: Any = decoder(_prepared(cls))
     return (lambda body: decode(body).value) if is_boxed(cls) else decode
 
 

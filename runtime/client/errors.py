@@ -256,7 +256,7 @@ def failure(status: int, body: bytes, index: int, ordinal: int) -> Exception:
     return error
 
 
-def failure_of(reply: Reply | Answer) -> Exception:
+def failure_of(reply: Reply | Answer, hint: str = "") -> Exception:
     """The exception for a frame whose status is not OK. A query follows all commands of its entry."""
     ordinal = reply.ordinal if isinstance(reply, Reply) else END_OF_INDEX
-    return failure(reply.status, reply.body, reply.index, ordinal)
+    return failure(reply.status, reply.body + hint.encode(), reply.index, ordinal)

@@ -25,6 +25,7 @@ from typing import Any
 import msgspec
 from attrs import define, field
 
+from ...actors.codec.json_values import to_builtins
 from ...actors.schema.routes import Key
 
 PROCESSES_MAX = 1_000_000
@@ -36,12 +37,12 @@ Outcome = Callable[[Any, Any], Any]
 
 def described(message: Any) -> tuple[str, Any]:
     """The class's name, and the fields."""
-    return type(message).__name__.lower(), msgspec.to_builtins(message)
+    return type(message).__name__.lower(), to_builtins(message)
 
 
 def outcome(message: Any, reply: Any) -> Any:
     """The fields of the reply."""
-    return msgspec.to_builtins(reply)
+    return to_builtins(reply)
 
 
 def _first_process() -> int:

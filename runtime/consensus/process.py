@@ -12,11 +12,13 @@ Recovery: the state of the newest snapshot goes from the journal to logic, then 
 it. Ordinary turns are done in C, by fast_path/; Python does all others.
 """
 
+import os
 from collections.abc import Callable, Mapping
 from typing import Any
 
 from attrs import define, evolve, field
 
+from ...actors.determinism.secure_random import KEY_BYTES
 from ...actors.protocol.rules import Rules
 from ...actors.protocol.slot_layout import EntryKind
 from ...raft import CONFIGURATION, NOTHING, TERM_START, Raft, Ready, Role
@@ -408,6 +410,7 @@ class Consensus:
                 body = self.admin_requests.carry_out(control, self.digest)
                 if body is not None:
                     self.upgrades.proposed = self.propose(EntryKind.UPGRADE, body, now_ns)
+                    self._propose_entropy(now_ns)
         self.draining = taken.drain
         return taken.consumed
 
@@ -463,6 +466,7 @@ class Consensus:
         body = self.upgrades.due(now_ns)
         if body is not None and self._has_room_for(len(body)):
             self.upgrades.proposed = self.propose(EntryKind.UPGRADE, body, now_ns)
+            self._propose_entropy(now_ns)
 
     def _tell_whom_to_link(self) -> None:
         """Let replicas with other code link only while the log has the sources of the build in
@@ -569,11 +573,21 @@ class Consensus:
         self.serve_from = self.raft.start_term(self.log_time.at(now_ns), *bodies) + len(bodies) - 1
         for body in bodies:
             self.feed.proposed(len(body))
+        self.serve_from = self._propose_entropy(now_ns) or self.serve_from
         for place in self.config.skip:
             self.serve_from = self.propose(EntryKind.SKIP, slots.pack_skip_body(*place), now_ns)
         self.upgrades.proposed = self.serve_from  # An earlier leader may have changed the build.
         self.leader = self.queries.leads = True
         self.time_entry = 0
+
+    def _propose_entropy(self, now_ns: int) -> int:
+        """Refresh the key of `context.secure_rng`, if the app uses it. Returns the entry's index, or 0."""
+        if not self.build.needs_entropy:
+            return 0
+        assert self.log_time is not None
+        time_ns = max(self.log_time.at(now_ns), self.raft.log.last_time_ns)
+        self.feed.proposed(KEY_BYTES)
+        return self.raft.follow_up(EntryKind.TIME, os.urandom(KEY_BYTES), time_ns)
 
     def _names_of_build(self) -> list[bytes]:
         """The bodies of the entries that start a term, if they put no other build in force."""

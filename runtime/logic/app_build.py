@@ -16,21 +16,27 @@ from hashlib import blake2b
 from ...actors.app import App
 from ..errors import OperatorError
 from ..protocol.build_names import Build
-from .code_hash import DIGEST_BYTES, code_hash, is_as_in_c87f290
+from .code_hash import DIGEST_BYTES, Code, code_hash, is_as_in_c87f290
 from .first_release.first_build import first_name
 from .load_app import settings_of
 
 
 def build_of(app: App, module: str | None = None) -> Build:
     """The build of an app. `module` is the module of the `App` object, if its code counts too."""
+    build = _named(app, module)
+    return build.with_entropy() if app.needs_entropy else build
+
+
+def _named(app: App, module: str | None) -> Build:
     settings = settings_of(app).values
     if settings:  # The same code answers differently with other settings.
         both = json.dumps([app.build or code_hash(app, module), settings], sort_keys=True)
         return Build((blake2b(both.encode(), digest_size=DIGEST_BYTES).hexdigest(),))
     if app.build is not None:
         return Build((app.build,))
-    found = code_hash(app, module)
-    if not is_as_in_c87f290(app):
+    code = Code()
+    found = code_hash(app, module, code)
+    if code.has_schedules or not is_as_in_c87f290(app):
         return Build((found,))
     try:
         return Build((found, first_name(app, module)))

@@ -11,7 +11,8 @@ its place among the imports, and not by its name: the one that is needed first i
 
 The hash does not cover libraries outside of the app's directory, compiled modules, files that the
 code reads, and modules that it imports by computed names later. If these matter, give the App a
-build of its own, `App(build="2026-11-23.4")`.
+build of its own, `App(build="2026-11-23.4")`. Only the libraries behind `context.schedule` count, by
+their versions, in apps that call it.
 
 Of an installed app (in site-packages) only its own package counts. Of the apps that come with
 leftfold the numbers in SHIPPED count instead of their code, so that the code may be rewritten.
@@ -32,6 +33,7 @@ from typing import Any, TypeVar, cast
 from attrs import define, field, frozen
 
 from ...actors.app import App
+from ...actors.clock import schedules
 from ..errors import OperatorError
 
 T = TypeVar("T")
@@ -71,6 +73,10 @@ def code_hash(app: App, module: str | None = None, code: "Code | None" = None) -
             code.add_loaded(sys.modules[name])
     for word in code.words():
         digest.update(word.encode() + b"\n")
+    if code.has_schedules:
+        from importlib.metadata import version  # It is slow to import.
+
+        digest.update(" ".join(map(version, schedules.LIBRARIES)).encode())
     return digest.hexdigest()
 
 
@@ -168,6 +174,8 @@ class Code:
     """The modules of an app, each with its number."""
 
     sources: list[Source] = field(factory=list[Source], init=False)
+    has_schedules: bool = field(default=False, init=False)
+    """Whether `words` has come across `context.schedule`."""
     _numbers: dict[Path, int] = field(factory=dict[Path, int], init=False)
 
     def add_loaded(self, module: ModuleType) -> None:
@@ -235,6 +243,7 @@ class Code:
         while waiting:
             found = waiting.pop()
             if isinstance(found, ast.AST):
+                self.has_schedules |= _is_schedule(found)
                 yield f"({type(found).__name__}"
                 waiting.append(")")
                 for name, value in reversed([*ast.iter_fields(found)]):
@@ -285,6 +294,12 @@ class Code:
             shipped = _shipped(f"{origin}.{name}")
             origin = _number(shipped) if shipped else OWN
         return f"{origin}.{name}" if name else origin
+
+
+def _is_schedule(node: ast.AST) -> bool:
+    if not isinstance(node, ast.Attribute) or node.attr != "schedule":
+        return False
+    return getattr(node.value, "id", getattr(node.value, "attr", "")) in ("context", "ctx")
 
 
 def _statements(file: Path) -> list[ast.stmt]:

@@ -59,6 +59,8 @@ class QuarantineReports:
         for facts in newest:
             if isinstance(facts["key"], bytes):
                 facts["key"] = facts["key"].hex()
+            elif not isinstance(facts["key"], str | int):
+                facts["key"] = str(facts["key"])
         new = max(0, count - self.told)
         self.told = count
         self.report({"quarantined": {"count": count, "new": new, "newest": newest}})

@@ -14,6 +14,7 @@ import re
 from attrs import frozen
 
 FIRST = re.compile(r"([0-9a-f]{16}) leftfold-\S+ python-(\d+)\.(\d+)")
+ENTROPY = " with entropy"
 
 
 @frozen
@@ -55,6 +56,16 @@ class Build:
     def is_first(self) -> bool:
         """Whether only a release up to c87f290 has named it."""
         return bool(self.names) and all(map(FIRST.fullmatch, self.names))
+
+    def with_entropy(self) -> "Build":
+        """This build with one more name, which tells leaders that it uses `context.secure_rng`."""
+        first, *rest = self.names
+        return Build((first, first + ENTROPY, *(rest or [first])))
+
+    @property
+    def needs_entropy(self) -> bool:
+        """Whether `with_entropy` made it."""
+        return any(name.endswith(ENTROPY) for name in self.names)
 
     def with_data(self, files_hash: str) -> "Build":
         """This build with one more name, which also covers its data files. It stays the same build,

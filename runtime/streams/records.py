@@ -21,7 +21,9 @@ import msgspec
 from attrs import define, field, frozen
 
 from ...actors.app import App
+from ...actors.codec import json_values
 from ...actors.codec.integers import decode_untyped
+from ...actors.codec.unions import TAG, tag_of
 from ...actors.limits import OUTSIDE_BYTES_MAX, POST_BYTES_MAX
 from ...actors.machine.inspection import plain
 from ...actors.machine_state.retained_events import Position
@@ -122,7 +124,7 @@ class EventRecords:
             )
             if made is None:
                 return None
-            payload = value = encode_json(made)
+            payload = value = json_values.encode_json(made)
             if isinstance(made, bytes | str):
                 payload = made if isinstance(made, bytes) else made.encode()
         actor, name = app.actor_types[actor_type].cls.__name__, app.messages[id].__name__
@@ -242,7 +244,7 @@ class MessageReader:
             key = msgspec.json.decode(found.key, type=key_type)
         except msgspec.ValidationError as error:
             raise ValueError(f'"key": {error}') from None
-        command = msgspec.json.decode(text, type=cls)
+        command = json_values.decode_json(text, cls)
         if not NESTING.isdisjoint(map(type, fields.values())):
             _refuse_unknown_within(command, fields, found.message)
         return self._command(key, command)
@@ -283,8 +285,9 @@ def _refuse_unknown_within(value: Any, given: Any, path: str) -> None:
     parts: Iterable[tuple[Any, Any, Any]] = ()
     cls, is_object = value.__class__, given.__class__ is dict
     if is_object and _field_names(cls) is not None:
-        _refuse_unknown(cls, given, path)
-        parts = ((name, getattr(value, name), item) for name, item in given.items())
+        fields = {name: item for name, item in given.items() if name != TAG or not tag_of(cls)}
+        _refuse_unknown(cls, fields, path)
+        parts = ((name, getattr(value, name), item) for name, item in fields.items())
     elif is_object and hasattr(value, "values"):
         parts = zip(given, value.values(), given.values(), strict=False)
     elif not is_object and issubclass(cls, list | tuple | set | frozenset):

@@ -19,6 +19,7 @@ from urllib.parse import unquote
 import msgspec
 from aiohttp import web
 
+from ...actors.codec.json_values import encode_json
 from ...actors.post import EncodedCommand
 from ...actors.protocol.slot_layout import Status
 from ...actors.protocol.web_requests import KEY_REUSED, NO_KEYS_LEFT, Outcome, RunOnce
@@ -217,7 +218,7 @@ class HttpApi:
                 server.exposure.current(*reply)
             except Unreadable:
                 await server.check_build(index)
-            return web.json_response(body=msgspec.json.encode(server.exposure.decode(*reply)))
+            return web.json_response(body=encode_json(server.exposure.decode(*reply)))
         except Unreadable as error:
             server.may_skip(index, error)
             detail = "The request was executed, but the web server cannot decode the reply."
@@ -307,7 +308,7 @@ class HttpApi:
             assert isinstance(event, frames.EventFrame)
             key = exposure.app.decode_key(event.actor_type, event.key)
             message = exposure.decode(event.message_id, event.version, event.body)
-            data = msgspec.json.encode({"key": key, "event": message})
+            data = encode_json({"key": key, "event": message})
             texts.append(self._id(event.position) + b"data: %s\n\n" % data)
         return b"".join(texts)
 

@@ -9,11 +9,13 @@ from http import HTTPStatus
 from typing import Any, cast
 from urllib.parse import unquote
 
-import attrs
 import msgspec
 import msgspec.inspect
 from aiohttp import web
 
+from ...actors.codec.json_values import decode_json, decode_union
+from ...actors.codec.records import field_names, is_record
+from ...actors.codec.unions import TAG, tag_of
 from ...actors.schema.routes import encode_key
 from ..protocol.client_frames import KEY_BYTES_MAX
 
@@ -68,7 +70,7 @@ def key_of(kind: type, segment: str) -> bytes:
 def message_of_body(cls: type[object], body: bytes) -> tuple[object, Any]:
     """The message in a JSON body, and its plain values. Raises Problem."""
     given = _validated(lambda: msgspec.json.decode(body))
-    message = _validated(lambda: msgspec.json.decode(body, type=cls))
+    message = _validated(lambda: decode_json(body, cls))
     _check_fields(given, message, "$")
     return message, given
 
@@ -85,7 +87,9 @@ def message_of_parameters(cls: type[object], parameters: Iterable[tuple[str, str
             given.setdefault(name, []).append(value)
         else:
             given.setdefault(name, value)
-    message = _validated(lambda: msgspec.convert(given, cls, strict=False, str_keys=True))
+    message = _validated(
+        lambda: msgspec.convert(given, cls, strict=False, str_keys=True, dec_hook=decode_union)
+    )
     _check_fields(given, message, "$")
     return message
 
@@ -106,9 +110,11 @@ def _check_fields(given: Any, value: Any, where: str) -> None:
     pending = [(given, value, where)]
     while pending:
         given, value, where = pending.pop()
-        if isinstance(given, dict) and attrs.has(value.__class__):
-            known = attrs.fields_dict(value.__class__)
+        if isinstance(given, dict) and is_record(value.__class__):
+            known = field_names(value.__class__)
             for name, inner in cast(dict[str, Any], given).items():
+                if name == TAG and inner == tag_of(value.__class__):
+                    continue
                 if name not in known:
                     names = ", ".join(known) or "none"
                     raise bad_request(f"`{where}` has no field `{name}`; its fields are: {names}.")
@@ -132,7 +138,7 @@ def _shapes(cls: type) -> dict[str, tuple[bool, bool]]:
         is_list = isinstance(kind, msgspec.inspect.CollectionType | msgspec.inspect.TupleType)
         if isinstance(kind, msgspec.inspect.CollectionType):
             kind = _without_none(kind.item_type)
-        is_json = isinstance(kind, NESTED)
+        is_json = isinstance(kind, (*NESTED, msgspec.inspect.CustomType))  # A union of classes.
         shapes[field.name] = is_list, is_json
     return shapes
 

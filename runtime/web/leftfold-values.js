@@ -1,7 +1,8 @@
 /** Values of an application's messages as bytes, and back: MessagePack, by the types that the schema names.
  *
  * A value arrives as what it is, or is an error. So an integer beyond 2^53 is one, unless BigInt is asked for; and a
- * dict is a Map, whose keys may be numbers. Dates, durations, UUIDs and decimals are text, which is exact.
+ * dict is a Map, whose keys may be numbers, and a set is a Set. Dates, times, durations, UUIDs and decimals are text,
+ * which is exact. In a union of classes, `$type` is the name of the class.
  */
 
 export class Writer {
@@ -47,8 +48,14 @@ export class Writer {
   done() { return this.bytes.slice(0, this.length); }
 }
 
-const TEXTS = new Set(["str", "date", "timedelta", "UUID", "Decimal"]);
+const TEXTS = new Set(["str", "date", "datetime", "timedelta", "UUID", "Decimal"]);
 const parts = type => (Array.isArray(type) ? type : [type]);
+const LISTS = ["list", "sequence", "tuple", "set", "frozenset"];
+const isSet = kind => kind === "set" || kind === "frozenset";
+const TAG = "$type";
+/** The names of a union's classes in the schema, by tag. */
+const classesOf = type => new Map(parts(type)[0] !== "union" ? [] :
+  type.slice(1).filter(one => parts(one)[0] === "class").map(([, name]) => [name.split("~")[0], name]));
 
 /** Write a value of this type, or throw what is wrong with it. `schema` has the classes and the enums. */
 function write(out, type, value, where, schema) {
@@ -58,6 +65,8 @@ function write(out, type, value, where, schema) {
     const hint = TEXTS.has(kind) && kind !== "str" ? ", as text" : "";
     return new TypeError(`${where} is ${kind === "literal" ? `one of ${of.join(", ")}` : kind}${hint}, and not ${shown}`);
   };
+  if (kind === "datetime" && value instanceof Date && !Number.isNaN(+value)) value = value.toISOString();
+  if (isSet(kind) && value instanceof Set) value = [...value];
   if (kind === "None") {
     if (value != null) throw wrong();
     out.u8(0xc0);
@@ -81,7 +90,7 @@ function write(out, type, value, where, schema) {
     if (!(value instanceof Uint8Array)) throw wrong();
     out.head(value.length, 0, 0, [0xc4, 0xc5, 0xc6]);
     out.put(value);
-  } else if (kind === "list" || kind === "sequence" || kind === "tuple") {
+  } else if (LISTS.includes(kind)) {
     if (!Array.isArray(value) || (kind === "tuple" && value.length !== of.length)) throw wrong();
     out.head(value.length, 0x90, 16, [0xdc, 0xdd]);
     value.forEach((one, at) => write(out, kind === "tuple" ? of[at] : of[0], one, `${where}[${at}]`, schema));
@@ -100,8 +109,11 @@ function write(out, type, value, where, schema) {
     if (!allowed.includes(plain)) throw wrong();
     write(out, plain === null ? "None" : { string: "str", boolean: "bool" }[typeof plain] ?? "int", plain, where, schema);
   } else if (kind === "union") {
-    const before = out.length;
-    for (const one of of) {
+    const before = out.length, classes = classesOf(type);
+    if (classes.size > 1 && classes.has(value?.[TAG])) {
+      return writeFields(out, [[TAG, "str"], ...schema.classes[classes.get(value[TAG])]], value, where, schema);
+    }
+    for (const one of of.filter(one => classes.size < 2 || parts(one)[0] !== "class")) {
       try {
         return write(out, one, value, where, schema);
       } catch (error) {
@@ -109,6 +121,7 @@ function write(out, type, value, where, schema) {
         out.length = before;
       }
     }
+    if (classes.size > 1) throw new TypeError(`${where} needs ${TAG}: ${[...classes.keys()].join(" or ")}`);
     throw new TypeError(`${where} is ${of.map(one => parts(one)[0]).join(" or ")}, and not ${String(value)}`);
   } else {
     if (typeof value !== "object" || value === null) throw wrong();
@@ -118,7 +131,7 @@ function write(out, type, value, where, schema) {
 
 export function writeFields(out, fields, value, where, schema) {
   const known = new Set(fields.map(([name]) => name));
-  const extra = Object.keys(value).find(name => !known.has(name));
+  const extra = Object.keys(value).find(name => !known.has(name) && name !== TAG);
   if (extra !== undefined) throw new TypeError(`${where} has no field ${extra}, but ${[...known].join(", ") || "none"}`);
   const given = fields.filter(([name]) => value[name] !== undefined);
   const missing = fields.find(([name, , optional]) => !optional && value[name] === undefined);
@@ -172,6 +185,8 @@ export class Reader {
         const length = this.size(8 << (first - 0xc4)), at = this.take(length);
         return this.bytes.slice(at, at + length);
       }
+      case 0xc7: return this.datetime(this.size(8));
+      case 0xd6: case 0xd7: return this.datetime(4 << (first - 0xd6));
       case 0xca: return this.view.getFloat32(this.take(4));
       case 0xcb: return this.view.getFloat64(this.take(8));
       case 0xcc: case 0xcd: case 0xce: return this.integer(this.size(8 << (first - 0xcc)), type);
@@ -192,17 +207,36 @@ export class Reader {
     return new TextDecoder().decode(this.bytes.subarray(at, at + length));
   }
 
+  /** MessagePack's timestamp, of 4, 8 or 12 bytes, as RFC 3339 text in UTC. */
+  datetime(length) {
+    if (this.view.getInt8(this.take(1)) !== -1) throw new RangeError("an integer beyond 64 bits cannot be read");
+    const at = this.take(length), high = this.view.getUint32(at);
+    const [seconds, nanoseconds] = length === 4 ? [high, 0]
+      : length === 8 ? [(high & 3) * 2 ** 32 + this.view.getUint32(at + 4), high >>> 2]
+      : [Number(this.view.getBigInt64(at + 4)), high];
+    const fraction = nanoseconds ? `.${String(Math.floor(nanoseconds / 1000)).padStart(6, "0")}` : "";
+    return `${new Date(seconds * 1000).toISOString().slice(0, -5)}${fraction}Z`;
+  }
+
   /** The member of a union that is such a container, or the type itself. */
   member(type, kinds) {
     return parts(type)[0] === "union" ? parts(type).slice(1).find(one => kinds.includes(parts(one)[0])) : type;
   }
 
   list(length, type) {
-    const [kind, ...of] = parts(this.member(type, ["list", "sequence", "tuple"]));
-    return Array.from({ length }, (_, at) => this.value(kind === "tuple" ? of[at] : of[0]));
+    const [kind, ...of] = parts(this.member(type, LISTS));
+    const items = Array.from({ length }, (_, at) => this.value(kind === "tuple" ? of[at] : of[0]));
+    return isSet(kind) ? new Set(items) : items;
   }
 
   map(length, type) {
+    const classes = classesOf(type);
+    if (classes.size > 1) {
+      this.value("str"); // The tag is the first field.
+      const tag = this.value("str"), name = classes.get(tag);
+      if (name === undefined) throw new TypeError(`the web server sent the unknown class ${tag}`);
+      return Object.assign(this.fields(length - 1, this.schema.classes[name], name), { [TAG]: tag });
+    }
     const [kind, ...of] = parts(this.member(type, ["dict", "class"]));
     if (kind === "class") return this.fields(length, this.schema.classes[of[0]], of[0]);
     return new Map(Array.from({ length }, () => [this.value(of[0]), this.value(of[1])]));
@@ -231,6 +265,7 @@ export class Reader {
 
 export function encodeKey(kind, key, actor) {
   if (kind === "str" && typeof key === "string") return new TextEncoder().encode(key);
+  if (kind === "UUID" && /^[\da-f]{8}(-[\da-f]{4}){3}-[\da-f]{12}$/i.test(key)) return unhex(key.replaceAll("-", ""));
   if (kind === "bytes" && key instanceof Uint8Array) return key;
   if (kind === "int" && (typeof key === "bigint" || Number.isSafeInteger(key))) {
     const bytes = new Uint8Array(8);
@@ -242,6 +277,7 @@ export function encodeKey(kind, key, actor) {
 
 export function decodeKey(kind, bytes, bigint) {
   if (kind === "bytes") return bytes.slice();
+  if (kind === "UUID") return hex(bytes).replace(/(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-");
   if (kind === "str") return new TextDecoder().decode(bytes);
   const big = new DataView(bytes.buffer, bytes.byteOffset).getBigInt64(0, true);
   return bigint ? big : Number(big);

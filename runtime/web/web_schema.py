@@ -89,7 +89,7 @@ def _plain(type_: Any) -> Any:
     """A type without its limits, which the cluster checks."""
     kind, inner, _ = split_type(type_)
     match kind:
-        case "list" | "sequence":
+        case "list" | "sequence" | "set" | "frozenset":
             return [kind, _plain(inner)]
         case "dict" | "tuple" | "union":
             return [kind, *map(_plain, inner)]

@@ -22,7 +22,7 @@ class Sum:
     n: int
 @attrs.define
 class Part:
-    seen: set[int]
+    seen: set[float]
 
 @actor(id=1, key=str)
 """
@@ -31,8 +31,8 @@ GOOD = "\n    @handler\n    def add(self, command: Add, context: Context) -> Sum
 
 REFUSED = {
     "no default": ("class A:\n    x: int" + GOOD, "needs a default"),
-    "set": ("class A:\n    x: set[int] = attrs.field(factory=set)" + GOOD, "another order"),
-    "nested set": ("class A:\n    x: Part | None = None" + GOOD, "Part.seen: Set is refused"),
+    "set": ("class A:\n    x: set[float] = set()" + GOOD, "no reliable order"),
+    "nested set": ("class A:\n    x: Part | None = None" + GOOD, "Part.seen: sets are kept sorted"),
     "private": ("class A:\n    _x: int = 0" + GOOD, "rename it"),
     "unannotated": ("class A:\n    x = 0" + GOOD, "x has no annotation"),
     "list": ("class A:\n    x = []" + GOOD, "x has no annotation"),

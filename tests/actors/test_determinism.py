@@ -25,6 +25,15 @@ ALLOWED = {  # Random is seeded from the position.
     ("machine/nested_values.py", "datetime"),  # Only the classes of fields.
     ("plain/indexes.py", "datetime"),  # The same.
     ("transaction/shapes.py", "datetime"),  # The same.
+    # Only as values, which come from log time or from fields.
+    ("actors/context.py", "datetime"),
+    ("clock/instants.py", "datetime"),
+    ("clock/schedules.py", "datetime"),
+    ("codec/integers.py", "datetime"),
+    ("codec/set_order.py", "datetime"),
+    ("codec/unions.py", "datetime"),
+    ("schema/annotations.py", "datetime"),
+    ("determinism/secure_random.py", "random"),  # Only the base class, with a replicated key.
     # It refuses their functions to handlers.
     *(
         ("determinism/handler_calls.py", name)

@@ -195,7 +195,7 @@ def test_a_wrong_value_is_found_as_in_a_dict():
     [
         (state, Table, Table(), r"write Table\[K, V\]"),
         (state, Table[float, int], Table(), "str, bytes or int"),
-        (state, Table[str, set[int]], Table(), "Set is refused"),
+        (state, Table[str, set[float]], Table(), "no reliable order"),
         (state, Table[str, int], {}, r"write `= Table\(\)`"),
         (message(id=1), list[Table[str, int]], [], "in a message, use a dict"),
     ],

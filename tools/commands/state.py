@@ -10,6 +10,7 @@ import sys
 from itertools import islice
 from pathlib import Path
 from typing import Annotated
+from uuid import UUID
 
 import msgspec
 from cyclopts import Parameter
@@ -101,11 +102,12 @@ def parse_key(actor: ActorType, text: str) -> Key:
         elif actor.key is bytes:
             key = bytes.fromhex(text)
         else:
-            key = text
+            key = actor.key(text)
         encode_key(actor.key, key)
         return key
     except (ValueError, OverflowError):
-        wanted = "a whole number of 64 bits" if actor.key is int else "bytes in hexadecimal"
+        forms: dict[type, str] = {int: "a whole number of 64 bits", UUID: "a UUID"}
+        wanted = forms.get(actor.key, "bytes in hexadecimal")
         raise OperatorError(f"{text!r} is not a key of {actor.name}: write {wanted}.") from None
 
 
@@ -187,7 +189,7 @@ def _possible_keys(text: str) -> list[bytes]:
     except (ValueError, OverflowError):
         pass
     try:
-        readings.append(bytes.fromhex(text))
+        readings.append(bytes.fromhex(text.replace("-", "")))  # A UUID too.
     except ValueError:
         pass
     return readings

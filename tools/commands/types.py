@@ -175,6 +175,15 @@ class Declarations:
                 events.append(f"{name}: {{ {kinds} }}")
         yield f'readonly "~events"?: {{ {"; ".join(events)} }};'
 
+    def _alternatives(self, union: list[Any], *, sent: bool) -> Iterator[str]:
+        """Where a union has several classes, `$type` tells them apart."""
+        classes: list[Any] = [one for one in union if one[0] == "class"]
+        for one in union:
+            text = self._type(one, sent=sent)
+            if len(classes) > 1 and one in classes:
+                text = f"({text} & {{ $type: {json.dumps(one[1].partition('~')[0])} }})"
+            yield text
+
     def _type(self, type_: Any, *, sent: bool) -> str:
         kind, *of = cast(list[Any], type_) if isinstance(type_, list) else [type_]
         match kind:
@@ -184,6 +193,11 @@ class Declarations:
                 return "number"
             case "list" | "sequence":
                 return f"Array<{self._type(of[0], sent=sent)}>"
+            case "set" | "frozenset":
+                member = self._type(of[0], sent=sent)
+                return f"Set<{member}> | Array<{member}>" if sent else f"Set<{member}>"
+            case "datetime" if sent:
+                return "string | Date"
             case "tuple":
                 return f"[{', '.join(self._type(one, sent=sent) for one in of)}]"
             case "dict":
@@ -191,7 +205,7 @@ class Declarations:
                 record = f" | Record<string, {value}>" if sent and of[0] == "str" else ""
                 return f"Map<{name}, {value}>{record}"
             case "union":
-                return " | ".join(self._type(one, sent=sent) for one in of)
+                return " | ".join(self._alternatives(of, sent=sent))
             case "literal":
                 return " | ".join(map(json.dumps, of))
             case "enum":

@@ -13,6 +13,7 @@ from typing import Any
 import msgspec
 
 from ...actors import ActorsError, App
+from ...actors.codec.json_values import to_builtins
 from ...actors.machine.quarantines import QuarantineRecord
 from ...actors.machine.system import DECODERS, inner_command
 from ...actors.message import message_version
@@ -121,7 +122,7 @@ def describe(
         return raw | {"undecoded": "no handler of the app takes this message"}
     try:
         decoded_key = app.decode_key(route.actor.id, key)
-        fields = msgspec.to_builtins(app.decode(message_id, body, version))
+        fields = to_builtins(app.decode(message_id, body, version))
     except (msgspec.DecodeError, ValueError, ActorsError) as error:
         return raw | {"message": route.message.__name__, "undecoded": str(error)}
     return {

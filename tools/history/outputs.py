@@ -3,6 +3,7 @@
 import msgspec
 
 from ...actors import App
+from ...actors.codec.json_values import to_builtins
 from ...actors.post import POST, decode_post
 from ...actors.private_events import decode_audience
 from ...actors.protocol.plain_text import one_line
@@ -75,7 +76,7 @@ def _event(slot: memoryview, app: App) -> Line:
 
 
 def _fields(app: App, tag: int, content: bytes, version: int | None) -> Line:
-    return {"fields": msgspec.to_builtins(app.decode(tag, content, version))}
+    return {"fields": to_builtins(app.decode(tag, content, version))}
 
 
 def output_text(output: Line | None) -> str:

@@ -6,6 +6,8 @@ bytes of every actor that the command has reached, and notes a difference in `DI
 
 import bisect
 import heapq
+from dataclasses import dataclass, field
+from datetime import datetime, timedelta, timezone
 from random import Random
 
 import attrs
@@ -53,6 +55,24 @@ class Node:
     children: "dict[int, Node]" = {}  # noqa: RUF012
 
 
+@dataclass(frozen=True)
+class Point:
+    x: int
+    name: str | None = None
+
+
+@dataclass
+class Line:
+    points: list[Point] = field(default_factory=list)
+    drawn: datetime | None = None
+
+
+@dataclass(slots=True)
+class Circle:
+    radius: float = 0.0
+    tags: set[str] = field(default_factory=set)
+
+
 @message(id=1)
 class Count:
     writes: int
@@ -97,6 +117,13 @@ class Canvas:
     loose: Loose = attrs.Factory(Loose)
     guarded: Guarded = attrs.Factory(Guarded)
     tree: Node = attrs.Factory(Node)
+    members: set[int] = set()  # noqa: RUF012
+    points: set[Point] = set()  # noqa: RUF012
+    frozen: frozenset[int] = frozenset()
+    by_day: dict[datetime, Point] = {}  # noqa: RUF012
+    figure: Line | Circle | None = None
+    figures: list[Line | Circle | Point] = []  # noqa: RUF012
+    named: Table[int, Line | Circle] = Table()
 
     @handler
     def scribble(self, command: Scribble, context: Context) -> Count:
@@ -158,7 +185,7 @@ def write(canvas, rng):
     node = canvas.tree
     while node.children and rng.random() < 0.7:
         node = rng.choice([*node.children.values()])
-    match rng.randrange(20):
+    match rng.randrange(27):
         case 0:
             canvas.number += n
             canvas.text = rng.choice([None, "é" * n])
@@ -202,6 +229,23 @@ def write(canvas, rng):
             change_list(canvas.guarded.few, rng, lambda: n)
         case 18:
             change_mapping(node.children, rng, lambda: Node([n]), key=lambda key: key % 3)
+        case 19:
+            change_set(canvas.members, rng, lambda: rng.randrange(ITEMS_MAX) * 8)
+        case 20:
+            change_set(canvas.points, rng, lambda: Point(rng.randrange(9), rng.choice([None, "p"])))
+        case 21:  # The order of these must not depend on their history.
+            canvas.frozen = rng.choice([frozenset(canvas.members), canvas.frozen | {n * 8}])
+            source = rng.choice([canvas.frozen, set(canvas.members), canvas.members | {n}])
+            canvas.numbers[:] = rng.choice([list, dict.fromkeys])(source)
+        case 22:
+            change_mapping(canvas.by_day, rng, lambda: Point(n), key=hour)
+        case 23:
+            canvas.figure = rng.choice([None, Line(), Circle(n), *canvas.named.values()])
+            change_list(canvas.figures, rng, lambda: canvas.figure or Point(n))
+        case 24:
+            change_mapping(canvas.named, rng, lambda: canvas.figure or Line([Point(n)]))
+        case 25:
+            change_figure(rng.choice([canvas.figure, *canvas.figures, *canvas.named.values()]), rng)
         case _:
             change_list(node.numbers, rng, lambda: n)
 
@@ -244,6 +288,39 @@ def change_list(items, rng, new):
             bisect.insort(items, new(), key=repr)
         case 11 if rng.random() < 0.3:
             items *= rng.randrange(3)
+
+
+def change_set(members, rng, new):
+    others = {new() for _ in range(rng.randrange(5))}
+    match rng.randrange(8):
+        case 0 | 1:
+            members.add(new())
+        case 2:
+            members.discard(new())
+        case 3:
+            members |= others
+        case 4:
+            members -= others
+        case 5:
+            members ^= others
+        case 6 if members:
+            members.pop()
+        case 7 if rng.random() < 0.2:
+            members &= others
+
+
+def hour(number):
+    return datetime(2026, 1, 1, tzinfo=timezone(timedelta(hours=1))) + timedelta(hours=number)
+
+
+def change_figure(figure, rng):
+    n = rng.randrange(12)
+    if isinstance(figure, Line):
+        figure.drawn = datetime(2026, 1, 1, tzinfo=timezone(timedelta(hours=n)))
+        change_list(figure.points, rng, lambda: Point(n))
+    elif isinstance(figure, Circle):
+        figure.radius = n
+        change_set(figure.tags, rng, lambda: str(rng.randrange(9)))
 
 
 def change_heap(heap, rng):

@@ -1,0 +1,46 @@
+"""Messages as JSON, and back, for HTTP, streams and the tools.
+
+A set is a sorted array, a datetime is RFC 3339 text, and a member of a union of classes is an object
+whose `$type` names its class.
+"""
+
+from typing import Any, TypeVar
+
+import msgspec
+
+from .. import _native
+from .unions import decode_member, tagged
+
+T = TypeVar("T")
+
+
+def to_builtins(value: object) -> Any:
+    """As dicts, lists, text and numbers."""
+    return _native.with_sorted_sets(_to_builtins, value)
+
+
+def encode_json(value: object) -> bytes:
+    """The JSON of a message, or of plain values that hold messages."""
+    return _native.with_sorted_sets(_encode_json, value)
+
+
+def decode_json(text: bytes | msgspec.Raw, cls: type[T]) -> T:
+    """Raises msgspec's errors."""
+    return msgspec.json.decode(text, type=cls, dec_hook=decode_union)
+
+
+def decode_union(union: Any, value: object) -> object:
+    """The `dec_hook` for what comes from JSON."""
+    return decode_member(union, value, _convert)
+
+
+def _convert(value: object, hint: Any) -> object:
+    return msgspec.convert(value, hint, str_keys=True, dec_hook=decode_union)
+
+
+def _to_builtins(value: object) -> Any:
+    return msgspec.to_builtins(tagged(value))
+
+
+def _encode_json(value: object) -> bytes:
+    return msgspec.json.encode(tagged(value))

@@ -1,0 +1,82 @@
+"""Gives sets an order that depends on their members alone: sorted.
+
+Python's own order depends on what was added and removed before, so it would differ after a restore.
+In an app that declares a set anywhere, every set and frozenset iterates in sorted order while a handler
+runs or a value is encoded (determinism/handler_calls.c). Other apps, and other
+code in the process, are not affected.
+"""
+
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from datetime import date, datetime, timedelta
+from enum import Enum
+from functools import cache
+from typing import Any, ClassVar, cast
+from uuid import UUID
+
+from .. import _native
+from .records import field_names, is_record
+
+SELF_ORDERED = frozenset((int, str, bytes, date, timedelta, UUID))
+
+
+class SetOrder:
+    """One thread runs all handlers of a process, so its machine says here what its app needs."""
+
+    is_encoded_sorted: ClassVar[bool] = False
+
+
+def holds_sets(classes: Iterable[type]) -> bool:
+    """Whether a set is declared in one of these checked classes, at any depth."""
+    return any(vars(cls).get("__holds_sets__") for cls in classes)
+
+
+@cache
+def install() -> None:
+    """From now on sets can be sorted, in the call mode SORTED_SETS."""
+    _native.intercept_set_iteration(in_order)
+    # These two read a set's table without iterating it.
+    _native.intercept(cast(Any, dict).fromkeys, _native.SORTED_SETS, _from_keys)
+    _native.intercept(set[object]().pop, _native.SORTED_SETS, _pop)
+    SetOrder.is_encoded_sorted = True
+
+
+def in_order(members: list[Any]) -> list[Any]:
+    """Sorted. Members that no field could hold have no order, and stay as they are."""
+    kinds = set(map(type, members))
+    with suppress(TypeError):
+        is_plain = len(kinds) <= 1 and kinds <= SELF_ORDERED
+        return sorted(members, key=None if is_plain else _sort_key)
+    return members
+
+
+def _sort_key(value: Any) -> tuple[Any, ...]:
+    """Values of different types are ordered by the names of the types, and None comes first."""
+    cls = cast(type[Any], type(value))
+    if value is None:
+        return ("",)
+    if isinstance(value, int):
+        return "int", value
+    if isinstance(value, Enum):
+        return cls.__name__, _sort_key(value.value)
+    if isinstance(value, tuple):
+        return "tuple", *map(_sort_key, cast(tuple[Any, ...], value))
+    if is_record(cls):
+        return cls.__name__, *(_sort_key(getattr(value, name)) for name in field_names(cls))
+    return "datetime" if isinstance(value, datetime) else cls.__name__, value
+
+
+def iterate(self: set[Any]) -> Iterator[Any]:
+    """`__iter__` for the sets that are sorted in any mode."""
+    return iter(in_order(list(set[Any].__iter__(self))))
+
+
+def _pop(original: Any) -> Any:
+    for first in iterate(original.__self__):
+        original.__self__.discard(first)
+        return first
+    return original()
+
+
+def _from_keys(original: Any, keys: set[Any], *value: Any) -> Any:
+    return original(in_order(list(keys)), *value)

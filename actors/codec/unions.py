@@ -1,0 +1,104 @@
+"""Unions of classes, such as `Card | Transfer`, which msgspec cannot tell apart by their bytes.
+
+A member of such a union is written with the name of its class as one more field, `$type`. To msgspec
+the union is a custom type, a subclass of `TaggedUnion`, which schema/annotations.py puts in the place
+of the annotation. So classes without such unions are encoded and decoded as fast as ever.
+"""
+
+from collections.abc import Callable
+from datetime import date, datetime
+from typing import Any, ClassVar, cast
+
+import msgspec.inspect
+
+from ..table import Table
+from .records import field_names
+
+TAG = "$type"
+DATES: dict[type, msgspec.inspect.Type] = {
+    date: msgspec.inspect.DateType(),
+    datetime: msgspec.inspect.DateTimeType(tz=True),
+}
+UNTOUCHED = frozenset((int, str, bytes, bool, float, type(None)))
+
+
+class _AcceptsMembers(type):
+    def __instancecheck__(cls, instance: object) -> bool:
+        return True  # msgspec asks this of what `decode_member` returns.
+
+
+class TaggedUnion(metaclass=_AcceptsMembers):
+    """Stands for one union. It has no instances."""
+
+    classes: ClassVar[dict[str, type]]
+    """By tag."""
+    alternatives: ClassVar[tuple[Any, ...]]
+    """All of the union's types, the classes among them."""
+    others: ClassVar[Any]
+    """The union of those that are not classes; None if there are none."""
+
+    exists: ClassVar[bool] = False
+    """Whether this process has any such union."""
+
+
+def is_tagged_union(hint: object) -> bool:
+    """Whether a type hint stands for a union of classes."""
+    return type(hint) is _AcceptsMembers
+
+
+def expanded(info: msgspec.inspect.Type) -> msgspec.inspect.Type:
+    """Describes a union of classes as the union that it is. Other types are returned as they are,
+    but for dates: msgspec does not recognize their classes while freezegun has replaced the names."""
+    if isinstance(info, msgspec.inspect.CustomType) and info.cls in DATES:
+        return DATES[info.cls]
+    if isinstance(info, msgspec.inspect.CustomType) and is_tagged_union(info.cls):
+        alternatives = cast(type[TaggedUnion], info.cls).alternatives
+        return msgspec.inspect.UnionType(msgspec.inspect.multi_type_info(alternatives))
+    return info
+
+
+def tag_of(cls: type) -> str | None:
+    """The tag of a class that is a member of some union."""
+    return vars(cls).get("__union_tag__")
+
+
+def decode_member(union: type[TaggedUnion], value: Any, convert: Callable[[Any, Any], Any]) -> Any:
+    """The value of a union, from untyped data. `convert(data, type)` decodes one alternative."""
+    is_object = hasattr(value, "keys")
+    if not is_object and union.others is not None:
+        return convert(value, union.others)
+    tag = value.get(TAG) if is_object else None
+    if type(tag) is not str or tag not in union.classes:
+        raise ValueError(f"Expected an object whose `{TAG}` is {' or '.join(union.classes)}")
+    return convert(value, union.classes[tag])
+
+
+def tagged(value: Any) -> Any:
+    """What to give to an encoder in place of this value: the members of unions become tagged dicts.
+
+    A message or an actor is no member itself, even if some union lists its class.
+    """
+    return _tagged(value, set(), is_member=False) if TaggedUnion.exists else value
+
+
+def _tagged(value: Any, above: set[int], is_member: bool = True) -> Any:
+    """`above`: the ids of what holds the value. One that holds itself is left to the encoder to refuse."""
+    cls, identity = cast(type[Any], type(value)), id(value)
+    if cls in UNTOUCHED or identity in above:
+        return value
+    above.add(identity)
+    result: Any = value
+    if issubclass(cls, list | tuple | set | frozenset):
+        result = [_tagged(item, above) for item in value]
+    elif issubclass(cls, dict | Table):
+        result = {key: _tagged(item, above) for key, item in value.items()}
+    else:
+        tag = tag_of(cls) if is_member else None
+        holding = vars(cls).get("__union_fields__", ())
+        if tag or holding:
+            result = {TAG: tag} if tag else {}
+            for name in field_names(cls):
+                field = getattr(value, name)
+                result[name] = _tagged(field, above) if name in holding else field
+    above.remove(identity)
+    return result

@@ -1,0 +1,123 @@
+"""Random numbers that are deterministic for replicas and unpredictable for clients.
+
+The replicated state holds a 256-bit key. Each new leader puts fresh entropy into the log before it
+accepts commands, in the body of a TIME entry, and the machine mixes it into the key. So a restored
+backup does not repeat the numbers that followed it. A command's numbers are keyed BLAKE2b over its
+position and a counter. Whoever can read the log or a snapshot can compute them.
+
+Only the logs of apps that use these numbers get such entries (`uses_secure_rng`).
+"""
+
+import gc
+import sys
+from collections.abc import Iterable, Iterator
+from hashlib import blake2b
+from random import Random
+from struct import pack
+from types import CodeType, FunctionType, ModuleType
+from typing import Any, NoReturn, Self
+
+from ..errors import ContextMisuse
+
+KEY_BYTES = 32
+FLOAT_BITS = 53
+WRAPPERS_MAX = 4
+"""How many decorators and descriptors may be around a function that is still found."""
+REFERENTS_MAX = 256
+"""An object that refers to more is data, and is not searched for functions."""
+OWN = __name__.partition(".")[0]
+
+
+def mix_entropy(key: bytes, entropy: bytes) -> bytes:
+    """The next key."""
+    return blake2b(entropy, key=key, digest_size=KEY_BYTES, person=b"leftfold key").digest()
+
+
+class SecureRandom(Random):
+    """The numbers of one command. `origin` is its index, ordinal and log time."""
+
+    def __new__(cls, key: bytes, origin: tuple[int, int, int]) -> Self:
+        return super().__new__(cls)
+
+    def __init__(self, key: bytes, origin: tuple[int, int, int]) -> None:
+        if not key:
+            raise ContextMisuse(
+                "the log holds no entropy, since no use of secure_rng was found when the app was "
+                "loaded: write `context.secure_rng` in an actor's module, or in one that it imports"
+            )
+        self.origin = origin
+        self.gauss_next = None
+        self._hash = blake2b(pack("<QQq", *origin), key=key, person=b"leftfold stream")
+        self._blocks = 0
+        self._unused = bytearray()
+
+    def getrandbits(self, k: int, /) -> int:
+        if k < 0:
+            raise ValueError("number of bits must be non-negative")
+        length = (k + 7) // 8
+        while len(self._unused) < length:
+            block = self._hash.copy()
+            block.update(pack("<Q", self._blocks))
+            self._blocks += 1
+            self._unused += block.digest()
+        number = int.from_bytes(self._unused[:length], "little")
+        del self._unused[:length]
+        return number >> (8 * length - k)
+
+    def random(self) -> float:
+        return self.getrandbits(FLOAT_BITS) / (1 << FLOAT_BITS)
+
+    def _refuse(self, *arguments: Any, **named: Any) -> NoReturn:
+        raise ContextMisuse("secure_rng cannot be seeded, saved or copied: its state is secret")
+
+    seed = getstate = setstate = _refuse
+
+
+def uses_secure_rng(actors: Iterable[type]) -> bool:
+    """Whether `secure_rng` occurs in the code of these classes' modules, or of the application's
+    modules that they refer to. Installed libraries are not searched."""
+    roots = {base.__module__ for cls in actors for base in cls.__mro__}
+    packages = {name.partition(".")[0] for name in roots} - {OWN}
+    waiting: list[object] = [*actors, *(sys.modules.get(name) for name in roots)]
+    seen: set[int] = set()
+
+    def is_own(name: str) -> bool:
+        top = name.partition(".")[0]
+        if top in sys.stdlib_module_names:
+            return False
+        if top == OWN:  # A bundled app.
+            return name in roots and name.count(".") > 1 and not name.endswith(".actor")
+        file = getattr(sys.modules.get(name), "__file__", None) or ""
+        return top in packages or "-packages/" not in file
+
+    while waiting:
+        found = waiting.pop()
+        if id(found) in seen or not isinstance(found, ModuleType | type | FunctionType):
+            continue
+        seen.add(id(found))
+        name = found.__name__ if isinstance(found, ModuleType) else str(found.__module__)
+        if not is_own(name):
+            continue
+        waiting.append(sys.modules.get(name))
+        if isinstance(found, FunctionType):
+            if _mentions(found.__code__):
+                return True
+            inside = [*(found.__closure__ or ()), *vars(found).values()]
+        else:
+            inside = list(vars(found).values())
+        waiting += (one for value in inside for one in _unwrapped(value, WRAPPERS_MAX))
+    return False
+
+
+def _mentions(code: CodeType) -> bool:
+    inner = (constant for constant in code.co_consts if isinstance(constant, CodeType))
+    return "secure_rng" in code.co_names or any(map(_mentions, inner))
+
+
+def _unwrapped(value: object, depth: int) -> Iterator[object]:
+    """The modules, classes and functions that a value is or wraps."""
+    if issubclass(type(value), ModuleType | type | FunctionType):
+        yield value
+    elif depth and len(referents := gc.get_referents(value)) <= REFERENTS_MAX:
+        for referent in referents:
+            yield from _unwrapped(referent, depth - 1)

@@ -1,0 +1,191 @@
+"""Rewrites the annotations of a class, and of the classes inside it, into types that msgspec decodes.
+
+A union of classes becomes a `TaggedUnion` (codec/unions.py), and a `datetime` must have a time zone.
+Every other annotation is left as it was written. Generic classes and recursive aliases are refused
+here, since msgspec would fail on them without naming the field.
+"""
+
+import sys
+import typing
+from datetime import datetime
+from functools import cache
+from types import GenericAlias, UnionType
+from typing import Annotated, Any, Literal, TypeVar, Union, cast, get_args, get_origin
+
+import msgspec
+from attrs import Factory, define
+
+from ..codec import set_order
+from ..codec.records import field_names, is_record
+from ..codec.unions import TaggedUnion, is_tagged_union
+from ..errors import DefinitionError
+from ..table import Table, dict_hint
+
+AWARE = msgspec.Meta(tz=True)
+DATETIME = (datetime,)
+"""In a tuple, since freezegun replaces the names in modules."""
+ALIAS = getattr(typing, "TypeAliasType", ())
+GENERIC = "generic classes are not supported; write one class for each type"
+
+
+@define
+class Contents:
+    """What the type of one field mentions."""
+
+    classes: list[type] = Factory(list[type])
+    has_union: bool = False
+    has_set: bool = False
+
+
+def prepare_annotations(root: type) -> None:
+    """Rewrite them. Raises NameError if a type is not defined yet; call it again later."""
+    fields: dict[type, dict[str, Contents]] = {}
+    waiting = [root]
+    while waiting:
+        cls = waiting.pop()
+        if cls not in fields:
+            fields[cls] = _prepare(cls)
+            waiting += (inner for field in fields[cls].values() for inner in field.classes)
+    every = [field for found in fields.values() for field in found.values()]
+    if any(field.has_set for field in every):
+        cast(Any, root).__holds_sets__ = True
+        set_order.install()
+    holders: dict[type, frozenset[str]] = {}
+    while True:
+        found = {
+            cls: frozenset(names)
+            for cls, held in fields.items()
+            if (names := [name for name, one in held.items() if _reaches(one, holders)])
+        }
+        if found == holders:
+            break
+        holders = found
+    for cls, names in holders.items():
+        cast(Any, cls).__union_fields__ = names
+
+
+def _reaches(field: Contents, holders: dict[type, frozenset[str]]) -> bool:
+    return field.has_union or any(cls in holders for cls in field.classes)
+
+
+def _prepare(cls: type) -> dict[str, Contents]:
+    fields: dict[str, Contents] = {}
+    for name in field_names(cls):
+        owner = next((base for base in cls.__mro__ if name in _annotations(base)), None)
+        if owner is None:
+            continue  # field_rules.py refuses it.
+        hint = _evaluated(owner, name)
+        contents = fields[name] = Contents()
+        rewritten = _rewrite(hint, f"{cls.__qualname__}.{name}", contents, ())
+        if rewritten is not hint:
+            owner.__annotations__ = {**_annotations(owner), name: rewritten}
+    return fields
+
+
+def _annotations(cls: type) -> dict[str, Any]:
+    if sys.version_info >= (3, 14):  # They are made when somebody asks (PEP 649).
+        import annotationlib
+
+        return annotationlib.get_annotations(cls)
+    return vars(cls).get("__annotations__", {})
+
+
+def _evaluated(owner: type, name: str) -> Any:
+    """One annotation, with the names that msgspec would see."""
+    module = getattr(sys.modules.get(owner.__module__), "__dict__", {})
+    parameters = {one.__name__: one for one in getattr(owner, "__type_params__", ())}
+    holder = type("Holder", (), {"__annotations__": {name: _annotations(owner)[name]}})
+    names = {**vars(owner), **parameters}
+    return typing.get_type_hints(holder, names, module, include_extras=True)[name]
+
+
+def _rewrite(hint: Any, where: str, contents: Contents, aliases: tuple[Any, ...]) -> Any:
+    """The same object if nothing in it changes. `aliases`: those that are being expanded."""
+    origin, arguments = get_origin(hint), get_args(hint)
+    if isinstance(hint, ALIAS):
+        if hint in aliases:
+            raise DefinitionError(
+                f"{where}: recursive aliases such as {hint} are not supported; use a @state class "
+                "that holds itself, or keep JSON as a str"
+            )
+        value = hint.__value__
+        rewritten = _rewrite(value, where, contents, (*aliases, hint))
+        return hint if rewritten is value else rewritten
+    if is_tagged_union(hint):
+        contents.has_union = True
+        for alternative in hint.alternatives:
+            _rewrite(alternative, where, contents, aliases)
+        return hint
+    if hint in DATETIME:
+        return Annotated[hint, AWARE]
+    if origin is Annotated:
+        inner = arguments[0]
+        if inner in DATETIME and AWARE in arguments:
+            return hint
+        rewritten = _rewrite(inner, where, contents, aliases)
+        if rewritten is inner or (dict_hint(inner) and get_origin(rewritten) is Annotated):
+            return hint if rewritten is inner else rewritten
+        return cast(Any, Annotated)[(rewritten, *arguments[1:])]
+    if isinstance(origin or hint, type) and is_record(origin or hint):
+        contents.classes += [] if origin else [hint]
+        return hint
+    contents.has_set |= (origin or hint) in (set, frozenset)
+    if origin is None or origin is Literal:
+        return hint
+    parts = tuple(_rewrite(part, where, contents, aliases) for part in arguments)
+    is_union = origin in (Union, UnionType)
+    if is_union and sum(map(_count_classes, parts)) > 1:
+        contents.has_union = True
+        return _union(parts, where)
+    if all(part is argument for part, argument in zip(parts, arguments, strict=True)):
+        return hint
+    if is_union or origin is Table:
+        return cast(Any, Union if is_union else Table)[parts]
+    return GenericAlias(cast(type, origin), parts)
+
+
+def _count_classes(hint: Any) -> int:
+    if is_tagged_union(hint):
+        return len(hint.classes)
+    return isinstance(hint, type) and is_record(hint)
+
+
+def _union(parts: tuple[Any, ...], where: str) -> type[TaggedUnion]:
+    flat = [one for part in parts for one in getattr(part, "alternatives", (part,))]
+    classes = list(dict.fromkeys(filter(_count_classes, flat)))
+    if len({cls.__name__ for cls in classes}) < len(classes):
+        raise DefinitionError(f"{where}: two classes of this union have the same name; rename one")
+    if any(dict_hint(one) or (get_origin(one) or one) is dict for one in flat):
+        raise DefinitionError(f"{where}: a union cannot hold classes and a dict; wrap the dict")
+    return _tagged_union(tuple(dict.fromkeys(flat)))
+
+
+@cache
+def _tagged_union(alternatives: tuple[Any, ...]) -> type[TaggedUnion]:
+    classes = {one.__name__: one for one in alternatives if _count_classes(one)}
+    others = tuple(one for one in alternatives if not _count_classes(one))
+    for tag, cls in classes.items():
+        cls.__union_tag__ = tag
+    TaggedUnion.exists = True
+    body = {
+        "classes": classes,
+        "alternatives": alternatives,
+        "others": cast(Any, Union)[others] if others else None,
+    }
+    return cast(Any, type(TaggedUnion))(" | ".join(classes), (TaggedUnion,), body)
+
+
+def generic_field(root: type) -> str | None:
+    """The first field of this class that has a type variable or a generic class, if there is one."""
+    for name in field_names(root):
+        owner = next((base for base in root.__mro__ if name in _annotations(base)), None)
+        if owner is not None and _is_generic(_evaluated(owner, name)):
+            return f"{root.__qualname__}.{name}"
+    return None
+
+
+def _is_generic(hint: Any) -> bool:
+    origin = get_origin(hint)
+    if isinstance(hint, TypeVar) or (isinstance(origin, type) and is_record(origin)):
+        return True
+    return any(map(_is_generic, get_args(hint)))

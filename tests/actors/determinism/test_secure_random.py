@@ -1,0 +1,60 @@
+"""`context.secure_rng`: deterministic for replicas, and dependent on a key that the log refreshes."""
+
+import copy
+import importlib.metadata
+from collections import Counter
+
+import pytest
+from dealer import Deal, Dealer, app
+
+from leftfold import Folded
+from leftfold.actors import ledger
+from leftfold.actors.determinism.secure_random import SecureRandom
+from leftfold.actors.errors import ContextMisuse
+from leftfold.actors.protocol.slot_layout import EntryKind
+from leftfold.runtime.logic.app_build import build_of
+
+
+def test_the_seed_of_a_test_decides_the_numbers() -> None:
+    first, same, other = (Folded(app, seed=seed) for seed in (1, 1, 2))
+    hands = [fold.ask("t", Deal()).cards for fold in (first, same, other, first)]
+    assert hands[0] == hands[1] and len({tuple(hand) for hand in hands}) == 3
+    first.check_replay()
+
+
+def test_the_same_position_deals_other_cards_after_other_entropy() -> None:
+    folds = Folded(app), Folded(app)
+    for fold, entropy in zip(folds, (b"one", b"two"), strict=True):
+        fold.apply(EntryKind.TIME, entropy)
+    assert folds[0].ask("t", Deal()) != folds[1].ask("t", Deal())
+
+
+def test_the_key_is_not_shown_and_not_kept_under_older_versions() -> None:
+    fold = Folded(app)
+    fold.ask("t", Deal())
+    key = fold.machine.state.random_key
+    shown = f"{fold.machine.state!r} {fold.machine.describe(Dealer, 't')}"
+    assert len(key) == 32 and repr(key) not in shown and key.hex() not in shown
+    assert Folded(app, rules=5).machine.state.random_key == b""
+
+
+def test_the_numbers_are_uniform_and_the_state_is_secret() -> None:
+    rng = SecureRandom(bytes(32), (1, 2, 3))
+    counts = Counter(rng.randrange(6) for _ in range(6_000))
+    assert len(counts) == 6 and all(900 < count < 1_100 for count in counts.values())
+    assert 0.45 < sum(rng.random() for _ in range(1_000)) / 1_000 < 0.55
+    assert (rng.getrandbits(0), len(rng.randbytes(200))) == (0, 200)
+    for misuse in (rng.getstate, rng.seed, lambda: copy.copy(rng)):
+        with pytest.raises(ContextMisuse, match="secret"):
+            misuse()
+    with pytest.raises(ContextMisuse, match="holds no entropy"):
+        SecureRandom(b"", (1, 2, 3))
+
+
+def test_only_apps_that_use_them_depend_on_entropy_and_zones(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    dealing, plain = build_of(app), build_of(ledger.app)
+    assert dealing.needs_entropy and not plain.needs_entropy
+    monkeypatch.setattr(importlib.metadata, "version", lambda name: "another")
+    assert not build_of(app).is_same_as(dealing) and build_of(ledger.app).is_same_as(plain)

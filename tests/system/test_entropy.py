@@ -1,0 +1,34 @@
+"""A real replica supplies entropy, keeps it through a restart, and never deals the same cards twice."""
+
+import shutil
+from pathlib import Path
+
+from dealer import Deal
+from replica import replica
+
+from leftfold import BlockingClient
+from leftfold.actors.protocol.slot_layout import EntryKind
+from leftfold.tools.history.log_reader import open_history
+
+
+def dealt(directory: Path) -> tuple[int, ...]:
+    with replica(directory, "dealer:app") as running:
+        with BlockingClient("127.0.0.1", running.port) as client:
+            cards = client.ask("table", Deal()).cards
+        assert running.stop() == 0
+    return tuple(cards)
+
+
+def entropy_in(directory: Path) -> list[bytes]:
+    history = open_history(directory)
+    entries = history.entries(1, history.last)
+    return [bytes(body) for entry, body in entries if entry.kind == EntryKind.TIME and len(body)]
+
+
+def test_a_restored_copy_deals_other_cards(tmp_path: Path) -> None:
+    original, restored = tmp_path / "original", tmp_path / "restored"
+    first = dealt(original)
+    shutil.copytree(original, restored)
+    assert len({first, dealt(original), dealt(restored)}) == 3
+    (shared, own), (copied, other) = entropy_in(original), entropy_in(restored)
+    assert shared == copied and len({shared, own, other}) == 3
