@@ -132,9 +132,11 @@ def traceback_text(failure: Facts, directory: object) -> str:
         "rolled back and parked (`leftfold parked`)" if failure["is_parked"] else "rolled back"
     )
     count = f"; it has failed {failure['count']:,} times" if failure["count"] > 1 else ""
+    # A function without a key has no actor to name.
+    actor = f", for {failure['actor']} {failure['key']!r}," if "." in failure["handler"] else ""
     frames = format_list([(file, line, name, None) for file, line, name in failure["stack"]])
     return (
-        f"{failure['handler']} failed at {where}, for {failure['actor']} {failure['key']!r}, and was "
+        f"{failure['handler']} failed at {where}{actor} and was "
         f"{outcome}{count}.\n"
         + "".join(["Traceback (most recent call last):\n", *frames] if frames else [])
         + f"{one_line(failure['error'])} ({failure['code']})\n"
