@@ -9,6 +9,7 @@ Rejected   refuses a command with a reason            @state     a class for a p
 Fields, @upcast  read what an older version of a class wrote
 @effect, Effect, Retry, GaveUp, @on_result, @runs  what is done outside (effect.py, webhook.py)
 @audience  the callers who may receive an actor's events
+@invariant what must hold after every command (invariants.py)
 setting    a value of [app] in leftfold.toml (settings.py)
 unchecked  lets measurements read the clock within a handler
 Table      a dict for large state (table/)
@@ -30,6 +31,7 @@ native/         the glue between CPython and the C files of all these folders
 transaction/    the undo log, and the containers and fields that write to it
 machine/        how a command changes the state
 machine_state/  the state: actors, sessions, timers, the last events
+simulation/     random histories that look for bugs
 snapshot/       the state as bytes, and back
 
 Nothing here does I/O, reads a clock, or knows of Raft and shared memory.
@@ -41,6 +43,7 @@ from .context import Context
 from .determinism.handler_code import unchecked
 from .effect import Cancelled, Effect, GaveUp, PermanentError, Retry, RetryAfter, effect, runs
 from .errors import ActorsError, DefinitionError, Rejected, TargetQuarantined
+from .invariants import invariant
 from .message import Command, event, message
 from .plain.actor_class import Actor
 from .plain.indexes import index
@@ -76,6 +79,7 @@ __all__ = [
     "event",
     "handler",
     "index",
+    "invariant",
     "message",
     "on_result",
     "on_returned",

@@ -7,6 +7,7 @@ are known: numbers that are used twice, replies that do not fit, types that are 
 and tools need only the App to write and read slots. `schema()` gives its classes as plain values.
 """
 
+import sys
 from collections.abc import Callable, Iterable, Mapping
 from copy import copy
 from functools import cached_property
@@ -78,6 +79,8 @@ class App:
             raise DefinitionError(
                 f"App(build={build!r}): a build is one line of 1 to {BUILD_MAX} printable characters"
             )
+        self.namespace: dict[str, Any] = sys._getframe(1).f_globals  # pyright: ignore[reportPrivateUsage]
+        """The globals of the module that creates the App, where its invariants are."""
         self.name = name
         self.build = build
         self._contents = Contents(actors, functions)

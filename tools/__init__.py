@@ -5,6 +5,8 @@ __main__.py    starts cli.py so that Ctrl-C never shows a traceback
 commands/      each command in the file of its name
 history/       reads logs and snapshots, and folds them to any position
 sql/           runs SQL over the state and the log, in a worker process with DuckDB
+console/       the page of `leftfold console`, and the index behind it
+simulation/    `leftfold.testing.simulate`: its processes and files
 replicas/      starts replicas, finds them, and sends them an operator's requests
 backups/       a series of backups: when they are taken, where they are kept, and for how long
 deployment/    the files that `leftfold deploy` fills in, and the script that builds wheels

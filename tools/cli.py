@@ -65,6 +65,7 @@ TASKS = {
         "bench": "Measure leftfold on this machine in a minute, beside other systems that are installed.",
     },
     "Debug": {
+        "console": "Browse actors, commands and metrics in a web page, at any point of the log.",
         "log": "Print a replica's log as JSON lines; `log stat` shows what fills it.",
         "trace": "Show where one command is in the log, its way through the processes, and its reply.",
         "replay": "Fold a replica's log to any position; show the state there, or debug the handler.",

@@ -365,7 +365,8 @@ class Machine:
     def observe(self, *, reads: set[Any] | None = None, changed: set[Any] | None = None) -> None:
         """Have (actor type id, key as bytes) added to `reads` for each actor that a query reaches, and
         to `changed` for each that a command, timer or result may have changed. The caller empties the
-        sets. Only transactions can tell: under older rules both stay empty."""
+        sets. In strict mode, `reads` also gets the actors that commands reach. Under older rules
+        `reads` stays empty, and `changed` is complete only in a machine that has a `watch`."""
         self._reads, self._changed = reads, changed
         self._executor.observe(reads, changed)
 

@@ -45,6 +45,7 @@ class QuarantiningExecutor(Executor):
         # The actors to which the running command has sent, and the method that runs, for a failure.
         self._touched: list[tuple[ActorType, bytes]] = []
         self._method = ""
+        self._changed: set[Any] | None = None
         self._saved: SavedActors | None = None
         self._has_reserve = self._rules.shared_limits_refused
         posts = any(route.method.kind == "on_returned" for route in self._app.results.values())
@@ -54,12 +55,20 @@ class QuarantiningExecutor(Executor):
     def targets(self) -> dict[int, tuple[Any, ...]]:
         return {id: target.for_command_loop() for id, target in self.commands.items()}
 
+    def observe(self, reads: set[Any] | None, changed: set[Any] | None) -> None:
+        self._changed = changed
+
+    def _reach(self, actor: ActorType, key: bytes) -> None:
+        self.context._actor = actor
+        self.context._key = key
+        if self._changed is not None:
+            self._changed.add((actor.id, key))
+
     def _execute(self, target: Target, key: bytes, message: object) -> Answer:
         _, instances, call, replies, actor, _, row, state = target
         instance = instances.get(key)
         context = self.context
-        context._actor = actor
-        context._key = key
+        self._reach(actor, key)
         before = strict_mode.encoded(actor, key, instance) if self._strict else b""
         created = instance is None
         if len(self.timers) >= self.timers_max or len(self.holds or ()) >= self.holds_max:
@@ -95,8 +104,7 @@ class QuarantiningExecutor(Executor):
 
     def _execute_without_reply(self, target: Target, key: bytes, message: Any) -> None:
         actor, context = target.actor, self.context
-        context._actor = actor
-        context._key = key
+        self._reach(actor, key)
         try:
             instance = target.instances[key]
             if type(message) is bytes:
@@ -190,8 +198,7 @@ class QuarantiningExecutor(Executor):
         if instance is None:
             instance = self._create(actor, send.key)
         context = self.context
-        context._actor = actor
-        context._key = send.key
+        self._reach(actor, send.key)
         context._depth = send.depth
         message = self._decode(target, send.body)
         result = self.handlers.call(target.row, target.call, instance, message, context)

@@ -215,6 +215,8 @@ class TransactionContext(Context):
         raise LimitExceeded(f"calls are nested deeper than {_native.CALL_DEPTH_MAX}")
 
     def _watch_actor(self, actor: ActorType, key: bytes) -> None:
+        if self._reads is not None:
+            self._reads.add((actor.id, key))
         if (actor, key) not in self._before:
             instance = self._state.actors[actor.id].get(key)
             if instance is not None:  # A test may have set its fields.

@@ -28,6 +28,7 @@ from ..message import is_boxed
 from ..protocol.failure import Code, RefusedCall
 from ..protocol.slot_layout import Status
 from ..schema.routes import ActorType, encode_body
+from ..table import Table
 from ..transaction import shapes
 from . import strict_mode
 from .execution import CODES, FATAL, OK, Answer, Executor
@@ -61,7 +62,8 @@ class TransactionExecutor(Executor):
         shapes.track_field(State, "actors_count", State)
         shapes.track_field(Timers, "next_id", Timers)
         for id, actor in app.actor_types.items():
-            _native.track_table(state.actors[id])
+            # An actor type without methods has no route that would have made its table.
+            _native.track_table(state.actors.setdefault(id, Table()))
             app.shapes.classes[actor.cls].track(state.actors[id], True)
         actors = list(app.actor_types.values())
         called = [*self._sends.values(), *self._all_queries.values()]

@@ -467,6 +467,8 @@ class Logic:
         status = self.child.ended()
         if status is not None:
             self._write_to_journal(slots.pack_snapshot_ended(self.child.index, status))
+            broken = self.counters.counters["broken_invariants"]
+            self.child.invariants.collect(self.child.index, broken, self.report)
             if status == EXIT_NOT_ENCODABLE and self.machine.active_rules.differences_settled:
                 self._write_anew(*self.child.refused)
         digested = self.digest_child.ended()

@@ -35,6 +35,7 @@ from ...actors.machine.machine import Machine
 from ..protocol import slots
 from ..protocol.snapshot_file import Encoder, Owner, SnapshotHeader
 from .forked_child import EXIT_BROKEN, EXIT_DONE, ForkedChild
+from .invariant_check import InvariantCheck
 
 EXIT_NOT_ENCODABLE, EXIT_NO_JOURNAL = EXIT_BROKEN + 1, EXIT_BROKEN + 2
 VALUE_BYTES_MAX = 1_000
@@ -52,6 +53,7 @@ class SnapshotChild:
     the sources of the build in force."""
     process: ForkedChild
     index: int = field(default=0, init=False)
+    invariants: InvariantCheck = field(factory=InvariantCheck, init=False)
     _refused: mmap.mmap = field(factory=lambda: mmap.mmap(-1, 2 * mmap.PAGESIZE), init=False)
     """Written by the child alone (I1): the actor that the snapshot cannot hold."""
 
@@ -142,6 +144,7 @@ def _write(child: SnapshotChild, machine: Machine, asked: slots.TakeSnapshot) ->
         if error.errno in (errno.EPIPE, errno.ECONNRESET):
             return EXIT_NO_JOURNAL
         raise
+    child.invariants.run(machine)
     return EXIT_DONE
 
 

@@ -72,7 +72,14 @@ _SCHEMAS = {
         histograms=("write_ns", "fsync_ns", "batch_bytes"),
     ),
     LOGIC: Schema(
-        counters=("entries", "applied_index", "waits_for_space", "snapshots", "quarantined"),
+        counters=(
+            "entries",
+            "applied_index",
+            "waits_for_space",
+            "snapshots",
+            "quarantined",
+            "broken_invariants",
+        ),
         histograms=("apply_ns", "fork_ns"),
         words={"handlers": HANDLER_WORDS * HANDLERS_MAX},
     ),

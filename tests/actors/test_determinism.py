@@ -39,6 +39,10 @@ ALLOWED = {  # Random is seeded from the position.
         ("determinism/handler_calls.py", name)
         for name in ("datetime", "os", "random", "threading", "time")
     ),
+    # They generate and print values, from a seed.
+    ("simulation/generation.py", "datetime"),
+    ("simulation/generation.py", "random"),
+    ("simulation/source.py", "datetime"),
 }
 
 

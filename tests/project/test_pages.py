@@ -243,6 +243,7 @@ def test_the_bank_of_the_readme_and_what_can_be_seen_of_it(reader: Reader) -> No
         ("redis",),
         ("effects", "export"),
         ("clusters",),
+        ("console", "simulation"),
         ("benchmarks",),
         ("containers", "settings"),
     ],

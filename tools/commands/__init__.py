@@ -12,6 +12,7 @@ dead_letters.py                              the imported messages that failed
 kill.py  pause.py                            disturb a cluster on this machine
 status.py  stat.py  top.py  profile.py  metrics.py    show what a replica does
 log.py  trace.py  state.py  replay.py  diff.py        look into a log
+console.py                                   the same in a browser
 sql.py                                       reports over state and log
 snapshot.py  backup.py  restore.py  schema.py         keep data
 bench.py  doctor.py                          measure and check this machine

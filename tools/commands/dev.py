@@ -30,6 +30,7 @@ from ..history.answer_difference import outputs_text
 from ..history.log_reader import open_history
 from ..history.outputs import command_text
 from ..replicas.replica_tokens import environment_without_token
+from ..replicas.sidecar import Sidecar
 from ..replicas.status_file import DEFAULT_DIRECTORY
 from ..terminal.console import stdout_console
 from ..terminal.option_ranges import Port, between
@@ -49,6 +50,7 @@ def dev(
     port: Port = 7700,
     web: Port | None = None,
     last: Annotated[int, between(1, 100_000)] = 200,
+    no_console: bool = False,
 ) -> int:
     """Run a replica that restarts on every save, and show which answers the new code changes.
 
@@ -66,6 +68,8 @@ def dev(
         Also serve the app to browsers on this port. Pages connect again after each save.
     last
         How many of the last commands are compared.
+    no_console
+        Do not start `leftfold console`, or open it in a browser.
     """
     watch = _watchfiles()
     root = Path.cwd()
@@ -75,15 +79,19 @@ def dev(
         web = tables["web"].get("port", DEFAULT_WEB_PORT)
     options += [] if web is None else ["--web", str(web)]
     session = Session(app, directory.resolve(), root, options, last)
+    console = Sidecar(["console", str(session.directory), "--open"], session.on_console_event)
     with sigterm_as_interrupt():
         try:
             session.start()
+            if not no_console:
+                console.start()
             for changes in watch(root, watch_filter=session.is_source, raise_interrupt=True):
                 forget_compiled(Path(path) for _, path in changes)
                 session.saved()
         except KeyboardInterrupt:
             return 0
         finally:
+            console.stop()
             session.stop()
     return 0
 
@@ -141,6 +149,13 @@ class Session:
             self.show(found)
         self.stop()
         self.start()
+
+    def on_console_event(self, event: str, fields: dict[str, Any]) -> None:
+        """Print the console's address, and its errors."""
+        if event == "ready":
+            self.console.print(f"Console on {fields['url']}", markup=False)
+        elif event == "output" and not fields["line"].startswith("indexing: "):
+            self.console.print(f"Console: {fields['line']}", markup=False)
 
     def is_source(self, change: object, path: str) -> bool:
         """Whether a changed file is one of the app's sources."""

@@ -32,7 +32,7 @@ from ..history.fold import (
 )
 from ..history.log_position import parse_position
 from ..history.log_reader import History, open_history
-from ..history.search import find_first
+from ..history.search import find_broken, find_first
 
 
 def replay(
@@ -41,6 +41,8 @@ def replay(
     *,
     to: str | None = None,
     until: str | None = None,
+    invariants: bool = False,
+    exact: bool = False,
     from_: Annotated[str | None, Parameter(name="--from")] = None,
     app: str | None = None,
     pdb: bool = False,
@@ -58,8 +60,13 @@ def replay(
         Stop after the first command where this Python expression holds, for example
         'Account["alice"].cents < 0'. It can use the app's actors and messages, and of the command
         index, ordinal, time_ns, actor, key, message, status, reply and reason.
+    invariants
+        Stop after the first command that breaks an @invariant of the app.
+    exact
+        Check after every command. Without it, invariants and expressions that walk over the state are
+        checked at intervals first, which can miss a time when they held only briefly.
     from_
-        With --until: the first command to look at. Default: the first that can be folded.
+        With --until or --invariants: the first command to look at. Default: the first that can be folded.
     app
         Fold all entries with this app, as module:attribute. Default: each with the code that was in
         force.
@@ -73,12 +80,19 @@ def replay(
     builds = builds_of(history, app)
     index, ordinal = parse_position(to) if to else (history.last, None)
     check_index(history, index)
-    if until is not None:
+    first, first_ordinal = parse_position(from_) if from_ else (1, None)
+    place = (first, first_ordinal or 0)
+    if until is not None and invariants:
+        raise OperatorError("Give either --until or --invariants.")
+    if invariants:
+        (index, ordinal), broken = find_broken(
+            history, builds.app, place, index, ordinal, builds.load, exact
+        )
+        print(f"leftfold: after {index}.{ordinal}, {one_line(str(broken))}.", file=sys.stderr)
+    elif until is not None:
         condition = Condition.compile(until, builds.app, builds.apps())
-        first, first_ordinal = parse_position(from_) if from_ else (1, None)
-        place = (first, first_ordinal or 0)
         index, ordinal = find_first(
-            history, builds.app, condition, place, index, ordinal, builds.load
+            history, builds.app, condition, place, index, ordinal, builds.load, exact
         )
     elif from_ is not None:
         raise OperatorError(

@@ -10,6 +10,7 @@ moment.py            an index or a time, as `--from` and `--to` take it
 decoding.py          commands as plain values        outputs.py   replies and events as plain values
 condition.py         the expression of `replay --until`
 search.py            the first command after which it holds
+narrowing.py         checks a costly condition at intervals, and narrows down where it became true
 comparison.py        two folds side by side, each in a worker process
 worker.py            starts a worker process with the replica's hash seed and the given sources
 fold_worker.py  digest_worker.py      the programs that such processes run

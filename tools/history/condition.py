@@ -15,15 +15,16 @@ be evaluated nowhere is refused. It can read the state and must not change it.
 import ast
 import builtins
 import difflib
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable
 from types import CodeType
 from typing import Any
 
-from attrs import define, field, frozen
+from attrs import define, field
 
 from ...actors import App
+from ...actors.invariants import Actors, NoSuchKey
 from ...actors.machine_state.state import State
-from ...actors.schema.routes import ActorType, Key, decode_key, encode_key
+from ...actors.schema.routes import Key
 from ...runtime.errors import OperatorError
 
 COMMAND_NAMES = (
@@ -42,31 +43,6 @@ REPLY_NAMES = frozenset(("status", "reply", "reason"))
 MESSAGE_NAMES = frozenset(("actor", "key", "message"))
 
 
-class Missing(LookupError):
-    """The expression asks for an actor that no command has reached yet."""
-
-
-@frozen(eq=False)
-class Actors(Mapping[Key, Any]):
-    """The live actors of one type, by key."""
-
-    actor: ActorType
-    state: State
-
-    def __getitem__(self, key: Key) -> Any:
-        try:
-            return self.state.actors[self.actor.id][encode_key(self.actor.key, key)]
-        except KeyError:
-            raise Missing(f"there is no {self.actor.name} {key!r}") from None
-
-    def __iter__(self) -> Iterator[Key]:
-        for encoded in self.state.actors[self.actor.id]:
-            yield decode_key(self.actor.key, encoded)
-
-    def __len__(self) -> int:
-        return len(self.state.actors[self.actor.id])
-
-
 @define
 class Condition:
     """A compiled expression, and how its evaluations went."""
@@ -75,6 +51,8 @@ class Condition:
     uses: frozenset[str]
     """The names that it reads."""
     code: CodeType
+    scans: bool = False
+    """Whether it walks over actors or items, and does not depend on the command."""
     evaluated: int = field(default=0, init=False)
     failed: int = field(default=0, init=False)
     first_failure: str = field(default="", init=False)
@@ -108,14 +86,15 @@ class Condition:
             raise OperatorError(
                 f"--until {text!r} uses {name}, which the app does not have: {remedy}"
             )
-        return cls(text, frozenset(read), compile(tree, "--until", "eval"))
+        scans = not (read - own) & set(COMMAND_NAMES) and any(map(_walks, ast.walk(tree)))
+        return cls(text, frozenset(read), compile(tree, "--until", "eval"), scans)
 
     def holds(self, names: dict[str, Any], position: tuple[int, int]) -> bool:
         """Whether the expression is true with these names."""
         self.evaluated += 1
         try:
             return bool(eval(self.code, names))
-        except (Missing, NameError):  # Another build of the app has the class.
+        except (NoSuchKey, NameError):  # Another build of the app has the class.
             return False
         except Exception as error:  # noqa: BLE001 - whatever an expression raises.
             self.failed += 1
@@ -123,6 +102,11 @@ class Condition:
                 at = f"{position[0]}.{position[1]}"
                 self.first_failure = f"{type(error).__name__} at {at}: {error}"
             return False
+
+
+def _walks(node: ast.AST) -> bool:
+    is_view = isinstance(node, ast.Attribute) and node.attr in ("values", "items", "all")
+    return is_view or isinstance(node, ast.comprehension)
 
 
 def names_of(app: App) -> set[str]:

@@ -7,7 +7,7 @@ environment differs in something that could change a fold: the hash seed, the ti
 
 import os
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from ...actors import App
 from ...actors.limits import Limits
@@ -115,6 +115,21 @@ def new_machine(
     for place in history.skips:
         machine.skip(*place)
     return machine
+
+
+def with_watch(
+    machine: Machine,
+    watch: Watch | None,
+    skips: Iterable[tuple[int, int]],
+    load: LoadBuild | None,
+    strict: bool = False,
+) -> Machine:
+    """A machine that takes over the state of this one, and has another watch."""
+    app, limits, seed, state = machine.app, machine.limits, machine.seed, machine.state
+    found = Machine(app, limits, seed, strict=strict, state=state, watch=watch, load=load)
+    for place in skips:
+        found.skip(*place)
+    return found
 
 
 def entries_between(

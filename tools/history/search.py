@@ -6,12 +6,15 @@ Commands that reach no handler (openings of sessions, requests that were sent ag
 looked at too. So is every timer, as the command of its ordinal, without message or reply.
 """
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from functools import partial
+from itertools import islice
 from typing import Any
 
 from attrs import define, field
 
 from ...actors import App
+from ...actors.invariants import BrokenInvariant, Invariants
 from ...actors.machine.machine import Machine, Outputs
 from ...actors.machine.system import inner_command
 from ...actors.machine_state.state import State
@@ -21,8 +24,9 @@ from ...runtime.errors import OperatorError
 from ...runtime.protocol.slots import EntryHeader, slots_of
 from ..terminal.progress_bar import progress
 from .condition import MESSAGE_NAMES, REPLY_NAMES, Condition, namespace
-from .fold import apply, begin, entries_between
+from .fold import apply, entries_between, fold, with_watch
 from .log_reader import History
+from .narrowing import narrow
 from .outputs import ANSWERED
 
 Position = tuple[int, int]
@@ -41,17 +45,44 @@ def find_first(
     index: int,
     ordinal: int | None,
     load: LoadBuild | None = None,
+    exact: bool = False,
 ) -> Position:
     """The first command from `first` up to index.ordinal after which the condition holds.
 
-    Raises OperatorError if there is none.
+    Unless `exact`, a condition that scans the state is narrowed down first (narrowing.py). If it holds
+    at none of those checks, every command is looked at. Raises OperatorError if there is none.
     """
+    if condition.scans and not exact:
+
+        def holds(machine: Machine) -> bool:
+            names = namespace(machine.app, machine.state)
+            return condition.holds(names, (machine.state.index, 0))
+
+        last = index if ordinal is None else index - 1
+        if (span := narrow(history, app, holds, first[0], last, load)) is not None:
+            first = max(first, (span[0], 0))
+        condition.evaluated = condition.failed = 0
     search = Search(condition, first)
-    before = max(history.earliest or 0, first[0] - 1)
-    machine = begin(history, app, before, watch=search.before, load=load)
+    began = _search(search, history, app, index, ordinal, load)
+    if search.found is None:
+        raise OperatorError(_nowhere(condition, max(first, (began + 1, 0)), index, ordinal))
+    return search.found
+
+
+def _search(
+    search: "Search",
+    history: History,
+    app: App,
+    index: int,
+    ordinal: int | None,
+    load: LoadBuild | None,
+) -> int:
+    """Look at every command until the search has found one. Returns the index that it began after."""
+    began = max(history.earliest or 0, search.first[0] - 1)
+    start = fold(history, app, began, load=load)  # At full speed, which a watch would prevent.
+    machine = with_watch(start, search.before, history.skips, load)
     search.use(machine)
     outputs = Outputs()
-    began = machine.state.index
     with progress("searching", index - began, "entries") as advance:
         for entry, body in entries_between(history, began + 1, index, ordinal):
             outputs.egress.clear()
@@ -62,9 +93,52 @@ def find_first(
             except Found:
                 break
             advance(entry.index - began)
-    if search.found is None:
-        raise OperatorError(_nowhere(condition, max(first, (began + 1, 0)), index, ordinal))
-    return search.found
+    return began
+
+
+def find_broken(
+    history: History,
+    app: App,
+    first: Position,
+    index: int,
+    ordinal: int | None,
+    load: LoadBuild | None = None,
+    exact: bool = False,
+) -> tuple[Position, BrokenInvariant]:
+    """The first command after which an invariant of the active build is broken, and how.
+
+    Raises OperatorError if there is none, or if one is broken where the search begins.
+    """
+    checked: dict[App, Invariants] = {}
+    found: list[BrokenInvariant] = []
+
+    def is_broken(machine: Machine) -> bool:
+        if machine.app not in checked:
+            checked[machine.app] = Invariants(machine.app)
+        found[:] = islice(checked[machine.app].broken(machine.state, machine.read), 1)
+        return bool(found)
+
+    before = max(history.earliest or 0, first[0] - 1)
+    if before and is_broken(fold(history, app, before, load=load)):
+        raise OperatorError(
+            f"Before entry {before + 1}, where the search begins, {found[0]}. The command that is "
+            "to blame is older: search from an earlier position, or in a backup."
+        )
+    span = (
+        (before + 1, index) if exact else narrow(history, app, is_broken, before + 1, index, load)
+    )
+    if span is not None:
+        condition = Condition(
+            "--invariants", frozenset(), compile("broken()", "--invariants", "eval")
+        )
+        search = Search(condition, max(first, (span[0], 0)), is_broken)
+        _search(search, history, app, index, ordinal, load)
+        if search.found is not None:
+            return search.found, found[0]
+    if not any(checked.values()):
+        raise OperatorError("The app has no invariants: mark a function with @invariant.")
+    remedy = "" if exact else " One that was broken only briefly may be missed: add --exact."
+    raise OperatorError(f"No invariant is broken up to entry {index}.{remedy}")
 
 
 def _nowhere(condition: Condition, first: Position, index: int, ordinal: int | None) -> str:
@@ -93,6 +167,8 @@ class Search:
 
     condition: Condition
     first: Position
+    is_broken: Callable[[Machine], bool] | None = None
+    """If given, the condition can call it as `broken()`."""
     found: Position | None = field(default=None, init=False)
     machine: Machine = field(init=False)
     _state: State = field(init=False)
@@ -115,6 +191,8 @@ class Search:
         """Take the names from this machine's app and state, which another build replaces."""
         self.machine, self._state = machine, machine.state
         self.names = namespace(machine.app, machine.state)
+        if self.is_broken is not None:
+            self.names["broken"] = partial(self.is_broken, machine)
 
     def begin_entry(self, entry: EntryHeader, body: memoryview) -> None:
         """This entry is applied next."""
@@ -137,6 +215,8 @@ class Search:
         """The entry is applied, so all of it is finished."""
         self._evaluate_up_to(len(self.slots))
         self._evaluate_timer()
+        if self.is_broken is not None and self.machine.state is not self._state:
+            self._evaluate(0, {})  # An upgrade.
 
     def _evaluate_up_to(self, ordinal: int) -> None:
         while self._next < ordinal:

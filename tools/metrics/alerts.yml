@@ -49,6 +49,12 @@ groups:
         annotations:
           summary: "{{ $value }} actors of {{ $labels.instance }} refuse commands, because the replicas disagreed about them."
           runbook: docs/operation.md#leftfoldactorsquarantined
+      - alert: LeftfoldInvariantBroken
+        expr: leftfold_logic_broken_invariants > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} invariants of the app did not hold in the last snapshot of {{ $labels.instance }}."
+          runbook: docs/operation.md#leftfoldinvariantbroken
       - alert: LeftfoldBackupFailing
         expr: leftfold_backup_failures > 0
         for: 10m

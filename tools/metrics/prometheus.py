@@ -95,6 +95,7 @@ HELP = {
         "waits_for_space": "How often the handlers had to wait for the gateway.",
         "snapshots": "Snapshots that were begun.",
         "quarantined": "Actors that refuse commands because the replicas disagreed about them.",
+        "broken_invariants": "Invariants of the app that did not hold in the last snapshot.",
         "apply_ns": "How long an entry took in the handlers.",
         "fork_ns": "How long the handlers stood still for a snapshot.",
     },
@@ -115,6 +116,7 @@ OF_RINGS = {
 UP_AND_DOWN = {
     *("connections", "sessions", "subscriptions", "output_bytes", "peers_linked"),
     *("commit_index", "applied_index", "durable_index", "snapshot_index", "log_first_index"),
+    "broken_invariants",
     *("term", "role", "leader", "segments", "disk_bytes", "snapshot_written_bytes", "quarantined"),
     "certificate_end_s",
 }

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Self
 
 import pytest
+from console_server import RunningConsole
 from replica import DEADLINE_S, leavings, wait_until
 
 from leftfold.runtime.client.blocking_client import BlockingClient
@@ -59,7 +60,7 @@ class Dev:
                 cwd=root,
                 stdout=output,
                 stderr=output,
-                env={**os.environ, "COLUMNS": "200", "TMPDIR": str(root.parent)},
+                env={**os.environ, "COLUMNS": "200", "TMPDIR": str(root.parent), "BROWSER": "true"},
             )
 
     def wait_for(self, wanted: str, times: int = 1) -> str:
@@ -94,6 +95,14 @@ def root(tmp_path: Path) -> Iterator[Path]:
 
 
 @pytest.mark.campaign
+def test_it_starts_the_console(root: Path):
+    with Dev(root) as dev:
+        url = re.search(r"Console on (\S+)", dev.wait_for("Console on "))[1]
+        assert RunningConsole(url, dev.process).indexed()["app"] == "bank:app"
+        dev.process.terminate()
+        assert dev.process.wait(DEADLINE_S) == 0
+
+
 def test_a_save_shows_what_changes_and_the_new_code_goes_on_with_the_state(
     root: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -1,0 +1,202 @@
+"""Invariants: what must be true of the state after every command.
+
+    @invariant
+    def money_is_conserved() -> bool:
+        return sum(account.cents for account in Account.all()) == Bank.at("main").issued
+
+They never run in the logic process and never change a reply. `simulate` checks them after each
+step, a replica checks them when it takes a snapshot, and `leftfold replay --invariants` finds the
+command that broke one.
+"""
+
+import inspect
+import sys
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import cache, partial
+from types import CodeType
+from typing import TYPE_CHECKING, Any, TypeVar, get_args, get_origin, get_type_hints
+
+from attrs import frozen
+
+from . import _native
+from .errors import ActorsError, DefinitionError
+from .schema.routes import ActorType, Key, decode_key, encode_key
+
+if TYPE_CHECKING:
+    from .app import App
+    from .machine_state.state import State
+
+Invariant = Callable[..., object]
+F = TypeVar("F", bound=Invariant)
+
+
+class BrokenInvariant(ActorsError, AssertionError):
+    """An invariant returned a false value, or raised; what it raised is the cause."""
+
+    def __init__(self, name: str, detail: str = "") -> None:
+        super().__init__(f"invariant {name} is broken{detail}")
+        self.name = name
+
+
+def invariant(function: F, /) -> F:
+    """Mark a function, or a method of an actor, that returns whether the state is sound.
+
+    It may also use `assert` and return None. A method is checked for every actor of its class. A
+    function belongs to the App if it is in the module of the App or of one of its actors. It can
+    look actors up, and each parameter such as `accounts: Mapping[str, Account]` receives all actors
+    of that class by key.
+    """
+    code = getattr(function, "__code__", None)
+    if code is None or code.co_flags & (inspect.CO_COROUTINE | inspect.CO_GENERATOR):
+        raise DefinitionError(f"@invariant: {function!r} must be a plain function")
+    vars(function)["__invariant__"] = True
+    return function
+
+
+def invariants_for(app: "App", module: Mapping[str, Any]) -> list[Invariant]:
+    """The invariants among a module's globals, except those that are about another App's actors."""
+    own = {actor.cls for actor in app.actor_types.values()}
+    return [one for one in _marked(module) if own.issuperset(_actors_named(one))]
+
+
+@cache
+def _hints(function: Invariant) -> dict[str, Any]:
+    return get_type_hints(function)
+
+
+@cache
+def _methods_of(cls: type) -> list[Invariant]:
+    return _marked(dict(inspect.getmembers_static(cls)))
+
+
+def _actors_named(function: Any) -> set[type]:
+    names: set[str] = set()
+    codes: list[CodeType] = [function.__code__]
+    for code in codes:  # It grows by comprehensions and nested functions.
+        names.update(code.co_names)
+        codes += filter(inspect.iscode, code.co_consts)
+    named = [function.__globals__.get(name) for name in names]
+    named += [part for hint in _hints(function).values() for part in get_args(hint)]
+    return {one for one in named if inspect.isclass(one) and "__actor__" in vars(one)}
+
+
+def _marked(namespace: Mapping[str, Any]) -> list[Invariant]:
+    functions = filter(inspect.isfunction, namespace.values())
+    return [function for function in functions if "__invariant__" in vars(function)]
+
+
+@frozen(eq=False)
+class Actors(Mapping[Key, Any]):
+    """The live actors of one type, by key."""
+
+    actor: ActorType
+    state: "State"
+
+    def __getitem__(self, key: Key) -> Any:
+        encoded = encode_key(self.actor.key, key)
+        try:
+            return _with_key(self.state.actors[self.actor.id][encoded], encoded)
+        except KeyError:
+            raise NoSuchKey(f"there is no {self.actor.name} {key!r}") from None
+
+    def __iter__(self) -> Iterator[Key]:
+        return (decode_key(self.actor.key, key) for key in self.state.actors[self.actor.id])
+
+    def __len__(self) -> int:
+        return len(self.state.actors[self.actor.id])
+
+    def all(self) -> Any:
+        """As on an actor class, for expressions in which this stands for the class."""
+        return self.values()
+
+    def at(self, key: Key) -> Any:
+        """As on an actor class."""
+        return self[key]
+
+    def values(self) -> Any:
+        """Without decoding and looking up each key."""
+        instances = self.state.actors[self.actor.id]
+        if issubclass(self.actor.cls, _native.ActorBase):
+            return [_with_key(instance, key) for key, instance in instances.items()]
+        return instances.values()
+
+
+def _with_key(instance: Any, key: bytes) -> Any:
+    """A plain actor learns its key when a transaction reaches it, and here none does."""
+    if isinstance(instance, _native.ActorBase):
+        _native.set_key(instance, key)
+    return instance
+
+
+class NoSuchKey(KeyError):
+    """No command has reached this actor yet."""
+
+
+class Invariants:
+    """The invariants of an App, ready to be checked."""
+
+    def __init__(self, app: "App", more: Iterable[Invariant] = ()) -> None:
+        """Raises DefinitionError for one whose parameters cannot be filled."""
+        actors = app.actor_types.values()
+        modules = (sys.modules.get(actor.cls.__module__) for actor in actors)
+        homes = [app.namespace, *(vars(module) for module in modules if module)]
+        found = [function for home in homes for function in invariants_for(app, home)]
+        self._functions = {one: _parameters(one, app) for one in (*found, *more)}
+        self._methods = [(actor, method) for actor in actors for method in _methods_of(actor.cls)]
+
+    def __len__(self) -> int:
+        return len(self._functions) + len(self._methods)
+
+    def broken(self, state: "State", read: Callable[[Any], Any]) -> Iterator[BrokenInvariant]:
+        """Those that do not hold. `read` is the machine's: it rolls back whatever they write."""
+        for function, parameters in self._functions.items():
+            arguments = (Actors(actor, state) for actor in parameters)
+            yield from _checked(read, function.__name__, partial(_holds, function, *arguments))
+        for actor, method in self._methods:
+            name = f"{actor.name}.{method.__name__}"
+            yield from _checked(read, name, partial(_all_hold, method, Actors(actor, state)))
+
+
+def _checked(
+    read: Callable[[Any], Any], name: str, check: Callable[[], str | None]
+) -> Iterator[BrokenInvariant]:
+    def run() -> str | None:
+        return check()
+
+    run.__qualname__ = name
+    try:
+        if (detail := read(run)) is not None:
+            yield BrokenInvariant(name, detail)
+    except Exception as error:  # noqa: BLE001 - the application's, whatever it is
+        broken = BrokenInvariant(name, f": {type(error).__name__}: {error}".removesuffix(": "))
+        broken.__cause__ = error
+        yield broken
+
+
+def _holds(function: Invariant, *arguments: object) -> str | None:
+    result = function(*arguments)
+    return None if result is None or result else ""
+
+
+def _all_hold(method: Invariant, actors: Actors) -> str | None:
+    for key, instance in actors.items():
+        if _holds(method, instance) is not None:
+            return f" for {key!r}"
+    return None
+
+
+def _parameters(function: Invariant, app: "App") -> list[ActorType]:
+    by_class = {actor.cls: actor for actor in app.actor_types.values()}
+    names = inspect.signature(function).parameters
+    hints = _hints(function) if names else {}
+    found: list[ActorType] = []
+    for name in names:
+        hint = hints.get(name)
+        actor = by_class.get(get_args(hint)[-1]) if get_origin(hint) is Mapping else None
+        if actor is None:
+            raise DefinitionError(
+                f"@invariant {function.__name__}: annotate {name} as Mapping[KEY, CLASS], with an "
+                f"actor class of App {app.name!r}"
+            )
+        found.append(actor)
+    return found

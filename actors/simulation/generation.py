@@ -1,0 +1,303 @@
+"""Random histories for an App. The same seed gives the same histories.
+
+Hypothesis takes longer to draw a message than the machine takes to run fifty. So each type's strategy
+is drawn from once, into a pool, and histories combine the pools' values with a seeded generator.
+Hypothesis is fed seeded bytes: its own generator mixes in constants of whatever modules happen to be
+imported, so a test would get other histories alone than in a suite.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from datetime import UTC, date, datetime, timedelta
+from decimal import Decimal
+from random import Random
+from types import NoneType, UnionType
+from typing import Annotated, Any, Union, cast, get_args, get_origin, get_type_hints
+from uuid import UUID
+
+import attrs
+from hypothesis import HealthCheck, given, settings
+from hypothesis import strategies as st
+
+from ..app import App
+from ..effect import GaveUp
+from ..limits import SECOND_NS
+from ..message import is_boxed, message_class
+from ..schema.routes import NO_KEY, Key, Route, encode_body, reply_types
+from ..table import dict_hint
+from ..testing import START_NS
+from . import steps
+from .scenario import Scenario
+from .source import fields_of, is_record
+from .steps import Advance, Ask, Finish, Restart, ReturnPost, Setup, Step, Upgrade
+
+Strategy = st.SearchStrategy[Any]
+
+KEYS: dict[type, Sequence[Any]] = {
+    str: ("a", "b", "c"),
+    int: (1, 2, 3),
+    bytes: (b"a", b"b", b"c"),
+    UUID: [UUID(int=number, version=4) for number in (1, 2, 3)],
+}
+PAUSES_S = (0, 1, 60, 3_600, 86_400)
+START = datetime.fromtimestamp(START_NS // SECOND_NS, UTC)
+POOL_SIZE = 64
+DRAWS_MAX = 4 * POOL_SIZE
+DRAW_BYTES = 4_096
+ITEMS_MAX = 3
+PERIODS = (*[1] * 12, 2, 2, 3, 3, 5, 5, 10, 100)
+"""A pause is a multiple of the wait for the nearest timer: that one may repeat, and fire each time."""
+
+
+class Generator:
+    """Chooses the steps of histories, each in view of the state that the earlier ones left."""
+
+    def __init__(
+        self,
+        setup: Setup,
+        seed: int,
+        strategies: Mapping[Any, Strategy],
+        keys: Mapping[type, Sequence[Key]],
+        callers: Sequence[str],
+    ) -> None:
+        self.setup, self.callers = setup, callers
+        self._seed = seed
+        self._strategies = {message_class(one): strategy for one, strategy in strategies.items()}
+        self._keys = {cls.__qualname__: some for cls, some in keys.items()}
+        self._pools: dict[Any, list[Any]] = {}
+        self._fields: dict[type, dict[str, Any]] = {}
+        self._rng = Random()
+        self._seen: dict[type, list[Any]] = {}
+        """The ids and amounts in this history's replies and events, by type."""
+
+    def history(self, number: int, steps_max: int) -> tuple[list[Step], Scenario, Exception | None]:
+        """Generate and run one history. It ends at the first step that raises."""
+        rng = self._rng = Random(f"{self._seed} {number}")
+        length = rng.randint(1, steps_max)
+        upgrade_at = rng.randrange(length) if self.setup.previous and number % 2 else None
+        scenario = steps.begin(self.setup, upgrade_at is not None)
+        # Each history leaves out some commands and keys, or rare sequences would stay rare.
+        width = rng.choice((1, 2, 3, 1_000))
+        routes = {app: self._some_routes(app) for app in (scenario.apps[0], self.setup.app)}
+        history: list[Step] = []
+        self._seen = {}
+        for at in range(length):
+            is_old_client = rng.random() < 0.2
+            some = routes[scenario.apps[0 if is_old_client else -1]]
+            history.append(Upgrade() if at == upgrade_at else self._step(scenario, some, width))
+            events = len(scenario.events)
+            try:
+                self._remember(steps.run(history[-1], scenario, self.setup))
+            except Exception as error:  # noqa: BLE001 - every kind is a finding
+                if upgrade_at is not None and at < upgrade_at:
+                    return [], steps.begin(self.setup, False), None  # The old version's bug.
+                return history, scenario, error
+            for event in scenario.events[events:]:
+                self._remember(event.message)
+        return history, scenario, None
+
+    def keys_of(self, route: Route) -> Sequence[Key]:
+        """The keys that clients use for the actors of a route."""
+        if route.actor.is_keyless:
+            return (NO_KEY,)
+        return self._keys.get(route.actor.name) or KEYS[route.actor.key]
+
+    def simpler(self, message: Any) -> Iterator[Any]:
+        """Messages that differ from this one by a simpler value, the simplest first."""
+        cls: type = message.__class__
+        if cls in self._strategies:
+            yield from _simpler(message, self._pool(cls))
+        elif attrs.has(cls) and cls is not GaveUp:
+            for name, hint in self._fields_of(cls).items():
+                for value in _simpler(getattr(message, name), self._pool(hint)):
+                    with suppress(ValueError, TypeError):  # A validator refuses it.
+                        yield attrs.evolve(message, **{name: value})
+
+    def _some_routes(self, app: App) -> list[Route]:
+        commands = [route for route in app.commands.values() if not route.method.internal]
+        if not commands:
+            raise ValueError(f"App {app.name!r} has no command that a client may send")
+        kept = [route for route in commands if self._rng.random() < 0.75] or commands
+        queries = [route for route in app.queries.values() if not route.method.internal]
+        return kept * 4 + queries
+
+    def _step(self, scenario: Scenario, routes: list[Route], width: int) -> Step:
+        rng, timers = self._rng, scenario.machine.state.timers
+        chance = rng.random()
+        if chance < 0.01:
+            return Restart()
+        if chance < (0.15 if timers.by_id else 0.03):
+            return Advance(self._pause_s(scenario))
+        if chance < 0.35 and timers.effects.by_key and (effects := scenario.effects):
+            cls: type = rng.choice(effects).__class__
+            number = rng.randrange(sum(type(effect) is cls for effect in effects))
+            result = rng.choice((GaveUp, *reply_types(cls) * 2))
+            return Finish(cls, number, GaveUp() if result is GaveUp else self._message(result))
+        if chance > 0.9 and scenario.posts:
+            return ReturnPost(rng.randrange(len(scenario.posts)))
+        route = rng.choice(routes)
+        key = rng.choice(self.keys_of(route)[:width])
+        return Ask(key, self._message(route.message), rng.choice(self.callers))
+
+    def _pause_s(self, scenario: Scenario) -> float:
+        pause_s = self._rng.choice(PAUSES_S)
+        deadline_ns = scenario.machine.state.timers.next_deadline_ns
+        if deadline_ns is None or deadline_ns - scenario.time_ns > 400 * 86_400 * SECOND_NS:
+            return pause_s
+        wait_ms = max(0, -((scenario.time_ns - deadline_ns) // 1_000_000))
+        wait_ms *= self._rng.choice(PERIODS)
+        if self._rng.random() < 0.25:
+            wait_ms = min(pause_s * 1_000, wait_ms)
+        return wait_ms / 1_000 if wait_ms % 1_000 else wait_ms // 1_000
+
+    def _message(self, cls: type) -> Any:
+        if cls is NoneType:
+            return None
+        if is_boxed(cls):
+            return self._value(self._fields_of(cls)["value"])
+        if cls not in self._strategies:
+            fields = self._fields_of(cls).items()
+            with suppress(ValueError, TypeError):  # A validator refuses this combination.
+                return cls(**{name: self._value(hint) for name, hint in fields})
+        return self._rng.choice(self._pool(cls))
+
+    def _value(self, hint: Any) -> Any:
+        seen = self._seen.get(hint)
+        is_reused = seen and hint not in self._strategies and self._rng.random() < 0.25
+        return self._rng.choice(seen if seen and is_reused else self._pool(hint))
+
+    def _remember(self, reply: Any) -> None:
+        cls: type = reply.__class__
+        found = (
+            [getattr(reply, one.name) for one in attrs.fields(cls)] if attrs.has(cls) else [reply]
+        )
+        for value in found:
+            if type(value) in (int, str, bytes, UUID):
+                self._seen.setdefault(value.__class__, []).append(value)
+
+    def _fields_of(self, cls: Any) -> dict[str, Any]:
+        if cls not in self._fields:
+            hints = get_type_hints(cls, include_extras=True)
+            self._fields[cls] = {one.name: hints[one.name] for one in fields_of(cls) if one.init}
+        return self._fields[cls]
+
+    def _pool(self, hint: Any) -> list[Any]:
+        if hint not in self._pools:
+            self._pools[hint] = _draw(self._strategy(hint, ()), self._seed)
+            if not self._pools[hint]:
+                raise ValueError(
+                    f"no valid value of {hint} was generated: pass one in simulate(strategies=...)"
+                )
+        return self._pools[hint]
+
+    def _strategy(self, hint: Any, outer: tuple[type, ...]) -> Strategy:
+        """Values that are few and small, so that they collide, and now and then an odd one."""
+        if hint in self._strategies:
+            return self._strategies[hint]
+        if (mapping := dict_hint(hint)) is not None:
+            return self._strategy(mapping, outer).map(get_origin(hint))
+        origin, arguments = get_origin(hint), get_args(hint)
+        if origin is Annotated:
+            return self._constrained(hint, outer)
+        if hint in (int, str, bytes):
+            own = [key for some in self._keys.values() for key in some if type(key) is hint]
+            return _mix(st.sampled_from([*own, *KEYS[hint]]), *LEAVES[hint])
+        if hint in LEAVES:
+            return _mix(*LEAVES[hint])
+        if origin in (Union, UnionType, list, set, frozenset, tuple, dict):
+            parts = [self._strategy(part, outer) for part in arguments if part is not Ellipsis]
+            if origin in (Union, UnionType):
+                return st.one_of(parts)
+            if origin is dict:
+                return st.lists(st.tuples(*parts), max_size=ITEMS_MAX).map(dict)
+            if origin is tuple and Ellipsis not in arguments:
+                return st.tuples(*parts)
+            return st.lists(parts[0], max_size=ITEMS_MAX).map(cast(Any, origin))
+        if is_record(hint):
+            if outer.count(hint) > 1:
+                return st.nothing()
+            fields = self._fields_of(hint).items()
+            named = {name: self._strategy(part, (*outer, hint)) for name, part in fields}
+            return (
+                st.fixed_dictionaries(named).map(lambda some: _built(hint, some)).filter(_is_valid)
+            )
+        return st.from_type(hint)
+
+    def _constrained(self, hint: Any, outer: tuple[type, ...]) -> Strategy:
+        """The machine refuses what violates a constraint, so it is enough to meet bounds often."""
+        base, *notes = get_args(hint)
+        names = ("ge", "gt", "le", "lt")
+        bounds = [at for note in notes for name in names if (at := getattr(note, name, None))]
+        near = [base(bound + offset) for bound in bounds for offset in (-1, 0, 1)]
+        return self._strategy(base, outer) | (st.sampled_from(near) if near else st.nothing())
+
+
+def _mix(*strategies: Strategy) -> Strategy:
+    """Like `one_of`, but a strategy that is listed twice is chosen twice as often."""
+    return st.sampled_from(strategies).flatmap(lambda strategy: strategy)
+
+
+def _hours_later(hours: int) -> datetime:
+    return START + timedelta(hours=hours)
+
+
+_NAMES = st.sampled_from(KEYS[str])
+LEAVES: dict[type, tuple[Strategy, ...]] = {
+    int: (
+        *[st.integers(0, 10)] * 2,
+        st.integers(1, 100),
+        st.sampled_from((-100, -1, 0, 50, 100, 101, 999, 1_000, 10_000)),
+    ),
+    str: (*[_NAMES] * 6, st.sampled_from(("", " ", "0", "A", "é", "😀", "a" * 300))),
+    bytes: (*[st.sampled_from(KEYS[bytes])] * 4, st.sampled_from((b"", b"0", b"1", b"\xff\x00"))),
+    float: (
+        st.integers(-10, 100).map(lambda tenths: tenths / 10),
+        st.sampled_from((0.0, 1.0, 1e6)),
+    ),
+    Decimal: (st.integers(-100, 10_000).map(lambda cents: Decimal(cents).scaleb(-2)),),
+    UUID: (st.sampled_from(KEYS[UUID]),),
+    datetime: (st.integers(-24, 72).map(_hours_later),),
+    date: (st.integers(-48, 240).map(lambda hours: _hours_later(hours).date()),),
+    timedelta: (st.sampled_from(PAUSES_S).map(lambda seconds: timedelta(seconds=seconds)),),
+}
+_INVALID = object()
+
+
+def _built(cls: Any, fields: dict[str, Any]) -> Any:
+    try:
+        return cls(**fields)
+    except (ValueError, TypeError):
+        return _INVALID
+
+
+def _is_valid(value: object) -> bool:
+    return value is not _INVALID
+
+
+def _draw(strategy: Strategy, seed: int) -> list[Any]:
+    found: list[Any] = []
+
+    @settings(database=None, deadline=None, suppress_health_check=cast(Any, list(HealthCheck)))
+    @given(strategy)
+    def collect(value: Any) -> None:
+        found.append(value)
+
+    fuzzed: Any = collect
+    rng = Random(seed)
+    for _ in range(DRAWS_MAX):
+        fuzzed.hypothesis.fuzz_one_input(rng.randbytes(DRAW_BYTES))
+        if len(found) == POOL_SIZE:
+            break
+    return found
+
+
+def _simpler(value: Any, pool: list[Any]) -> list[Any]:
+    limit = _complexity(value)
+    by_complexity = {_complexity(one): one for one in pool}
+    return [by_complexity[one] for one in sorted(by_complexity) if one < limit]
+
+
+def _complexity(value: Any) -> tuple[int, bytes]:
+    """In msgpack, small positive numbers and short strings come first."""
+    encoded = encode_body(value)
+    return len(encoded), encoded

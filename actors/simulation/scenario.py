@@ -1,0 +1,188 @@
+"""`Scenario`: a `Folded` that also does what production does to an App, and checks its invariants.
+
+The tests that `simulate` prints and that the console copies are written with it.
+"""
+
+from collections.abc import Iterable
+from typing import Any
+
+from attrs import evolve
+
+from ..app import App
+from ..effect import Effect
+from ..errors import ActorsError, Rejected
+from ..invariants import Invariant, Invariants
+from ..limits import Limits
+from ..machine.machine import Machine
+from ..machine_state.pending_effects import EFFECT, NEVER_NS, PendingEffect
+from ..machine_state.timers import Timer
+from ..message import message_version
+from ..post import Post
+from ..protocol import system_requests as requests
+from ..protocol.build_record import BuildRecord
+from ..protocol.rules import NEWEST
+from ..protocol.slot_layout import COMMAND, LAST_REQUEST, REPLY, EntryKind, SlotType, Status
+from ..schema.routes import Key, encode_body, key_and_message
+from ..testing import START_NS, CommandFailed, Folded, slots_of
+
+IGNORED_SLOT = COMMAND.pack(COMMAND.size, SlotType.PING, 0, bytes(16), 0, 0, 0, 0)
+
+
+class UpgradeRefused(ActorsError, AssertionError):
+    """The new App cannot read the state that the old one left."""
+
+
+class Scenario(Folded):
+    """Run an App in memory, and raise BrokenInvariant from the call that breaks an invariant.
+
+    >>> scenario = Scenario(app)
+    >>> scenario.attempt("alice", Deposit(100))
+    >>> scenario.restart()
+    """
+
+    app: App
+
+    def __init__(
+        self,
+        app: App,
+        *,
+        invariants: Iterable[Invariant] = (),
+        limits: Limits | None = None,
+        seed: int = 1,
+        time_ns: int = START_NS,
+    ) -> None:
+        """`invariants` are checked in addition to the App's own."""
+        self.apps = [app]
+        """The first App, and those that `upgrade` was given."""
+        self._invariants: Invariants | None = None
+        self._padding = b""
+        self._returned = 0
+        super().__init__(app, limits=limits, seed=seed)
+        self.time_ns = time_ns
+        self.machine.state.jumps_ns += time_ns - START_NS  # No session has aged.
+        self.machine.state.time_ns = time_ns
+        self._invariants = Invariants(self.app, invariants)
+
+    def ask(self, key: Any, command: Any = None, *, caller: str = "") -> Any:
+        """As in `Folded`; after an upgrade, also for the commands of an older version."""
+        key, command = key_and_message(key, command)
+        cls: type = command.__class__
+        older = next((app for app in self.apps[:-1] if app.id_of(cls)), None)
+        if older is None or self.app.id_of(cls):
+            return super().ask(key, command, caller=caller)
+        if caller not in self._requests:
+            self._open(caller)
+        self.app = older.numbered(self.machine.state.ids)
+        try:
+            slot = self.slot(key, command, caller)
+        finally:
+            self.app = self.machine.app
+        if older.is_query(cls):
+            return self._reply(self.machine.query(slot, self.machine.state.index))
+        self._requests[caller] += 1
+        return self._reply(slots_of(self.apply(EntryKind.COMMANDS, slot))[-1])
+
+    def advance(self, *, seconds: float = 0, ns: int = 0) -> None:
+        """As in `Folded`. Clients whose sessions have expired meanwhile open new ones."""
+        super().advance(seconds=seconds, ns=ns)
+        if len(self.machine.state.sessions) < len(self._requests):
+            for caller, last in list(self._requests.items()):
+                self._open(caller)
+                reply = slots_of(self.log[-1].egress)[-1]
+                (kept,) = LAST_REQUEST.unpack_from(reply, REPLY.size)
+                self._requests[caller] = min(kept, last)
+
+    def attempt(self, key: Any, command: Any = None, *, caller: str = "") -> Any:
+        """As `ask`, but a rejection or a refusal is returned as None. Only a bug raises."""
+        try:
+            return self.ask(key, command, caller=caller)
+        except Rejected:
+            return None
+        except CommandFailed as failure:
+            if failure.status == Status.FAILED:
+                raise
+            return None
+
+    def return_post(self, post: Post, reason: str = "rejected") -> None:
+        """Have one of `posts` fail in the other cluster, and come back to its sender."""
+        self.posts.remove(post)
+        self._returned += 1
+        back = evolve(post, failure=reason, stamp=(self._returned, *post.stamp[1:]))
+        positions = str(self._returned - 1 or ""), str(self._returned)
+        failures = self.machine.failures.counts.total()
+        self.ask_system(
+            requests.ImportMessage("returned", *positions, 0, post=back, sender=post.to)
+        )
+        self._raise_if_failed_since(failures)
+
+    def restart(self) -> None:
+        """Continue from a snapshot, as a restarted replica does."""
+        old = self.machine
+        self.machine = Machine.restore(self.app, old.limits, old.seed, old.snapshot(), strict=True)
+        self.check_invariants()
+
+    def upgrade(self, app: App, *, invariants: Iterable[Invariant] = ()) -> None:
+        """Continue with another version of the App, as in a rolling upgrade. Messages of the older
+        version can still be sent."""
+        old, self._invariants = self.machine, None
+        self.apps.append(app)
+        self.machine = Machine(
+            old.app, old.limits, old.seed, strict=True, state=old.state, load=self.app_of
+        )
+        self.apply(EntryKind.UPGRADE, BuildRecord(str(len(self.apps) - 1), NEWEST).encode())
+        if self.machine.refused_build:
+            self.apps.pop()
+            raise UpgradeRefused(f"the upgrade is refused: {self.machine.refused_build}")
+        self.app = self.machine.app
+        self._invariants = Invariants(self.app, invariants)
+        self.check_invariants()
+
+    def app_of(self, record: BuildRecord) -> App:
+        """The App that a build record of this scenario's log names."""
+        return self.apps[int(record.names or 0)]
+
+    def check_invariants(self) -> None:
+        """Raise BrokenInvariant if one does not hold. Every other method does this by itself."""
+        if self._invariants:
+            for broken in self._invariants.broken(self.machine.state, self.machine.read):
+                raise broken
+
+    def given(self, key: Key, actor: object) -> None:
+        """Put an actor into the state, as if earlier commands had left it there. From then on the
+        state may be partial, so invariants are no longer checked."""
+        state, type_ = self.machine.state, self.app.actor_type(type(actor))
+        instances, encoded = state.actors[type_.id], self.app.encode_key(type_.cls, key)
+        state.actors_count += encoded not in instances
+        instances[encoded] = actor
+        self._invariants = None
+        self.restart()
+
+    def given_timer(self, key: Key, message: object) -> None:
+        """Give an actor a timer that is due now; `advance()` fires it."""
+        actor = self.app.route_for(type(message)).actor.cls
+        self._set_timer(actor, key, self.time_ns, *self.app.encode(message))
+
+    def given_effect(self, cls: type, key: Key, effect: Effect[Any], effect_key: str) -> None:
+        """Give an actor a pending effect; `finish` delivers its result."""
+        id, body = self.app.encode(effect)
+        version = message_version(type(effect))
+        pending = PendingEffect(effect_key, id, version, body, self.time_ns, NEVER_NS)
+        self._set_timer(cls, key, NEVER_NS, EFFECT, encode_body(pending))
+
+    def given_position(self, index: int, ordinal: int, *, caller: str = "") -> None:
+        """Run the next command at this position, which determines `context.rng` and timer ids."""
+        if caller not in self._requests:
+            self._open(caller)
+        self.machine.state.index, self._padding = index - 1, IGNORED_SLOT * ordinal
+
+    def apply(self, kind: EntryKind, body: bytes) -> bytes:
+        """Apply one entry, then check the invariants."""
+        padding, self._padding = self._padding, b""
+        egress = super().apply(kind, padding + body if kind == EntryKind.COMMANDS else body)
+        self.check_invariants()
+        return egress
+
+    def _set_timer(self, cls: type, key: Key, deadline_ns: int, id: int, body: bytes) -> None:
+        timers, actor = self.machine.state.timers, self.app.actor_type(cls)
+        encoded = self.app.encode_key(cls, key)
+        timers.set(Timer(timers.reserve(), deadline_ns, actor.id, encoded, id, body))

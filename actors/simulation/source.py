@@ -1,0 +1,107 @@
+"""Writes values as Python source, and collects the imports that the source needs."""
+
+import dataclasses
+import math
+from collections.abc import Iterable, Mapping, Sequence
+from datetime import date, time, timedelta
+from decimal import Decimal
+from enum import Enum
+from typing import Any, cast
+from uuid import UUID
+
+import attrs
+from attrs import define, field
+
+from ..table import Table
+
+PUBLIC = ("Table", "GaveUp", "Cancelled", "Rejected", "ActorFailed")
+"""The names that are imported from `leftfold` itself."""
+
+
+def is_record(cls: Any) -> bool:
+    """Whether this is an attrs class or a dataclass."""
+    return attrs.has(cls) or dataclasses.is_dataclass(cls)
+
+
+def fields_of(cls: Any) -> Sequence[Any]:
+    """The fields of an attrs class or a dataclass."""
+    return attrs.fields(cls) if attrs.has(cls) else dataclasses.fields(cls)
+
+
+@define
+class Source:
+    """The text of one test function."""
+
+    lines: list[str] = field(factory=list[str], init=False)
+    _names: dict[str, str] = field(factory=dict[str, str], init=False)
+    """The module from which each name is imported."""
+    _modules: set[str] = field(factory=set[str], init=False)
+
+    def name(self, module: str, qualified: str) -> str:
+        """How the test refers to something in a module."""
+        first = qualified.partition(".")[0]
+        if module.startswith("leftfold.") and first in PUBLIC:
+            module = "leftfold"
+        if self._names.setdefault(first, module) == module:
+            return qualified
+        return f"{self.module(module)}.{qualified}"
+
+    def module(self, name: str) -> str:
+        """How the test refers to a module."""
+        self._modules.add(name)
+        return name
+
+    def of(self, value: Any) -> str:
+        """An expression that equals the value. Fields that have their default are left out."""
+        cls: Any = value.__class__
+        if isinstance(value, Enum):
+            name = self.name(cls.__module__, cls.__qualname__)
+            is_member = value.name in cls.__members__
+            return f"{name}.{value.name}" if is_member else f"{name}({value.value!r})"
+        if is_record(cls):
+            return f"{self.name(cls.__module__, cls.__qualname__)}({self.arguments(value)})"
+        if isinstance(value, Mapping):
+            pairs = cast(Mapping[Any, Any], value).items()
+            text = f"{{{', '.join(f'{self.of(key)}: {self.of(item)}' for key, item in pairs)}}}"
+            return f"{self.name('leftfold', 'Table')}({text})" if cls is Table else text
+        if isinstance(value, list | tuple | set | frozenset):
+            return self._collection(cls, [self.of(item) for item in cast(Iterable[Any], value)])
+        if cls is float and not math.isfinite(value):
+            return f'float("{value}")'
+        if cls is str:
+            return repr(value) if {"'", '"'} & set(value) else f'"{repr(value)[1:-1]}"'
+        if isinstance(value, date | time | timedelta):
+            self.module("datetime")
+        elif cls in (Decimal, UUID):
+            self.name(cls.__module__, cls.__name__)
+        return repr(value)
+
+    def arguments(self, value: Any) -> str:
+        """The fields of an instance as keyword arguments."""
+        return ", ".join(
+            f"{getattr(one, 'alias', one.name)}={self.of(item)}"
+            for one in fields_of(value.__class__)
+            if one.init
+            if (item := getattr(value, one.name)) != one.default
+            or type(item) is not type(one.default)
+        )
+
+    def function(self, name: str) -> str:
+        """The imports, and a function of this name whose body is `lines`."""
+        by_module: dict[str, list[str]] = {}
+        for imported, module in sorted(self._names.items()):
+            by_module.setdefault(module, []).append(imported)
+        imports = [
+            *(f"import {module}" for module in sorted(self._modules)),
+            *(f"from {one} import {', '.join(by_module[one])}" for one in sorted(by_module)),
+        ]
+        body = (f"    {line}" for line in self.lines)
+        return "\n".join([*imports, "", "", f"def {name}():", *body, ""])
+
+    def _collection(self, cls: type, items: list[str]) -> str:
+        if issubclass(cls, list):
+            return f"[{', '.join(items)}]"
+        if issubclass(cls, tuple):
+            return f"({', '.join(items)}{',' * (len(items) == 1)})"
+        text = f"{{{', '.join(sorted(items))}}}" if items else "set()"
+        return f"frozenset({text})" if issubclass(cls, frozenset) else text

@@ -1,0 +1,163 @@
+"""The steps of a history. Each can run on a Scenario, and write the line of a test that does the same.
+
+A step that does not apply, such as the result of an effect that is not pending, does nothing. So
+any part of a history is a history, which is what shrinking needs.
+"""
+
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any
+
+from attrs import frozen
+
+from ..app import App
+from ..invariants import Invariant
+from ..limits import Limits
+from ..schema.routes import Key
+from .scenario import Scenario
+from .source import Source
+
+
+@frozen
+class Setup:
+    """What all histories of one simulation have in common."""
+
+    app: App
+    previous: App | None
+    invariants: tuple[Invariant, ...]
+    limits: Limits | None
+
+
+@frozen
+class Ask:
+    """A command or a query from a client."""
+
+    key: Key
+    message: Any
+    caller: str = ""
+
+
+@frozen
+class Advance:
+    """Time passes, and timers fire."""
+
+    seconds: float
+
+
+@frozen
+class Finish:
+    """A pending effect of this class gets its result. They are numbered from the oldest."""
+
+    effect: type
+    number: int
+    message: Any
+
+
+@frozen
+class ReturnPost:
+    """A post comes back."""
+
+    number: int
+
+
+@frozen
+class Restart:
+    """The replica restarts from a snapshot."""
+
+
+@frozen
+class Upgrade:
+    """The previous version of the App is replaced. Without this step, a history has no such version."""
+
+
+Step = Ask | Advance | Finish | ReturnPost | Restart | Upgrade
+History = Sequence[Step]
+
+
+def begin(setup: Setup, upgrades: bool) -> Scenario:
+    """The scenario in which a history begins."""
+    if upgrades and setup.previous is not None:
+        return Scenario(setup.previous, limits=setup.limits)
+    return Scenario(setup.app, invariants=setup.invariants, limits=setup.limits)
+
+
+def run(step: Step, scenario: Scenario, setup: Setup) -> Any:
+    """Take a step, and return its reply if it has one. Raises if the App has a bug."""
+    match step:
+        case Ask(key, message, caller):
+            if any(app.id_of(message.__class__) for app in scenario.apps):
+                return scenario.attempt(key, message, caller=caller)
+        case Advance(seconds):
+            scenario.advance(seconds=seconds)
+        case Finish():
+            if (at := _effect_at(step, scenario)) is not None:
+                scenario.finish(scenario.effects[at], step.message)
+        case ReturnPost(number):
+            if number < len(scenario.posts):
+                scenario.return_post(scenario.posts[number])
+        case Restart():
+            scenario.restart()
+        case Upgrade():
+            scenario.upgrade(setup.app, invariants=setup.invariants)
+    return None
+
+
+def replay(
+    history: History, setup: Setup, before: Callable[[Step, Scenario], None] | None = None
+) -> tuple[Scenario, Exception | None]:
+    """Run a history until it fails; returns the scenario, and what was raised."""
+    scenario = begin(setup, Upgrade() in history)
+    try:
+        for step in history:
+            if before is not None:
+                before(step, scenario)
+            run(step, scenario, setup)
+    except Exception as error:  # noqa: BLE001 - every kind is a finding
+        return scenario, error
+    return scenario, None
+
+
+def write_test(history: History, setup: Setup, name_of: Callable[[App, Source], str]) -> Source:
+    """The body of a test that takes the same steps. `name_of` gives the expression for an App."""
+    source = Source()
+    app = name_of(setup.app, source)
+    invariants = _invariants_argument(setup.invariants, source)
+    start = f"{app}{invariants}"
+    if Upgrade() in history and setup.previous is not None:
+        start = name_of(setup.previous, source)
+    limits = "" if setup.limits is None else f", limits={source.of(setup.limits)}"
+    source.lines.append(
+        f"scenario = {source.name('leftfold.testing', 'Scenario')}({start}{limits})"
+    )
+
+    def write(step: Step, scenario: Scenario) -> None:
+        match step:
+            case Ask(key, message, caller):
+                named = f", caller={source.of(caller)}" if caller else ""
+                is_keyless = getattr(message, "__is_keyless__", False)
+                to = "" if is_keyless else f"{source.of(key)}, "
+                call = f"attempt({to}{source.of(message)}{named})"
+            case Advance(seconds):
+                call = f"advance(seconds={seconds})"
+            case Finish():
+                effect = f"scenario.effects[{_effect_at(step, scenario)}]"
+                call = f"finish({effect}, {source.of(step.message)})"
+            case ReturnPost(number):
+                call = f"return_post(scenario.posts[{number}])"
+            case Restart():
+                call = "restart()"
+            case Upgrade():
+                call = f"upgrade({app}{invariants})"
+        source.lines.append(f"scenario.{call}")
+
+    replay(history, setup, write)
+    return source
+
+
+def _effect_at(step: Finish, scenario: Scenario) -> int | None:
+    effects = [at for at, effect in enumerate(scenario.effects) if type(effect) is step.effect]
+    return effects[min(step.number, len(effects) - 1)] if effects else None
+
+
+def _invariants_argument(invariants: Iterable[Invariant], source: Source) -> str:
+    names = [source.name(one.__module__, one.__qualname__) for one in invariants]
+    return f", invariants=[{', '.join(names)}]" if names else ""

@@ -1,0 +1,21 @@
+"""What tests import: `from leftfold.testing import Folded, Scenario, simulate`."""
+
+from leftfold.actors.invariants import BrokenInvariant
+from leftfold.actors.simulation.scenario import Scenario, UpgradeRefused
+from leftfold.actors.testing import CommandFailed, Folded, carry
+from leftfold.tools.simulation.replayers import Nondeterminism, check_determinism
+from leftfold.tools.simulation.simulate import Simulation, SimulationFailed, simulate
+
+__all__ = [
+    "BrokenInvariant",
+    "CommandFailed",
+    "Folded",
+    "Nondeterminism",
+    "Scenario",
+    "Simulation",
+    "SimulationFailed",
+    "UpgradeRefused",
+    "carry",
+    "check_determinism",
+    "simulate",
+]

@@ -1,0 +1,1 @@
+"""Small apps with one bug each, for `simulate` to find."""

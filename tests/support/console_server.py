@@ -1,0 +1,69 @@
+"""`leftfold console` as a child process, and a client of its API."""
+
+import contextlib
+import json
+import subprocess
+import sys
+import urllib.error
+import urllib.request
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+from attrs import frozen
+from replica import APPS, DEADLINE_S, wait_until
+
+from leftfold.actors.testing import Folded
+from leftfold.tools.simulation.data_directory import write_directory
+
+
+class Refused(Exception):
+    """The console answered with an error: its status, then its reason."""
+
+
+@frozen
+class RunningConsole:
+    url: str
+    process: "subprocess.Popen[str]"
+
+    def api(self, route: str, headers: dict[str, str] | None = None, **arguments: Any) -> Any:
+        body = json.dumps(arguments).encode()
+        request = urllib.request.Request(f"{self.url}api/{route}", body, headers or {})
+        try:
+            with urllib.request.urlopen(request, timeout=DEADLINE_S) as response:
+                return json.load(response)
+        except urllib.error.HTTPError as error:
+            with error:
+                raise Refused(f"{error.code} {json.load(error)['error']}") from None
+
+    def indexed(self, steps: int = 0) -> dict[str, Any]:
+        """The overview, once the whole log is indexed and has at least so many steps."""
+
+        def done() -> dict[str, Any] | None:
+            found = self.api("overview")
+            assert "error" not in found, found["error"]
+            is_done = found.get("indexed_entry", -1) == found.get("last_entry")
+            return found if is_done and found["steps"] >= steps else None
+
+        return wait_until(done, "the index")
+
+
+@contextlib.contextmanager
+def console(directory: Path, cwd: Path = APPS) -> Iterator[RunningConsole]:
+    """A console on a free port. It must exit cleanly on SIGTERM."""
+    command = [sys.executable, "-P", "-m", "leftfold.tools", "console", str(directory)]
+    with subprocess.Popen(
+        [*command, "--port=0", "--json"], cwd=cwd, stdout=subprocess.PIPE, text=True
+    ) as process:
+        try:
+            yield RunningConsole(json.loads(process.stdout.readline())["url"], process)
+        finally:
+            process.terminate()
+        assert process.wait(DEADLINE_S) == 0
+
+
+def saved(fold: Folded, app: str, directory: Path) -> Path:
+    """The log of a test as a replica's directory."""
+    entries = [(entry.time_ns, entry.kind, entry.body) for entry in fold.log]
+    write_directory(directory, app, fold.machine.limits, fold.machine.seed, entries)
+    return directory

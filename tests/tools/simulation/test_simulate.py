@@ -1,0 +1,191 @@
+"""`simulate` finds planted bugs, shrinks them, and leaves a test and a data directory behind."""
+
+import importlib
+import subprocess
+import sys
+from collections.abc import Mapping
+from pathlib import Path
+
+import pytest
+from campaign_length import rounds
+from hypothesis import strategies as st
+from planted import cents, euros, refunds, rounding
+from replica import APPS
+
+from leftfold import (
+    App,
+    Command,
+    Context,
+    DefinitionError,
+    Returned,
+    actor,
+    handler,
+    invariant,
+    message,
+    on_returned,
+    state,
+)
+from leftfold.actors.simulation.generation import Generator
+from leftfold.actors.simulation.steps import Ask, Setup
+from leftfold.testing import (
+    BrokenInvariant,
+    CommandFailed,
+    Nondeterminism,
+    Scenario,
+    SimulationFailed,
+    simulate,
+)
+
+PLANTED = {
+    "rounding": (BrokenInvariant, "money_is_conserved"),
+    "plain": (BrokenInvariant, "money_is_conserved"),
+    "refunds": (BrokenInvariant, "Order.refunds_at_most_the_price"),
+    "timers": (CommandFailed, "Shop.expire .* KeyError"),
+    "cancellation": (BrokenInvariant, "confirmed without a seat"),
+    "hash_order": (Nondeterminism, "another hash seed"),
+    "cents": (BrokenInvariant, "Jar.adds_up"),
+}
+
+
+def leftfold(*arguments: object) -> "subprocess.CompletedProcess[str]":
+    command = [sys.executable, "-P", "-m", "leftfold.tools", *map(str, arguments)]
+    return subprocess.run(command, cwd=APPS, capture_output=True, text=True, check=False)
+
+
+@pytest.mark.campaign
+@pytest.mark.parametrize("name", PLANTED)
+def test_a_planted_bug_is_found_shrunk_and_written_as_a_test(name: str, tmp_path: Path):
+    app, (error, text) = importlib.import_module(f"planted.{name}").app, PLANTED[name]
+    with pytest.raises(SimulationFailed, match=text) as raised:
+        simulate(app, previous=euros.app if app is cents.app else None, directory=tmp_path)
+    failure = raised.value
+    assert len(failure.history) <= 5
+    assert failure.test in str(failure) and failure.directory.parent == tmp_path
+    names = {}
+    exec(failure.test, names)  # noqa: S102
+    with pytest.raises(error, match=text):
+        next(value for name, value in names.items() if name.startswith("test_"))()
+    if name in ("plain", "cents"):
+        replayed = leftfold("replay", failure.directory, "--invariants")
+        last = leftfold("log", failure.directory).stdout.count("\n")
+        assert f"after {last}.0, invariant {text} is broken" in replayed.stderr
+
+
+@pytest.mark.campaign
+@pytest.mark.parametrize("name", ["ledger", "tickets", "exchange", "game", "cache"])
+def test_the_bundled_apps_pass(name: str):
+    app = importlib.import_module(f"leftfold.actors.{name}").app
+    histories = rounds(100)
+    assert simulate(app, histories=histories).commands > 10 * histories
+
+
+def test_the_same_seed_gives_the_same_histories():
+    def histories(seed: int) -> list:
+        generator = Generator(Setup(refunds.app, None, (), None), seed, {}, {}, ("", "a"))
+        return [generator.history(number, 30)[0] for number in range(5)]
+
+    assert histories(7) == histories(7) != histories(8)
+
+
+def test_strategies_keys_and_callers_replace_the_generated_ones():
+    even = st.integers(1, 50).map(lambda half: 2 * half)
+    assert simulate(rounding.app, histories=20, strategies={int: even}, determinism=False).commands
+    split = st.builds(rounding.Split, st.just(7), st.just("x"), st.just("y"))
+    with pytest.raises(SimulationFailed) as raised:
+        simulate(
+            App(actors=[rounding.Account]),
+            strategies={rounding.Split: split},
+            keys={rounding.Account: ["alice"]},
+            callers=["ann"],
+            determinism=False,
+        )
+    assert raised.value.history[-1] == Ask("alice", rounding.Split(7, "x", "y"), "ann")
+    assert raised.value.directory is None and "could not be saved" in str(raised.value)
+
+
+@state
+class Parcel:
+    weights: dict[str, float]
+    labels: tuple[bytes, ...]
+    fragile: bool | None
+
+
+@message(id=1)
+class Ship(Command[None]):
+    parcels: list[Parcel]
+
+
+@actor(id=1, key=bytes)
+class Depot:
+    lost: int = 0
+
+    @handler
+    def ship(self, command: Ship, context: Context) -> None:
+        if any(parcel.fragile for parcel in command.parcels):
+            context.post("abroad", "a", Ship(command.parcels))
+
+    @on_returned
+    def returned(self, command: Ship, why: Returned, context: Context) -> None:
+        self.lost += 1
+
+
+@invariant
+def nothing_is_lost(depots: Mapping[bytes, Depot]) -> bool:
+    return not any(depot.lost for depot in depots.values())
+
+
+@actor(id=2, key=str)
+class Numbered:
+    number: int = 0
+
+    @handler
+    def ship(self, command: Ship, context: Context) -> None:
+        self.number = NUMBERS.take()
+
+
+class Numbers:
+    """Global state that the checks of a handler's code do not see."""
+
+    last = 0
+
+    def take(self) -> int:
+        self.last += 1
+        return self.last
+
+
+NUMBERS = Numbers()
+depots, numbered = App(actors=[Depot]), App(actors=[Numbered])
+
+
+def test_nested_values_are_generated_and_posts_come_back(tmp_path: Path):
+    with pytest.raises(SimulationFailed, match="nothing_is_lost") as raised:
+        simulate(depots, determinism=False, directory=tmp_path)
+    assert len(raised.value.history) == 2
+    assert "fragile=True" in raised.value.test and "return_post" in raised.value.test
+
+
+def test_state_in_a_global_variable_is_nondeterminism(tmp_path: Path):
+    with pytest.raises(SimulationFailed, match="the final state differs") as raised:
+        simulate(numbered, histories=3, steps_max=5, directory=tmp_path)
+    assert len(raised.value.history) == 1
+
+
+def test_sessions_survive_long_pauses_restarts_and_upgrades():
+    scenario = Scenario(euros.app)
+    scenario.ask("a", euros.Save(0), caller="ann")
+    scenario.advance(seconds=86_400)
+    scenario.restart()
+    scenario.upgrade(cents.app)
+    scenario.ask("a", euros.Save(2), caller="ann")
+    scenario.restart()
+    scenario.ask("a", cents.Save(5))
+    assert scenario.actor(cents.Jar, "a").payments == [0, 200, 5]
+
+
+def test_mistakes_are_explained():
+    with pytest.raises(ValueError, match="assign it to a name at the top level"):
+        simulate(App(actors=[rounding.Account]))
+    with pytest.raises(DefinitionError, match=r"annotate accounts as Mapping\[KEY, CLASS\]"):
+        simulate(rounding.app, invariants=[lambda accounts: True])
+    with pytest.raises(BrokenInvariant, match="before the first command"):
+        simulate(rounding.app, invariants=[lambda: False])

@@ -1,0 +1,79 @@
+"""`leftfold console`: serve a read-only page over a replica's directory (tools/console/)."""
+
+import errno
+import json as json_module
+import os
+import threading
+import time
+import webbrowser
+from contextlib import suppress
+from pathlib import Path
+from typing import Annotated
+
+from cyclopts import Parameter
+
+from ...runtime.errors import OperatorError
+from ...runtime.replica.identity import IDENTITY_NAME
+from ...shm import die_with_parent
+from ..console.server import ConsoleServer
+from ..replicas.status_file import DEFAULT_DIRECTORY
+from ..terminal.option_ranges import Pid, Port
+from ..terminal.sigterm import sigterm_as_interrupt
+
+DEFAULT_PORT = 7780
+POLL_S = 0.1
+
+
+def console(
+    directory: Path = DEFAULT_DIRECTORY,
+    /,
+    *,
+    port: Port | None = None,
+    app: str | None = None,
+    open_: Annotated[bool, Parameter(name="--open")] = False,
+    json: bool = False,
+    end_with: Pid = None,
+) -> None:
+    """Browse a replica's actors, commands and metrics at any point of its log, until Ctrl-C.
+
+    Parameters
+    ----------
+    directory
+        The data directory of a running or stopped replica; nothing is written to it.
+    port
+        The port to listen on, at 127.0.0.1; 0 picks a free one. Default: 7780 if it is free.
+    app
+        Replay all entries with this app, as module:attribute. Default: each with the code that was
+        active.
+    open_
+        Open the page in a browser.
+    json
+        Print the event "ready" as a JSON line on stdout.
+    """
+    if end_with is not None:
+        die_with_parent(end_with)
+        while not (directory / IDENTITY_NAME).exists():  # The parent has just started the replica.
+            time.sleep(POLL_S)
+    with (
+        suppress(KeyboardInterrupt),
+        sigterm_as_interrupt(),
+        _listen(directory, port, app) as server,
+    ):
+        ready = json_module.dumps({"event": "ready", "url": server.url})
+        print(ready if json else f"Console on {server.url}", flush=True)
+        # Without a display, `webbrowser` would start a text browser in this terminal.
+        if open_ and {"DISPLAY", "WAYLAND_DISPLAY", "BROWSER"} & os.environ.keys():
+            # It may wait until the browser exits.
+            threading.Thread(target=webbrowser.open, args=[server.url], daemon=True).start()
+        server.serve_forever()
+
+
+def _listen(directory: Path, port: int | None, app: str | None) -> ConsoleServer:
+    try:
+        return ConsoleServer(directory, DEFAULT_PORT if port is None else port, app)
+    except OSError as error:
+        if port is None and error.errno == errno.EADDRINUSE:
+            return _listen(directory, 0, app)
+        raise OperatorError(
+            f"Cannot listen on port {port}: {error.strerror}. Choose another with --port."
+        ) from None

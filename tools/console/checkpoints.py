@@ -1,0 +1,124 @@
+"""Checkpoints: forks of the indexer, each of which keeps the machine of one position.
+
+A fork costs the same for any size of state, while loading a snapshot does not. A checkpoint listens
+on a socket in the private directory and forks again for each request, so answering never changes
+it. All of them die with the indexer.
+"""
+
+import os
+import signal
+import socket
+import traceback
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, NoReturn
+
+import msgspec
+from attrs import define, field
+
+from ...runtime.errors import OperatorError
+from ...shm import die_with_parent
+
+CHECKPOINTS_MAX = 48
+ANSWER_S = 120
+Answerer = Callable[[dict[str, Any]], dict[str, Any]]
+
+
+class CheckpointGone(OperatorError):
+    """The checkpoint was dropped, or killed."""
+
+
+@define
+class Checkpoints:
+    """Keeps a bounded number of checkpoints, evenly spaced by the work of replaying the log."""
+
+    work: Path
+    interval: int = 20_000
+    """Commands and entries between two checkpoints. It doubles when there are too many."""
+    pids: dict[int, int] = field(factory=dict[int, int], init=False)
+    """By the last step before each."""
+
+    def add(self, step: int, answer: Answerer) -> None:
+        """Fork a checkpoint that answers requests with this function."""
+        if len(self.pids) >= _affordable():
+            self.interval *= 2
+            for dropped in list(self.pids)[1::2]:
+                pid = self.pids.pop(dropped)
+                os.kill(pid, signal.SIGKILL)
+                os.waitpid(pid, 0)
+        with socket.socket(socket.AF_UNIX) as listener:
+            _with_address(self.work, step, listener.bind)
+            listener.listen()
+            parent = os.getpid()
+            pid = os.fork()
+            if not pid:
+                _serve(listener, answer, parent)
+        self.pids[step] = pid
+
+
+def ask(work: Path, step: int, request: dict[str, Any]) -> dict[str, Any]:
+    """The answer of the checkpoint after this step."""
+    with socket.socket(socket.AF_UNIX) as connection:
+        try:
+            _with_address(work, step, connection.connect)
+            connection.sendall(msgspec.json.encode(request))
+            connection.shutdown(socket.SHUT_WR)
+            body = _read_all(connection)
+        except OSError:
+            raise CheckpointGone("The replay was interrupted: try again.") from None
+    if not body:
+        raise OperatorError(f"The replay crashed, or did not finish within {ANSWER_S} s.")
+    answer: dict[str, Any] = msgspec.json.decode(body)
+    if "error" in answer:
+        raise OperatorError(answer["error"])
+    return answer
+
+
+def _with_address(work: Path, step: int, use: Callable[[str], None]) -> None:
+    """A socket's address has at most 107 bytes, and a temporary directory may have more."""
+    directory = os.open(work, os.O_PATH)
+    try:
+        use(f"/proc/self/fd/{directory}/{step}.socket")
+    finally:
+        os.close(directory)
+
+
+def _affordable() -> int:
+    """How many checkpoints fit into half of the memory, if each ends up with a copy of everything."""
+    resident_pages = int(Path("/proc/self/statm").read_text().split()[1])
+    return max(2, min(CHECKPOINTS_MAX, os.sysconf("SC_PHYS_PAGES") // 2 // resident_pages))
+
+
+def _serve(listener: socket.socket, answer: Answerer, parent: int) -> NoReturn:
+    try:
+        die_with_parent(parent)
+        with suppress(OSError):  # If memory runs out, this goes before any replica does.
+            Path("/proc/self/oom_score_adj").write_text("1000")
+        signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # The kernel reaps the children.
+        checkpoint = os.getpid()
+        while True:
+            connection, _ = listener.accept()
+            with connection:
+                if not os.fork():
+                    listener.close()
+                    die_with_parent(checkpoint)
+                    signal.alarm(ANSWER_S)
+                    connection.sendall(_answered(answer, _read_all(connection)))
+                    os._exit(0)
+    finally:
+        os._exit(1)
+
+
+def _answered(answer: Answerer, request: bytes) -> bytes:
+    try:
+        return msgspec.json.encode(answer(msgspec.json.decode(request)))
+    except OperatorError as error:
+        return msgspec.json.encode({"error": str(error)})
+    except Exception as error:  # noqa: BLE001 - the page shows it, and the terminal has the rest.
+        traceback.print_exc()
+        return msgspec.json.encode({"error": f"The replay failed: {error!r}"})
+
+
+def _read_all(connection: socket.socket) -> bytes:
+    return b"".join(iter(lambda: connection.recv(1 << 16), b""))

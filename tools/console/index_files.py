@@ -1,0 +1,63 @@
+"""The index of a log: an SQLite database, and a flat copy of the entries, in a private directory.
+
+Only the indexer writes them. A step is a command, a timer or a change of build; steps are numbered
+from 1 in log order, and step 0 is the state in which the kept log begins.
+"""
+
+import sqlite3
+from collections.abc import Iterator
+from pathlib import Path
+from struct import Struct
+from typing import NamedTuple
+
+DATABASE = "index.sqlite"
+ENTRIES = "entries"
+ENTRY_HEAD = Struct("<QqHI")
+"""Index, log time, kind and length of an entry in ENTRIES. Its body follows."""
+EXISTS = ""
+"""The name of a pseudo-field whose value is empty while there is no such actor."""
+
+SCHEMA = """
+pragma journal_mode = wal;
+pragma synchronous = off;
+pragma cache_size = -131072;
+create table facts (name text primary key, value);
+create table steps (
+    step integer primary key, entry, ordinal, time_ns, kind, message, actor, key, caller,
+    status, body, outcome
+);
+create table actors (id integer primary key, actor, key, unique (actor, key));
+create table touches (actor, step, primary key (actor, step)) without rowid;
+-- `value` is msgpack; empty if the field is gone, null from when it is too large to be indexed.
+create table changes (actor, field, step, value, primary key (actor, field, step)) without rowid;
+create table fields (actor, field, unique (actor, field));
+create table checkpoints (step integer primary key);
+create index failures on steps (step) where status != 'OK';
+create index touches_by_step on touches (step);
+"""
+
+
+class Entry(NamedTuple):
+    """An entry of the log."""
+
+    index: int  # pyright: ignore[reportIncompatibleMethodOverride]
+    time_ns: int
+    kind: int
+    body: bytes
+
+
+def create_index(work: Path) -> None:
+    """Create an empty index."""
+    connection = sqlite3.connect(work / DATABASE)
+    connection.executescript(SCHEMA)
+    connection.close()
+    (work / ENTRIES).touch()
+
+
+def entries_from(work: Path, offset: int) -> Iterator[Entry]:
+    """The copied entries, from a byte offset on."""
+    with (work / ENTRIES).open("rb", buffering=1 << 20) as file:
+        file.seek(offset)
+        while len(head := file.read(ENTRY_HEAD.size)) == ENTRY_HEAD.size:
+            index, time_ns, kind, length = ENTRY_HEAD.unpack(head)
+            yield Entry(index, time_ns, kind, file.read(length))

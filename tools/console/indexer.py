@@ -1,0 +1,358 @@
+"""The indexer: replays a log once, records each step and what it changed, then follows the log.
+
+    python -P -m leftfold.tools.console.indexer DIRECTORY WORK APP PARENT
+
+It runs with the replica's hash seed (history/worker.py) and only reads the replica's directory.
+Encoding a field after every command must not cost more than the command, so a field that grows
+beyond FIELD_BYTES_MAX is no longer recorded; checkpoints answer for it.
+"""
+
+import sqlite3
+import sys
+import time
+from collections.abc import Iterable
+from contextlib import closing
+from pathlib import Path
+from typing import Any, BinaryIO
+
+import attrs
+from attrs import define, field
+
+from ...actors.machine.machine import Machine
+from ...actors.machine.system import inner_command
+from ...actors.machine_state.pending_effects import EFFECT, decode_effect
+from ...actors.protocol.slot_layout import COMMAND, REPLY, EntryKind, SlotType, Status
+from ...runtime.errors import OperatorError
+from ...runtime.protocol.slots import EntryHeader, slots_of
+from ...runtime.replica.identity import FRESH_NAME
+from ...shm import die_with_parent
+from ..history.builds import Builds, builds_of
+from ..history.decoding import describe
+from ..history.fold import begin, check_index
+from ..history.fold_worker import FROM_LOG
+from ..history.log_reader import History, open_history
+from ..history.outputs import ANSWERED
+from ..terminal.progress_bar import progress
+from .checkpoints import Checkpoints
+from .index_files import DATABASE, ENTRIES, ENTRY_HEAD, EXISTS
+from .time_travel import TimeTravel
+from .values import ABSENT, fingerprint, label_of
+
+FIELD_BYTES_MAX = 1_024
+ROWS_PER_COMMIT = 20_000
+POLL_S = 0.25
+IDLE_FACTOR = 10
+"""Opening a log reads all of it, so the indexer rests this many times as long in between."""
+EXIT_LOG_REWRITTEN = 4
+STATUSES = {int(status): status.name for status in Status}
+
+Actor = tuple[int, bytes]
+Change = tuple[int, int, list[tuple[str, bytes | None]]]
+"""An ordinal, the id of an actor in the index, and the new values of its fields."""
+
+
+@define(eq=False)
+class Indexer:
+    """Turns entries into rows."""
+
+    history: History
+    builds: Builds
+    work: Path
+    copy: BinaryIO
+    checkpoints: Checkpoints
+    app_name: str | None = None
+    machine: Machine = field(init=False)
+    step: int = field(default=0, init=False)
+    _known: dict[Actor, tuple[int, dict[str, bytes | None]]] = field(factory=dict, init=False)
+    """Each actor's id in the index, and its fields as they were last recorded."""
+    _field_names: dict[int, tuple[str, ...]] = field(factory=dict, init=False)
+    _changed: set[Actor] = field(factory=set[Actor], init=False)
+    _running: int = field(default=-1, init=False)
+    _changes: list[Change] = field(factory=list[Change], init=False)
+    _callers: dict[int, str | None] = field(factory=dict, init=False)
+    _rows: dict[str, list[tuple[Any, ...]]] = field(init=False)
+    _since_checkpoint: int = field(default=0, init=False)
+    _last_term: int | None = field(default=None, init=False)
+
+    def __attrs_post_init__(self) -> None:
+        self._rows = {name: [] for name in ("steps", "actors", "touches", "changes", "fields")}
+        check_index(self.history, self.history.last)
+        start = self.history.earliest or 0
+        builds = self.builds
+        self.machine = begin(self.history, builds.app, start, watch=self._before, load=builds.load)
+        self.machine.observe(changed=self._changed)
+        self._record_all()
+        self._add_changes(0)
+        self._checkpoint()
+
+    def catch_up(self) -> None:
+        """Index the entries that are new."""
+        first, last = self.machine.state.index + 1, self.history.last
+        with progress("indexing", last - first + 1, "entries") as advance:
+            for entry, body in self.history.entries(first, last):
+                self._index(entry, body)
+                if self._since_checkpoint >= self.checkpoints.interval:
+                    self._checkpoint()
+                if len(self._rows["steps"]) >= ROWS_PER_COMMIT:
+                    self._commit()
+                    advance(entry.index - first)
+        self._commit()
+
+    def follow(self, history: History) -> bool:
+        """Continue with a newer reading of the log; False if that is no continuation, because a
+        later leader overwrote entries, compaction removed some, or an operator skipped a command."""
+        index = self.machine.state.index
+        terms = [entry.term for entry, _ in history.entries(index, index)]
+        is_same = self._last_term is None or terms == [self._last_term]
+        if not is_same or history.first > index + 1 or set(history.skips) - set(self.history.skips):
+            return False
+        self.history = history
+        return True
+
+    def _index(self, entry: EntryHeader, body: memoryview) -> None:
+        machine, before = self.machine, self.machine.state
+        self.copy.write(ENTRY_HEAD.pack(entry.index, entry.time_ns, entry.kind, len(body)))
+        self.copy.write(body)
+        self._last_term, self._running = entry.term, -1
+        build, first_step = machine.build, self.step
+        egress = machine.apply_entry(entry.index, entry.time_ns, entry.kind, body)
+        self._record_changed()
+        if entry.kind == EntryKind.COMMANDS:
+            self._add_commands(entry, body, egress)
+        elif entry.kind == EntryKind.TIME:
+            self._add_timers(entry)
+        elif entry.kind == EntryKind.QUARANTINE or machine.state is not before:
+            self._running = 0
+            self._record_all()
+            name = machine.build.name if machine.build and machine.build != build else ""
+            kind = "quarantine" if entry.kind == EntryKind.QUARANTINE else "upgrade"
+            self._add_step(entry, 0, kind, f"{kind} {name}".strip(), "", "", "OK", b"", "")
+        self._changes.clear()
+        self._callers.clear()
+        self._since_checkpoint += 2 + self.step - first_step
+
+    def _before(self, ordinal: int) -> None:
+        """The machine is about to run this command or timer, so the one before it is finished."""
+        self._record_changed()
+        self._running = ordinal
+        self._callers[ordinal] = self.machine.state.sessions.table.caller
+
+    def _record_changed(self) -> None:
+        types = self.machine.app.actor_types
+        for actor in self._changed:
+            if not types[actor[0]].is_keyless:
+                self._record(actor)
+        self._changed.clear()
+
+    def _record_all(self) -> None:
+        self._field_names.clear()
+        actors = self.machine.state.actors
+        for actor in [(id, key) for id, instances in actors.items() for key in instances]:
+            self._record(actor, only_if_changed=True)
+
+    def _record(self, actor: Actor, only_if_changed: bool = False) -> None:
+        """Note the fields of an actor that differ from what was last recorded."""
+        type_id, key = actor
+        instance = self.machine.state.actors[type_id].get(key)
+        id, last = self._known.get(actor) or self._add_actor(actor)
+        names = self._field_names.get(type_id) or self._add_fields(type_id)
+        found: list[tuple[str, bytes | None]] = []
+        exists = b"" if instance is None else b"\xc3"
+        if last.get(EXISTS, b"") != exists:
+            found.append((EXISTS, exists))
+        for name in (*names, *last.keys() - {EXISTS, *names}) if only_if_changed else names:
+            was, value = last.get(name, b""), getattr(instance, name, ABSENT)
+            if was is not None or value is ABSENT:
+                now = fingerprint(value)
+                if now != was:
+                    found.append((name, now if len(now) <= FIELD_BYTES_MAX else None))
+        last.update(found)
+        if found or not only_if_changed or None in last.values():
+            self._changes.append((self._running, id, found))
+
+    def _add_actor(self, actor: Actor) -> tuple[int, dict[str, bytes | None]]:
+        app = self.machine.app
+        self._known[actor] = known = len(self._known) + 1, dict[str, bytes | None]()
+        key = label_of(app.decode_key(*actor))
+        self._rows["actors"].append((known[0], app.actor_types[actor[0]].name, key))
+        return known
+
+    def _add_fields(self, type_id: int) -> tuple[str, ...]:
+        actor = self.machine.app.actor_types[type_id]
+        self._field_names[type_id] = names = tuple(one.name for one in attrs.fields(actor.cls))
+        self._rows["fields"] += [(actor.name, name) for name in names]
+        return names
+
+    def _add_commands(self, entry: EntryHeader, body: memoryview, egress: bytes) -> None:
+        self._changes.reverse()
+        replies = (slot for kind, _, slot in slots_of(memoryview(egress)) if kind == SlotType.REPLY)
+        for ordinal, (kind, tag, slot) in enumerate(slots_of(body)):
+            reply = next(replies) if kind in ANSWERED else None
+            if reply is None or kind != SlotType.COMMAND:
+                continue
+            _, _, _, _, _, index, at, status, _ = REPLY.unpack_from(reply)
+            outcome: Any = bytes(reply[REPLY.size :])
+            if status:
+                failure = self.machine.failures.recent.get((index, at))
+                outcome = str(failure) if failure else bytes(outcome).decode(errors="replace")
+            if (index, at) != (entry.index, ordinal):
+                name, outcome = "DUPLICATE", f"a retry, answered with the reply of {index}.{at}"
+            else:
+                name = STATUSES[status]
+            message, actor, key, content = self._addressed(tag, slot)
+            self._add_step(entry, ordinal, "command", message, actor, key, name, content, outcome)
+
+    def _addressed(self, tag: int, slot: memoryview) -> tuple[str, str, str, bytes]:
+        """A command's name, the type and key of its actor, and its body."""
+        app = self.machine.app
+        *_, key_bytes, version = COMMAND.unpack_from(slot)
+        key, body = bytes(slot[COMMAND.size :][:key_bytes]), bytes(slot[COMMAND.size + key_bytes :])
+        if not tag and (inner := inner_command(tag, version, body)):
+            tag, version, key, body = inner.message_id, inner.version, inner.key, inner.body
+        route = app.commands.get(tag)
+        if route is None:
+            name = describe(tag, key, body, app, version).get("message", f"message {tag}")
+            return name, "" if tag else "leftfold", "", body
+        try:
+            label = label_of(app.decode_key(route.actor.id, key))
+        except ValueError:
+            label = key.hex()
+        return route.message.__name__, route.actor.name, label, body
+
+    def _add_timers(self, entry: EntryHeader) -> None:
+        self._changes.reverse()
+        app, state = self.machine.app, self.machine.state
+        for ordinal, timer in enumerate(self.machine.fired):
+            if ordinal not in self._callers:  # It was cancelled or skipped.
+                continue
+            kind, id, body = "timer", timer.message_id, timer.body
+            if id == EFFECT:
+                effect = decode_effect(body)
+                kind, id, body = "effect", effect.message_id, effect.body
+            why = state.quarantined.get((timer.actor_type, timer.key))
+            why = self.machine.failures.recent.get((entry.index, ordinal), why)
+            has_failed = why is not None and (why.index, why.ordinal) == (entry.index, ordinal)
+            self._callers[ordinal] = None
+            self._add_step(
+                entry,
+                ordinal,
+                kind,
+                app.messages[id].__name__,
+                app.actor_types[timer.actor_type].name,
+                label_of(app.decode_key(timer.actor_type, timer.key)),
+                "FAILED" if has_failed else "OK",
+                body,
+                str(why) if has_failed else "",
+            )
+
+    def _add_step(
+        self,
+        entry: EntryHeader,
+        ordinal: int,
+        kind: str,
+        message: str,
+        actor: str,
+        key: str,
+        status: str,
+        body: bytes,
+        outcome: bytes | str,
+    ) -> None:
+        self.step += 1
+        place, caller = (self.step, entry.index, ordinal, entry.time_ns), self._callers.get(ordinal)
+        self._rows["steps"].append(
+            (*place, kind, message, actor, key, caller, status, body, outcome)
+        )
+        self._add_changes(ordinal)
+
+    def _add_changes(self, ordinal: int) -> None:
+        """Give the changes up to this ordinal, which are at the end of the list, to the last step."""
+        changes, step = self._changes, self.step
+        while changes and changes[-1][0] <= ordinal:
+            _, id, fields = changes.pop()
+            self._rows["touches"].append((id, step))
+            self._rows["changes"] += [(id, name, step, value) for name, value in fields]
+
+    def _checkpoint(self) -> None:
+        self._since_checkpoint = 0
+        if self.step not in self.checkpoints.pids:
+            self.copy.flush()
+            skips, load = self.history.skips, self.builds.load
+            travel = TimeTravel(self.machine, self.work, self.copy.tell(), skips, load)
+            travel.app_name = self.app_name or self.history.identity.app
+            self.checkpoints.add(self.step, travel.answer)
+            self._commit()
+
+    def _commit(self) -> None:
+        """No connection stays open: SQLite's locks do not survive a fork."""
+        self.copy.flush()
+        with closing(sqlite3.connect(self.work / DATABASE, timeout=60)) as database, database:
+            database.execute("pragma synchronous = off")
+            database.execute("pragma cache_size = -65536")
+            for table, rows in self._rows.items():
+                if rows:
+                    places = ", ".join("?" * len(rows[0]))
+                    database.executemany(f"insert or ignore into {table} values ({places})", rows)
+                    rows.clear()
+            database.execute("delete from checkpoints")
+            steps = [(step,) for step in self.checkpoints.pids]
+            database.executemany("insert into checkpoints values (?)", steps)
+            index, build = self.machine.state.index, self.machine.build
+            facts = {
+                "first_entry": self.history.earliest or 0,
+                "indexed_entry": index,
+                "last_entry": self.history.last,
+                "build": build.name if build else "",
+            }
+            _write_facts(database, facts.items())
+
+
+def _write_facts(database: sqlite3.Connection, facts: Iterable[tuple[str, object]]) -> None:
+    database.executemany("insert or replace into facts values (?, ?)", facts)
+
+
+def _journal_mark(directory: Path) -> object:
+    """Something that changes when the journal is written to."""
+    try:
+        return [(file.name, file.stat().st_mtime_ns) for file in (directory / "journal").iterdir()]
+    except FileNotFoundError:
+        return None
+
+
+def _index_forever(directory: Path, work: Path, app: str | None) -> int:
+    while (directory / FRESH_NAME).exists() and not _journal_mark(directory):
+        time.sleep(POLL_S)  # The replica has just been created.
+    mark, history = _journal_mark(directory), open_history(directory)
+    while history.last < 1:
+        time.sleep(POLL_S)
+        mark, history = _journal_mark(directory), open_history(directory)
+    with (work / ENTRIES).open("ab") as copy:
+        indexer = Indexer(history, builds_of(history, app), work, copy, Checkpoints(work), app)
+        rest_s, is_settled = POLL_S, False
+        while True:
+            indexer.catch_up()
+            time.sleep(rest_s)
+            # Modification times are coarse, so the log is read once more after the last change.
+            while (now := _journal_mark(directory)) == mark and is_settled:
+                time.sleep(POLL_S)
+            is_settled, mark, began_s = now == mark, now, time.process_time()
+            if not indexer.follow(open_history(directory)):
+                return EXIT_LOG_REWRITTEN
+            rest_s = max(POLL_S, IDLE_FACTOR * (time.process_time() - began_s))
+
+
+def main() -> int:
+    """Index until the parent exits. A failure is recorded in the index, where the page finds it."""
+    directory, work, app, parent = sys.argv[1:]
+    die_with_parent(int(parent))
+    try:
+        return _index_forever(Path(directory), Path(work), None if app == FROM_LOG else app)
+    except OperatorError as error:
+        with closing(sqlite3.connect(Path(work) / DATABASE, timeout=60)) as database, database:
+            _write_facts(database, [("error", str(error))])
+        return 1
+    except KeyboardInterrupt:
+        return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

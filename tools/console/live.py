@@ -1,0 +1,86 @@
+"""The live tab: what `leftfold top` shows, as plain values. Reading it costs the replica nothing."""
+
+import threading
+from pathlib import Path
+
+import attrs
+from attrs import define, field
+
+from ...runtime.errors import OperatorError
+from ...runtime.replica.topology import CONSENSUS, GATEWAY, LOGIC, PROCESSES
+from ..metrics.handler_times import HandlerNames, handler_counts, measure_handlers
+from ..metrics.sample import HOPS, Reading, Window, take_reading
+from .values import Row
+
+ROLES = ("follower", "pre-candidate", "candidate", "leader")
+WINDOW_NS_MIN, WINDOW_NS_MAX = 500_000_000, 10_000_000_000
+HANDLERS_SHOWN = 12
+
+
+@define
+class Live:
+    """Remembers the last reading of a replica, and of the other replicas in the same directory."""
+
+    directory: Path
+    _windows: dict[Path, Window] = field(factory=dict[Path, Window], init=False)
+    _names: HandlerNames | None = field(default=None, init=False)
+    _lock: threading.Lock = field(factory=threading.Lock, init=False)
+
+    def report(self, cluster: list[Path]) -> Row:
+        """Rates since the last call. Without traffic, times are those since the replica started."""
+        with self._lock:
+            window = self._window(self.directory)
+            whole = Window(window.after, window.after)
+            is_busy = handler_counts(window.before) != handler_counts(window.after)
+            timed = window if is_busy else whole
+            self._names = self._names or HandlerNames.of(window.after.status.get("app"))
+            handlers = measure_handlers(timed, self._names)
+            handlers.sort(key=lambda handler: -(handler.each_ns or 0))
+            return {
+                "replicas": [
+                    row for one in cluster if (row := self._replica(one, window)) is not None
+                ],
+                "recent": is_busy,
+                "processes": [
+                    {"name": name, "cpu_percent": window.cpu_percent(name)} for name in PROCESSES
+                ],
+                "hops": [
+                    {"name": hop.name, "process": hop.process}
+                    | {
+                        f"{part}_p{percent}_ns": timed.histogram(hop.process, name).percentile(
+                            percent
+                        )
+                        for part, name in (("wait", hop.waits), ("work", hop.serves))
+                        for percent in (50, 99)
+                    }
+                    for hop in HOPS
+                ],
+                "handlers": [attrs.asdict(handler) for handler in handlers[:HANDLERS_SHOWN]],
+            }
+
+    def _window(self, directory: Path) -> Window:
+        now, last = take_reading(directory), self._windows.get(directory)
+        before: Reading = now
+        if last is not None and now.alive:
+            age_ns = now.at_ns - last.after.at_ns
+            if age_ns < WINDOW_NS_MIN:  # Several tabs are open.
+                return last
+            before = last.after if age_ns < WINDOW_NS_MAX else now
+        self._windows[directory] = window = Window(before, now)
+        return window
+
+    def _replica(self, directory: Path, own: Window) -> Row | None:
+        try:
+            window = own if directory == self.directory else self._window(directory)
+        except OperatorError:
+            return None
+        now = window.after
+        return {
+            "name": directory.name,
+            "state": now.state,
+            "role": ROLES[now.counter(CONSENSUS, "role")] if now.alive else "",
+            "term": now.counter(CONSENSUS, "term"),
+            "commands_per_s": window.rate(CONSENSUS, "commands"),
+            "entries_per_s": window.rate(LOGIC, "entries"),
+            "connections": now.counter(GATEWAY, "connections") if now.alive else 0,
+        }

@@ -1,0 +1,425 @@
+// The console's page. Everything from the server enters the document through `h`, as text and never
+// as markup. The view is a function of `state`, which is kept in the URL, so Back and links work.
+
+const $ = (selector) => document.querySelector(selector);
+const POLL_MS = 1000;
+const TABS = ["actors", "commands", "sql", "live"];
+
+// at: a step, or null to follow the end of the log. step: the command that is shown in detail.
+// field: the label, below `path`, whose last change that command is.
+const INITIAL = { tab: "actors", at: null, actor: null, key: null, path: [], field: null, step: null };
+let state = { ...INITIAL };
+let overview = { steps: 0, types: [] };
+const now = () => Math.min(state.at ?? Infinity, overview.steps);
+
+function h(tag, properties, ...children) {
+  const [name, ...classes] = tag.split(".");
+  const element = Object.assign(document.createElement(name), properties);
+  element.classList.add(...classes);
+  element.append(...children.flat(2).filter((child) => child || child === 0));
+  return element;
+}
+
+const empty = (text) => h("p.empty", {}, text);
+const link = (text, onclick) => h("button.link", { onclick }, text);
+const count = (number) => Math.round(number).toLocaleString("en-US");
+const badge = (status) => h(`span.fixed.status.${status}`, {}, status);
+
+function table(tag, headings, rows) {
+  const row = (cells, cell) => h("tr", {}, cells.map((one) => h(cell, {}, one)));
+  return h(tag, {}, headings && row(headings, "th"), rows.map((cells) => row(cells, "td")));
+}
+
+function time(ms) {
+  const local = new Date(ms - new Date(ms).getTimezoneOffset() * 60_000);
+  return local.toISOString().replace("T", " ").slice(0, -1);
+}
+
+function duration(ns) {
+  if (!ns) return "–";
+  const [unit, size] = [["s", 1e9], ["ms", 1e6], ["µs", 1e3], ["ns", 0]].find(([, one]) => ns >= one);
+  return `${Number((ns / (size || 1)).toPrecision(3))} ${unit}`;
+}
+
+async function api(route, parameters = {}) {
+  const response = await fetch(`/api/${route}`, { method: "POST", body: JSON.stringify(parameters) })
+    .catch(() => Promise.reject(new Error("The console is not running: start `leftfold console` again.")));
+  const answer = await response.json();
+  if (!response.ok) throw new Error(answer.error);
+  return answer;
+}
+
+// Draws `make(inputs)` into an element when the inputs have changed. One request is in flight at a
+// time, so dragging the slider skips positions instead of queueing them. Keyboard focus is kept.
+function pane(selector, make) {
+  const element = $(selector);
+  let wanted, drawn, isBusy = false;
+  return async (inputs) => {
+    wanted = JSON.stringify([overview.generation, inputs]);
+    if (isBusy) return;
+    isBusy = true;
+    while (drawn !== wanted) {
+      drawn = wanted;
+      if (element.matches("section")) element.ariaBusy = selector !== "#live";
+      const mine = drawn;
+      const content = await make(JSON.parse(drawn)[1], () => mine === wanted)
+        .catch((error) => h("p.empty.status", {}, error.message));
+      const buttons = () => [...element.querySelectorAll("button")];
+      const focused = buttons().indexOf(document.activeElement);
+      element.replaceChildren(...[content].flat(2).filter(Boolean));
+      if (focused >= 0) (buttons()[focused] ?? buttons()[0])?.focus({ preventScroll: true });
+    }
+    element.ariaBusy = isBusy = false;
+  };
+}
+
+// A list with a button that appends the next page.
+async function paged(load, draw, nothing, before = []) {
+  const page = await load(before);
+  const all = [...before, ...page.rows];
+  const more = link("Show more", async () => {
+    const rest = await paged(load, draw, nothing, all);
+    more.replaceWith(...rest);
+    rest[0].focus();
+  });
+  return all.length ? [...page.rows.map(draw), ...(page.more ? [more] : [])] : [empty(nothing)];
+}
+
+function go(changes, { replace = false } = {}) {
+  Object.assign(state, changes);
+  const url = `#${encodeURIComponent(JSON.stringify(state))}`;
+  if (replace) history.replaceState(null, "", url);
+  else history.pushState(null, "", url);
+  render();
+}
+
+function readUrl() {
+  try {
+    state = { ...INITIAL, ...JSON.parse(decodeURIComponent(location.hash.slice(1))) };
+  } catch {
+    state = { ...INITIAL };
+  }
+  if (!TABS.includes(state.tab)) state.tab = INITIAL.tab;
+}
+
+function filters(form) {
+  const entries = [...form.elements].filter((input) => (input.type === "checkbox" ? input.checked : input.value));
+  const read = { checkbox: () => true, "datetime-local": (text) => new Date(text).getTime() };
+  return Object.fromEntries(entries.map(({ name, type, value }) => [name, (read[type] ?? String)(value)]));
+}
+
+// Actors
+
+function openActor(actor, key, more = {}) {
+  $("#item-search").value = "";
+  go({ tab: "actors", actor, key, path: [], field: null, ...more });
+}
+
+const drawActors = pane("#actors", (query) =>
+  paged(
+    (before) => api("actors", { ...query, skip: before.length }),
+    ({ actor, key, text }) => {
+      const row = h("button.row.stacked", { onclick: () => openActor(actor, key, { step: null }) },
+        h("span", {}, h("span.dim", {}, `${actor} `), h("b", {}, key)), h("span.mono.dim", {}, text));
+      row.dataset.actor = JSON.stringify([actor, key]);
+      queueMicrotask(() => markChosen(row));
+      return row;
+    },
+    "No actors match at this position.",
+  ));
+
+function markChosen(row) {
+  const { actor, step } = row.dataset;
+  row.ariaCurrent = actor ? actor === JSON.stringify([state.actor, state.key]) : Number(step) === state.step;
+}
+
+const drawTitle = pane("#actor-title", async ({ actor, key, path }) => {
+  if (actor === null) return empty("Choose an actor to see its state.");
+  const crumb = (text, length) => link(text, () => openActor(actor, key, { path: path.slice(0, length) }));
+  return h("h2", {}, crumb(`${actor} ${key}`, 0), path.map((label, at) => [" › ", crumb(label, at + 1)]));
+});
+
+const drawFields = pane("#fields", async ({ field, ...query }) => {
+  if (query.actor === null) return [];
+  const { exists, rows, size, step } = await api("actor", query);
+  $("#item-search").hidden = size < 20 && !query.search;
+  if (!exists) return empty("It does not exist at this position.");
+  const row = ({ label, text, size, changed, was }) => h("div.field", {},
+    h("button.row.mono", {
+      title: "Find the command that last changed this",
+      ariaCurrent: label === field,
+      onclick: () => findChange(label, query.at),
+    }, h("span.dim", {}, label),
+      h("span.grow", {}, changed ? [h("mark", {}, text ?? "(removed)"), was && [" ", h("del", {}, was)]] : text)),
+    size > 0 && link(`${count(size)} ›`, () => openActor(query.actor, query.key, { path: [...query.path, label] })));
+  return [
+    rows.map(row),
+    size > rows.length && h("p.dim", {}, `${count(rows.length)} of ${count(size)} items; search for others.`),
+    step && h("p.dim", {}, `Marked: what ${step.position} changed. Click a field to find the command that last changed it.`),
+  ];
+});
+
+// The change of a field is searched when the detail is drawn: `step` is where the search begins.
+const findChange = (field, step) => go({ field, step });
+
+function stepRow(step, isWide) {
+  const row = h("button.row", { title: step.text, onclick: () => go({ step: step.step, field: null }) },
+    h("span.fixed.mono.dim", {}, step.position),
+    isWide && h("span.fixed.dim", {}, time(step.time_ms).slice(11, 19)),
+    (isWide || step.key !== state.key) && h("span", {}, h("span.dim", {}, `${step.actor} `), step.key),
+    h("span.grow.mono", {}, step.text),
+    step.status !== "OK" && badge(step.status));
+  row.dataset.step = step.step;
+  queueMicrotask(() => markChosen(row));
+  return row;
+}
+
+const stepList = (query, isWide) => paged(
+  (before) => api("steps", { ...query, at: before.length ? before.at(-1).step - 1 : query.at }),
+  (step) => stepRow(step, isWide),
+  "No commands match up to this position.",
+);
+const drawSteps = pane("#steps", (query) => stepList(query, true));
+const drawHistory = pane("#history", async (query) =>
+  query.actor === null ? [] : [h("h3", {}, "Commands that reached it"), await stepList(query, false)]);
+
+// One command
+
+const drawDetail = pane("#detail", async ({ step, field, actor, key, path }, isWanted) => {
+  if (step === null) return empty("Click a field or a command to see what happened.");
+  let note;
+  if (field !== null) {
+    const name = [...path, field].join(" › ");
+    let change = { resume: step };
+    while ("resume" in change && isWanted()) {
+      change = await api("change", { at: change.resume, actor, key, path: [...path, field] });
+    }
+    if (!change.step) return empty(`No earlier command in the log changed ${name}.`);
+    step = change.step;
+    note = h("p.note", {}, "This command changed ", h("code", {}, name), ` of ${actor} ${key} from `,
+      h("code", {}, change.was ?? "nothing"), " to ", h("code", {}, change.text ?? "nothing"), ". ",
+      h("button.link", { id: "earlier", onclick: () => findChange(field, step - 1) }, "Previous change"));
+  }
+  const found = await api("explain", { step });
+  const who = (one) => link(`${one.actor} ${one.key}`, () => openActor(one.actor, one.key, { at: step, step }));
+  const part = (title, rows) => rows.length > 0 && [h("h3", {}, title), table("table.values", null, rows)];
+  const scheduled = (kind, verbs) => found.timers.filter((one) => one.kind === kind)
+    .map((one) => [who(one), one.text, h("span.dim", {}, verbs[one.change](one))]);
+  const test = h("div");
+  return [
+    note,
+    h("h2", {}, found.text),
+    h("p.dim", {}, `${found.kind} ${found.position}`, found.key && [" to ", who(found)],
+      found.caller && ` from ${found.caller}`, ` at ${time(found.time_ms)}`),
+    h("p", {}, badge(found.status), " ", h("code", {}, found.outcome)),
+    h("div.actions", {},
+      h("button", { id: "copy", onclick: (event) => copyTest(step, event.target, test) }, "Copy as pytest"),
+      h("button", { onclick: () => go({ at: step - 1 }) }, "State before"),
+      h("button", { onclick: () => go({ at: step }) }, "State after")),
+    test,
+    part("Changes", found.changes.map((one) => [who(one), one.path.join(" › "),
+      [one.was && [h("del", {}, one.was), " → "], h("mark", {}, one.text ?? "(removed)")]])),
+    part("Events", found.events.map((one) => [who(one), one.text])),
+    part("Timers", scheduled("timer", { added: (one) => `due ${time(one.due_ms)}`, removed: () => "cancelled" })),
+    part("Effects", scheduled("effect", { added: () => "started", removed: () => "finished" })),
+    found.calls.length > 0 && h("h3", {}, "Calls"),
+    found.calls.map(drawCall),
+    found.truncated && h("p.dim", {}, "The trace is too long to be shown in full."),
+  ];
+});
+
+function drawCall(call, at) {
+  const assignments = (values) => Object.entries(values).map(([name, text]) => `${name} = ${text}`).join(", ");
+  const indent = Math.min(...call.lines.filter(({ text }) => text).map(({ text }) => text.search(/\S/)));
+  const line = ({ number, text, hits, values, raised }) =>
+    h(`div.line${hits ? ".ran" : ""}${raised ? ".raised" : ""}`, {},
+      h("span.number", {}, number), h("code", {}, text.slice(indent)),
+      h("span.locals", {}, hits > 1 && `×${hits} `, assignments(values)));
+  const element = h("details.call", { open: at < 8 },
+    h("summary.mono", {}, h("b", {}, call.name), h("span.dim", {}, ` ${assignments(call.arguments)}`),
+      call.raised ? h("span.status", {}, ` raised ${call.raised}`) : call.result !== "None" && ` → ${call.result}`),
+    h("div.source", {}, call.lines.map(line)));
+  element.style.marginLeft = `${Math.min(call.depth, 8) * 16}px`;
+  return element;
+}
+
+async function copyTest(step, button, place) {
+  try {
+    const { source } = await api("pytest", { step });
+    place.replaceChildren(h("pre", { id: "test", tabIndex: 0 }, source));
+    const copied = navigator.clipboard.writeText(source);
+    button.textContent = await copied.then(() => "Copied", () => "Copy it from below");
+  } catch (error) {
+    place.replaceChildren(h("p.status", {}, error.message));
+  }
+}
+
+// SQL
+
+const drawResult = pane("#result", async ({ statement, step }) => {
+  const at = step === null ? null : step ? (await api("summary", { step })).position : String(overview.first_entry || 1);
+  const { columns, rows, truncated, position, notes } = await api("sql", { statement, at });
+  const cell = (text) => (text === null ? h("span.dim", {}, "null") : text);
+  const size = `${truncated ? "The first " : ""}${count(rows.length)} ${rows.length === 1 ? "row" : "rows"}`;
+  return [table("table.grid.values", columns, rows.map((row) => row.map(cell))),
+    [`${size} at ${position}`, ...notes].map((text) => h("p.dim", {}, text))];
+});
+
+async function runStatement() {
+  $("#run").disabled = true;
+  $("#result").replaceChildren(empty("Running…"));
+  await drawResult({ statement: $("#statement").value, step: state.at, run: Date.now() });
+  $("#run").disabled = false;
+}
+
+// Live
+
+const drawLive = pane("#live", async () => {
+  const [live, failures] = await Promise.all([api("live"), api("steps", { at: overview.steps, failed: true })]);
+  const since = live.recent ? "last second" : "since the start";
+  const total = live.hops.reduce((sum, hop) => sum + hop.wait_p50_ns + hop.work_p50_ns, 0) || 1;
+  let elapsed = 0;
+  const bar = (hop) => {
+    const [wait, work] = [h("span.wait"), h("span.work")];
+    wait.style.marginLeft = `${(100 * elapsed) / total}%`;
+    wait.style.width = `${(100 * hop.wait_p50_ns) / total}%`;
+    work.style.width = `${(100 * hop.work_p50_ns) / total}%`;
+    elapsed += hop.wait_p50_ns + hop.work_p50_ns;
+    return h("div.track", {}, wait, work);
+  };
+  const card = (title, content) => h("div", {}, h("h3", {}, title), content);
+  const percent = (value) => (value === null ? "–" : `${value.toFixed(1)} %`);
+  const failure = (step) => [link(step.position, () => go({ tab: "commands", step: step.step, field: null })),
+    `${step.actor} ${step.key}`, [badge(step.status), " ", step.outcome]];
+  return [
+    card("Replicas", table("table.grid", ["Replica", "State", "Role", "Term", "Commands/s", "Entries/s", "Connections"],
+      live.replicas.map((one) => [one.name, one.state, one.role || "–", one.term,
+        count(one.commands_per_s), count(one.entries_per_s), count(one.connections)]))),
+    card(`Latency of a batch, median, ${since}`, table("table.grid", ["Process", "Step", "", "Queued", "Working", "p99"],
+      live.hops.map((hop) => [hop.process, hop.name, bar(hop), duration(hop.wait_p50_ns), duration(hop.work_p50_ns), duration(hop.work_p99_ns)]))),
+    card(`Slowest handlers, ${since}`, table("table.grid", ["Handler", "Calls", "Mean"],
+      live.handlers.map((one) => [h("code", {}, one.handler === "-" ? one.message : one.handler), count(one.calls), duration(one.each_ns)]))),
+    card("CPU", table("table.grid", ["Process", "Share of a core"], live.processes.map((one) => [one.name, percent(one.cpu_percent)]))),
+    card("Recent failures and rejections", failures.rows.length
+      ? table("table.grid", ["Position", "Actor", "Error"], failures.rows.slice(0, 8).map(failure)) : empty("None.")),
+  ];
+});
+
+// The frame
+
+const drawMoment = pane("#moment", async (step) => {
+  const found = step ? await api("summary", { step }) : null;
+  if (document.activeElement !== $("#position")) $("#position").value = found?.position ?? "start";
+  $("#slider").ariaValueText = found?.position ?? "start";
+  return found ? time(found.time_ms) : "before the first command";
+});
+
+function render() {
+  const { tab, actor, key, path, field, step } = state;
+  const at = now();
+  document.body.dataset.tab = tab;
+  for (const button of document.querySelectorAll("nav button")) button.ariaCurrent = button.dataset.tab === tab;
+  for (const section of document.querySelectorAll("section")) section.hidden = !section.dataset.tabs.split(" ").includes(tab);
+  document.querySelectorAll(".row[data-actor], .row[data-step]").forEach(markChosen);
+  $("#timeline").hidden = tab === "live";
+  Object.assign($("#slider"), { max: overview.steps, value: at });
+  $("#latest").ariaPressed = state.at === null;
+  if (overview.indexed_entry === undefined) return;
+  drawMoment(at);
+  if (tab === "actors") {
+    drawActors({ at, ...filters($("#actor-filters")) });
+    drawTitle({ actor, key, path });
+    drawFields({ at, actor, key, path, field, search: $("#item-search").value });
+    drawHistory({ at, actor, key });
+  }
+  if (tab === "commands") drawSteps({ at, ...filters($("#step-filters")) });
+  if (tab === "actors" || tab === "commands") drawDetail(field === null ? { step, field } : { step, field, actor, key, path });
+  if (tab === "live") drawLive(Math.floor(Date.now() / POLL_MS));
+}
+
+function showProblem(text) {
+  Object.assign($("#problem"), { textContent: text ?? "", hidden: !text });
+}
+
+async function poll() {
+  try {
+    const before = overview;
+    overview = await api("overview");
+    const { app, directory, types, error, first_entry: first = 0, indexed_entry: done = 0, last_entry: last } = overview;
+    showProblem(error);
+    document.title = `${app} · leftfold console`;
+    $("#app").textContent = app;
+    Object.assign($("#directory"), { textContent: directory.split("/").at(-1), title: directory });
+    $("#indexing").hidden = Boolean(error) || done === last;
+    $("#indexing-text").textContent = last ? `Indexing entry ${count(done)} of ${count(last)}` : "Reading the log";
+    if (last > first) $("progress").value = (done - first) / (last - first);
+    if (String(types) !== String(before.types)) {
+      for (const select of document.querySelectorAll("select")) {
+        const chosen = select.value;
+        select.replaceChildren(new Option("All types", ""), ...types.map((type) => new Option(type, type, false, type === chosen)));
+      }
+      $("#statement").value ||= `select * from "${types[0]}" limit 20`;
+    }
+    if (before.generation && before.generation !== overview.generation) go({ at: null, step: null, field: null });
+    render();
+  } catch (error) {
+    showProblem(error.message);
+  }
+  setTimeout(poll, $("#indexing").hidden ? POLL_MS : POLL_MS / 4);
+}
+
+function moveTo(step) {
+  go({ at: step >= overview.steps ? null : Math.max(0, step) }, { replace: true });
+}
+
+async function jump(text) {
+  const isPosition = /^\d+(\.\d+)?$/.test(text);
+  const time_ms = new Date(/^\d\d?:/.test(text) ? `${time(Date.now()).slice(0, 10)} ${text}` : text).getTime();
+  $("#position").setCustomValidity("");
+  try {
+    if (!isPosition && Number.isNaN(time_ms)) throw new Error("Write INDEX, INDEX.ORDINAL or a time such as 14:00.");
+    const { step } = await api("locate", isPosition ? { position: text } : { time_ms });
+    go({ at: step, step: step || null, field: null });
+  } catch (error) {
+    $("#position").setCustomValidity(error.message);
+    $("#position").reportValidity();
+  }
+}
+
+function onKey(event) {
+  const { key, target } = event;
+  if (key === "Enter" && target.id === "statement" && (event.ctrlKey || event.metaKey)) return runStatement();
+  if (key === "Enter" && target.id === "position") return jump(target.value.trim());
+  if (key === "Escape") return target.blur();
+  if (event.ctrlKey || event.metaKey || target.matches("input:not([type=range]), textarea, select")) return;
+  const neighbor = { ArrowDown: 1, ArrowUp: -1 }[key];
+  const rows = [...(target.closest(".list")?.querySelectorAll(".row") ?? [])];
+  if (neighbor && rows.length) rows[rows.indexOf(target) + neighbor]?.focus();
+  else if (key === "[" || key === "]") moveTo(now() + (key === "]" ? 1 : -1));
+  else if (key === "/") $("section:not([hidden]) :is(input, textarea)")?.focus();
+  else if (TABS[key - 1] && !event.altKey) go({ tab: TABS[key - 1] });
+  else return;
+  event.preventDefault();
+}
+
+for (const button of document.querySelectorAll("nav button")) button.onclick = () => go({ tab: button.dataset.tab });
+for (const form of document.forms) Object.assign(form, { oninput: render, onsubmit: (event) => event.preventDefault() });
+$("#item-search").oninput = render;
+// Browsers limit how often the URL may change, so it follows only when the slider is released.
+$("#slider").oninput = ({ target }) => {
+  state.at = target.valueAsNumber;
+  render();
+};
+$("#slider").onchange = ({ target }) => moveTo(target.valueAsNumber);
+$("#back").onclick = () => moveTo(now() - 1);
+$("#forward").onclick = () => moveTo(now() + 1);
+$("#latest").onclick = () => moveTo(Infinity);
+$("#run").onclick = runStatement;
+addEventListener("keydown", onKey);
+addEventListener("popstate", () => {
+  readUrl();
+  render();
+});
+readUrl();
+render();
+poll();

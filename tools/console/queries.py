@@ -1,0 +1,299 @@
+"""The questions of the page, answered from the index, or by a checkpoint where a value is too large
+for it. One `Queries` serves one request, and sees the index as it was at one moment.
+"""
+
+import sqlite3
+import time
+from bisect import bisect_right
+from collections.abc import Callable
+from itertools import islice
+from pathlib import Path
+from typing import Any
+
+from attrs import define
+
+from ...runtime.errors import OperatorError
+from ..history.log_position import parse_position
+from . import checkpoints, values
+from .index_files import EXISTS
+from .values import ABSENT, Row
+
+PAGE_ROWS = 100
+SEARCH_S = 0.5
+"""A search for a change reports how far it got after this long, and the page asks again."""
+NS_PER_MS = 1_000_000
+LARGE = "(large)"
+STEP_COLUMNS = (
+    "step, entry, ordinal, time_ns, kind, message, actor, key, caller, status, body, outcome"
+)
+
+
+@define
+class Queries:
+    """Each public method is a route of the API."""
+
+    database: sqlite3.Connection
+    work: Path
+
+    def overview(self) -> Row:
+        """How far the index is, and the types of actors."""
+        facts = dict(self.database.execute("select name, value from facts").fetchall())
+        types = self._column("select distinct actor from fields order by actor")
+        return facts | {"steps": self._last_step(), "types": types}
+
+    def locate(self, position: str = "", time_ms: int | None = None) -> Row:
+        """The last step up to INDEX, INDEX.ORDINAL or a time."""
+        if time_ms is not None:
+            return {"step": self._step_at("time_ns", ((time_ms + 1) * NS_PER_MS - 1,))}
+        index, ordinal = parse_position(position)
+        place = index, 1 << 32 if ordinal is None else ordinal
+        return {"step": self._step_at("entry, ordinal", place)}
+
+    def actors(self, at: int, actor: str = "", search: str = "", skip: int = 0) -> Row:
+        """The actors that exist after a step, with a preview of their state."""
+        found = self.database.execute(
+            """select id, actor, key from actors as listed
+            where (:actor = '' or actor = :actor) and instr(lower(key), lower(:search))
+            and length((select value from changes where actor = listed.id and field = :exists
+                and step <= :at order by step desc limit 1))
+            order by actor, key limit :rows offset :skip""",
+            {"actor": actor, "search": search, "at": at, "skip": skip}
+            | {"exists": EXISTS, "rows": PAGE_ROWS + 1},
+        ).fetchall()
+        rows = [
+            {"actor": name, "key": key, "text": self._preview(id, name, at)}
+            for id, name, key in found[:PAGE_ROWS]
+        ]
+        return {"rows": rows, "more": len(found) > PAGE_ROWS}
+
+    def actor(self, at: int, actor: str, key: str, path: list[str], search: str = "") -> Row:
+        """A value of an actor after a step. What the actor's latest step changed is marked."""
+        id = self._id(actor, key)
+        (touch,) = self._column(
+            "select max(step) from touches where actor = ? and step <= ?", id, at
+        )
+        if touch is None or not self._field(id, EXISTS, at)[1]:
+            return {"exists": False, "rows": [], "size": 0, "step": None}
+        old, new = (self._fields(id, actor, step) for step in (max(0, touch - 1), touch))
+        found: Row = {"exists": True, "step": self._step(touch) if touch else None}
+        if any(None in (old.get(name, b""), new.get(name, b"")) for name in path[:1] or old | new):
+            request = {"ask": "view", "actor": [actor, key], "path": path, "find": search}
+            return found | self._ask(touch, request)
+        before, after = (
+            values.value_at(
+                {name: values.decoded(body) for name, body in one.items() if body}, path
+            )
+            for one in (old, new)
+        )
+        rows = values.rows_of(values.listing(before, search), values.listing(after, search))
+        return found | {"rows": rows, "size": values.size_of(after)}
+
+    def change(self, at: int, actor: str, key: str, path: list[str]) -> Row:
+        """The last step up to `at` that changed a value: {"step", "was", "text"}. The step is None
+        if the value is older than the log. {"resume": STEP} means: ask again with that step."""
+        if not path:
+            raise OperatorError("Name a field.")
+        id, deadline_s = self._id(actor, key), time.monotonic() + SEARCH_S
+        since, body = self._field(id, path[0], at)
+        if body is None:
+            return self._large_change(since, at, [actor, key], path, deadline_s)
+        value = values.value_at(values.decoded(body), path[1:])
+        earlier = self.database.execute(
+            "select step, value from changes where actor = ? and field = ? and step < ? "
+            "order by step desc",
+            (id, path[0], since),
+        )
+        was, mark = ABSENT, values.fingerprint(value)
+        for step, body in earlier:
+            was = values.value_at(values.decoded(body or b""), path[1:])
+            if values.fingerprint(was) != mark:
+                break
+            since, was = step, ABSENT
+            if time.monotonic() > deadline_s:
+                return {"resume": since}
+        if not since or was is value is ABSENT:
+            return {"step": None}
+        return {"step": since, "was": values.text_of(was), "text": values.text_of(value)}
+
+    def steps(
+        self,
+        at: int,
+        actor: str = "",
+        key: str = "",
+        caller: str = "",
+        message: str = "",
+        error: str = "",
+        failed: bool = False,
+        from_ms: int | None = None,
+        to_ms: int | None = None,
+    ) -> Row:
+        """The steps up to `at` that pass the filters, newest first. A filter on the key includes
+        the steps that reached such an actor by way of another one."""
+        first = 1 if from_ms is None else self.locate(time_ms=from_ms - 1)["step"] + 1
+        last = at if to_ms is None else min(at, self.locate(time_ms=to_ms)["step"])
+        given = {"actor": actor, "key": key, "caller": caller, "message": message, "error": error}
+        filters = {
+            "step between :first and :last": True,
+            "actor = :actor": actor and not key,
+            "caller = :caller": caller,
+            "instr(lower(message), lower(:message))": message,
+            "status != 'OK'": failed or error,
+            "instr(lower(status || ' ' || outcome), lower(:error))": error,
+        }
+        where = " and ".join(text for text, is_used in filters.items() if is_used)
+        named: Row = given | {"first": first, "last": last}
+        sources: list[tuple[str, Row]] = [(f"steps where {where}", named)]
+        if key:
+            ids = self._column(
+                "select id from actors where actor in (select actor from fields) and key = ? "
+                "and ? in ('', actor)",
+                key,
+                actor,
+            )
+            reached = "(select step from touches where actor = :id) cross join steps using (step)"
+            direct = "key = :key and :actor in ('', actor)"
+            sources = [(f"{reached} where {where}", named | {"id": id}) for id in ids]
+            sources.append((f"steps where {where} and {direct}", named))
+        found = {
+            row[0]: row
+            for source, parameters in sources
+            for row in self.database.execute(
+                f"select {STEP_COLUMNS} from {source} order by step desc limit {PAGE_ROWS + 1}",
+                parameters,
+            )
+        }
+        rows = [_step_row(found[step]) for step in sorted(found, reverse=True)[:PAGE_ROWS]]
+        return {"rows": rows, "more": len(found) > PAGE_ROWS}
+
+    def summary(self, step: int) -> Row:
+        """One step, as a list shows it."""
+        return self._step(step)
+
+    def explain(self, step: int) -> Row:
+        """One step with its changes, outputs and trace."""
+        found = self._step(step)
+        changes: list[Row] = []
+        large: list[list[str]] = []
+        touched = self.database.execute(
+            "select id, actors.actor, key from touches join actors on id = touches.actor "
+            "where step = ? order by actors.actor, key limit ?",
+            (step, PAGE_ROWS),
+        )
+        for id, actor, key in touched.fetchall():
+            old, new = self._fields(id, actor, step - 1), self._fields(id, actor, step)
+            for name in new | old:
+                was, now = old.get(name, b""), new.get(name, b"")
+                if was is None or now is None:
+                    large.append([actor, key, name])
+                elif was != now:
+                    rows = values.differences(values.decoded(was), values.decoded(now), (name,))
+                    some = islice(rows, values.DIFFERENCES_MAX)
+                    changes += [{"actor": actor, "key": key} | row for row in some]
+        replayed = self._ask(step, {"ask": "explain", "large": large})
+        return found | replayed | {"changes": changes + replayed["changes"]}
+
+    def pytest(self, step: int) -> Row:
+        """A test that reproduces a step."""
+        request = {"ask": "pytest", "has_failed": self._step(step)["status"] == "FAILED"}
+        return self._ask(step, request | self._ask(step, {"ask": "used_actors"}))
+
+    def _large_change(
+        self, since: int, at: int, actor: list[str], path: list[str], deadline_s: float
+    ) -> Row:
+        """Replay the interval up to `at`, then the latest earlier one whose ends differ. The field
+        has been too large for the index since step `since`."""
+        request = {"actor": actor, "path": path}
+        starts = self._column("select step from checkpoints where step < ? order by step desc", at)
+        if not starts:
+            return {"step": None}
+        found = self._ask(at, {"ask": "last_change"} | request)
+        if found:
+            step = self._step_at("entry, ordinal", tuple(found.pop("position")))
+            return found | {"step": step}
+        peek = {"ask": "peek"} | request
+        later, mark = starts[0], checkpoints.ask(self.work, starts[0], peek)
+        for start in starts[1:]:
+            is_over = later <= since or time.monotonic() > deadline_s
+            if is_over or checkpoints.ask(self.work, start, peek) != mark:
+                break
+            later = start
+        return {"resume": later} if later else {"step": None}
+
+    def _ask(self, step: int, request: Row) -> Row:
+        """Ask the nearest checkpoint before a step. If that one is gone, an earlier one will do."""
+        found = self.database.execute("select entry, ordinal from steps where step = ?", (step,))
+        request = request | {"position": found.fetchone()}
+        *nearer, first = self._column(
+            "select step from checkpoints where step < ? order by step desc", max(1, step)
+        )
+        for start in nearer:
+            try:
+                return checkpoints.ask(self.work, start, request)
+            except checkpoints.CheckpointGone:
+                continue
+        return checkpoints.ask(self.work, first, request)
+
+    def _column(self, statement: str, *parameters: object) -> list[Any]:
+        return [row[0] for row in self.database.execute(statement, parameters)]
+
+    def _last_step(self) -> int:
+        return self._column("select coalesce(max(step), 0) from steps")[0]
+
+    def _step_at(self, columns: str, wanted: tuple[int, ...]) -> int:
+        """Positions and times rise with the step, so they need no index."""
+        statement = f"select {columns} from steps where step = ?"
+        read: Callable[[int], tuple[int, ...]] = lambda step: self.database.execute(
+            statement, (step,)
+        ).fetchone()
+        return bisect_right(range(1, self._last_step() + 1), wanted, key=read)
+
+    def _step(self, step: int) -> Row:
+        statement = f"select {STEP_COLUMNS} from steps where step = ?"
+        row = self.database.execute(statement, (step,)).fetchone()
+        if row is None:
+            raise OperatorError(f"There is no step {step}: the index has {self._last_step()}.")
+        return _step_row(row)
+
+    def _id(self, actor: str, key: str) -> int:
+        found = self._column("select id from actors where actor = ? and key = ?", actor, key)
+        if not found:
+            raise OperatorError(f"No command has reached {actor} {key!r}.")
+        return found[0]
+
+    def _field(self, id: int, name: str, at: int) -> tuple[int, bytes | None]:
+        """The step at which a field was last recorded, and what was recorded."""
+        return self.database.execute(
+            "select step, value from changes where actor = ? and field = ? and step <= ? "
+            "order by step desc limit 1",
+            (id, name, at),
+        ).fetchone() or (0, b"")
+
+    def _fields(self, id: int, actor: str, at: int) -> dict[str, bytes | None]:
+        names = self._column("select field from fields where actor = ? order by rowid", actor)
+        return {name: body for name in names if (body := self._field(id, name, at)[1]) != b""}
+
+    def _preview(self, id: int, actor: str, at: int) -> str:
+        return ", ".join(
+            f"{name}={LARGE if body is None else values.text_of(values.decoded(body), 1)}"
+            for name, body in self._fields(id, actor, at).items()
+        )
+
+
+def _step_row(row: tuple[Any, ...]) -> Row:
+    step, entry, ordinal, time_ns, kind, message, actor, key, caller, status, body, outcome = row
+    if isinstance(outcome, bytes):
+        reply = values.decoded(outcome)
+        is_boxed = values.size_of(reply) == 1 and "value" in reply  # As a plain method's reply is.
+        outcome = values.text_of(reply["value"] if is_boxed else reply) or ""
+    return {
+        "step": step,
+        "position": f"{entry}.{ordinal}",
+        "time_ms": time_ns // NS_PER_MS,
+        "kind": kind,
+        "text": values.call_text(message, body),
+        "actor": actor,
+        "key": key,
+        "caller": caller,
+        "status": status,
+        "outcome": outcome,
+    }

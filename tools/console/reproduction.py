@@ -1,0 +1,188 @@
+"""One step of a log as a pytest function that needs no log: it puts the actors that the step used
+into a `Scenario`, takes the step, and asserts what happened.
+
+Each version of the test is run before it is offered, so one that does not reproduce the step says so.
+"""
+
+from collections.abc import Sequence
+from typing import Any
+
+from attrs import define, field
+
+from ...actors.effect import GaveUp
+from ...actors.machine.machine import Machine
+from ...actors.machine.system import DECODERS, inner_command
+from ...actors.machine_state.pending_effects import CANCELLED_NS, EFFECT, decode_effect
+from ...actors.machine_state.timers import Timer
+from ...actors.protocol.slot_layout import COMMAND, REPLY, EntryKind, SlotType, Status
+from ...actors.protocol.system_requests import FinishEffect
+from ...actors.simulation.source import Source
+from ...actors.testing import CommandFailed
+from ...runtime.errors import OperatorError
+from ...runtime.protocol.slots import slots_of
+from .index_files import Entry
+from .values import fingerprint
+
+Actor = tuple[int, bytes]
+STATE_BYTES_MAX = 256 << 10
+NOT_REPRODUCED = (
+    "# This test does not reproduce the step yet: it depends on more than is set up here.\n"
+)
+
+
+@define(eq=False)
+class Reproduction:
+    """Call `before` just before the step and `after` just after it, then `source`."""
+
+    machine: Machine
+    app_name: str
+    entry: Entry
+    ordinal: int
+    actors: Sequence[Actor]
+    _source: Source = field(factory=Source, init=False)
+    _given: list[str] = field(factory=list[str], init=False)
+    _action: str = field(default="", init=False)
+    _caller: str = field(default="", init=False)
+    _before: dict[Actor, bytes] = field(factory=dict[Actor, bytes], init=False)
+    _asserts: list[str] = field(factory=list[str], init=False)
+    _refusal: str = field(default="", init=False)
+
+    def before(self) -> None:
+        """Write down the actors and the step."""
+        source = self._source
+        self._before = {actor: fingerprint(self._instance(actor)) for actor in self.actors}
+        if sum(map(len, self._before.values())) > STATE_BYTES_MAX:
+            place = f"{self.entry.index}.{self.ordinal}"
+            self._refusal = (
+                "The actors are too large for a test. Debug the step in place instead: "
+                f"leftfold replay DIR --to {place} --pdb"
+            )
+            return
+        for actor in self.actors:
+            if (instance := self._instance(actor)) is not None:
+                self._given.append(f"scenario.given({self._key(actor)}, {source.of(instance)})")
+        if self.entry.kind == EntryKind.TIME:
+            self._action = self._timer(self.machine.fired[self.ordinal])
+        elif self.entry.kind == EntryKind.COMMANDS:
+            self._action = self._command()
+
+    def after(self) -> None:
+        """Write down the actors that have changed."""
+        for actor in () if self._refusal else self.actors:
+            instance = self._instance(actor)
+            if instance is not None and fingerprint(instance) != self._before[actor]:
+                found = f"scenario.actor({self._class(actor)}, {self._key(actor)})"
+                self._asserts += [
+                    f"assert {found}.{name} == {self._source.of(getattr(instance, name))}"
+                    for name in (one.name for one in instance.__attrs_attrs__)
+                ]
+
+    def source(self, outputs: Sequence[memoryview], has_failed: bool) -> str:
+        """The test. It sets the position and the seed only if the step depends on them."""
+        if self._refusal or not self._action:
+            raise OperatorError(
+                self._refusal or "This step runs no handler that a test could call."
+            )
+        source, machine = self._source, self.machine
+        app = source.name(*self.app_name.split(":"))
+        scenario = f"scenario = {source.name('leftfold.testing', 'Scenario')}({app}"
+        time = f"time_ns={self.entry.time_ns:_}"
+        caller = f", caller={source.of(self._caller)}" if self._caller else ""
+        position = f"scenario.given_position({self.entry.index}, {self.ordinal}{caller})"
+        rest = [
+            "# What happened in the log. Change it to what should have happened.",
+            *self._outcome(outputs, has_failed),
+            *self._asserts,
+        ]
+        name, text = f"test_step_{self.entry.index}_{self.ordinal}", ""
+        for lines in (
+            [f"{scenario}, {time})", *self._given],
+            [f"{scenario}, {time}, seed={machine.seed})", *self._given, position],
+        ):
+            source.lines = lines + rest
+            text = source.function(name)
+            if _passes(text, name):
+                return text
+        return NOT_REPRODUCED + text
+
+    def _outcome(self, outputs: Sequence[memoryview], has_failed: bool) -> list[str]:
+        source, action = self._source, self._action
+        if has_failed:
+            return ["# The handler raised, so this test fails until that is fixed.", action]
+        reply = next((slot for slot in outputs if slot[4] == SlotType.REPLY), None)
+        if reply is None or not action.startswith("scenario.ask"):
+            return [action]
+        _, _, tag, _, _, _, _, status, version = REPLY.unpack_from(reply)
+        body = bytes(reply[REPLY.size :])
+        if status == Status.OK:
+            value = self.machine.app.decode(tag, body, version)
+            return [action if value is None else f"assert {action} == {source.of(value)}"]
+        error = ("leftfold", "Rejected") if status == Status.REJECTED else None
+        raised = source.name(*error or ("leftfold.testing", "CommandFailed"))
+        return [f"with {source.module('pytest')}.raises({raised}):", f"    {action}"]
+
+    def _command(self) -> str:
+        source, app, timers = self._source, self.machine.app, self.machine.state.timers
+        _, tag, slot = list(slots_of(memoryview(self.entry.body)))[self.ordinal]
+        *_, key_bytes, version = COMMAND.unpack_from(slot)
+        key, body = bytes(slot[COMMAND.size :][:key_bytes]), bytes(slot[COMMAND.size + key_bytes :])
+        try:
+            if inner := inner_command(tag, version, body):
+                tag, version, key, body = inner.message_id, inner.version, inner.key, inner.body
+            if not tag and isinstance(request := DECODERS[version](body), FinishEffect):
+                timer, result = timers.by_id[timers.effects.by_key[request.key]], request.outcome
+                return self._finish(
+                    timer, app.decode(result.message_id, result.body, result.version)
+                )
+            actor, message = app.commands[tag].actor, app.decode(tag, body, version)
+            named = self._key((actor.id, key))
+        except Exception:  # noqa: BLE001 - the machine refused it too
+            return ""
+        self._caller = self.machine.state.sessions.table.caller or ""
+        caller = f", caller={source.of(self._caller)}" if self._caller else ""
+        return f"scenario.ask({named}, {source.of(message)}{caller})"
+
+    def _timer(self, timer: Timer) -> str:
+        if timer.message_id != EFFECT:
+            message = self._source.of(self.machine.app.decode(timer.message_id, timer.body))
+            key = self._key((timer.actor_type, timer.key))
+            self._given.append(f"scenario.given_timer({key}, {message})")
+            return "scenario.advance()"
+        effect = decode_effect(timer.body)
+        is_over = effect.give_up_ns <= self.entry.time_ns and effect.give_up_ns != CANCELLED_NS
+        return self._finish(timer, GaveUp()) if is_over else ""
+
+    def _finish(self, timer: Timer, result: object) -> str:
+        source, effect, actor = (
+            self._source,
+            decode_effect(timer.body),
+            (timer.actor_type, timer.key),
+        )
+        message = self.machine.app.decode_effect(timer.actor_type, effect)[0]
+        arguments = self._class(actor), self._key(actor), source.of(message), source.of(effect.key)
+        self._given.append(f"scenario.given_effect({', '.join(arguments)})")
+        return f"scenario.finish(scenario.effects[0], {source.of(result)})"
+
+    def _instance(self, actor: Actor) -> Any:
+        return self.machine.state.actors[actor[0]].get(actor[1])
+
+    def _key(self, actor: Actor) -> str:
+        return self._source.of(self.machine.app.decode_key(*actor))
+
+    def _class(self, actor: Actor) -> str:
+        cls = self.machine.app.actor_types[actor[0]].cls
+        return self._source.name(cls.__module__, cls.__qualname__)
+
+
+def _passes(text: str, name: str) -> bool:
+    names: dict[str, Any] = {}
+    try:
+        exec(text, names)  # noqa: S102 - the application's own code, with its values as literals
+        names[name]()
+    except ModuleNotFoundError as error:
+        return error.name == "pytest"
+    except CommandFailed as error:
+        return error.status == Status.FAILED and "# The handler raised" in text
+    except BaseException:  # noqa: BLE001 - pytest's failures are no Exception
+        return False
+    return "# The handler raised" not in text

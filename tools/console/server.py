@@ -1,0 +1,220 @@
+"""The console's HTTP server, and the indexer process that it owns.
+
+It listens on loopback only. A request must name this server in `Host`, which defeats DNS rebinding,
+and must not come from another origin, so other pages in the same browser can neither read the
+state nor start a replay. Nothing here writes to the replica's directory.
+"""
+
+import inspect
+import json
+import os
+import sqlite3
+import subprocess
+import sys
+import threading
+from collections.abc import Callable
+from contextlib import ExitStack, closing, suppress
+from http import HTTPStatus
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+from typing import Any, Self, get_type_hints
+from urllib.parse import urlsplit
+
+import msgspec
+
+from ...runtime.errors import OperatorError
+from ...runtime.replica.identity import load_identity
+from ..history.fold import environment_of
+from ..history.fold_worker import FROM_LOG
+from ..replicas.temporary_directory import temporary_directory
+from ..sql import run_sql
+from .index_files import DATABASE, create_index
+from .indexer import EXIT_LOG_REWRITTEN
+from .live import Live
+from .queries import Queries
+from .values import Row
+
+HOST = "127.0.0.1"
+HOST_NAMES = (HOST, "localhost", "::1")
+PAGE = Path(__file__).parent / "page"
+FILES = {
+    "/": ("index.html", "text/html"),
+    "/console.css": ("console.css", "text/css"),
+    "/console.js": ("console.js", "text/javascript"),
+}
+HEADERS = {
+    "Content-Security-Policy": "default-src 'self'; img-src data:; base-uri 'none'; "
+    "form-action 'none'; frame-ancestors 'none'",
+    "X-Content-Type-Options": "nosniff",
+    "Cross-Origin-Resource-Policy": "same-origin",
+    "Cache-Control": "no-store",
+}
+ROUTES = (
+    *("overview", "locate", "actors", "actor", "change", "steps", "summary", "explain", "pytest"),
+    *("live", "sql"),
+)
+BODY_BYTES_MAX = 1 << 16
+REQUESTS_MAX = 8
+SQL_ROWS_MAX = 1_000
+
+
+class ConsoleServer(ThreadingHTTPServer):
+    """Serves one replica's directory for the length of a `with` block."""
+
+    def __init__(self, directory: Path, port: int, app: str | None = None) -> None:
+        self.directory, self.app = directory.resolve(), app
+        self.identity = load_identity(directory)
+        self.live = Live(self.directory)
+        self.generation = 0
+        """Counts the indexes that were begun. Steps of one mean nothing in another."""
+        self.working = threading.BoundedSemaphore(REQUESTS_MAX)
+        self._lock = threading.Lock()
+        self._files = ExitStack()
+        super().__init__((HOST, port), _Handler)
+
+    def __enter__(self) -> Self:
+        self._start_indexer()
+        return self
+
+    def __exit__(self, *raised: object) -> None:
+        self._stop_indexer()
+        self.server_close()
+
+    @property
+    def url(self) -> str:
+        """The address of the page."""
+        return f"http://{HOST}:{self.server_address[1]}/"
+
+    def service_actions(self) -> None:
+        """Called by `serve_forever`, on the thread whose end the indexer does not outlive."""
+        if self._indexer.poll() == EXIT_LOG_REWRITTEN:
+            with self._lock:
+                self._stop_indexer()
+                self._start_indexer()
+
+    def answer(self, name: str, arguments: dict[str, Any]) -> Row:
+        """The answer of one of the ROUTES."""
+        own: dict[str, Callable[..., Row]] = {"live": self._live, "sql": self._sql}
+        if name in own:
+            return _call(own[name], arguments)
+        with self._lock:
+            work, generation, code = self._work, self.generation, self._indexer.poll()
+            database = sqlite3.connect(work / DATABASE, timeout=60)
+        with closing(database):
+            database.execute("begin")
+            found = _call(getattr(Queries(database, work), name), arguments)
+        if name == "overview":
+            if code not in (None, EXIT_LOG_REWRITTEN):
+                found.setdefault("error", f"The indexer exited with code {code}: see the terminal.")
+            about = {"app": self.identity.app, "directory": str(self.directory)}
+            found |= about | {"generation": generation}
+        return found
+
+    def _live(self) -> Row:
+        cluster: list[Path] = []
+        for identity in sorted(self.directory.parent.glob("*/identity.json")):
+            with suppress(OperatorError):
+                if load_identity(identity.parent).cluster_id == self.identity.cluster_id:
+                    cluster.append(identity.parent)
+        return self.live.report(cluster or [self.directory])
+
+    def _sql(self, statement: str, at: str | None = None) -> Row:
+        result = run_sql(self.directory, statement, at=at, app=self.app, rows_max=SQL_ROWS_MAX)
+        return {
+            "columns": [column.name for column in result.columns],
+            "rows": result.rows,
+            "truncated": result.truncated,
+            "position": at or str(result.index),
+            "notes": result.notes,
+        }
+
+    def _start_indexer(self) -> None:
+        self._work = self._files.enter_context(temporary_directory("leftfold-console"))
+        create_index(self._work)
+        self.generation += 1
+        arguments = (self.directory, self._work, self.app or FROM_LOG, os.getpid())
+        self._indexer = subprocess.Popen(
+            [sys.executable, "-P", "-m", f"{__package__}.indexer", *map(str, arguments)],
+            env=environment_of(self.identity) | {"PYTHONDONTWRITEBYTECODE": "1"},
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.DEVNULL,  # Whatever the handlers print, they have printed before.
+        )
+
+    def _stop_indexer(self) -> None:
+        self._indexer.kill()
+        self._indexer.wait()
+        self._files.close()
+
+
+def _call(method: Callable[..., Row], arguments: dict[str, Any]) -> Row:
+    """Call a method with arguments from a request, after checking them against its signature."""
+    hints = get_type_hints(method)
+    try:
+        inspect.signature(method).bind(**arguments)
+        checked = {name: msgspec.convert(value, hints[name]) for name, value in arguments.items()}
+    except (TypeError, msgspec.ValidationError) as error:
+        raise OperatorError(f"The request is not valid: {error}.") from None
+    try:
+        return method(**checked)
+    except OverflowError:
+        raise OperatorError("The request is not valid: a number is out of range.") from None
+
+
+class _Handler(BaseHTTPRequestHandler):
+    server: ConsoleServer  # pyright: ignore[reportIncompatibleVariableOverride]
+    timeout = 30
+
+    def do_GET(self) -> None:
+        if self._is_allowed():
+            name, content_type = FILES.get(self.path.partition("?")[0], ("", ""))
+            if name:
+                self._send(HTTPStatus.OK, (PAGE / name).read_bytes(), content_type)
+            else:
+                self._refuse(HTTPStatus.NOT_FOUND, "There is no such page.")
+
+    def do_POST(self) -> None:
+        if not self._is_allowed():
+            return
+        length, name = self.headers.get("Content-Length", ""), self.path.removeprefix("/api/")
+        if not length.isdecimal() or int(length) > BODY_BYTES_MAX:
+            self._refuse(HTTPStatus.BAD_REQUEST, f"Send at most {BODY_BYTES_MAX} bytes of JSON.")
+        elif name not in ROUTES:
+            self._refuse(HTTPStatus.NOT_FOUND, "There is no such route.")
+        else:
+            try:
+                arguments = msgspec.json.decode(self.rfile.read(int(length)), type=dict[str, Any])
+                with self.server.working:
+                    answer = self.server.answer(name, arguments)
+            except (OperatorError, msgspec.DecodeError) as error:
+                self._refuse(HTTPStatus.BAD_REQUEST, str(error))
+            else:
+                self._send(HTTPStatus.OK, json.dumps(answer).encode(), "application/json")
+
+    def _is_allowed(self) -> bool:
+        """Any port passes, so that the page works through an SSH tunnel."""
+        host, name = self.headers.get("Host", ""), None
+        with suppress(ValueError):
+            name = urlsplit(f"//{host}").hostname
+        if name not in HOST_NAMES:
+            self._refuse(HTTPStatus.FORBIDDEN, f"Open the console as {self.server.url}")
+        elif self.headers.get("Origin", f"http://{host}") != f"http://{host}":
+            self._refuse(HTTPStatus.FORBIDDEN, "Only the console's own page may use it.")
+        else:
+            return True
+        return False
+
+    def _refuse(self, status: HTTPStatus, reason: str) -> None:
+        self._send(status, json.dumps({"error": reason}).encode(), "application/json")
+
+    def _send(self, status: HTTPStatus, body: bytes, content_type: str) -> None:
+        with suppress(ConnectionError):  # The tab was closed.
+            self.send_response(status)
+            self.send_header("Content-Type", f"{content_type}; charset=utf-8")
+            self.send_header("Content-Length", str(len(body)))
+            for name, value in HEADERS.items():
+                self.send_header(name, value)
+            self.end_headers()
+            self.wfile.write(body)
+
+    def log_message(self, format: str, *args: Any) -> None:
+        """Requests are not logged: the page polls."""

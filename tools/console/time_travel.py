@@ -1,0 +1,254 @@
+"""What a checkpoint can be asked. Each request gets a fork of its own, replays up to the position
+that it names, and exits; so nothing here has to leave the machine usable.
+"""
+
+from collections.abc import Callable, Iterator
+from itertools import islice
+from pathlib import Path
+from typing import Any
+
+from attrs import define, field
+
+from ...actors.machine.execution import Watch
+from ...actors.machine.machine import Machine
+from ...actors.machine_state.pending_effects import EFFECT, decode_effect
+from ...actors.machine_state.timers import Timer
+from ...actors.protocol.slot_layout import EntryKind
+from ...actors.snapshot.reader import LoadBuild
+from ...runtime.logic.source_archive import SourceArchive
+from ...runtime.protocol.slots import EntryHeader
+from ..history.fold import cut, with_watch
+from ..history.outputs import by_ordinal, describe, output_text
+from . import values
+from .index_files import Entry, entries_from
+from .reproduction import Reproduction
+from .tracing import Tracer
+from .values import ABSENT, Row
+
+Position = tuple[int, int]
+COMPARED_BYTES_MAX = 2 << 20
+"""A larger field is reported as changed, without its items."""
+
+
+@define(eq=False)
+class TimeTravel:
+    """The machine after a whole entry, and the way to the entries that follow."""
+
+    machine: Machine
+    work: Path
+    offset: int
+    skips: list[Position]
+    load: LoadBuild | None
+    app_name: str = ""
+    _strict: bool = field(default=False, init=False)
+    _entries: Iterator[Entry] = field(init=False)
+
+    def answer(self, request: dict[str, Any]) -> Row:
+        """Call the method that the request names."""
+        self._entries = entries_from(self.work, self.offset)
+        methods: dict[str, Callable[..., Row]] = {
+            "view": self.view,
+            "peek": self.peek,
+            "last_change": self.last_change,
+            "explain": self.explain,
+            "used_actors": self.used_actors,
+            "pytest": self.pytest,
+        }
+        return methods[request.pop("ask")](**request)
+
+    def view(self, position: Position | None, actor: list[str], path: list[str], find: str) -> Row:
+        """The children of a value after a step, with those marked that the step changed."""
+
+        def look() -> tuple[Any, int]:
+            value = self._reader(actor, path)()
+            return values.listing(value, find), values.size_of(value)
+
+        before, after, _ = self._around(position, look, look)
+        return {"rows": values.rows_of(before[0], after[0]), "size": after[1]}
+
+    def peek(self, actor: list[str], path: list[str]) -> Row:
+        """A hash of a value at this checkpoint; all checkpoints have the same hash seed."""
+        return {"hash": hash(values.fingerprint(self._reader(actor, path)()))}
+
+    def last_change(self, position: Position, actor: list[str], path: list[str]) -> Row:
+        """The last step from here up to a position that changed a value."""
+        read, end = self._reader(actor, path), tuple(position)
+        last = values.fingerprint(read())
+        found: Row = {}
+        running: Position = (0, 0)
+
+        def finished() -> None:
+            nonlocal last, found
+            if running <= end and (now := values.fingerprint(read())) != last:
+                found, last = {"position": running, "bodies": (last, now)}, now
+
+        def watch(ordinal: int) -> None:
+            nonlocal running
+            finished()
+            running = self.machine.state.index, ordinal
+
+        self._watch(watch)
+        while self.machine.state.index < end[0]:
+            entry, state = next(self._entries), self.machine.state
+            running = entry.index, 0
+            self.machine.apply_entry(*entry)
+            if self.machine.state is not state:
+                read = self._reader(actor, path)
+            finished()
+        if found:
+            found["was"], found["text"] = map(_text_of_body, found.pop("bodies"))
+        return found
+
+    def explain(self, position: Position, large: list[list[str]]) -> Row:
+        """The trace and the outputs of a step, and how it changed these [actor, key, field]."""
+        tracers: list[Tracer] = []
+
+        def look() -> tuple[dict[int, Timer], list[bytes]]:
+            bodies = [values.fingerprint(self._reader(one[:2], one[2:])()) for one in large]
+            return dict(self.machine.state.timers.by_id), bodies
+
+        def before() -> Any:
+            seen = look()
+            tracers.append(Tracer(self.machine.app, self._sources()))
+            tracers[0].start()
+            return seen
+
+        def after() -> Any:
+            tracers[0].stop()
+            return look()
+
+        (old_timers, old), (new_timers, new), outputs = self._around(position, before, after)
+        described = [describe(slot, self.machine.app) for slot in outputs]
+        changes: list[Row] = []
+        for (actor, key, name), was, now in zip(large, old, new, strict=True):
+            if was != now:
+                found: Iterator[Row] = iter([{"path": [name], "was": "…", "text": "(changed)"}])
+                if len(was) + len(now) <= 2 * COMPARED_BYTES_MAX:
+                    found = values.differences(values.decoded(was), values.decoded(now), (name,))
+                some = islice(found, values.DIFFERENCES_MAX)
+                changes += [{"actor": actor, "key": key} | row for row in some]
+        timers = [
+            *(("removed", timer) for id, timer in old_timers.items() if id not in new_timers),
+            *(("added", timer) for id, timer in new_timers.items() if id not in old_timers),
+        ]
+        return {
+            "calls": tracers[0].report(),
+            "truncated": tracers[0].is_truncated,
+            "changes": changes,
+            "events": [
+                {"actor": one["actor"], "key": str(one["key"]), "text": output_text(one)[6:]}
+                for one in described
+                if "event" in one
+            ],
+            "timers": [self._timer(*one) for one in timers[: values.ROWS_MAX]],
+        }
+
+    def used_actors(self, position: Position) -> Row:
+        """The actors that a step read or changed, as [type id, key in hex]."""
+        entry, used = self._advance(position[0]), set[Any]()
+
+        def before() -> None:
+            self.machine.observe(reads=used, changed=used)
+
+        self._strict = True
+        self._run(entry, position[1], before, lambda: self.machine.observe())
+        types = self.machine.app.actor_types
+        used = {one for one in used if not types[one[0]].is_keyless}
+        return {
+            "actors": [
+                (id, key.hex()) for id, key in sorted(one for one in used if one[1] is not None)
+            ]
+        }
+
+    def pytest(self, position: Position, actors: list[tuple[int, str]], has_failed: bool) -> Row:
+        """A test that sets up these actors, and takes a step."""
+        entry, used = self._advance(position[0]), [(id, bytes.fromhex(key)) for id, key in actors]
+        build = self.machine.build
+        name = (
+            SourceArchive.unpack(build.sources).app if build and self._sources() else self.app_name
+        )
+        test = Reproduction(self.machine, name, entry, position[1], used)
+
+        def before() -> None:
+            test.machine = self.machine
+            test.before()
+
+        *_, outputs = self._run(entry, position[1], before, test.after)
+        return {"source": test.source(outputs, has_failed)}
+
+    def _around(
+        self, position: Position | None, before: Callable[[], Any], after: Callable[[], Any]
+    ) -> tuple[Any, Any, list[memoryview]]:
+        """What two functions return just before and just after a step, and the step's outputs.
+        Without a position, both are called at this checkpoint."""
+        if position is None:
+            return before(), after(), []
+        return self._run(self._advance(position[0]), position[1], before, after)
+
+    def _advance(self, index: int) -> Entry:
+        """Replay at full speed up to an entry, and return that one."""
+        self._watch(None)
+        while (entry := next(self._entries)).index < index:
+            self.machine.apply_entry(*entry)
+        return entry
+
+    def _run(
+        self, entry: Entry, ordinal: int, before: Callable[[], Any], after: Callable[[], Any]
+    ) -> tuple[Any, Any, list[memoryview]]:
+        seen: list[Any] = []
+
+        def watch(beginning: int) -> None:
+            if beginning == ordinal and not seen:
+                seen.append(before())
+            elif beginning > ordinal and len(seen) == 1:
+                seen.append(after())
+
+        self._watch(watch)
+        body = memoryview(entry.body)
+        if entry.kind == EntryKind.COMMANDS:
+            body = cut(body, ordinal)
+        elif entry.kind != EntryKind.TIME:
+            watch(ordinal)
+        egress = self.machine.apply_entry(entry.index, entry.time_ns, entry.kind, body)
+        watch(ordinal)  # For a command that reached no handler.
+        watch(ordinal + 1)
+        header = EntryHeader(entry.index, 0, entry.time_ns, entry.kind)
+        return seen[0], seen[1], by_ordinal(header, body, egress).get(ordinal, [])
+
+    def _watch(self, watch: Watch | None) -> None:
+        self.machine = with_watch(self.machine, watch, self.skips, self.load, self._strict)
+
+    def _reader(self, actor: list[str], path: list[str]) -> Callable[[], Any]:
+        """A function that returns the value at a path of the actor [type, key]."""
+        app, (name, label) = self.machine.app, actor
+        type_ = next((one for one in app.actor_types.values() if one.name == name), None)
+        if type_ is None:
+            return lambda: ABSENT
+        key_type: Any = type_.key
+        key = app.encode_key(type_.cls, (bytes.fromhex if key_type is bytes else key_type)(label))
+        instances = self.machine.state.actors[type_.id]
+        return lambda: values.value_at(instances.get(key, ABSENT), path)
+
+    def _sources(self) -> dict[str, str]:
+        build = self.machine.build
+        if self.load is None or build is None or not build.sources:
+            return {}
+        return {name: one.text for name, one in SourceArchive.unpack(build.sources).modules.items()}
+
+    def _timer(self, change: str, timer: Timer) -> Row:
+        app, kind, id, body = self.machine.app, "timer", timer.message_id, timer.body
+        if id == EFFECT:
+            effect = decode_effect(body)
+            kind, id, body = "effect", effect.message_id, effect.body
+        return {
+            "kind": kind,
+            "change": change,
+            "actor": app.actor_types[timer.actor_type].name,
+            "key": values.label_of(app.decode_key(timer.actor_type, timer.key)),
+            "text": values.call_text(app.messages[id].__name__, body),
+            "due_ms": timer.deadline_ns // 1_000_000,
+        }
+
+
+def _text_of_body(body: bytes) -> str | None:
+    return values.text_of(values.decoded(body))

@@ -1,0 +1,155 @@
+"""Records the calls that one step makes in the application's code: each line that ran, and the
+local values that it left.
+
+Frames of leftfold's machinery and of libraries are passed over, but what they call is recorded.
+"""
+
+import linecache
+import sys
+from collections.abc import Mapping
+from types import FrameType
+from typing import Any
+
+from attrs import define, field
+
+from ...actors import App, Context
+from ...actors.simulation.source import is_record
+from .values import Row, children, is_container, text_of
+
+CALLS_MAX = 200
+LINES_MAX = 20_000
+VALUE_MAX = 160
+
+
+@define(eq=False)
+class Call:
+    """One call of a function."""
+
+    frame: FrameType
+    depth: int
+    arguments: dict[str, str]
+    last: dict[str, str]
+    line: int = 0
+    hits: dict[int, int] = field(factory=dict[int, int])
+    values: dict[int, dict[str, str]] = field(factory=dict[int, dict[str, str]])
+    """By line: the variables that its last execution changed."""
+    result: str = ""
+    raised: str = ""
+    raised_at: int = 0
+
+
+@define(eq=False)
+class Tracer:
+    """Traces between `start` and `stop`."""
+
+    app: App
+    sources: Mapping[str, str]
+    """The modules that the log keeps, by name. Files may have been edited since."""
+    calls: list[Call] = field(factory=list[Call], init=False)
+    is_truncated: bool = field(default=False, init=False)
+    _stack: list[Call] = field(factory=list[Call], init=False)
+    _lines: int = field(default=0, init=False)
+    _classes: frozenset[type] = field(init=False)
+    _modules: frozenset[str] = field(init=False)
+
+    def __attrs_post_init__(self) -> None:
+        self._classes = frozenset(actor.cls for actor in self.app.actor_types.values())
+        routes = (*self.app.commands.values(), *self.app.timers.values())
+        owners = (*self._classes, *(route.method.function for route in routes))
+        self._modules = frozenset({*self.sources, *(owner.__module__ for owner in owners)})
+
+    def start(self) -> None:
+        """Trace the calls that begin from now on."""
+        sys.settrace(self._on_call)
+
+    def stop(self) -> None:
+        """Stop tracing."""
+        sys.settrace(None)
+
+    def report(self) -> list[Row]:
+        """The calls in the order in which they began, each with its source."""
+        return [self._describe(call) for call in self.calls]
+
+    def _on_call(self, frame: FrameType, event: str, argument: object) -> Any:
+        code = frame.f_code
+        is_generated = code.co_filename.startswith("<attrs") or code.co_name.startswith("<")
+        if is_generated or frame.f_globals.get("__name__") not in self._modules:
+            return None
+        call = next((one for one in self.calls if one.frame is frame), None)  # A generator resumes.
+        if call is None:
+            if len(self.calls) >= CALLS_MAX:
+                self.is_truncated = True
+                return None
+            values = self._locals(frame)
+            arguments = {name: text for name, text in values.items() if "." not in name}
+            call = Call(frame, len(self._stack), arguments, values)
+            self.calls.append(call)
+        self._stack.append(call)
+        return self._on_event
+
+    def _on_event(self, frame: FrameType, event: str, argument: Any) -> Any:
+        call = self._stack[-1]
+        self._lines += 1
+        if self._lines > LINES_MAX:
+            self.is_truncated = True
+        elif call.line:
+            now = self._locals(frame)
+            changed = {name: text for name, text in now.items() if call.last.get(name) != text}
+            call.values.setdefault(call.line, {}).update(changed)
+            call.last = now
+        if event == "line":
+            call.line, call.raised = frame.f_lineno, ""
+            call.hits[call.line] = call.hits.get(call.line, 0) + 1
+        elif event == "exception":
+            call.raised, call.raised_at = f"{argument[0].__name__}: {argument[1]}", frame.f_lineno
+        elif event == "return":
+            call.result = _text(argument)
+            self._stack.pop()
+        return self._on_event
+
+    def _locals(self, frame: FrameType) -> dict[str, str]:
+        """The local variables as text; an actor counts as one variable for each field."""
+        found: dict[str, str] = {}
+        for name, value in frame.f_locals.items():
+            if type(value) in self._classes:
+                found |= {f"{name}.{label}": _text(item) for label, item in children(value)}
+            elif not isinstance(value, Context):
+                found[name] = _text(value)
+        return found
+
+    def _describe(self, call: Call) -> Row:
+        code, module = call.frame.f_code, call.frame.f_globals["__name__"]
+        kept = self.sources.get(module)
+        lines = kept.split("\n") if kept else linecache.getlines(code.co_filename)
+        last = max(end or 0 for _, end, _, _ in code.co_positions())
+        return {
+            "name": code.co_qualname,
+            "module": module,
+            "depth": call.depth,
+            "arguments": call.arguments,
+            "result": None if call.raised else call.result,
+            "raised": call.raised,
+            "lines": [
+                {
+                    "number": number,
+                    "text": text.rstrip(),
+                    "hits": call.hits.get(number, 0),
+                    "values": call.values.get(number, {}),
+                    "raised": bool(call.raised) and number == call.raised_at,
+                }
+                for number, text in enumerate(lines[:last], 1)
+                if number >= code.co_firstlineno
+            ],
+        }
+
+
+def _text(value: Any) -> str:
+    cls: type = value.__class__
+    if is_record(cls):
+        fields = ", ".join(f"{name}={text_of(item, 1)}" for name, item in children(value))
+        text = f"{cls.__name__}({fields})"
+    elif is_container(value) or cls.__module__ != "builtins" or cls in (str, bytes):
+        text = str(text_of(value))
+    else:
+        text = repr(value)
+    return text if len(text) <= VALUE_MAX else f"{text[:VALUE_MAX]}…"

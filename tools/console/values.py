@@ -1,0 +1,162 @@
+"""State as rows of text, for live objects and for decoded msgpack alike.
+
+A path is a list of labels: field names, dict keys and list positions. Values are formatted here and
+not in the browser, whose numbers have only 53 bits.
+"""
+
+import json
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from itertools import islice
+from typing import Any, Final, cast
+
+from ...actors.codec.integers import decode_untyped, encode
+from ...actors.machine.inspection import plain
+from ...actors.simulation.source import fields_of, is_record
+
+Row = dict[str, Any]
+
+ABSENT: Final[Any] = object()
+"""The value at a path that leads nowhere."""
+ROWS_MAX = 200
+TEXT_MAX = 400
+PREVIEW_ITEMS = 6
+DIFFERENCES_MAX = 100
+
+
+def label_of(key: object) -> str:
+    """The label of a dict key or an actor's key."""
+    return key if type(key) is str else str(plain(key))
+
+
+def is_container(value: object) -> bool:
+    """Whether paths continue below this value."""
+    return isinstance(value, Mapping | list | tuple | set | frozenset) or is_record(value.__class__)
+
+
+def children(value: Any) -> Iterator[tuple[str, Any]]:
+    """The fields or items of a value, with their labels."""
+    if is_record(value.__class__):
+        return ((one.name, getattr(value, one.name, ABSENT)) for one in fields_of(value.__class__))
+    if isinstance(value, Mapping):
+        return ((label_of(key), item) for key, item in cast(Mapping[Any, Any], value).items())
+    items = cast(Iterable[Any], value) if is_container(value) else ()
+    return ((str(at), item) for at, item in enumerate(items))
+
+
+def child(value: Any, label: str) -> Any:
+    """The field or item with this label. Keys of the types that a Table takes need no search."""
+    if isinstance(value, Mapping):
+        mapping = cast(Mapping[Any, Any], value)
+        readings: list[object] = [label]
+        for read in (int, bytes.fromhex):
+            with suppress(ValueError):
+                readings.append(read(label))
+        for key in readings:
+            if key in mapping:
+                return mapping[key]
+        if type(next(iter(mapping), "")) in (str, int, bytes):
+            return ABSENT
+    elif isinstance(value, list | tuple):
+        items = cast(Sequence[Any], value)
+        return items[int(label)] if label.isdecimal() and int(label) < len(items) else ABSENT
+    return next((item for name, item in children(value) if name == label), ABSENT)
+
+
+def value_at(value: Any, path: Iterable[str]) -> Any:
+    """The value at a path, or ABSENT."""
+    for label in path:
+        value = child(value, label)
+    return value
+
+
+def fingerprint(value: object) -> bytes:
+    """Bytes that are equal for equal state; empty for ABSENT."""
+    if value is ABSENT:
+        return b""
+    try:
+        return encode(value)
+    except (TypeError, ValueError, RecursionError):  # A quarantined actor may hold anything.
+        return encode(repr(plain(value)))
+
+
+def decoded(body: bytes) -> Any:
+    """The value that has this fingerprint."""
+    return decode_untyped(body) if body else ABSENT
+
+
+def text_of(value: Any, depth: int = 0) -> str | None:
+    """A short form of a value, whatever its size; None for ABSENT."""
+    if value is ABSENT:
+        return None
+    if not is_container(value):
+        shown = plain(value)
+        text = json.dumps(shown, ensure_ascii=False) if isinstance(shown, str) else str(shown)
+        return text if len(text) <= TEXT_MAX or not depth else f"{text[:TEXT_MAX]}…"
+    is_named = isinstance(value, Mapping) or is_record(value.__class__)
+    first = list(islice(children(value), PREVIEW_ITEMS + 1 if depth < 2 else 1))
+    parts = [
+        f"{label}: " * is_named + str(text_of(item, depth + 1))
+        for label, item in first[: PREVIEW_ITEMS if depth < 2 else 0]
+    ]
+    if len(first) > len(parts):
+        parts.append("…")
+    return ("{%s}" if is_named else "[%s]") % ", ".join(parts)
+
+
+def size_of(value: Any) -> int:
+    """How many children a value has."""
+    if is_record(value.__class__):
+        return len(fields_of(value.__class__))
+    return len(value) if is_container(value) else 0
+
+
+def listing(value: Any, search: str = "") -> dict[str, tuple[str | None, int, bytes]]:
+    """Text, size and fingerprint of the first children whose label contains `search`."""
+    found: Iterable[tuple[str, Any]] = children(value)
+    if search:
+        exact = child(value, search)
+        found = [(search, exact)] if exact is not ABSENT and size_of(value) > ROWS_MAX else found
+        found = ((label, item) for label, item in found if search in label)
+    return {
+        label: (text_of(item), size_of(item), fingerprint(item))
+        for label, item in islice(found, ROWS_MAX)
+    }
+
+
+def rows_of(
+    before: Mapping[str, tuple[str | None, int, bytes]],
+    after: Mapping[str, tuple[str | None, int, bytes]],
+) -> list[Row]:
+    """Two listings as the page shows them: the later one, with the differences marked."""
+    nothing = None, 0, b""
+    removed = [label for label in before if label not in after and len(after) < ROWS_MAX]
+    rows: list[Row] = []
+    for label in (*after, *removed):
+        old, new = before.get(label, nothing), after.get(label, nothing)
+        row: Row = {"label": label, "text": new[0], "size": new[1], "changed": old[2] != new[2]}
+        rows.append(row | ({"was": old[0]} if row["changed"] else {}))
+    return rows
+
+
+def differences(before: Any, after: Any, path: tuple[str, ...]) -> Iterator[Row]:
+    """The innermost paths at which two decoded values differ."""
+    if not (is_container(before) and type(before) is type(after)):
+        if fingerprint(before) != fingerprint(after):
+            yield {"path": path, "was": text_of(before), "text": text_of(after)}
+        return
+    old, new = dict(children(before)), dict(children(after))
+    for label in new | old:
+        pair = old.get(label, ABSENT), new.get(label, ABSENT)
+        if pair[0] != pair[1]:
+            yield from differences(*pair, (*path, label))
+
+
+def call_text(name: str, body: bytes) -> str:
+    """A message in the form of a call. A client may have sent any bytes as its body."""
+    try:
+        fields = decoded(body)
+        arguments = (f"{label}={text_of(item, 1)}" for label, item in children(fields))
+        return name if fields is ABSENT else f"{name}({', '.join(arguments)})"
+    except (ValueError, TypeError, RecursionError):
+        return f"{name}({body[:TEXT_MAX].hex()})"

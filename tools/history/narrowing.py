@@ -1,0 +1,83 @@
+"""Narrows down where a condition over the whole state became true, without checking after each command.
+
+A check costs about as much as replaying one command per actor. So the log is replayed at full speed
+and checked at intervals that grow with the state; the first interval that ends with the condition
+true is searched again with shorter ones. A condition that becomes true and false again between two
+checks is missed, so short logs are not narrowed at all.
+"""
+
+import sys
+from collections.abc import Callable
+
+from ...actors import App
+from ...actors.machine.machine import Machine
+from ...actors.snapshot.reader import LoadBuild
+from ..terminal.progress_bar import progress
+from .fold import fold
+from .log_reader import History
+
+COMMAND_BYTES = 64
+"""About the size of a command in the log. Measuring in bytes saves counting the slots."""
+EXACT_COMMANDS = 2_000
+INTERVAL_COMMANDS = 500
+EXACT_WORK = 5_000_000
+"""Commands times actors that are worth checking one by one."""
+FAN_OUT = 32
+
+
+def narrow(
+    history: History,
+    app: App,
+    holds: Callable[[Machine], bool],
+    first: int,
+    last: int,
+    load: LoadBuild | None,
+) -> tuple[int, int] | None:
+    """The entries (first, last) in which to look at every command; None if no check found it true."""
+    first = max(first, (history.earliest or 0) + 1)
+    size = 0
+    for run in history.runs(first, last):
+        if (size := size + len(run)) > EXACT_COMMANDS * COMMAND_BYTES:
+            break
+    else:
+        return first, last
+    start, interval = first, None
+    while found := _first_interval(history, app, holds, first, last, load, interval):
+        is_narrower = found[:2] != (first, last)
+        first, last, commands, actors = found
+        if commands * actors <= EXACT_WORK or not is_narrower:
+            if first > start:
+                note = (
+                    f"entries before {first} were checked at intervals; --exact checks each command"
+                )
+                print(f"leftfold: {note}.", file=sys.stderr)
+            return first, last
+        interval = commands // FAN_OUT
+    return None
+
+
+def _first_interval(
+    history: History,
+    app: App,
+    holds: Callable[[Machine], bool],
+    first: int,
+    last: int,
+    load: LoadBuild | None,
+    interval: int | None,
+) -> tuple[int, int, int, int] | None:
+    """The first and last entry of an interval, its commands, and the actors at its end."""
+    machine = fold(history, app, first - 1, load=load)
+    start, size = first, 0
+    with progress("narrowing", last - first + 1, "entries") as advance:
+        for entry, body in history.entries(first, last):
+            machine.apply_entry(entry.index, entry.time_ns, entry.kind, body)
+            size += len(body) or COMMAND_BYTES
+            actors = machine.state.actors_count
+            due = max(INTERVAL_COMMANDS, actors) if interval is None else interval
+            # The first entry is checked too: the condition may have held all along.
+            if size >= due * COMMAND_BYTES or entry.index in (first, last):
+                if holds(machine):
+                    return start, entry.index, size // COMMAND_BYTES, actors
+                start, size = entry.index + 1, 0
+                advance(entry.index - first)
+    return None

@@ -1,0 +1,96 @@
+"""Replays logs for `simulate`, in a process with another hash seed. Requests and answers are pickles."""
+
+import importlib
+import importlib.util
+import os
+import pickle
+import sys
+import traceback
+from pathlib import Path
+from typing import Any
+from zlib import crc32
+
+from attrs import frozen
+
+from ...actors import App
+from ...actors.limits import Limits
+from ...actors.machine.machine import Machine
+from ...actors.protocol.build_record import BuildRecord
+from ...actors.protocol.slot_layout import EntryKind
+
+MARKER = "LEFTFOLD_SIMULATION_WORKER"
+"""Set in a worker, where importing a script must not start its simulation again."""
+
+
+@frozen
+class AppName:
+    """Where an App can be imported from."""
+
+    module: str
+    attribute: str
+    file: str
+
+    def __str__(self) -> str:
+        return f"{self.module}:{self.attribute}"
+
+    def load(self) -> App:
+        """Import it. pytest can import a file under a name that `sys.path` does not lead to."""
+        try:
+            module = importlib.import_module(self.module)
+        except ModuleNotFoundError:
+            spec = importlib.util.spec_from_file_location(self.module, self.file)
+            if spec is None or spec.loader is None:
+                raise
+            module = sys.modules[self.module] = importlib.util.module_from_spec(spec)
+            spec.loader.exec_module(module)
+        return getattr(module, self.attribute)
+
+
+@frozen
+class Log:
+    """The log of a scenario. Its build records name its `apps` by number."""
+
+    apps: tuple[AppName, ...]
+    limits: Limits
+    seed: int
+    entries: list[tuple[int, int, bytes]]
+
+
+def digests(log: Log) -> list[int]:
+    """A checksum of each entry's outputs, and last of the state."""
+    apps = [name.load() for name in log.apps]
+    machine = Machine(apps[0], log.limits, log.seed, load=lambda one: apps[int(one.names or 0)])
+    found = [crc32(machine.apply_entry(index, *one)) for index, one in enumerate(log.entries, 1)]
+    return [*found, crc32(machine.state_digest())]
+
+
+def save(log: Log, directory: Path) -> None:
+    """Write the log as a data directory, with the sources of its builds as a replica keeps them."""
+    from ...runtime.logic.build_loader import BuildLoader
+    from .data_directory import write_directory
+
+    records = [BuildLoader.of(name.load(), str(name), Path.cwd()).offered for name in log.apps]
+
+    def with_sources(time_ns: int, kind: int, body: bytes) -> tuple[int, int, bytes]:
+        is_build = kind in (EntryKind.TERM_START, EntryKind.UPGRADE)
+        record = BuildRecord.read(body) if is_build else None
+        return time_ns, kind, records[int(record.names or 0)].encode() if record else body
+
+    entries = [with_sources(*entry) for entry in log.entries]
+    write_directory(directory, str(log.apps[-1]), log.limits, log.seed, entries)
+
+
+def main() -> None:
+    """Answer requests until stdin is closed. An answer is a result, or a traceback as a string."""
+    answers = os.fdopen(os.dup(1), "wb")
+    os.dup2(os.open(os.devnull, os.O_WRONLY), 1)  # Handlers may print.
+    sys.path[:] = pickle.load(sys.stdin.buffer)
+    while sys.stdin.buffer.peek(1):  # pyright: ignore[reportAttributeAccessIssue, reportUnknownMemberType]
+        logs, directory = pickle.load(sys.stdin.buffer)
+        answer: Any
+        try:
+            answer = save(logs[0], directory) if directory else [digests(log) for log in logs]
+        except Exception:  # noqa: BLE001 - the parent reports it
+            answer = traceback.format_exc()
+        pickle.dump(answer, answers)
+        answers.flush()

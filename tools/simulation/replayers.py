@@ -1,0 +1,128 @@
+"""Finds nondeterminism: two processes with different hash seeds replay a scenario's log, and all three
+runs must agree on every output and on the final state.
+
+The replays never restart from a snapshot, so state that a snapshot loses shows too.
+"""
+
+import os
+import pickle
+import subprocess
+import sys
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Self
+from zlib import crc32
+
+from ...actors import ActorsError, App
+from ...actors.simulation.scenario import Scenario
+from . import replay_worker
+from .replay_worker import MARKER, AppName, Log
+
+HASH_SEEDS = (1, 2)
+"""Sets of the default keys iterate in opposite orders under these two."""
+
+
+class Nondeterminism(ActorsError, AssertionError):
+    """The same log gave different outputs or a different state. Replicas would disagree."""
+
+
+def name_of(app: App) -> AppName:
+    """Where another process finds an App. Raises ValueError if it is no module's attribute."""
+    namespace = app.namespace
+    attribute = next((name for name, value in namespace.items() if value is app), None)
+    if attribute is None or "__file__" not in namespace:
+        raise ValueError(
+            f"another process cannot import App {app.name!r}: assign it to a name at the top level "
+            "of the module that creates it, or pass determinism=False"
+        )
+    module, file = namespace["__name__"], namespace["__file__"]
+    return AppName(Path(file).stem if module == "__main__" else module, attribute, file)
+
+
+class Replayers:
+    """The two processes, for the length of a `with` block."""
+
+    def __enter__(self) -> Self:
+        self._workers = [_start(seed) for seed in HASH_SEEDS]
+        return self
+
+    def __exit__(self, *raised: object) -> None:
+        for worker in self._workers:
+            worker.kill()
+            with suppress(BrokenPipeError), worker:
+                pass
+
+    def first_difference(self, scenarios: Sequence[Scenario]) -> tuple[int, Nondeterminism] | None:
+        """The first of these scenarios whose replays differ, and how."""
+        logs = [_log_of(scenario) for scenario in scenarios]
+        # One replays a log more, so that a counter in a global variable gets out of step.
+        _send(self._workers[0], (logs, None))
+        _send(self._workers[1], (logs[:1] + logs, None))
+        first, second = _receive(self._workers[0]), _receive(self._workers[1])[1:]
+        own = [_digests_of(scenario) for scenario in scenarios]
+        # This process's hash seed is random, so the other two are compared first.
+        for runs, where in ((second, "with another hash seed"), (own, "in another process")):
+            for number, (one, other) in enumerate(zip(first, runs, strict=True)):
+                if one != other:
+                    at = next(at for at in range(len(one)) if one[at] != other[at])
+                    what = f"entry {at + 1} has other outputs"
+                    what = "the final state differs" if at == len(one) - 1 else what
+                    return number, Nondeterminism(
+                        f"{what} when the log is replayed {where}. Look for iteration over a set, "
+                        "hash(), id(), or state in a global variable"
+                    )
+        return None
+
+    def save(self, scenario: Scenario, directory: Path) -> None:
+        """Write a scenario's log as a data directory. It imports the App again, so not here."""
+        _send(self._workers[0], ([_log_of(scenario)], directory))
+        _receive(self._workers[0])
+
+
+def check_determinism(scenario: Scenario) -> None:
+    """Replay a scenario in processes with other hash seeds; raise Nondeterminism if they disagree."""
+    with Replayers() as replayers:
+        if found := replayers.first_difference([scenario]):
+            raise found[1]
+
+
+def _log_of(scenario: Scenario) -> Log:
+    entries = [(entry.time_ns, int(entry.kind), entry.body) for entry in scenario.log]
+    machine = scenario.machine
+    return Log(tuple(map(name_of, scenario.apps)), machine.limits, machine.seed, entries)
+
+
+def _digests_of(scenario: Scenario) -> list[int]:
+    outputs = (crc32(entry.egress) for entry in scenario.log)
+    return [*outputs, crc32(scenario.machine.state_digest())]
+
+
+def _start(hash_seed: int) -> "subprocess.Popen[bytes]":
+    program = f"from {replay_worker.__name__} import main; main()"
+    worker = subprocess.Popen(
+        [sys.executable, "-P", "-c", program],
+        env=os.environ | {"PYTHONHASHSEED": str(hash_seed), MARKER: "1"},
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+    )
+    _send(worker, sys.path)
+    return worker
+
+
+def _send(worker: "subprocess.Popen[bytes]", request: object) -> None:
+    assert worker.stdin is not None
+    with suppress(BrokenPipeError):  # `_receive` reports it.
+        pickle.dump(request, worker.stdin)
+        worker.stdin.flush()
+
+
+def _receive(worker: "subprocess.Popen[bytes]") -> Any:
+    assert worker.stdout is not None
+    try:
+        answer = pickle.load(worker.stdout)
+    except EOFError:
+        answer = f"it exited with code {worker.wait()}"
+    if isinstance(answer, str):
+        raise ActorsError(f"the replay in another process failed: {answer}")
+    return answer

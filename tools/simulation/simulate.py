@@ -1,0 +1,193 @@
+"""`simulate`: run random histories against an App, and report the smallest one that fails."""
+
+import os
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import ExitStack, nullcontext
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from attrs import frozen
+
+from ...actors import ActorsError, App
+from ...actors.invariants import BrokenInvariant, Invariant, Invariants, invariants_for
+from ...actors.limits import Limits
+from ...actors.schema.routes import Key
+from ...actors.simulation import steps
+from ...actors.simulation.scenario import Scenario
+from ...actors.simulation.source import Source
+from ...actors.simulation.steps import Ask, History, Setup
+from ..terminal.progress_bar import progress
+from .replay_worker import MARKER
+from .replayers import Nondeterminism, Replayers, name_of
+
+if TYPE_CHECKING:
+    from ...actors.simulation.generation import Generator
+
+BATCH = 100
+"""So many histories are replayed in the other processes at a time."""
+
+
+@frozen
+class Simulation:
+    """What a simulation that found nothing has covered."""
+
+    histories: int
+    commands: int
+    """Commands and queries."""
+    seconds: float
+
+
+class SimulationFailed(ActorsError, AssertionError):
+    """A history failed. The message has the cause, a test that reproduces it, and where its log is."""
+
+    def __init__(self, text: str, history: History, test: str, directory: Path | None) -> None:
+        super().__init__(text)
+        self.history = history
+        self.test = test
+        """A pytest function with its imports."""
+        self.directory = directory
+        """The history as a replica's data directory."""
+
+
+def simulate(
+    app: App,
+    *,
+    histories: int = 200,
+    steps_max: int = 60,
+    seed: int = 0,
+    strategies: Mapping[Any, Any] | None = None,
+    keys: Mapping[type, Sequence[Key]] | None = None,
+    callers: Sequence[str] = ("", "a", "b"),
+    invariants: Iterable[Invariant] | None = None,
+    previous: App | None = None,
+    limits: Limits | None = None,
+    determinism: bool = True,
+    directory: Path | str | None = None,
+) -> Simulation:
+    """Look for bugs with random histories. Raises SimulationFailed with the smallest one found.
+
+    A bug is a broken invariant, an exception other than `Rejected`, or nondeterminism.
+
+    `strategies`: Hypothesis strategies that replace the generated ones, by command or by type.
+    `keys`: the keys to use, by actor class. `callers`: who sends the commands; "" is anonymous.
+    `invariants`: checked in addition to the App's. Default: those in the calling module.
+    `previous`: an older version of the App. Every other history begins with it, and is upgraded.
+    `determinism`: whether each history is replayed in processes with other hash seeds.
+    `directory`: where a failing history is saved, in a new subdirectory. Default: a temporary one.
+    """
+    __tracebackhide__ = True
+    if MARKER in os.environ:
+        return Simulation(0, 0, 0.0)
+    try:
+        from ...actors.simulation.generation import Generator
+    except ModuleNotFoundError as error:
+        raise ModuleNotFoundError(
+            "simulate needs Hypothesis: pip install 'leftfold[simulation]'", name=error.name
+        ) from None
+    if histories < 1 or steps_max < 1 or not callers:
+        raise ValueError("histories and steps_max must be positive, and callers must not be empty")
+    if invariants is None:
+        invariants = invariants_for(app, sys._getframe(1).f_globals)  # pyright: ignore[reportPrivateUsage]
+    setup = Setup(app, previous, tuple(invariants), limits)
+    _check_empty_state(setup)
+    if determinism:
+        for one in filter(None, (app, previous)):
+            name_of(one)
+    generator = Generator(setup, seed, strategies or {}, keys or {}, callers)
+    began_s, commands = time.monotonic(), 0
+    with ExitStack() as stack:
+        replayers = stack.enter_context(Replayers()) if determinism else None
+        advance = stack.enter_context(progress("simulating", histories, "histories"))
+        batch: list[tuple[History, Scenario]] = []
+        for number in range(histories):
+            history, scenario, error = generator.history(number, steps_max)
+            commands += sum(isinstance(step, Ask) for step in history)
+            batch.append((history, scenario))
+            if error is None and (len(batch) == BATCH or number == histories - 1):
+                if replayers and (found := replayers.first_difference([one for _, one in batch])):
+                    history, error = batch[found[0]][0], found[1]
+                batch.clear()
+            if error is not None:
+                where = f"seed {seed}, after {number + 1} histories"
+                raise _report(history, error, generator, replayers, where, directory)
+            advance(number)
+    return Simulation(histories, commands, time.monotonic() - began_s)
+
+
+def _check_empty_state(setup: Setup) -> None:
+    """Otherwise the first step of any history would be blamed."""
+    machine = steps.begin(setup, False).machine
+    for broken in Invariants(machine.app, setup.invariants).broken(machine.state, machine.read):
+        broken.add_note("It does not hold before the first command, when there are no actors.")
+        raise broken
+
+
+def _report(
+    history: History,
+    error: Exception,
+    generator: "Generator",
+    replayers: Replayers | None,
+    where: str,
+    parent: Path | str | None,
+) -> SimulationFailed:
+    """Shrink a history, save it, and describe it."""
+    from ...actors.simulation.shrinking import shrink
+
+    setup, kind = generator.setup, _kind_of(error)
+
+    def error_of(candidate: History) -> Exception | None:
+        scenario, raised = steps.replay(candidate, setup)
+        if raised is None and replayers and isinstance(error, Nondeterminism):
+            found = replayers.first_difference([scenario])
+            return found and found[1]
+        return raised
+
+    fails: Callable[[History], bool] = lambda some: _kind_of(error_of(some)) == kind
+    shrunk = shrink(history, fails, generator)
+    cause = error_of(shrunk) or error
+    source = steps.write_test(shrunk, setup, _expression_for)
+    if isinstance(cause, Nondeterminism):
+        source.lines.append(f"{source.name('leftfold.testing', 'check_determinism')}(scenario)")
+    name = cause.name if isinstance(cause, BrokenInvariant) else "simulated_history"
+    test = source.function(f"test_{name.replace('.', '_').lower()}")
+    try:
+        directory = _save(steps.replay(shrunk, setup)[0], parent, replayers)
+        saved = f"Its log is in a data directory: leftfold console {directory}"
+    except (ValueError, OSError, ActorsError) as refusal:
+        directory, saved = None, f"Its log could not be saved: {refusal}"
+    shrinking = f"Found with {where}, and shrunk from {len(history)} steps to {len(shrunk)}:"
+    failure = SimulationFailed(
+        f"{cause}\n\n{shrinking}\n\n{test}\n{saved}", shrunk, test, directory
+    )
+    failure.__cause__ = cause
+    return failure
+
+
+def _kind_of(error: BaseException | None) -> object:
+    """What stays the same while a history shrinks, so that it does not turn into another bug."""
+    if isinstance(error, BrokenInvariant):
+        return error.name
+    if isinstance(error, Nondeterminism):
+        return "hash seed" in str(error)
+    return error and (type(error), type(error.__cause__))
+
+
+def _expression_for(app: App, source: Source) -> str:
+    try:
+        name = name_of(app)
+    except ValueError:
+        return "app"
+    return source.name(name.module, name.attribute)
+
+
+def _save(scenario: Scenario, parent: Path | str | None, running: Replayers | None) -> Path:
+    name_of(scenario.apps[-1])
+    if parent is not None:
+        os.makedirs(parent, exist_ok=True)
+    directory = Path(tempfile.mkdtemp(prefix="leftfold-history-", dir=parent)).absolute()
+    with Replayers() if running is None else nullcontext(running) as replayers:
+        replayers.save(scenario, directory)
+    return directory
