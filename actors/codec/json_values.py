@@ -39,8 +39,13 @@ def _convert(value: object, hint: Any) -> object:
 
 
 def _to_builtins(value: object) -> Any:
-    return msgspec.to_builtins(tagged(value))
+    return msgspec.to_builtins(_with_tags(value))
 
 
 def _encode_json(value: object) -> bytes:
-    return msgspec.json.encode(tagged(value))
+    return msgspec.json.encode(_with_tags(value))
+
+
+def _with_tags(value: object) -> object:
+    """What a plain method returns may itself be the member of a union."""
+    return tagged(value) if hasattr(value, "__message_id__") else tagged([value])[0]

@@ -202,6 +202,10 @@ def test_which_changes_can_read_old_values(old: Any, new: Any, breaks: bool) -> 
     assert any(fault.breaks for fault in faults) == breaks
 
 
+def test_a_returned_member_has_its_tag_in_json() -> None:
+    assert encode_json(Cash(1)) == b'{"$type":"Cash","cents":1}'
+
+
 def test_json_without_a_tag_names_the_classes() -> None:
     with pytest.raises(msgspec.ValidationError, match=r"`\$type` is Cash or Voucher or Split"):
         decode_json(b'{"payment": {"cents": 1}, "at": "2026-03-01T00:00:00Z"}', Pay)
