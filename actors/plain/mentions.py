@@ -32,7 +32,9 @@ def messages_named_by(roots: Iterable[object]) -> list[type]:
 
 
 def _package(thing: object) -> str:
-    return str(getattr(thing, "__module__", "")).partition(".")[0]
+    """Within leftfold it is the module, since the bundled apps are applications too."""
+    module = str(getattr(thing, "__module__", ""))
+    return module if module.startswith(f"{OWN}.") else module.partition(".")[0]
 
 
 def _is_library(thing: object, packages: set[str]) -> bool:
@@ -40,7 +42,8 @@ def _is_library(thing: object, packages: set[str]) -> bool:
     if _package(thing) in packages:
         return False
     file = getattr(sys.modules.get(str(getattr(thing, "__module__", ""))), "__file__", None)
-    return _package(thing) in (OWN, *sys.stdlib_module_names) or "-packages/" in (file or "")
+    package = _package(thing).partition(".")[0]
+    return package in (OWN, *sys.stdlib_module_names) or "-packages/" in (file or "")
 
 
 def _named_by(thing: object, packages: set[str]) -> Iterator[object]:

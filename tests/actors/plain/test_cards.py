@@ -1,0 +1,75 @@
+"""The bundled card game: hands stay hidden, tables come and go, and the chips add up."""
+
+from contextlib import suppress
+from random import Random
+
+import pytest
+
+from leftfold import Folded, NoSuchActor, Rejected
+from leftfold.actors import cards
+from leftfold.actors.cards import CardTable, Wallet, Won, app, chips, leaderboard, lobby, strength
+
+
+@pytest.fixture
+def fold():
+    fold = Folded(app)
+    for name in "ann", "bob", "eve":
+        seat(fold, name).sit()
+    seat(fold, "ann").deal()
+    yield fold
+    fold.check_replay()
+
+
+def seat(fold, name, table="oak"):
+    return fold.at(CardTable, table, caller=name)
+
+
+def test_a_player_sees_only_their_own_cards(fold):
+    hands = {name: one.cards for name, one in fold.actor(CardTable, "oak").seats.items()}
+    assert len({card for hand in hands.values() for card in hand}) == 9
+    for viewer in (*hands, "stranger", ""):
+        seen = {name: one.cards for name, one in seat(fold, viewer).view().seats.items()}
+        assert seen == {name: hands[name] if name == viewer else ["??"] * 3 for name in hands}
+
+
+def test_a_raise_must_be_answered_and_the_best_hand_takes_the_pot(fold):
+    hands = {name: list(fold.actor(CardTable, "oak").seats[name].cards) for name in ("ann", "bob")}
+    seat(fold, "ann").bet()
+    seat(fold, "bob").bet(raise_by=50)
+    with pytest.raises(Rejected, match="not your turn"):
+        seat(fold, "ann").bet()
+    seat(fold, "eve").fold()
+    seat(fold, "ann").bet()
+    winner, loser = sorted(hands, key=lambda name: strength(hands[name]), reverse=True)
+    assert [one.message for one in fold.events] == [Won([winner], 130, hands)]
+    assert fold.query(leaderboard()) == [(winner, 1070), ("eve", 990), (loser, 940)]
+
+
+def test_silent_players_fold_and_an_idle_table_disappears(fold):
+    fold.advance(seconds=60)
+    assert [one.message for one in fold.events] == [Won(["eve"], 30, {})]
+    assert fold.query(lobby()) == {"oak": ["bob", "eve", "ann"]}
+    fold.advance(seconds=600)
+    assert fold.query(lobby()) == {} and fold.query(chips(), caller="eve") == 1020
+    with pytest.raises(NoSuchActor):
+        seat(fold, "ann").view()
+
+
+def test_hands_rank_by_kind_and_then_by_height():
+    hands = ["Ks Qh Jd", "As 3h 2d", "2s 2h 3d", "2c 2d Ad", "As Ah Kd", "2s 2h 2d"]
+    assert sorted(hands[::-1], key=lambda hand: strength(hand.split())) == hands
+
+
+def test_the_chips_add_up_whatever_the_players_do(fold):
+    rng = Random(1)
+    for _ in range(1500):
+        table = seat(fold, rng.choice(["ann", "bob", "eve"]), rng.choice(["oak", "elm"]))
+        move = rng.choices(["sit", "deal", "bet", "fold", "leave"], [3, 3, 12, 1, 1])[0]
+        with suppress(Rejected):
+            getattr(table, move)(*[rng.choice([0, 0, 100, -1])] * (move == "bet"))
+        fold.advance(seconds=rng.choice([0, 0, 0, 10]))
+        wallets, pots = fold.machine.read(
+            lambda: ([one.chips for one in Wallet.all()], [one.pot for one in CardTable.all()])
+        )
+        assert min(wallets) >= 0 and sum(wallets + pots) == 3 * cards.WELCOME_CHIPS
+    assert len(fold.events) > 30
