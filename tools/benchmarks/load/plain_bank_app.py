@@ -1,0 +1,69 @@
+"""The bank of `bank_app.py` with plain actors, and a variant whose balance has an ordered index."""
+
+from leftfold import Actor, App, Rejected, command, event, index, query
+
+
+@event
+class Transferred:
+    target: str
+    cents: int
+
+
+class Account(Actor[str]):
+    cents: int = 0
+
+    @command
+    def deposit(self, cents: int) -> int:
+        self.cents += cents
+        return self.cents
+
+    @command
+    def transfer(self, target: str, cents: int) -> int:
+        if cents > self.cents:
+            raise Rejected("insufficient funds")
+        self.cents -= cents
+        Account.at(target).deposit(cents)
+        self.context.emit(Transferred(target, cents))
+        return self.cents
+
+
+class Ranked(Actor[str]):
+    cents: int = index(0, ordered=True)
+
+    @command
+    def deposit(self, cents: int) -> int:
+        self.cents += cents
+        return self.cents
+
+    @command
+    def close(self) -> None:
+        self.context.delete()
+
+
+@query
+def top_ten() -> list[tuple[str, int]]:
+    return [(one.key, one.cents) for one in Ranked.find(order_by="-cents", limit=10)]
+
+
+@query
+def with_balance(cents: int) -> list[str]:
+    return [one.key for one in Ranked.find(cents=cents, limit=10)]
+
+
+class Holder(Actor[str]):
+    """Large containers, to show that the undo log costs the same at any size."""
+
+    items: list[int] = []
+    values: dict[int, int] = {}
+
+    @command
+    def fill(self, count: int) -> None:
+        self.items, self.values = [0] * count, dict.fromkeys(range(count), 0)
+
+    @command
+    def write(self, position: int) -> None:
+        self.items[position] += 1
+        self.values[position] += 1
+
+
+app = App(actors=[Account, Ranked, Holder])
