@@ -126,7 +126,7 @@ class Folded:
         self.apply(EntryKind.TERM_START, BuildRecord("", rules).encode())
         if app.needs_entropy:
             self.apply(EntryKind.TIME, b"seed %d" % seed)
-        self._open("")
+        self._ensure_session("")
 
     def at(self, actor: type[A], key: Key, *, caller: str = "") -> A:
         """A plain actor as a client sees it: `fold.at(Account, "alice").deposit(100)`."""
@@ -143,8 +143,7 @@ class Folded:
         Rejected is raised as in the handler; any other bad end is CommandFailed.
         """
         key, command = key_and_message(key, command)
-        if caller not in self._requests:
-            self._open(caller)
+        self._ensure_session(caller)
         slot = self.slot(key, command, caller)
         if self.app.is_query(command.__class__):
             return self._reply(self.machine.query(slot, self.machine.state.index))
@@ -207,6 +206,7 @@ class Folded:
         """The reply to a request of a worker, an exporter or an importer."""
         cls, body = type(request), encode_body(request)
         is_query = cls in QUERIES
+        self._ensure_session("")
         self._requests[""] += not is_query
         type_ = SlotType.QUERY if is_query else SlotType.COMMAND
         head = (COMMAND.size + len(body), type_, requests.SYSTEM, SESSION, self._requests[""], 1, 0)
@@ -219,7 +219,10 @@ class Folded:
         reply_type: Any = reply_types(cls)[0]
         return msgspec.msgpack.decode(_body(reply, REPLY.size), type=reply_type)
 
-    def _open(self, caller: str) -> None:
+    def _ensure_session(self, caller: str) -> None:
+        """A session expires while a test advances the time, since no client keeps it alive."""
+        if caller in self._requests and self.machine.state.sessions.find(_session(caller)):
+            return
         named = caller.encode()
         head = (COMMAND.size + len(named), SlotType.OPEN, 0, _session(caller), 0, 0, len(named), 0)
         self.apply(EntryKind.COMMANDS, padded(COMMAND.pack(*head) + named))

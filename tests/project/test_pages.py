@@ -238,7 +238,7 @@ def test_the_bank_of_the_readme_and_what_can_be_seen_of_it(reader: Reader) -> No
 @pytest.mark.parametrize(
     "pages",
     [
-        ("applications",),
+        ("actors", "applications"),
         ("clients", "operation"),
         ("redis",),
         ("effects", "export"),

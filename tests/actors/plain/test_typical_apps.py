@@ -3,7 +3,9 @@
 import inspect
 
 import pytest
-from apps import checkout, interest_bank, subscriptions
+import checkout
+import interest_bank
+import subscriptions
 
 from leftfold import Folded, NoSuchActor, Rejected
 

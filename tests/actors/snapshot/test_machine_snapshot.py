@@ -219,5 +219,4 @@ def test_the_session_clock_goes_on_where_it_was() -> None:
     bank.machine = copy
     bank.advance(seconds=LIMITS.session_timeout_ns / SECOND_NS)
 
-    with pytest.raises(CommandFailed, match="SESSION_EXPIRED"):
-        bank.ask("a", Deposit(1))
+    assert len(copy.state.sessions) == 0
