@@ -35,6 +35,7 @@ EXIT_INTERRUPTED = 130
 TASKS = {
     "Develop": {
         "demo": "Send orders to an exchange, kill its leader, and check that no order was lost.",
+        "new": "Create a project with an app, a test and a page.",
         "dev": "Run a replica that restarts when its app is saved, and shows which answers changed.",
         "up": "Run a whole cluster of an app on this machine, with a live view.",
         "kill": "Kill a replica of a cluster on this machine, to see how the others go on.",

@@ -42,7 +42,7 @@ FOLD_S_MAX = 3_600
 
 
 def dev(
-    app: str,
+    app: str | None = None,
     /,
     *,
     directory: Annotated[Path, Parameter(name=["--dir", "-d"])] = DEFAULT_DIRECTORY,
@@ -57,7 +57,8 @@ def dev(
     Parameters
     ----------
     app
-        The app as module:attribute; the module must lie in the current directory.
+        The app as module:attribute; the module must lie in the current directory. By default it is
+        `app` under `[run]` in leftfold.toml.
     directory
         The replica's data directory; created if it does not exist.
     host
@@ -73,6 +74,7 @@ def dev(
     """
     watch = _watchfiles()
     root = Path.cwd()
+    app = app or _configured_app()
     _check_sources(app, root)
     options = ["--host", host, "--port", str(port)]
     if web is None and "web" in (tables := SettingsFile.find().tables):
@@ -94,6 +96,16 @@ def dev(
             console.stop()
             session.stop()
     return 0
+
+
+def _configured_app() -> str:
+    app = SettingsFile.find().tables.get("run", {}).get("app")
+    if not isinstance(app, str):
+        raise OperatorError(
+            "Name the app, as in `leftfold dev shop:app`, or set `app` under [run] in leftfold.toml. "
+            "`leftfold new NAME` creates a project."
+        )
+    return app
 
 
 def _watchfiles() -> Any:
