@@ -49,6 +49,16 @@ check: build
 			$$source || exit 1; \
 	done
 
+# Regenerates the reference, and builds the manual as a site in build/site. A broken link fails it.
+.PHONY: docs
+docs: build
+	@$(BIN)/pip install --quiet --disable-pip-version-check --group docs
+	$(BIN)/python -m leftfold.tools.reference docs
+	rm -rf build/manual && mkdir -p build/manual && cp -r *.md docs build/manual && mv build/manual/docs/index.rst build/manual
+	$(BIN)/sphinx-build -q -W -C -D project=leftfold -D html_title=leftfold -D extensions=myst_parser -D html_theme=furo \
+		-D myst_heading_anchors=4 -D highlight_language=python -D html_show_copyright=0 \
+		-D suppress_warnings=misc.highlighting_failure build/manual build/site
+
 .PHONY: demo
 demo: build
 	$(BIN)/leftfold demo
