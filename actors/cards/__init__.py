@@ -18,11 +18,11 @@ RANKS, SUITS = "23456789TJQKA", "shdc"
 
 @dataclass
 class Seat:
-    cards: list[str] = field(default_factory=list[str])  # Empty for a player who is not in the hand.
+    cards: list[str] = field(default_factory=list[str])  # Empty outside of a hand.
     stake: int = 0
 
 
-@event
+@event(web=True)
 class Won:
     winners: list[str]
     pot: int
@@ -56,7 +56,7 @@ class CardTable(Actor[str]):
     deadline: datetime | None = None
     timer_id: int | None = None
 
-    @command
+    @command(web=True)
     def sit(self) -> None:
         self.seats.setdefault(player(self.context), Seat())
         if len(self.seats) > SEATS_MAX:
@@ -64,7 +64,7 @@ class CardTable(Actor[str]):
         if not self.turns:
             self.restart_timer(IDLE_TIMEOUT)
 
-    @command
+    @command(web=True)
     def deal(self) -> None:
         if self.turns or player(self.context) not in self.seats:
             raise Rejected("sit down, and wait for the end of the hand")
@@ -78,7 +78,7 @@ class CardTable(Actor[str]):
             self.stake(name, ANTE)
         self.restart_timer(TURN_TIMEOUT)
 
-    @command
+    @command(web=True)
     def bet(self, raise_by: int = 0) -> None:
         """Match the highest stake, and optionally raise it."""
         name = player(self.context)
@@ -93,11 +93,11 @@ class CardTable(Actor[str]):
         self.turns = playing[position + 1 :] + playing[:position] if raise_by else self.turns[1:]
         self.advance()
 
-    @command
+    @command(web=True)
     def fold(self) -> None:
         self.drop_out(player(self.context))
 
-    @command
+    @command(web=True)
     def leave(self) -> None:
         name = player(self.context)
         self.drop_out(name)
@@ -112,10 +112,12 @@ class CardTable(Actor[str]):
         else:
             self.context.delete()
 
-    @query
+    @query(web=True)
     def view(self) -> View:
         seats = {
-            name: seat if name == self.context.caller else Seat(["??"] * len(seat.cards), seat.stake)
+            name: seat
+            if name == self.context.caller
+            else Seat(["??"] * len(seat.cards), seat.stake)
             for name, seat in self.seats.items()
         }
         return View(seats, self.pot, self.turns[0] if self.turns else None, self.deadline)
@@ -158,19 +160,19 @@ class CardTable(Actor[str]):
         self.timer_id = self.context.set_timer(CardTable.time_out(), at=self.deadline)
 
 
-@query
+@query(web=True)
 def chips(context: Context) -> int:
     name = player(context)
     return Wallet.at(name).chips if Wallet.exists(name) else WELCOME_CHIPS
 
 
-@query
+@query(web=True)
 def lobby() -> dict[str, list[str]]:
     """The players of up to 20 tables."""
     return {table.key: list(table.seats) for table in CardTable.find(limit=20)}
 
 
-@query
+@query(web=True)
 def leaderboard() -> list[tuple[str, int]]:
     return [(wallet.key, wallet.chips) for wallet in Wallet.find(order_by="-chips", limit=10)]
 
@@ -187,9 +189,4 @@ def strength(cards: list[str]) -> list[tuple[int, int]]:
     return sorted(((ranks.count(rank), rank) for rank in ranks), reverse=True)
 
 
-moves = [CardTable.sit, CardTable.deal, CardTable.bet, CardTable.fold, CardTable.leave]
-app = App(
-    actors=[Wallet, CardTable],
-    name="showdown",
-    web=[*moves, CardTable.view, chips, lobby, leaderboard, Won],
-)
+app = App(actors=[Wallet, CardTable], name="showdown")

@@ -6,6 +6,7 @@ What a code block is, its language says:
     python     run; the first line `# name.py` makes it a file instead, to be imported or run later
                (any page may use README's)
     toml       saved as leftfold.toml
+    html       saved under the name in its first comment
     text       what the block before it prints
     pycon      typed into one session of Python, with its answers
     console    `$ command`, followed by its output; `leftfold run` goes on until the page ends
@@ -86,6 +87,10 @@ class Reader:
                     printed = None
                 case "toml":
                     (self.directory / "leftfold.toml").write_text(text)
+                case "html":
+                    path = self.directory / text.split()[1]
+                    path.parent.mkdir(exist_ok=True)
+                    path.write_text(typed)
                 case "pycon":
                     self.converse(typed, page.name)
                 case "console":
@@ -145,6 +150,8 @@ class Reader:
         program, *arguments = shlex.split(command, comments=True)
         if program == "leftfold" and arguments[0] == "run":
             return self.serve(arguments)
+        if command.startswith("python -m "):
+            program, command = "", shlex.join([sys.executable, *arguments])
         if program not in ("leftfold", "python"):
             return subprocess.run(
                 ["sh", "-c", command], check=True, capture_output=True, text=True
@@ -238,7 +245,9 @@ def test_the_bank_of_the_readme_and_what_can_be_seen_of_it(reader: Reader) -> No
 @pytest.mark.parametrize(
     "pages",
     [
-        ("actors", "applications"),
+        ("tutorial",),
+        ("actors",),
+        ("applications",),
         ("clients", "operation"),
         ("redis",),
         ("effects", "export"),
@@ -261,7 +270,7 @@ def test_the_bank_of_the_readme_has_twenty_lines_or_fewer() -> None:
 
 
 def test_every_command_is_on_some_page() -> None:
-    text = "".join(page.read_text() for page in PAGES)
+    text = "".join(page.read_text() for page in PAGES if page.name != "cli.md")
 
     assert [name for name, _ in COMMANDS if f"leftfold {name}" not in text] == []
 

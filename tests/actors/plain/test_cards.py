@@ -1,6 +1,7 @@
 """The bundled card game: hands stay hidden, tables come and go, and the chips add up."""
 
 from contextlib import suppress
+from itertools import pairwise
 from random import Random
 
 import pytest
@@ -57,7 +58,8 @@ def test_silent_players_fold_and_an_idle_table_disappears(fold):
 
 def test_hands_rank_by_kind_and_then_by_height():
     hands = ["Ks Qh Jd", "As 3h 2d", "2s 2h 3d", "2c 2d Ad", "As Ah Kd", "2s 2h 2d"]
-    assert sorted(hands[::-1], key=lambda hand: strength(hand.split())) == hands
+    strengths = [strength(hand.split()) for hand in hands]
+    assert all(lower < higher for lower, higher in pairwise(strengths))
 
 
 def test_the_chips_add_up_whatever_the_players_do(fold):

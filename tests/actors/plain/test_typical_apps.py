@@ -2,9 +2,9 @@
 
 import inspect
 
-import pytest
 import checkout
 import interest_bank
+import pytest
 import subscriptions
 
 from leftfold import Folded, NoSuchActor, Rejected
@@ -53,8 +53,8 @@ def test_a_subscription_is_charged_in_each_period():
     fold = Folded(subscriptions.app)
     customer = fold.at(subscriptions.Subscription, "ann@example.org")
     customer.subscribe(cents=900, periods=2)
-    for _ in range(3):
-        fold.advance(seconds=30 * DAY_S)
+    for days in 10, 30, 30:
+        fold.advance(seconds=days * DAY_S)
         for effect in fold.effects:
             fold.finish(effect, None)
     assert customer.billing() == (False, 1800)
