@@ -20,6 +20,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from ..app import App
+from ..codec.unions import is_tagged_union
 from ..effect import GaveUp
 from ..limits import SECOND_NS
 from ..message import is_boxed, message_class
@@ -194,6 +195,8 @@ class Generator:
         """Values that are few and small, so that they collide, and now and then an odd one."""
         if hint in self._strategies:
             return self._strategies[hint]
+        if is_tagged_union(hint):
+            return st.one_of([self._strategy(one, outer) for one in hint.alternatives])
         if (mapping := dict_hint(hint)) is not None:
             return self._strategy(mapping, outer).map(get_origin(hint))
         origin, arguments = get_origin(hint), get_args(hint)

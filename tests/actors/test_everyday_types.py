@@ -49,6 +49,7 @@ from leftfold.runtime.web.config import WebConfig
 from leftfold.runtime.web.exposure import Exposure
 from leftfold.runtime.web.json_requests import message_of_body, message_of_parameters
 from leftfold.runtime.web.openapi import openapi
+from leftfold.testing import simulate
 from leftfold.tools.commands.types import Declarations
 
 KEY = UUID(int=7)
@@ -278,3 +279,7 @@ def test_plain_actors_have_them_too() -> None:
     fold.advance(seconds=7_200)
     assert len(fold.actor(Player, KEY).rolls) == 2
     fold.check_replay()
+
+
+def test_simulation_generates_them() -> None:
+    simulate(App(actors=[Player]), histories=3, steps_max=6, determinism=False)
