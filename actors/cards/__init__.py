@@ -1,6 +1,7 @@
 """Showdown: a card game for stakes, and an example of how to write an app.
 
-    leftfold run leftfold.actors.cards:app --web 8080      then open http://127.0.0.1:8080
+    leftfold run leftfold.actors.cards:app
+    leftfold web leftfold.actors.cards:app --caller leftfold.actors.cards.guests:who
 
 Each player pays the ante and gets three hidden cards. In turn they call, raise or fold, and the best
 hand takes the pot. Every command is a transaction, so no chip is ever lost between a wallet and a table.
