@@ -27,6 +27,7 @@ ALLOWED = {  # Random is seeded from the position.
     ("transaction/shapes.py", "datetime"),  # The same.
     # Only as values, which come from log time or from fields.
     ("actors/context.py", "datetime"),
+    ("cards/__init__.py", "datetime"),
     ("clock/instants.py", "datetime"),
     ("clock/schedules.py", "datetime"),
     ("codec/integers.py", "datetime"),
