@@ -4,7 +4,7 @@
 #include "tracked.h"
 #include "type_object.h"
 
-enum { ADMIT, CHECK_ACTORS, WRONG_REPLY, TOO_DEEP, WATCH_ACTOR, HANDLER_MODE, QUERY_MODE, NAMES };
+enum { ADMIT, CHECK_ACTORS, WRONG_REPLY, TOO_DEEP, WATCH_ACTOR, COPY_ANSWER, HANDLER_MODE, QUERY_MODE, NAMES };
 static PyObject *names[NAMES];
 
 struct transaction *active_transaction(void)
@@ -319,8 +319,27 @@ int begin_call(struct transaction *self, struct savepoint *savepoint, struct act
     return 1;
 }
 
+/* Writes to fields are logged by class, so also those to an object that a query has made for its answer. The answer
+ * must not be rolled back with them. */
+static PyObject *keep_answer(struct transaction *self, const struct savepoint *savepoint, PyObject *new_answer)
+{
+    size_t at = savepoint->changes;
+    while (at < self->log.count && self->log.changes[at].kind != &field_written)
+        at++;
+    if (at == self->log.count || kind_of(new_answer))
+        return new_answer;
+    PyObject *new_touched = list_touched(&self->touched);
+    PyObject *new_copy =
+        new_touched ? PyObject_CallMethodObjArgs(self->context, names[COPY_ANSWER], new_answer, new_touched, NULL) : NULL;
+    Py_XDECREF(new_touched);
+    Py_DECREF(new_answer);
+    return new_copy;
+}
+
 PyObject *end_call(struct transaction *self, struct savepoint *savepoint, PyObject *new_reply, int is_query)
 {
+    if (new_reply && is_query)
+        new_reply = keep_answer(self, savepoint, new_reply);
     if (!new_reply || is_query) {
         drop_visits(&self->sends, savepoint->sends);
         if (!roll_back(self, savepoint->changes, savepoint->outputs))
@@ -451,7 +470,8 @@ static int find_slots(struct transaction *self, PyTypeObject *base)
 static PyObject *transaction_new(PyTypeObject *type, PyObject *arguments, PyObject *named)
 {
     (void)named;
-    static const char *texts[NAMES] = {"_admit", "_check_actors", "_wrong_reply", "_too_deep", "_watch_actor", "handler", "query"};
+    static const char *texts[NAMES] = {"_admit",       "_check_actors", "_wrong_reply", "_too_deep",
+                                       "_watch_actor", "_copy_answer",  "handler",      "query"};
     for (int at = 0; at < NAMES; at++)
         if (!names[at] && !(names[at] = PyUnicode_InternFromString(texts[at])))
             return NULL;

@@ -6,6 +6,7 @@ or a machine that is replaced would wait for a garbage collection.
 """
 # pyright: reportPrivateUsage=false
 
+from copy import deepcopy
 from functools import partial
 from typing import Any
 
@@ -207,6 +208,10 @@ class TransactionContext(Context):
 
     def _forget_depth(self, name: tuple[int, bytes]) -> None:
         self._depths.pop(name, None)
+
+    def _copy_answer(self, answer: object, touched: Touched) -> object:
+        """A copy in which the actors are still themselves."""
+        return deepcopy(answer, {id(instance): instance for _, _, instance in touched})
 
     def _wrong_reply(self, reply: object) -> None:
         raise WrongReply(f"returned {type(reply).__name__}, which it does not promise")
