@@ -92,7 +92,9 @@ def _methods(cls: type, names: tuple[str, ...], key: type | None) -> Iterable[Me
     marks: dict[str, Mark] = {}
     for base in reversed(cls.__mro__):
         for name, value in vars(base).items():
-            functions[name] = value.function if isinstance(value, _native.Method) else value
+            functions[name] = (
+                cast(Any, value).declared.function if isinstance(value, _native.Method) else value
+            )
             if isinstance(mark := getattr(functions[name], "__leftfold__", None), Mark):
                 marks[name] = mark if base is cls else attrs.evolve(mark, id=None)
     for name, mark in marks.items():

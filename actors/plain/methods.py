@@ -10,7 +10,8 @@ class, the method builds that message. On an actor it is a call, behind a savepo
 import inspect
 import sys
 from collections.abc import Callable, Iterable
-from functools import update_wrapper
+from copy import deepcopy
+from functools import update_wrapper, wraps
 from types import FunctionType, MethodType
 from typing import (
     TYPE_CHECKING,
@@ -34,6 +35,7 @@ from ..determinism.handler_code import check_method
 from ..errors import DefinitionError
 from ..message import Command, former_names, is_boxed, make_message, note_key
 from ..protocol.failure import WrongReply
+from ..schema.default_values import can_change
 from ..schema.routes import reply_types
 from ..transaction.shapes import Shapes
 
@@ -230,12 +232,32 @@ def make_method(
         note_key(message, key, where.partition(".")[0])
     if mark.kind != "query":
         check_method(cls or object, function, where)
-    made: Any = _native.Method(function, message, mark.kind == "query", MethodType)
+    made: Any = _native.Method(
+        _with_own_defaults(function, signature), message, mark.kind == "query", MethodType
+    )
     update_wrapper(made, function, updated=())
     made.declared = Method(
         mark.kind, mark.internal, message, function, takes_context, where, as_handler
     )
     return made
+
+
+def _with_own_defaults(function: FunctionType, signature: inspect.Signature) -> Callable[..., Any]:
+    """Gives each call a copy of a default such as `[]`, as a message has. A shared one would keep what
+    calls do to it, and no snapshot holds that."""
+    mutable = [one for one in signature.parameters.values() if can_change(one.default)]
+    if not mutable:
+        return function
+
+    @wraps(function)
+    def call(*arguments: Any, **named: Any) -> Any:
+        bound = signature.bind(*arguments, **named)
+        missing = [one for one in mutable if one.name not in bound.arguments]
+        bound.apply_defaults()
+        bound.arguments.update({one.name: deepcopy(one.default) for one in missing})
+        return function(*bound.args, **bound.kwargs)
+
+    return call
 
 
 def _signature(function: FunctionType) -> inspect.Signature:

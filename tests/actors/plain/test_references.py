@@ -37,3 +37,25 @@ def test_the_answer_of_a_nested_query_is_not_rolled_back(by_message):
     assert fold.at(Report, "r").store(by_message) == Totals(5, [5])
     assert fold.actor(Report, "r").last == Totals(5, [5])
     fold.check_replay()
+
+
+class Basket(Actor[str]):
+    @command
+    def fill(self, count: int = 1, items: list[int] = []) -> list[int]:  # noqa: B006
+        items += [7] * count
+        return items
+
+    @command
+    def fill_twice(self) -> list[list[int]]:
+        return [self.fill(), self.fill(), self.fill(2, [1])]
+
+
+class Hamper(Basket):
+    pass
+
+
+@pytest.mark.parametrize("cls", [Basket, Hamper])
+def test_each_call_gets_its_own_default_argument(cls):
+    basket = Folded(App(actors=[cls])).at(cls, "b")
+    assert basket.fill_twice() == [[7], [7], [1, 7, 7]]
+    assert basket.fill() == basket.fill() == [7]
