@@ -169,7 +169,7 @@ int begin_transaction(struct transaction *self, int is_query)
     active_log = &self->log;
     self->times = is_query ? self->query_times : self->command_times;
     self->is_query = is_query;
-    self->call_depth = self->send_depth = self->inspects = 0;
+    self->call_depth = self->send_depth = self->inspects = self->has_rolled_back = 0;
     self->delivering = NULL;
     if (self->is_read_only != is_query)
         set_read_only(self, is_query);
@@ -342,6 +342,7 @@ PyObject *end_call(struct transaction *self, struct savepoint *savepoint, PyObje
         new_reply = keep_answer(self, savepoint, new_reply);
     if (!new_reply || is_query) {
         drop_visits(&self->sends, savepoint->sends);
+        self->has_rolled_back = 1;
         if (!roll_back(self, savepoint->changes, savepoint->outputs))
             Py_CLEAR(new_reply);
     }

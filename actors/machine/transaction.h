@@ -62,6 +62,7 @@ struct transaction {
     size_t actor_at, key_at, mode_at, asking_at, reads_at, changes_at; /* slots of the context */
 
     int has_indexes;
+    int has_rolled_back; /* to a savepoint, in this transaction */
     int is_broken; /* a rollback has failed */
     int is_query, is_read_only, call_depth, send_depth, inspects;
     struct actors *current;

@@ -154,6 +154,11 @@ class TransactionContext(Context):
         if self._reads is not None and self._asking is not None:
             self._reads.add((actor.id, key))
 
+    def _is_gone(self, actor: ActorType, key: bytes) -> None:
+        raise ContextMisuse(
+            f"{_named(actor, key)} was deleted, or its creation was rolled back: get it again with `at`"
+        )
+
     def _bound_to(self, instance: object) -> "ContextOf":
         return ContextOf(self, instance)
 

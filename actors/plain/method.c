@@ -20,6 +20,19 @@ struct method {
     int is_query;
 };
 
+/* A command on an actor that is gone would succeed, and its writes would be lost. One that has deleted itself may finish. */
+static int check_in_state(struct transaction *transaction, struct actors *actors, PyObject *instance)
+{
+    if (!items_of(actors->instances)->keeps_places && !transaction->has_rolled_back) /* no actor has been removed */
+        return 1;
+    PyObject *key = ((struct keyed_actor *)instance)->key, *current = *context_slot(transaction, transaction->key_at);
+    if (table_object(actors->instances, (uint8_t *)PyBytes_AsString(key), (uint32_t)Py_SIZE(key)) == instance ||
+        (actors == transaction->current && PyObject_RichCompareBool(key, current, Py_EQ) == 1))
+        return 1;
+    Py_XDECREF(PyObject_CallMethod(transaction->context, "_is_gone", "OO", actors->actor, key));
+    return 0;
+}
+
 static PyObject *call_method(PyObject *object, PyObject *const *arguments, size_t flagged_count, PyObject *names)
 {
     struct method *self = (struct method *)object;
@@ -30,6 +43,8 @@ static PyObject *call_method(PyObject *object, PyObject *const *arguments, size_
     struct actors *actors = transaction ? actors_of(transaction, arguments[0]) : NULL;
     if (!actors) /* an object of its own, in a unit test for example */
         return PyObject_Vectorcall(self->function, arguments, count, names);
+    if (!self->is_query && !check_in_state(transaction, actors, arguments[0]))
+        return NULL;
     const struct route *route = route_for(transaction, self->message); /* there is none for a base class */
     struct savepoint savepoint;
     if (!begin_call(transaction, &savepoint, actors, ((struct keyed_actor *)arguments[0])->key, self->is_query))

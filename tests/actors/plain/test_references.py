@@ -4,7 +4,7 @@ from dataclasses import dataclass, field
 
 import pytest
 
-from leftfold import Actor, App, Folded, command, query
+from leftfold import Actor, ActorFailed, App, Folded, command, query
 
 
 @dataclass
@@ -59,3 +59,34 @@ def test_each_call_gets_its_own_default_argument(cls):
     basket = Folded(App(actors=[cls])).at(cls, "b")
     assert basket.fill_twice() == [[7], [7], [1, 7, 7]]
     assert basket.fill() == basket.fill() == [7]
+
+
+class Purse(Actor[str]):
+    cents: int = 0
+
+    @command
+    def add(self, cents: int) -> int:
+        self.cents += cents
+        return self.cents
+
+    @command
+    def close(self) -> int:
+        self.context.delete()
+        return self.add(0)
+
+    @command
+    def pay_closed(self, reopens: bool) -> None:
+        other = Purse.at("other")
+        other.close()
+        if reopens:
+            Purse.at("other").add(1)
+        other.add(5)
+
+
+@pytest.mark.parametrize("reopens", [False, True])
+def test_a_command_on_a_deleted_actor_fails(reopens):
+    fold = Folded(App(actors=[Purse]))
+    fold.at(Purse, "other").add(3)
+    with pytest.raises(ActorFailed, match="Purse 'other' was deleted"):
+        fold.at(Purse, "p").pay_closed(reopens)
+    assert fold.at(Purse, "other").close() == 3
