@@ -28,6 +28,7 @@ from ..actor import Declaration, Mark, Method, checked_method, define_actor
 from ..context import Context
 from ..errors import DefinitionError
 from ..message import check_id, former_names, is_message
+from ..schema.field_rules import check_nothing_cached
 from ..schema.routes import decode_key
 from ..versions import check_version, versions_of
 from .methods import make_method
@@ -59,6 +60,7 @@ class ActorClass(type):
         where = f"class {name}(Actor[...], "
         check_id(id, where)
         check_version(version, oldest, where)
+        _check_no_hidden_state(written)
         key = _key_type(written)
         made: Any = define_actor(written, key, tuple(emits), eq=False)
         for reserved in set(RESERVED) & {*namespace, *attrs.fields_dict(made)}:
@@ -73,6 +75,17 @@ class ActorClass(type):
         versions = versions_of(made, version, oldest)
         made.__actor__ = Declaration(id, key or object, tuple(emits), methods, versions, names)
         return made
+
+
+def _check_no_hidden_state(cls: type) -> None:
+    """Snapshots and rollbacks cover the fields alone."""
+    check_nothing_cached(cls)
+    for base in cls.__mro__:
+        if not isinstance(base, ActorClass) and "__dict__" in vars(base):
+            raise DefinitionError(
+                f"{cls.__qualname__}: its base {base.__qualname__} lets it have attributes that are not "
+                "kept; give that class `__slots__ = ()`, or derive it from Actor if it has fields"
+            )
 
 
 def _key_type(cls: type) -> type | None:

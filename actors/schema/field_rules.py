@@ -10,6 +10,7 @@ import dataclasses
 import sys
 from collections.abc import Collection, Iterator
 from contextlib import suppress
+from functools import cached_property
 from typing import Any, get_args, get_origin, get_type_hints
 
 import attrs
@@ -111,8 +112,20 @@ def check_fields(cls: type, owner: str) -> None:
             raise DefinitionError(f"{where}: init=False is reset on decoding; remove it")
 
 
+def check_nothing_cached(cls: type) -> None:
+    """Refuse a cached property: a replica that was restored would compute it anew."""
+    for base in cls.__mro__:
+        for name, value in vars(base).items():
+            if isinstance(value, cached_property):
+                raise DefinitionError(
+                    f"{cls.__qualname__}.{name}: a cached value is not kept, so replicas would "
+                    "differ; use @property, or a field"
+                )
+
+
 def _check_dataclass(cls: Any) -> None:
     owner = cls.__qualname__
+    check_nothing_cached(cls)
     if "__del__" in vars(cls):
         raise DefinitionError(f"{owner}: __del__ runs at moments that differ; remove it")
     for field in dataclasses.fields(cls):

@@ -1,10 +1,11 @@
 """Objects that outlive a call: answers, default arguments, and references to actors."""
 
 from dataclasses import dataclass, field
+from functools import cached_property
 
 import pytest
 
-from leftfold import Actor, ActorFailed, App, Folded, command, query
+from leftfold import Actor, ActorFailed, App, DefinitionError, Folded, command, query
 
 
 @dataclass
@@ -90,3 +91,34 @@ def test_a_command_on_a_deleted_actor_fails(reopens):
     with pytest.raises(ActorFailed, match="Purse 'other' was deleted"):
         fold.at(Purse, "p").pay_closed(reopens)
     assert fold.at(Purse, "other").close() == 3
+
+
+@dataclass
+class Square:
+    side: int = 0
+
+    @cached_property
+    def area(self) -> int:
+        return self.side**2
+
+
+class Mixin:
+    pass
+
+
+def test_state_outside_of_fields_is_refused():
+    with pytest.raises(DefinitionError, match=r"Cached\.twice: .* use @property"):
+
+        class Cached(Actor[str]):
+            @cached_property
+            def twice(self) -> int: ...
+
+    with pytest.raises(DefinitionError, match=r"Square\.area: .* use @property"):
+
+        class Shapes(Actor[str]):
+            squares: list[Square] = []
+
+    with pytest.raises(DefinitionError, match=r"Mixin .* `__slots__ = \(\)`"):
+
+        class Mixed(Mixin, Actor[str]):
+            pass
