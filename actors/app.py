@@ -94,6 +94,7 @@ class App:
         self._written: App | None = None
         self._connect(assign({}, self.claims))
         if Definitions.are_checked:
+            self.shapes.check_holds_no_actors()
             for actor in self.actor_types.values():
                 self.shapes.check_defaults(actor.cls)
         self._check_web()

@@ -95,6 +95,18 @@ class Shapes:
                     f"{actor.__qualname__}.{name}: the default is of type {kind}; {remedy}"
                 ) from error
 
+    def check_holds_no_actors(self) -> None:
+        """Refuse a field for a plain actor. It would get a copy, on which calls have no effect."""
+        for cls, fields in self._fields.items():
+            for place, name, _ in fields:
+                inside = self._below(place)
+                for other, shape in self.classes.items():
+                    if shape in inside and issubclass(other, _native.ActorBase):
+                        raise DefinitionError(
+                            f"{cls.__qualname__}.{name}: the state cannot hold an actor; store its "
+                            f"key, and get it with {other.__qualname__}.at(key)"
+                        )
+
     def track_fields(self) -> None:
         """Log writes to the fields of all these classes from now on, in the whole process."""
         for cls, fields in self._fields.items():

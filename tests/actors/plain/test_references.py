@@ -122,3 +122,12 @@ def test_state_outside_of_fields_is_refused():
 
         class Mixed(Mixin, Actor[str]):
             pass
+
+
+class Owner(Actor[str]):
+    purses: dict[str, Purse] = {}
+
+
+def test_a_field_for_an_actor_is_refused():
+    with pytest.raises(DefinitionError, match=r"Owner\.purses: .* store its key.* Purse\.at"):
+        App(actors=[Owner, Purse])
