@@ -267,7 +267,10 @@ static int roll_back(struct transaction *self, size_t changes, Py_ssize_t output
         return 1;
     PyObject *new_type, *new_error, *new_traceback;
     PyErr_Fetch(&new_type, &new_error, &new_traceback);
-    int done = roll_back_to(&self->log, changes) && PyList_SetSlice(self->outputs, outputs, PY_SSIZE_T_MAX, NULL) == 0;
+    PyObject *new_dicts = active_log ? dicts_rearranged_since(&self->log, changes) : NULL; /* a caller may be in a loop */
+    int done = !PyErr_Occurred() && roll_back_to(&self->log, changes) && (!new_dicts || resume_dict_iterators(new_dicts)) &&
+               PyList_SetSlice(self->outputs, outputs, PY_SSIZE_T_MAX, NULL) == 0;
+    Py_XDECREF(new_dicts);
     if (!done) {
         PyErr_Clear();
         Py_XDECREF(new_type);

@@ -5,6 +5,7 @@ tracked_fields.c   fields of actors and of nested state objects
 tracked_list.c, tracked_dict.c, tracked_set.c, tracked_table.c   containers in the state
 tracked.py         their methods that need no speed, heapq, and `decimal`
 savepoint.c        covers containers that are new in this transaction
+dict_iterators.c   lets loops over a dict continue after a rollback to a savepoint
 shapes.py          an app's declared types, for C; shape.c is their class
 check_value.c      whether a snapshot can hold a written value
 adopt_value.c      makes that value a part of the state

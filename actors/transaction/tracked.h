@@ -18,6 +18,14 @@ void forget_key_order(PyObject *dict);
 int move_key_to_end(PyObject *dict, PyObject *key, PyObject *replacement);
 /* Whether it is a dict in which a commit has nothing to do. */
 int has_only_settled_entries(const struct shape *shape, PyObject *container);
+/* The dicts whose keys the changes from `mark` on have added or removed, by address. NULL: there are none, or an
+ * exception is set. */
+PyObject *dicts_rearranged_since(const struct undo_log *log, size_t mark);
+
+/* dict_iterators.c */
+
+/* After the rollback of those changes. */
+int resume_dict_iterators(PyObject *dicts);
 
 /* tracked_set.c */
 

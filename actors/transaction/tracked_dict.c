@@ -205,6 +205,23 @@ static const struct change_kind written = {.undo = undo_write, .check = check_en
 static const struct change_kind deleted = {undo_deletion, check_entry, adopt_written, limit_key_order};
 static const struct change_kind cleared = {undo_clear, check_entry, adopt_written, limit_key_order};
 
+PyObject *dicts_rearranged_since(const struct undo_log *log, size_t mark)
+{
+    PyObject *new_dicts = NULL;
+    for (const struct change *change = log->changes + mark; change < log->changes + log->count; change++) {
+        if (change->kind != &deleted && change->kind != &cleared && (change->kind != &written || change->old))
+            continue;
+        PyObject *new_address = PyLong_FromVoidPtr(change->owner);
+        int done = new_address && (new_dicts || (new_dicts = PyDict_New())) && PyDict_SetItem(new_dicts, new_address, change->owner) == 0;
+        Py_XDECREF(new_address);
+        if (!done) {
+            Py_XDECREF(new_dicts);
+            return NULL;
+        }
+    }
+    return new_dicts;
+}
+
 int has_only_settled_entries(const struct shape *shape, PyObject *container)
 {
     PyObject *key, *value;

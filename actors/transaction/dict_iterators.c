@@ -1,0 +1,70 @@
+/* Lets a loop over a dict continue after a rollback to a savepoint:
+ *
+ *     for id in self.orders:
+ *         try: return self.fill(id)    # deletes the order, and then raises
+ *         except Rejected: continue
+ *
+ * The rollback restores the keys and their order, but not their places in the dict's memory, and a place is all that an
+ * iterator knows. Places also differ between replicas, since a snapshot does not hold them. So each iterator is moved to
+ * the key at which it stood. The garbage collector finds the iterators; a replica freezes its older objects, so that
+ * search passes over few.
+ */
+#include "tracked.h"
+#include "type_object.h"
+
+/* CPython's, for keys, values and items. The stable ABI hides it, so its size is compared before it is used. */
+struct dict_iterator {
+    PyObject_HEAD
+    PyObject *dict;
+    Py_ssize_t size, place;
+    PyObject *item;
+    Py_ssize_t remaining;
+};
+
+/* 1: forward; -1: backward; 0: it is no iterator of a dict. */
+static int direction_of(PyTypeObject *type)
+{
+    if (type == &PyDictIterKey_Type || type == &PyDictIterValue_Type || type == &PyDictIterItem_Type)
+        return 1;
+    return type == &PyDictRevIterKey_Type || type == &PyDictRevIterValue_Type || type == &PyDictRevIterItem_Type ? -1 : 0;
+}
+
+static void resume(struct dict_iterator *iterator, int direction)
+{
+    if (iterator->size != PyDict_Size(iterator->dict)) /* it is going to raise, on every replica */
+        return;
+    Py_ssize_t place = 0, before = direction > 0 ? iterator->size - iterator->remaining : iterator->remaining;
+    while (before-- > 0)
+        PyDict_Next(iterator->dict, &place, NULL, NULL);
+    iterator->place = direction > 0 ? place : place - 1;
+}
+
+static int resume_iterators_of(PyObject *dict)
+{
+    static PyObject *get_referrers;
+    if (!get_referrers) {
+        PyObject *new_gc = PyImport_ImportModule("gc");
+        get_referrers = new_gc ? PyObject_GetAttrString(new_gc, "get_referrers") : NULL;
+        Py_XDECREF(new_gc);
+    }
+    PyObject *new_referrers = get_referrers ? PyObject_Vectorcall(get_referrers, &dict, 1, NULL) : NULL;
+    for (Py_ssize_t at = 0; new_referrers && at < Py_SIZE(new_referrers); at++) {
+        struct dict_iterator *iterator = (struct dict_iterator *)PyList_GetItem(new_referrers, at);
+        void *volatile type = Py_TYPE((PyObject *)iterator); /* volatile: the compiler must assume nothing about its layout */
+        int direction = direction_of(type);
+        if (direction && ((struct type_object *)type)->instance_bytes == sizeof *iterator && iterator->dict == dict)
+            resume(iterator, direction);
+    }
+    Py_XDECREF(new_referrers);
+    return new_referrers != NULL;
+}
+
+int resume_dict_iterators(PyObject *dicts)
+{
+    PyObject *address, *dict;
+    for (Py_ssize_t at = 0; PyDict_Next(dicts, &at, &address, &dict);)
+        /* Its place in the state has one reference, and `dicts` has another. */
+        if (Py_REFCNT(dict) > 2 && !resume_iterators_of(dict))
+            return 0;
+    return 1;
+}
