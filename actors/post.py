@@ -61,6 +61,9 @@ class Post:
     failure: str | None = None
     """Why the command failed, if the post is on its way back."""
     stamp: Stamp = (0, 0, 0, 0)
+    posted: tuple[Int63, Int63] | msgspec.UnsetType = msgspec.UNSET
+    """On the way back, the position of the command that posted it, in the sender's log. The stamp is
+    then the other cluster's. Clusters before version 6 neither write nor read it."""
 
 
 _decoder = msgspec.msgpack.Decoder(Post)

@@ -12,6 +12,7 @@ Posts are also counted by their sender, so one that comes again by another strea
 from zlib import crc32
 
 from attrs import define, evolve
+from msgspec import UNSET
 
 from ..app import App
 from ..context import effect_key
@@ -168,6 +169,9 @@ class Imports:
             return request.unreadable if command is None else self._run(command, cause)
         if not CLUSTER_NAME.fullmatch(request.sender):
             return CLUSTER_NAME_RULE
+        has_lifetimes = self.executor.context._rules.transactions  # pyright: ignore[reportPrivateUsage]
+        if not has_lifetimes:
+            post = evolve(post, posted=UNSET)
         if len(encode_body(post)) > POST_BYTES_MAX:
             return f"a post has at most {POST_BYTES_MAX} bytes"
         if why := self._misdirected(post):
@@ -189,7 +193,8 @@ class Imports:
         failure = self._run(post.command, cause)
         if failure is not None:
             source.returned += 1
-            self.executor.emit_post(evolve(post, failure=shortened(failure)), 1)
+            posted = post.stamp[1:3] if has_lifetimes else UNSET
+            self.executor.emit_post(evolve(post, failure=shortened(failure), posted=posted), 1)
         return None
 
     def _misdirected(self, post: Post) -> str:

@@ -2,8 +2,11 @@
 
 A deleted actor's timers and pending effects end. A post that returns to it is parked: it must not be
 lost, and must not reach a new actor with the same key. So the state notes when each actor that can post
-was created, and a post that is older than its sender was sent by an earlier one.
+was created, and a post that is older than its sender was sent by an earlier one. A cluster before
+version 6 does not say how old a post is that it returns, so only a missing sender is noticed then.
 """
+
+from msgspec import UNSET
 
 from ..context import Lifetime
 from ..machine_state.pending_effects import EFFECT, PendingEffect, decode_effect
@@ -30,10 +33,9 @@ def is_orphaned(state: State, actor_type: int, key: bytes, effect: PendingEffect
     """Whether this is a returned post whose sender is gone."""
     if effect.outcome is None or not _is_returned_post(effect):
         return False
-    _, *posted, _ = decode_post(effect.outcome.body).stamp
-    return key not in state.actors[actor_type] or state.creations.get(
-        (actor_type, key), (0, 0)
-    ) > tuple(posted)
+    posted = decode_post(effect.outcome.body).posted
+    created = state.creations.get((actor_type, key), (0, 0))
+    return key not in state.actors[actor_type] or (posted is not UNSET and created > posted)
 
 
 def _is_returned_post(effect: PendingEffect) -> bool:

@@ -107,7 +107,7 @@ class Scenario(Folded):
         """Have one of `posts` fail in the other cluster, and come back to its sender."""
         self.posts.remove(post)
         self._returned += 1
-        back = evolve(post, failure=reason, stamp=(self._returned, *post.stamp[1:]))
+        back = evolve(post, failure=reason, stamp=(self._returned, 0, 0, 0), posted=post.stamp[1:3])
         positions = str(self._returned - 1 or ""), str(self._returned)
         failures = self.machine.failures.counts.total()
         self.ask_system(
