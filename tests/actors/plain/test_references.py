@@ -116,7 +116,7 @@ def test_state_outside_of_fields_is_refused():
     with pytest.raises(DefinitionError, match=r"Square\.area: .* use @property"):
 
         class Shapes(Actor[str]):
-            squares: list[Square] = []
+            squares: list[Square] = []  # noqa: RUF012
 
     with pytest.raises(DefinitionError, match=r"Mixin .* `__slots__ = \(\)`"):
 
@@ -125,7 +125,7 @@ def test_state_outside_of_fields_is_refused():
 
 
 class Owner(Actor[str]):
-    purses: dict[str, Purse] = {}
+    purses: dict[str, Purse] = {}  # noqa: RUF012
 
 
 def test_a_field_for_an_actor_is_refused():

@@ -15,7 +15,7 @@ CHANGES = {
 
 
 class Book(Actor[str]):
-    orders: dict[int, int] = {}
+    orders: dict[int, int] = {}  # noqa: RUF012
 
     @command
     def fill(self, count: int) -> None:
