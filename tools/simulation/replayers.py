@@ -45,6 +45,7 @@ class Replayers:
 
     def __enter__(self) -> Self:
         self._workers = [_start(seed) for seed in HASH_SEEDS]
+        self._own: list[list[int]] = []
         return self
 
     def __exit__(self, *raised: object) -> None:
@@ -55,12 +56,23 @@ class Replayers:
 
     def first_difference(self, scenarios: Sequence[Scenario]) -> tuple[int, Nondeterminism] | None:
         """The first of these scenarios whose replays differ, and how."""
+        self.submit(scenarios)
+        return self.collect()
+
+    def submit(self, scenarios: Sequence[Scenario]) -> None:
+        """Start replaying. Call `collect` before anything else is asked."""
+        self._own = [_digests_of(scenario) for scenario in scenarios]
         logs = [_log_of(scenario) for scenario in scenarios]
         # One replays a log more, so that a counter in a global variable gets out of step.
         _send(self._workers[0], (logs, None))
         _send(self._workers[1], (logs[:1] + logs, None))
+
+    def collect(self) -> tuple[int, Nondeterminism] | None:
+        """Wait for the submitted replays, if there are any. Returns as `first_difference` does."""
+        own, self._own = self._own, []
+        if not own:
+            return None
         first, second = _receive(self._workers[0]), _receive(self._workers[1])[1:]
-        own = [_digests_of(scenario) for scenario in scenarios]
         # This process's hash seed is random, so the other two are compared first.
         for runs, where in ((second, "with another hash seed"), (own, "in another process")):
             for number, (one, other) in enumerate(zip(first, runs, strict=True)):

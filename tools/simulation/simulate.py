@@ -26,8 +26,8 @@ from .replayers import Nondeterminism, Replayers, name_of
 if TYPE_CHECKING:
     from ...actors.simulation.generation import Generator
 
-BATCH = 100
-"""So many histories are replayed in the other processes at a time."""
+BATCH = 50
+"""So many histories are replayed in the other processes while the next ones are generated."""
 
 
 @frozen
@@ -102,18 +102,29 @@ def simulate(
         replayers = stack.enter_context(Replayers()) if determinism else None
         advance = stack.enter_context(progress("simulating", histories, "histories"))
         batch: list[tuple[History, Scenario]] = []
+        submitted: list[History] = []
+
+        def fail(history: History, error: Exception) -> SimulationFailed:
+            return _report(history, error, generator, replayers, f"seed {seed}", directory)
+
+        def collect() -> None:
+            if replayers and (found := replayers.collect()):
+                raise fail(submitted[found[0]], found[1])
+
         for number in range(histories):
             history, scenario, error = generator.history(number, steps_max)
             commands += sum(isinstance(step, Ask) for step in history)
-            batch.append((history, scenario))
-            if error is None and (len(batch) == BATCH or number == histories - 1):
-                if replayers and (found := replayers.first_difference([one for _, one in batch])):
-                    history, error = batch[found[0]][0], found[1]
-                batch.clear()
             if error is not None:
-                where = f"seed {seed}, after {number + 1} histories"
-                raise _report(history, error, generator, replayers, where, directory)
+                collect()
+                raise fail(history, error)
+            if replayers:
+                batch.append((history, scenario))
+                if len(batch) == BATCH or number == histories - 1:
+                    collect()
+                    replayers.submit([one for _, one in batch])
+                    submitted, batch = [one for one, _ in batch], []
             advance(number)
+        collect()
     return Simulation(histories, commands, time.monotonic() - began_s)
 
 
@@ -158,7 +169,7 @@ def _report(
         saved = f"Its log is in a data directory: leftfold console {directory}"
     except (ValueError, OSError, ActorsError) as refusal:
         directory, saved = None, f"Its log could not be saved: {refusal}"
-    shrinking = f"Found with {where}, and shrunk from {len(history)} steps to {len(shrunk)}:"
+    shrinking = f"Found with {where} and shrunk from {len(history)} steps to {len(shrunk)}:"
     failure = SimulationFailed(
         f"{cause}\n\n{shrinking}\n\n{test}\n{saved}", shrunk, test, directory
     )
