@@ -27,11 +27,15 @@ create table steps (
     status, body, outcome
 );
 create table actors (id integer primary key, actor, key, unique (actor, key));
-create table touches (actor, step, primary key (actor, step)) without rowid;
+-- SQLite compares a column with a row id by its index only if the column is declared an integer.
+create table touches (actor integer, step integer, primary key (actor, step)) without rowid;
 -- `value` is msgpack; empty if the field is gone, null from when it is too large to be indexed.
-create table changes (actor, field, step, value, primary key (actor, field, step)) without rowid;
+create table changes (
+    actor integer, field, step integer, value, primary key (actor, field, step)
+) without rowid;
 create table fields (actor, field, unique (actor, field));
 create table checkpoints (step integer primary key);
+create index steps_by_key on steps (key);
 create index failures on steps (step) where status != 'OK';
 create index touches_by_step on touches (step);
 """
