@@ -21,7 +21,7 @@ from ..post import Post
 from ..protocol import system_requests as requests
 from ..protocol.build_record import BuildRecord
 from ..protocol.rules import NEWEST
-from ..protocol.slot_layout import COMMAND, LAST_REQUEST, REPLY, EntryKind, SlotType, Status
+from ..protocol.slot_layout import COMMAND, EntryKind, SlotType, Status
 from ..schema.routes import Key, encode_body, key_and_message
 from ..testing import START_NS, CommandFailed, Folded, slots_of
 
@@ -70,8 +70,7 @@ class Scenario(Folded):
         older = next((app for app in self.apps[:-1] if app.id_of(cls)), None)
         if older is None or self.app.id_of(cls):
             return super().ask(key, command, caller=caller)
-        if caller not in self._requests:
-            self._open(caller)
+        self._ensure_session(caller)
         self.app = older.numbered(self.machine.state.ids)
         try:
             slot = self.slot(key, command, caller)
@@ -81,16 +80,6 @@ class Scenario(Folded):
             return self._reply(self.machine.query(slot, self.machine.state.index))
         self._requests[caller] += 1
         return self._reply(slots_of(self.apply(EntryKind.COMMANDS, slot))[-1])
-
-    def advance(self, *, seconds: float = 0, ns: int = 0) -> None:
-        """As in `Folded`. Clients whose sessions have expired meanwhile open new ones."""
-        super().advance(seconds=seconds, ns=ns)
-        if len(self.machine.state.sessions) < len(self._requests):
-            for caller, last in list(self._requests.items()):
-                self._open(caller)
-                reply = slots_of(self.log[-1].egress)[-1]
-                (kept,) = LAST_REQUEST.unpack_from(reply, REPLY.size)
-                self._requests[caller] = min(kept, last)
 
     def attempt(self, key: Any, command: Any = None, *, caller: str = "") -> Any:
         """As `ask`, but a rejection or a refusal is returned as None. Only a bug raises."""
@@ -171,8 +160,7 @@ class Scenario(Folded):
 
     def given_position(self, index: int, ordinal: int, *, caller: str = "") -> None:
         """Run the next command at this position, which determines `context.rng` and timer ids."""
-        if caller not in self._requests:
-            self._open(caller)
+        self._ensure_session(caller)
         self.machine.state.index, self._padding = index - 1, IGNORED_SLOT * ordinal
 
     def apply(self, kind: EntryKind, body: bytes) -> bytes:
