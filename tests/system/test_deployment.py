@@ -130,7 +130,9 @@ def test_three_machines_by_the_manual(wheels: Path | None, world: Machines, tmp_
         return machine
 
     def voters() -> list[str]:
-        return re.findall(r"^(\d) +voter", one.shell("\n".join(manual("Look at it"))), re.MULTILINE)
+        return re.findall(
+            r"^(\d) +voter", one.shell("\n".join(manual("Check the cluster"))), re.MULTILINE
+        )
 
     python = "cd /opt/bank; venv/bin/python"
     one, two, three = [install(f"bank-{number}") for number in (1, 2, 3)]
@@ -153,7 +155,7 @@ def test_three_machines_by_the_manual(wheels: Path | None, world: Machines, tmp_
         lambda: any(backup.taken > later for backup in backups_among(os.listdir(backups))),
         "a backup",
     )
-    new.spawn("\n".join(manual("A backup beside the cluster")).replace("14:00", f"{then:%T.%f}"))
+    new.spawn("\n".join(manual("Inspect a backup")).replace("14:00", f"{then:%T.%f}"))
     new.wait_for("Ready on 127.0.0.1:7711")
     assert move(new, python, 0, "127.0.0.1", port=7711) == 100
     assert move(new, python, 1, "bank-2", "/etc/bank") == 71
