@@ -3,6 +3,7 @@
 actor_class.py   `Actor`, and how a subclass becomes an actor type; actor_base.c has `key`, `context`, `at`
 methods.py       `@command`, `@timer` and `@query`: the message class of each; method.c calls them
 mentions.py      finds the events and effects that an actor's code names
+unsent.py        refuses statements that build a message and drop it
 indexes.py       `index`, and the bytes by which values are ordered; index.c keeps them sorted
 lookups.py       `all` and `find`
 proxy.py         what a client's `at` returns

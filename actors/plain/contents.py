@@ -17,9 +17,11 @@ from ..effect import is_effect
 from ..errors import DefinitionError
 from ..message import message_id, message_names
 from ..protocol.assigned_ids import ACTOR, Claim
+from ..protocol.rules import Definitions
 from ..schema.routes import reply_types
 from .actor_class import Actor
 from .mentions import messages_named_by
+from .unsent import check_messages_are_sent
 
 KEYLESS = "App"
 """The name of the actor type that stands in where a function has no actor."""
@@ -84,6 +86,8 @@ def complete_declaration(cls: type) -> Declaration:
 
 
 def _with_mentions(declared: Declaration, roots: list[Any]) -> Declaration:
+    for method in declared.methods if Definitions.are_checked else ():
+        check_messages_are_sent(method.function, method.name)
     named = sorted(messages_named_by(roots), key=lambda cls: cls.__qualname__)
     events = (cls for cls in named if vars(cls).get("__event__"))
     awaited = {method.message for method in declared.methods}

@@ -1,0 +1,64 @@
+"""Refuses a statement that looks like a call, and only builds a message that nobody sends.
+
+    Account.deposit(cents)      # `at(key)` is missing
+    pay_interest()              # a @command function
+
+Either would succeed without any effect.
+"""
+
+import dis
+from itertools import pairwise
+from types import CodeType, FunctionType
+from typing import Any
+
+from .. import _native
+from ..errors import DefinitionError
+
+
+def check_messages_are_sent(function: object, where: str) -> None:
+    """`where` is for the text."""
+    if isinstance(function, FunctionType):
+        _check_code(function.__code__, function.__globals__, where)
+
+
+def _check_code(code: CodeType, names: dict[str, Any], where: str) -> None:
+    for constant in code.co_consts:
+        if isinstance(constant, CodeType):
+            _check_code(constant, names, where)
+    # To read the instructions takes much longer than to look at the names.
+    if not any(_may_build_messages(names.get(name)) for name in code.co_names):
+        return
+    # A call begins in the source where the expression for its function does.
+    named: dict[tuple[int | None, int | None], Any] = {}
+    for step, following in pairwise(dis.get_instructions(code)):
+        if step.positions is None or step.positions.col_offset is None:
+            continue
+        start = step.positions.lineno, step.positions.col_offset
+        if step.opname == "LOAD_GLOBAL" and _may_build_messages(names.get(step.argval)):
+            named[start] = names[step.argval]
+        elif step.opname in ("LOAD_ATTR", "LOAD_METHOD") and start in named:
+            named[start] = getattr(named[start], step.argval, None)
+        elif step.opname in ("CALL", "CALL_KW"):
+            called = named.pop(start, None)
+            if following.opname == "POP_TOP" and (remedy := _remedy(called, step.argval)):
+                raise DefinitionError(
+                    f"{where} ({code.co_filename}:{start[0]}): {called!r}(...) builds a message, "
+                    f"and nothing sends it; write {remedy}"
+                )
+
+
+def _may_build_messages(thing: object) -> bool:
+    is_actor_class = isinstance(thing, type) and issubclass(thing, _native.ActorBase)
+    return is_actor_class or isinstance(thing, _native.Method)
+
+
+def _remedy(called: Any, arguments_count: int) -> str | None:
+    """None: it may be a call, such as `Base.deposit(self, cents)`."""
+    if not isinstance(called, _native.Method):
+        return None
+    if vars(called.message)["__is_keyless__"]:
+        return f"context.ask({called!r}(...))"
+    function: FunctionType = vars(called)["declared"].function
+    if arguments_count >= function.__code__.co_argcount - len(function.__defaults__ or ()):
+        return None
+    return repr(called).replace(".", ".at(key).") + "(...)"
