@@ -88,6 +88,8 @@ class Shapes:
                 place.check(value)
             except Exception as error:
                 kind = type(value).__name__
+                if type(value) in self.classes:  # The mistake may be inside of it.
+                    kind += f" ({error})"
                 remedy = "give it a default of its declared type, or declare `| None`"
                 if isinstance(value, dataclasses.Field):
                     remedy = "write the default itself, such as `= []`: each actor gets a copy"

@@ -131,3 +131,20 @@ class Owner(Actor[str]):
 def test_a_field_for_an_actor_is_refused():
     with pytest.raises(DefinitionError, match=r"Owner\.purses: .* store its key.* Purse\.at"):
         App(actors=[Owner, Purse])
+
+
+@dataclass
+class Doubled:
+    count: int = 0
+
+    def __post_init__(self) -> None:
+        self.twice = 2 * self.count
+
+
+class Counter(Actor[str]):
+    doubled: Doubled = Doubled()
+
+
+def test_a_refused_default_says_what_is_wrong_inside():
+    with pytest.raises(DefinitionError, match=r"Doubled\.twice is not a field"):
+        App(actors=[Counter])
