@@ -3,6 +3,8 @@
     leftfold run leftfold.actors.cards:app
     leftfold web leftfold.actors.cards:app --caller leftfold.actors.cards.guests:who
 
+Run each in a terminal of its own, and open http://127.0.0.1:8080.
+
 Each player pays the ante and gets three hidden cards. In turn they call, raise or fold, and the best
 hand takes the pot. Every command is a transaction, so no chip is ever lost between a wallet and a table.
 """

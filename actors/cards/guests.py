@@ -1,17 +1,19 @@
 """Logins without accounts, for the card game: `--caller leftfold.actors.cards.guests:who`.
 
-The page invents a secret, and its token is "SECRET NAME". The caller is the name with a digest of the
-token, so only the browser that knows the secret can play as that guest.
+A guest chooses a name, the page draws a random secret, and the token is "SECRET.NAME". The caller is
+the name with a digest of the token. Others see the caller, but cannot derive the token from it, and
+whoever chooses the same name is another guest. Nothing is stored, so any web server can check a token.
 """
 
+import re
 from hashlib import blake2b
 
-SECRET_LENGTH_MIN, NAME_LENGTH_MAX = 16, 16
+TOKEN = re.compile(r"[0-9a-f]{32}\.(?P<name>.{1,16})")
 
 
 def who(token: str) -> str | None:
-    """The guest who has this token."""
-    secret, _, name = token.partition(" ")
-    if len(secret) < SECRET_LENGTH_MIN or not 0 < len(name) <= NAME_LENGTH_MAX:
+    """The guest who has this token, or None if it is malformed."""
+    match = TOKEN.fullmatch(token)
+    if match is None or not token.isprintable():
         return None
-    return f"{name}#{blake2b(token.encode(), digest_size=10).hexdigest()}"
+    return f"{match['name']}#{blake2b(token.encode(), digest_size=12).hexdigest()}"

@@ -35,6 +35,8 @@ class Page:
     connection: ClientConnection
     errors: list[str] = field(factory=list)
     """What went wrong in the page, as its console shows it."""
+    frames: list[bytes] = field(factory=list)
+    """What its WebSockets have received between `call("Network.enable")` and the latest call."""
     _numbers: Iterator[int] = field(factory=lambda: itertools.count(1))
 
     def call(self, method: str, **parameters: Any) -> dict[str, Any]:
@@ -47,6 +49,10 @@ class Page:
             if message.get("method") == "Runtime.exceptionThrown":
                 thrown = message["params"]["exceptionDetails"]
                 self.errors.append(thrown.get("exception", thrown).get("description", str(thrown)))
+            if message.get("method") == "Network.webSocketFrameReceived":
+                frame = message["params"]["response"]
+                data, is_text = frame["payloadData"], frame["opcode"] == 1
+                self.frames.append(data.encode() if is_text else base64.b64decode(data))
             if message.get("id") == number:
                 assert "error" not in message, message["error"]
                 return message["result"]

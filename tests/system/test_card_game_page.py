@@ -1,44 +1,172 @@
-"""The card game's page: three guests play a hand, and each sees only their own cards."""
+"""The card game in a real browser: three guests play through leader kills and an upgrade. The chips
+add up, and nobody's connection carries another's hidden cards."""
 
 from pathlib import Path
 
 import pytest
-from browser import browser
-from replica import replica
+from app_sources import write
+from browser import Browser, Page, browser
+from campaign_length import rounds
+from cluster import Cluster, cluster
+from replica import wait_until
 from web_server import web_server
 
-APP = "leftfold.actors.cards:app"
+from leftfold.actors import cards
+from leftfold.actors.cards.guests import who
+
+APP, GAME = "showdown:app", Path(cards.__file__).parent
+OPTIONS = (
+    *("--caller", "leftfold.actors.cards.guests:who", "--grace-s", "600"),
+    *("--static", str(GAME / "pages")),
+)
+PHONE = {"width": 375, "height": 667, "deviceScaleFactor": 1, "mobile": True}
+SECRET = "0123456789abcdef" * 2
+
+
+def test_a_guest_is_a_name_and_a_secret() -> None:
+    ann, namesake = who(f"{SECRET}.Ann"), who(f"{SECRET[::-1]}.Ann")
+
+    assert ann and namesake and ann != namesake
+    assert ann.startswith("Ann#") and SECRET not in ann
+    assert who(f"{SECRET}.Ann") == ann
+    names = ("", "x" * 17, "two\nlines", "\u202ennA", "\ud800")
+    for token in ("", "Ann", ann, "abc.Ann", *(f"{SECRET}.{name}" for name in names)):
+        assert who(token) is None
+
+
+def versions(directory: Path) -> tuple[Path, Path]:
+    """The game with turns that outlast a slow machine; and with a higher ante and a new field."""
+    old = (GAME / "__init__.py").read_text().replace("seconds=30", "minutes=10")
+    new = old.replace("= 1000, 10,", "= 1000, 15,").replace(
+        "    deadline: datetime | None\n", "    deadline: datetime | None\n    ante: int = ANTE\n"
+    )
+    assert "TURN_TIMEOUT, IDLE_TIMEOUT = timedelta(minutes=10)" in old and "ante: int" in new
+    return (
+        write(directory / "old", {"showdown.py": old}),
+        write(directory / "new", {"showdown.py": new}),
+    )
+
+
+def log_in(chromium: Browser, url: str, name: str) -> Page:
+    page = chromium.open()
+    page.call("Network.enable")
+    page.go(url)
+    page.run(f"guest.value = {name!r}; login.requestSubmit()")
+    page.wait("chips.textContent === '1000'")
+    return page
+
+
+def click(page: Page, button: str) -> None:
+    page.wait(f"{button}.checkVisibility() && {button}.matches(':enabled')")
+    page.run(f"{button}.click()")
+
+
+def faces(page: Page, where: str) -> set[str]:
+    found = f"[...{where}.querySelectorAll('[data-card]')].map(card => card.dataset.card)"
+    return set(page.run(found))
+
+
+def received(page: Page, wanted: set[str]) -> set[str]:
+    """Those of the cards that have arrived since the last look, as MessagePack or as JSON."""
+    page.run("null")
+    data = b"".join(page.frames)
+    page.frames.clear()
+    return {
+        one for one in wanted if b"\xa2%b" % one.encode() in data or b'"%b"' % one.encode() in data
+    }
+
+
+def finish_upgrade(running: Cluster, first: int) -> None:
+    """Restart the replicas that still have the old code."""
+    for id in running.founders.keys() - {first}:
+        running.kill(id)
+        running.start(id).wait_for("ready")
+    offered = running.status(first)["offers"]
+    wait_until(
+        lambda: all(running.status(id)["build"] == offered for id in running.founders),
+        "the new build",
+    )
+
+
+def deal(pages: list[Page], ante: int) -> dict[Page, set[str]]:
+    click(pages[0], "deal")
+    for page in pages:
+        page.wait(f"pot.textContent === '{3 * ante}' && /^\\d+ s$/.test(clock.textContent)")
+        assert page.run("others.querySelectorAll('.card.back').length") == 6
+    hands = {page: faces(page, "mine") for page in pages}
+    assert len(set().union(*hands.values())) == 9
+    return hands
+
+
+def settle(hands: dict[Page, set[str]], folder: Page, ante: int, chips: dict[Page, int]) -> None:
+    """Check the showdown, and every wallet against what the rules say."""
+    shown = {page: hand for page, hand in hands.items() if page is not folder}
+    best = max(cards.strength(list(hand)) for hand in shown.values())
+    winners = [page for page, hand in shown.items() if cards.strength(list(hand)) == best]
+    pot = 3 * ante + 40
+    share, odd_chips = divmod(pot, len(winners))
+    for page in hands:
+        chips[page] -= ante if page is folder else ante + 20
+    for number, page in enumerate(winners):
+        chips[page] += share + (number < odd_chips)
+    ranking = ",".join(map(str, sorted(chips.values(), reverse=True)))
+    for page in hands:
+        page.wait(f"news.textContent.endsWith('won {pot} chips')")
+        page.wait(f"chips.textContent === '{chips[page]}'")
+        page.wait(f"[...leaders.querySelectorAll('b')].map(b => b.textContent) == {ranking!r}")
+        assert faces(page, "felt") == set().union(*shown.values())
+        assert page is folder or not received(page, hands[folder])
+    folder.frames.clear()
+    assert sum(chips.values()) == 3000
 
 
 @pytest.mark.campaign
-def test_three_guests_play_a_hand(tmp_path: Path) -> None:
-    login = ("--caller", "leftfold.actors.cards.guests:who", "--grace-s", "120")
-    with (
-        replica(tmp_path / "data", APP) as running,
-        web_server(tmp_path, f"127.0.0.1:{running.port}", *login, app=APP) as server,
-        browser() as chromium,
-    ):
-        pages = [chromium.open(f"{server.url}/#main") for _ in range(3)]
-        for page, name in zip(pages, ("Ann", "Bob", "Cyd"), strict=True):
-            page.run(f"guest.value = {name!r}; login.requestSubmit()")
-            page.wait("mine.children.length")
-        first = pages[0]
-        phone = {"width": 375, "height": 667, "deviceScaleFactor": 1, "mobile": True}
-        first.call("Emulation.setDeviceMetricsOverride", **phone)
-        first.wait("others.children.length === 2")
-        first.run("deal.click()")
-        for page in pages:
-            page.wait("mine.querySelectorAll('.card:not(.back)').length === 3")
-            assert page.run("others.querySelectorAll('.card.back').length") == 6
-        first.picture(tmp_path / "phone.png")
-        for page, move in zip(pages, ("raise", "fold", "call"), strict=True):
-            page.wait("news.textContent === 'Your turn'")
-            page.run(f"document.getElementById({move!r}).click()")
-        for page in pages:
-            page.wait("news.textContent.endsWith('won 70 chips.') && shown.children.length === 2")
-        chips = "[...leaders.children].map(row => Number(row.textContent.split(' · ')[1]))"
-        first.wait(f"{chips}.reduce((sum, more) => sum + more, 0) === 3000")
-        pages[1].picture(tmp_path / "desktop.png")
+def test_three_guests_play_through_leader_kills_and_an_upgrade(tmp_path: Path) -> None:
+    old, new = versions(tmp_path)
+    kills, ante = rounds(20), 10
+    with cluster(tmp_path, APP, app_directory=str(old)) as running, browser() as chromium:
+        addresses = ",".join(f"{host}:{port}" for host, port in running.addresses)
+        with web_server(tmp_path, addresses, *OPTIONS, app=APP, cwd=old) as server:
+            pages = [log_in(chromium, server.url, name) for name in ("Ann", "Bob", "<i>Cy")]
+            phone = pages[0]
+            phone.call("Emulation.setDeviceMetricsOverride", **PHONE)
+            phone.run("wanted.value = 'Oak & ash'; create.requestSubmit()")
+            for page in pages[1:]:
+                click(page, "tables.firstChild")
+                page.wait("mine.children.length")
+            phone.wait("others.textContent === 'Bob<i>Cy'")
+            chips = dict.fromkeys(pages, 1000)
 
-        assert first.run("document.documentElement.scrollWidth <= innerWidth")
-        assert [page.errors for page in pages] == [[], [], []]
+            for number in range(kills):
+                hands = deal(pages, ante)
+                raiser, folder, caller = pages
+                assert phone.run("document.documentElement.scrollWidth") <= PHONE["width"]
+                assert phone.run("call.getBoundingClientRect().bottom") <= PHONE["height"]
+                leader = running.leader()
+                # The raise races with the kill, or is made while there is no leader.
+                if number % 2:
+                    click(raiser, "raise")
+                running.kill(leader)
+                if not number % 2:
+                    click(raiser, "raise")
+                if is_upgraded := number == kills // 2 - 1:
+                    running.options["app_directory"] = str(new)
+                running.start(leader)
+                click(folder, "fold")
+                running.wait_ready(leader)
+                if is_upgraded:
+                    finish_upgrade(running, leader)
+                    caller.reload()
+                caller.wait("call.textContent === 'Call 20' && news.textContent === 'Your turn'")
+                assert faces(caller, "felt") == hands[caller]
+                folder.wait("mine.textContent.includes('Folded')")
+                for page in pages:
+                    assert received(page, set().union(*hands.values())) == hands[page]
+                click(caller, "call")
+                settle(hands, folder, ante, chips)
+                pages, ante = [folder, caller, raiser], 15 if is_upgraded else ante
+
+            click(pages[0], "leave")
+            pages[0].wait("tables.querySelector('small').textContent.split(', ').length === 2")
+            pages[1].wait("others.children.length === 1 && banner.hidden")
+            assert [page.errors for page in pages] == [[], [], []]
