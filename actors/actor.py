@@ -33,7 +33,7 @@ from .codec.message_codec import row_codec
 from .determinism.handler_code import check_factories, check_method
 from .effect import is_effect
 from .errors import DefinitionError
-from .message import Command, check_id, is_message, message_class, note_key
+from .message import check_id, is_message, message_class, note_key
 from .schema.default_values import with_own_defaults
 from .schema.field_rules import check_body, check_fields, check_types
 from .versions import Versions, check_version, upcasters, versions_of
@@ -138,12 +138,14 @@ def on_returned(method: F, /) -> F:
     return method
 
 
-def returned(posted: Callable[..., Command[Any]], /) -> Callable[[F], F]:
+def returned(posted: object, /) -> Callable[[F], F]:
     """`@on_returned` for the posts of a plain method, whose class no annotation can name.
 
     @returned(Account.deposit)
     def refund(self, command: Any, returned: Returned) -> None:
         self.cents += command.cents
+
+    Within the class of that method, and below it, write `@returned(deposit)`.
     """
 
     def decorate(method: Any) -> Any:

@@ -75,7 +75,8 @@ class Imports:
         source = self.state.streams.sources.get(request.name) or Source()
         rules = self.executor.context._rules  # pyright: ignore[reportPrivateUsage]
         tracking = self.state.streams.tracking_of(request.name)
-        return SourceState(source, crc32(self.app.schema_json()), rules.dead_letters_kept, tracking)
+        checksum = crc32(self.app.written.schema_json())  # An importer does not know the log's ids.
+        return SourceState(source, checksum, rules.dead_letters_kept, tracking)
 
     def forget(self, request: ForgetSource) -> Done:
         """The next import of this name begins with the first message."""
@@ -225,7 +226,7 @@ class Imports:
         route = self.app.results.get((post.sender_type, command.message_id))
         if route is None or route.method.kind != "on_returned":
             return f"no @on_returned method takes message {command.message_id}"
-        if post.sender_key not in state.actors[post.sender_type]:
+        if post.sender_key not in state.actors[post.sender_type] and post.posted is UNSET:
             return f"the {route.actor.name} that has posted it is not in this cluster"
         effect = PendingEffect(
             effect_key(state, cause),

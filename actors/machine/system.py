@@ -4,7 +4,7 @@ Whatever bytes a client sends, the answer is a reply: a request that does not de
 changes nothing. Holds and keys are here; effects.py and imports.py have the rest.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from functools import cache
 from typing import Any
 
@@ -17,7 +17,7 @@ from ..errors import Rejected
 from ..limits import HOLDS_MAX, OUTSIDE_BYTES_MAX
 from ..machine_state.state import State
 from ..machine_state.streams import Hold
-from ..post import EncodedCommand
+from ..post import EncodedCommand, by_id
 from ..protocol import system_requests as requests
 from ..protocol import web_requests
 from ..protocol.assigned_ids import ACTOR, Claim, assign
@@ -78,9 +78,11 @@ def _decoder(number: int, version: int) -> Callable[[bytes], Any]:
     return lambda body: cls(**attrs.asdict(decode(body), recurse=False))
 
 
-def inner_command(id: int, version: int | None, body: bytes) -> EncodedCommand | None:
+def inner_command(
+    id: int, version: int | None, body: bytes, ids: Mapping[str, int] = {}
+) -> EncodedCommand | None:
     """The application's command within a request of an importer, or one with an idempotency key,
-    for those who show the log."""
+    for those who show the log. A plain method comes by name, and gets its id from `ids`."""
     wrappers = requests.ImportMessage, requests.RetryDeadLetter, web_requests.RunOnce
     if id != SYSTEM or not version or requests.REQUESTS.get(version) not in wrappers:
         return None
@@ -91,8 +93,8 @@ def inner_command(id: int, version: int | None, body: bytes) -> EncodedCommand |
     except (ValueError, RecursionError):
         return None
     if isinstance(request, web_requests.RunOnce) or request.post is None:
-        return request.command
-    return request.post.command if request.post.failure is None else None
+        return request.command and by_id(request.command, ids)
+    return by_id(request.post.command, ids) if request.post.failure is None else None
 
 
 def _read_events(state: State, request: requests.ReadEvents) -> requests.Events:

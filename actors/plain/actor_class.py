@@ -27,7 +27,7 @@ from .. import _native
 from ..actor import Declaration, Mark, Method, checked_method, define_actor
 from ..context import Context
 from ..errors import DefinitionError
-from ..message import check_id, former_names, is_message
+from ..message import check_id, former_names, is_message, message_class
 from ..schema.field_rules import check_nothing_cached
 from ..schema.routes import decode_key
 from ..versions import check_version, versions_of
@@ -112,6 +112,9 @@ def _methods(cls: type, names: tuple[str, ...], key: type | None) -> Iterable[Me
                 marks[name] = mark if base is cls else attrs.evolve(mark, id=None)
     for name, mark in marks.items():
         function = functions[name]
+        posted = cast(object, mark.message)
+        if isinstance(posted, FunctionType):  # `@returned(credit)`, in the class of `credit`.
+            mark = attrs.evolve(mark, message=message_class(getattr(cls, posted.__name__, posted)))
         if mark.is_plain or (mark.is_plain is None and not _takes_message(function)):
             method: Any = make_method(cls, name, function, mark, names, key)
             setattr(cls, name, method)

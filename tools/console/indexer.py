@@ -207,7 +207,7 @@ class Indexer:
         app = self.machine.app
         *_, key_bytes, version = COMMAND.unpack_from(slot)
         key, body = bytes(slot[COMMAND.size :][:key_bytes]), bytes(slot[COMMAND.size + key_bytes :])
-        if not tag and (inner := inner_command(tag, version, body)):
+        if not tag and (inner := inner_command(tag, version, body, self.machine.state.ids)):
             tag, version, key, body = inner.message_id, inner.version, inner.key, inner.body
         route = app.commands.get(tag)
         if route is None:

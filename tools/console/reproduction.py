@@ -127,7 +127,7 @@ class Reproduction:
         *_, key_bytes, version = COMMAND.unpack_from(slot)
         key, body = bytes(slot[COMMAND.size :][:key_bytes]), bytes(slot[COMMAND.size + key_bytes :])
         try:
-            if inner := inner_command(tag, version, body):
+            if inner := inner_command(tag, version, body, self.machine.state.ids):
                 tag, version, key, body = inner.message_id, inner.version, inner.key, inner.body
             if not tag and isinstance(request := DECODERS[version](body), FinishEffect):
                 timer, result = timers.by_id[timers.effects.by_key[request.key]], request.outcome

@@ -106,7 +106,8 @@ def describe(
     upcasters convert it.
     """
     raw: Line = {"message_id": message_id, "key": key.hex(), "body": body.hex()}
-    if (inner := inner_command(message_id, version, body)) and inner.message_id:
+    inner = inner_command(message_id, version, body, {} if app is None else app.ids)
+    if inner and inner.message_id:
         line = describe(inner.message_id, inner.key, inner.body, app, inner.version)
         is_import = version == message_version(ImportMessage)
         return line | {"imported" if is_import else "idempotent": True}

@@ -256,7 +256,7 @@ class Search:
         *_, key_bytes, version = COMMAND.unpack_from(slot)
         body_at = COMMAND.size + key_bytes
         encoded_key, body = bytes(slot[COMMAND.size : body_at]), bytes(slot[body_at:])
-        if inner := inner_command(tag, version, body):
+        if inner := inner_command(tag, version, body, self.machine.state.ids):
             tag, version, encoded_key, body = inner.message_id, inner.version, inner.key, inner.body
         route = self.machine.app.commands.get(tag)
         if route is None:
