@@ -32,6 +32,10 @@ RETRY_S = 0.25
 POLL_FIRST_S, POLL_MOST_S = 0.002, 0.05
 
 
+class NotUnderstood(OperatorError):
+    """The cluster's version or release does not have this request."""
+
+
 def _raise_if_cancelled() -> None:
     """Before Python 3.12, `wait_for` swallows a cancellation that comes together with its result. The
     streams' libraries use it, and the process would then ignore SIGTERM."""
@@ -147,7 +151,7 @@ class ServiceClient:
             try:
                 reply = await (client.query if is_query else client.ask)(NO_KEY, request)
             except (UnknownMessage, NoSuchActor, BadRequest) as error:
-                raise OperatorError(
+                raise NotUnderstood(
                     f"The cluster does not understand this leftfold ({error}): restart all its "
                     "replicas with this release first."
                 ) from None

@@ -89,7 +89,8 @@ def _retried_number(letter: DeadLetter) -> int:
 
 async def check_app(cluster: ServiceClient, read: MessageReader, name: str) -> None:
     """With other classes than the cluster's, good messages would become dead letters."""
-    if (await cluster.query(ReadSource(name))).schema_checksum != crc32(read.app.schema_json()):
+    checksum = crc32(read.app.written.schema_json())
+    if (await cluster.query(ReadSource(name))).schema_checksum != checksum:
         raise OperatorError(
             f"App {read.app.name!r} has other classes here than the build that is in force: "
             "start the importer with the cluster's code. No message is lost."

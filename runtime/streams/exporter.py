@@ -18,11 +18,11 @@ from attrs import define, field
 
 from ...actors.limits import HOLD_AGE_NS, HOLD_BYTES
 from ...actors.machine_state.streams import Hold, SinkEnd
-from ...actors.protocol.system_requests import KeepHold, ReadEvents, ReadOverview
+from ...actors.protocol.system_requests import Events, KeepHold, ReadEvents, ReadOverview
 from ..client.service_client import Outage, Poll, ServiceClient
 from ..errors import OperatorError
 from ..protocol.client_frames import BEFORE_ALL, Position
-from .records import RawEvent, Record, events_of, position_text
+from .records import EventRecords, RawEvent, Record, events_of, position_text
 from .stream import BATCH_MAX, Sink, SinkMoved, Unacceptable, keep_open
 
 RENEW_S = 1.0
@@ -86,7 +86,7 @@ class Exporter:
 
     async def _write_batch(self) -> bool:
         """Whether there were events."""
-        found = await self.cluster.query(ReadEvents(self.position, private=True))
+        found = await self._read(self.position)
         if found.floor > self.position:
             raise SinkMoved if not _is_same(await self.sink.end(), self._end) else await self._gap()
         records: list[Record] = []
@@ -105,6 +105,13 @@ class Exporter:
             await self._append(records)
         self.position = position
         return bool(found.run)
+
+    async def _read(self, after: Position) -> Events:
+        """The ids are read after the events, so that they include those of a build that is new."""
+        found = await self.cluster.query(ReadEvents(after, private=True))
+        if found.run and isinstance(self.record_of, EventRecords):
+            await self.record_of.ids.refresh(self.cluster)
+        return found
 
     async def _append(self, records: list[Record]) -> None:
         """If the sink will never take one of the records, it gets all before that one."""
@@ -172,7 +179,7 @@ class Exporter:
             return None
         left, position = end.sequence - hold.sink_end.sequence, hold.position
         while left > 0:
-            found = await self.cluster.query(ReadEvents(position, private=True))
+            found = await self._read(position)
             if found.floor > position or not found.run:
                 break
             for event in events_of(found.run):

@@ -2,6 +2,7 @@
 
     an event    {"position": "7.0.1", "time_ns": 1, "actor": "Lot", "key": "lamp", "message": "Sold", "fields": {}}
     a command   {"key": "lamp", "message": "Bid", "fields": {}}, perhaps with "version": 0
+    a method    {"key": "lamp", "message": "Lot.bid", "fields": {}}; a function has no "key"
     a post      {"position": "7.0.2", "time_ns": 1, "sender": "shop", "post": {}}
 
 Bytes are base64. An event's fields are read without its class, so an exporter with older code leaves
@@ -18,7 +19,7 @@ from typing import Any, NamedTuple, cast
 
 import attrs
 import msgspec
-from attrs import define, field, frozen
+from attrs import Factory, define, field, frozen
 
 from ...actors.app import App
 from ...actors.codec import json_values
@@ -28,12 +29,15 @@ from ...actors.limits import OUTSIDE_BYTES_MAX, POST_BYTES_MAX
 from ...actors.machine.inspection import plain
 from ...actors.machine_state.retained_events import Position
 from ...actors.machine_state.streams import SinkEnd
-from ...actors.post import POST, EncodedCommand, Post, decode_post
+from ...actors.message import message_names
+from ...actors.post import POST, EncodedCommand, Post, by_name, decode_post
 from ...actors.private_events import decode_audience
 from ...actors.protocol.failure import describe_error, shortened
 from ...actors.protocol.slot_layout import HEADER, RawEvent, parse_event
+from ...actors.protocol.system_requests import NO_KEY
 from ...actors.schema.routes import Key, Route, encode_body, encode_key
 from ..client.codec import Event
+from ..client.log_ids import LogIds
 from ..errors import OperatorError
 
 Format = Callable[[Event[Any]], object]
@@ -89,12 +93,14 @@ class EventRecords:
 
     app: App
     format: Format | None = None
+    ids: LogIds = field(default=Factory(lambda self: LogIds(self.app), takes_self=True), init=False)
+    """Whoever reads events from a cluster refreshes them before it makes the records."""
 
     def __call__(self, event: RawEvent) -> Record | None:
         if event.message_id == POST:
             return None
-        app = self.app
-        if event.message_id not in app.messages or event.actor_type not in app.actor_types:
+        app, ids = self.app, self.ids
+        if not (ids.has_message(event.message_id) and ids.has_actor_type(event.actor_type)):
             raise OperatorError(
                 f"Event {position_text(event.position)} is message {event.message_id} of actor type "
                 f"{event.actor_type}, which App {app.name!r} lacks here: start the exporter with the "
@@ -111,7 +117,7 @@ class EventRecords:
 
     def _record(self, event: RawEvent) -> Record | None:
         position, time_ns, actor_type, encoded_key, id, version, body, audience = event
-        app, payload = self.app, None
+        app, payload = self.ids.app, None
         key = app.decode_key(actor_type, encoded_key)
         if self.format is None:
             if version != app.versions.get(id, 0):
@@ -185,8 +191,8 @@ POST_START = re.compile(rb'{"position":"[0-9.]+","time_ns":[0-9]+,"sender":"[^"]
 _decode_incoming = msgspec.json.Decoder(_Incoming).decode
 _decode_fields = msgspec.json.Decoder(dict[str, Any]).decode
 
-Parse = Callable[[bytes], tuple[Key, object]]
-"""A user's own format: the key and the command that a message stands for."""
+Parse = Callable[[bytes], tuple[Key | None, object]]
+"""A user's own format: the key and the command that a message stands for. A function's key is None."""
 
 
 class Content(NamedTuple):
@@ -205,10 +211,14 @@ class MessageReader:
     app: App
     parse: Parse | None = None
     _routes: dict[str, list[Route]] = field(factory=dict[str, list[Route]], init=False)
+    _renamed: dict[str, list[Route]] = field(factory=dict[str, list[Route]], init=False)
+    """By former name, which the messages in a stream may still have."""
 
     def __attrs_post_init__(self) -> None:
         for route in self.app.commands.values():
             self._routes.setdefault(route.message.__name__, []).append(route)
+            for name in message_names(route.message)[1:]:
+                self._renamed.setdefault(name, []).append(route)
 
     def __call__(self, data: bytes) -> Content:
         try:
@@ -228,13 +238,13 @@ class MessageReader:
         found = _decode_incoming(data.removeprefix(codecs.BOM_UTF8))
         if found.post is not None:
             return Content(post=found.post, sender=found.sender)
-        routes = self._routes.get(found.message, [])
+        routes = self._routes.get(found.message) or self._renamed.get(found.message, [])
         if len(routes) != 1:
             raise ValueError(
                 f'"message" is {found.message!r}, and has to name one of {", ".join(self._routes)}'
             )
         cls: Any = routes[0].message
-        key_type: Any = routes[0].actor.key
+        key_type: Any = None if routes[0].actor.is_keyless else routes[0].actor.key
         text, fields = found.fields, _decode_fields(found.fields)
         if found.version not in (None, routes[0].versions.current):
             text = encode_json(routes[0].versions.lift(found.version or 0, fields))
@@ -249,18 +259,19 @@ class MessageReader:
             _refuse_unknown_within(command, fields, found.message)
         return self._command(key, command)
 
-    def _command(self, key: Key, command: object) -> Content:
+    def _command(self, key: Key | None, command: object) -> Content:
         route = self.app.route_for(type(command))
         key_type = route.actor.key
-        return Content(
-            EncodedCommand(
-                cast(Any, key_type.__name__),
-                encode_key(key_type, key),
-                route.message_id,
-                route.versions.current,
-                encode_body(command),
-            )
+        if route.actor.is_keyless and key not in (None, NO_KEY):
+            raise ValueError(f"{route.message.__name__} is a function, and takes no key")
+        encoded = EncodedCommand(
+            cast(Any, key_type.__name__),
+            NO_KEY if route.actor.is_keyless else encode_key(key_type, cast(Key, key)),
+            route.message_id,
+            route.versions.current,
+            encode_body(command),
         )
+        return Content(by_name(encoded, route.message))
 
 
 @cache

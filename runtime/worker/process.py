@@ -10,6 +10,7 @@ import contextvars
 import inspect
 import random
 import threading
+import time
 import traceback
 from collections.abc import Callable, Coroutine, Mapping
 from concurrent.futures import Future
@@ -30,6 +31,7 @@ from ...actors.protocol.system_requests import (
     ReadyEffects,
     ReadyGroup,
 )
+from ..client.log_ids import LogIds
 from ..client.service_client import Poll, ServiceClient
 from ..redaction import redact
 from .slots import Slot, Slots
@@ -38,6 +40,8 @@ Function = Callable[[Any, str], Any]
 
 JITTER = 0.25
 """Pauses vary by this share, so that effects which failed together are not retried together."""
+IDS_S = 1.0
+"""How often a worker with newer code than the cluster's asks whether its effects have got ids."""
 _in_function = contextvars.ContextVar("in_function", default=False)
 
 
@@ -47,7 +51,7 @@ class Worker:
 
     app: App
     functions: Mapping[int, Function]
-    """By the effect's message id."""
+    """By the effect's id in `app`. Both change to the ids of the cluster's log."""
     cluster: ServiceClient
     concurrency: int
     concurrency_per_host: int | None = None
@@ -56,13 +60,31 @@ class Worker:
         factory=dict[asyncio.Task[None], Slot], init=False
     )
     _slots: Slots = field(init=False)
+    _ids: LogIds = field(init=False)
+    _by_class: dict[type, Function] = field(init=False)
+    _unknown: str = field(default="", init=False)
 
     def __attrs_post_init__(self) -> None:
-        limits = {
-            id: concurrency_of(function, self.app.messages[id]) or self.concurrency
-            for id, function in self.functions.items()
+        self._ids = LogIds(self.app)
+        self._by_class = {self.app.messages[id]: one for id, one in self.functions.items()}
+        self._slots = Slots(self.concurrency, {}, self.concurrency_per_host)
+
+    async def _number(self) -> None:
+        """Run the effects that the log has an id for. Attempts that have begun keep theirs."""
+        await self._ids.refresh(self.cluster)
+        app = self.app = self._ids.app
+        ids = {cls: app.id_of(cls) or 0 for cls in self._by_class}
+        known = {id: cls for cls, id in ids.items() if self._ids.has_message(id)}
+        self.functions = {id: self._by_class[cls] for id, cls in known.items()}
+        self._slots.limits = {
+            id: concurrency_of(self._by_class[cls], cls) or self.concurrency
+            for id, cls in known.items()
         }
-        self._slots = Slots(self.concurrency, limits, self.concurrency_per_host)
+        unknown = ", ".join(cls.__name__ for cls in ids if cls not in known.values())
+        if unknown and unknown != self._unknown:
+            said = f"The cluster's app has no {unknown} yet: waiting for a build that does."
+            self.cluster.report("warning", said)
+        self._unknown = unknown
 
     async def run(self) -> None:
         """Work until the task is cancelled. Then wait for the attempts that have begun, unless it is
@@ -80,9 +102,15 @@ class Worker:
             raise
 
     async def _lease_effects(self) -> None:
-        poll, slots = Poll(), self._slots
+        poll, slots, number_s = Poll(), self._slots, time.monotonic()
         while True:
+            if time.monotonic() >= number_s:
+                await self._number()
+                number_s = time.monotonic() + IDS_S
             self._collect()
+            if not self.functions:
+                await poll.wait(found_work=False)
+                continue
             if not (classes := slots.open_classes()):
                 await asyncio.wait(self._attempts, return_when=asyncio.FIRST_COMPLETED)
                 continue
@@ -131,11 +159,16 @@ class Worker:
         _in_function.set(True)
         effect = self.app.decode_whole(pending.message_id, pending.body, pending.version)
         result = await _call(self.functions[pending.message_id], effect, pending.key)
+        await self._ids.refresh(self.cluster)  # The class of the result may be new.
+        app = self._ids.app
         try:
-            outcome = self.app.encode_result(effect, result)
-            self.app.decode(outcome.message_id, outcome.body)
+            outcome = app.encode_result(effect, result)
+            app.decode(outcome.message_id, outcome.body)
         except Exception as error:  # The function has done its work: repeating it would not help.
             raise PermanentError(f"the result cannot be delivered: {error}") from error
+        if outcome.message_id and not self._ids.has_message(outcome.message_id):
+            name = app.messages[outcome.message_id].__name__
+            raise LookupError(f"the cluster's app has no {name} yet")
         return outcome
 
     async def _fail(self, pending: PendingEffect, error: BaseException) -> None:

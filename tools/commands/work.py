@@ -7,7 +7,6 @@ from typing import Annotated
 
 from ...actors.app import App
 from ...actors.effect import effects_run_by, is_effect
-from ...actors.message import message_id
 from ...actors.webhook import Webhook
 from ...runtime.errors import OperatorError
 from ...runtime.logic.load_app import load_app, load_module
@@ -53,7 +52,10 @@ def work(
     loaded = load_app(app)
     effects = {id: cls for id, cls in loaded.messages.items() if is_effect(cls)}
     if not effects:
-        raise OperatorError(f"{app} has no effects: none of its actors has an @on_result method.")
+        raise OperatorError(
+            f"{app} has no effects: none of its actors has an @on_result method, and no plain actor "
+            "starts one."
+        )
     functions = _functions(loaded, modules or (app.partition(":")[0],))
     resources, service = AsyncExitStack(), Service(connect, as_json=json)
     for id, cls in effects.items():
@@ -85,11 +87,10 @@ def _functions(app: App, modules: tuple[str, ...]) -> dict[int, Function]:
     for module in modules:
         for name, value in vars(load_module(module.removesuffix(".py"))).items():
             for cls in effects_run_by(value):
-                id = message_id(cls) or 0
-                if app.messages.get(id) is not cls:
+                if (id := app.id_of(cls)) is None:
                     raise OperatorError(
                         f"{module}.{name} runs {cls.__name__}, for which no actor of the app has an "
-                        "@on_result method."
+                        "@on_result method, and which no plain actor starts."
                     )
                 if found.setdefault(id, value) is not value:
                     raise OperatorError(f"{module}.{name} is a second function for {cls.__name__}.")

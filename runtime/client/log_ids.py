@@ -1,0 +1,60 @@
+"""An App with the ids of one cluster's log, for a worker or an exporter (protocol/assigned_ids.py).
+
+The process may have newer code than the cluster. The ids of names that the log does not know yet are
+guesses, which may belong to other classes there, so they must not be used. An assigned id never changes:
+once all names have one, the cluster is not asked again.
+"""
+
+from contextlib import suppress
+
+from attrs import define, field
+
+from ...actors.app import App
+from ...actors.errors import DefinitionError
+from ...actors.protocol.system_requests import ReadIds
+from ..errors import OperatorError
+from .service_client import NotUnderstood, ServiceClient
+
+NAMES_PER_QUERY = 100
+
+
+@define(eq=False)
+class LogIds:
+    """Until the first `refresh`, the App's own ids count as the log's."""
+
+    app: App
+    _table: dict[str, int] | None = field(default=None, init=False)
+    _guesses: set[tuple[bool, int]] = field(factory=set[tuple[bool, int]], init=False)
+    """Whether it is that of an actor type, and the id."""
+
+    def has_message(self, id: int) -> bool:
+        """Whether this id means the same message class in `app` and in the log."""
+        return id in self.app.messages and (False, id) not in self._guesses
+
+    def has_actor_type(self, id: int) -> bool:
+        """Whether this id means the same actor class in `app` and in the log."""
+        return id in self.app.actor_types and (True, id) not in self._guesses
+
+    async def refresh(self, cluster: ServiceClient) -> None:
+        """Ask for the ids, unless all are known. Raises OperatorError."""
+        if self._table is not None and not self._guesses:
+            return
+        claims = [claim for claim in self.app.claims if claim.id is None]
+        names, table = [name for claim in claims for name in claim.names], dict[str, int]()
+        with suppress(NotUnderstood):  # Before cluster version 6, no log assigns ids.
+            for at in range(0, len(names), NAMES_PER_QUERY):
+                table |= (await cluster.query(ReadIds(names[at : at + NAMES_PER_QUERY]))).assigned
+        # Another task may have got a later answer meanwhile.
+        table |= self._table or {}
+        if table == self._table:
+            return
+        try:
+            self.app = self.app.numbered(table)
+        except DefinitionError as error:
+            raise OperatorError(f"{error}.") from None
+        self._table = table
+        self._guesses = {
+            (claim.is_actor, self.app.ids[claim.names[0]])
+            for claim in claims
+            if table.keys().isdisjoint(claim.names)
+        }
