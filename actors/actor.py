@@ -100,9 +100,9 @@ def handler(method: F, /) -> F: ...
 @overload
 def handler(*, internal: bool) -> Callable[[F], F]: ...
 def handler(method: Any = None, /, *, internal: bool = False) -> Any:
-    """A method that handles a command: `(self, command, context) -> reply`.
+    """Mark a method that handles a message class: `(self, command, context) -> reply`.
 
-    `internal=True`: only other actors may send it; a client is told UNKNOWN_MESSAGE.
+    With `internal=True`, only other actors may send it, and a client gets `UnknownMessage`.
     """
 
     def decorate(function: Any) -> Any:
@@ -132,18 +132,21 @@ def on_result(method: F, /) -> F:
 
 
 def on_returned(method: F, /) -> F:
-    """A method that gets a command back which this actor has posted, and which the other cluster
-    has not carried out: `(self, command, returned, context) -> None`."""
+    """Mark a method that receives a posted command that the other cluster did not execute: `(self,
+    command, returned, context) -> None`.
+    """
     method.__leftfold__ = Mark("on_returned", True)  # type: ignore[attr-defined]
     return method
 
 
 def returned(posted: object, /) -> Callable[[F], F]:
-    """`@on_returned` for the posts of a plain method, whose class no annotation can name.
+    """Mark a method that receives failed posts of a plain command, as `@on_returned` does.
 
-    @returned(Account.deposit)
-    def refund(self, command: Any, returned: Returned) -> None:
-        self.cents += command.cents
+    For example:
+
+        @returned(Account.deposit)
+        def refund(self, command: Any, returned: Returned) -> None:
+            self.cents += command.cents
 
     Within the class of that method, and below it, write `@returned(deposit)`.
     """
@@ -157,7 +160,14 @@ def returned(posted: object, /) -> Callable[[F], F]:
 
 @dataclass_transform(field_specifiers=(attrs.field,))
 def state(cls: C, /) -> C:
-    """Make an attrs class for a part of an actor's state, checked as `@actor` checks."""
+    """Declare a class for objects nested in an actor's state, with the same field rules as an
+    actor.
+
+        @state
+        class Seat:
+            holder: str = ""
+            cents: int = 0
+    """
     check_body(cls, "state")
     for name, _, _ in upcasters(cls):
         raise DefinitionError(
@@ -182,12 +192,14 @@ def state(cls: C, /) -> C:
 def actor(
     *, id: int, key: type, emits: tuple[type, ...] = (), version: int = 0, oldest: int = 0
 ) -> Callable[[C], C]:
-    """Make the class an actor type.
+    """Declare an actor type whose handlers take message classes. See `Actor` for the plain style.
 
-    `id`: 1 to 65535; it must never change. `key`: the type of the keys: str, int (64 bits, signed),
-    bytes or UUID. `emits`: the message classes that its handlers may emit as events. `version`: of its
-    fields and their parts. Raise it by one when they change, unless all that is new are fields with
-    defaults. `oldest`: the oldest version that can still be read.
+    - `id`: a number from 1 to 65535, which must never change.
+    - `key`: the key type: str, int (signed, 64 bits), bytes or UUID.
+    - `emits`: the message classes that its handlers may emit as events.
+    - `version`: the version of its fields, including nested ones. Increase it by one on any change
+      other than adding fields with defaults.
+    - `oldest`: the oldest version that can still be read.
     """
     check_id(0 if id is None else id, "@actor(")  # pyright: ignore[reportUnnecessaryComparison]
     if key not in KEY_CLASSES:

@@ -50,7 +50,12 @@ BUILD_MAX = 200
 
 
 class App:
-    """The actors, messages and routes of one application."""
+    """An application: the actor types that a replica runs, and the messages that they accept.
+
+        app = App(actors=[Wallet, Listing], name="market")
+
+    Serve it with `leftfold run module:app`, or test it in memory with `Folded(app)`.
+    """
 
     def __init__(
         self,
@@ -181,7 +186,7 @@ class App:
         return id, encode_body(message)
 
     def decode(self, id: int, body: bytes | memoryview, version: int | None = None) -> Any:
-        """The message with this wire id and body, lifted if its version is older. Id 0 is None."""
+        """Decode a message from its wire id and body, upcasting an older version. Id 0 is None."""
         if id == 0:
             return None
         if version is not None and version != self.versions.get(id, 0):
@@ -229,7 +234,7 @@ class App:
         return message, self.decode(outcome.message_id, outcome.body, outcome.version)
 
     def lift(self, id: int, version: int, body: bytes) -> bytes:
-        """The body of a message of an older version, as the present version writes it."""
+        """Upcast the body of an older message version to the current version's encoding."""
         return message_versions(self.messages[id]).lift_body(version, body)
 
     def schema(self) -> dict[str, Any]:
@@ -244,7 +249,7 @@ class App:
         return self._schema_json
 
     def route_for(self, message: type) -> Route:
-        """Where messages of this class go; TypeError if no actor takes them."""
+        """The route for this message class. Raises TypeError if no actor handles it."""
         route = self._routes.get(message)
         if route is None:
             raise TypeError(f"no actor of App {self.name!r} takes {message.__qualname__}")

@@ -122,7 +122,16 @@ def _by_rule(rule: str, active: object, before: object) -> Any:
 
 @define(eq=False, on_setattr=setters.NO_OP)
 class Context:
-    """What a handler is given. The fields that begin with _ belong to the machine."""
+    """A handler's deterministic access to time, randomness, events, timers and other actors.
+
+        @command
+        def open(self) -> None:
+            self.opened = self.context.now
+            self.context.set_timer(Lot.close(), after=timedelta(hours=1))
+
+    A plain actor has it as `self.context`, and a `@handler` receives it as an argument. Fields that
+    start with an underscore are internal.
+    """
 
     _app: "App"
     _state: State
@@ -197,8 +206,10 @@ class Context:
 
     @property
     def caller(self) -> str | None:
-        """Who sent the command or the query, as the client's session says; None if it does not say,
-        and in timers. Handlers that `send` leads to have the same caller."""
+        """Who sent the command or query; None for an anonymous client, and in timers.
+
+        Handlers reached through `send` see the same caller.
+        """
         if self._mode == "query" and self._asking is not None:
             return self._asking or None
         if type(self._cause) is OnBehalf:
@@ -207,8 +218,7 @@ class Context:
 
     @property
     def rng(self) -> Random:
-        """Random numbers that are the same on every replica, since the position seeds them. They
-        are not secret."""
+        """Deterministic random numbers, seeded by the log position. They are not secret."""
         self._check_handler("rng")
         position = self.position
         if self._rng is None or self._rng_position != position:
@@ -328,10 +338,11 @@ class Context:
         at: datetime | None = None,
         after: timedelta | None = None,
     ) -> int:
-        """Have this actor's @on_timer method for the message called once: `at` an aware datetime or
-        `after` a timedelta, or the same in nanoseconds. A time in the past is due at once.
+        """Deliver the message to this actor's timer method once, and return an id for
+        `cancel_timer`.
 
-        Returns the timer's id, for `cancel_timer`.
+        Pass `at` (an aware datetime) or `after` (a timedelta), or `at_ns` or `after_ns` in
+        nanoseconds. A time in the past is due immediately.
         """
         if self._rules.calendar_time:
             if [at, after, at_ns, after_ns].count(None) != 3:
@@ -427,7 +438,7 @@ class Context:
         return key
 
     def post(self, cluster: str, key: Key, command: object) -> None:
-        """Send a command to the actor with this key in another cluster, which carries it out once.
+        """Send a command to an actor in another cluster, which executes it exactly once.
 
         Its reply is dropped. If it fails there, this actor's @on_returned method gets it back.
         """

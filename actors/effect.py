@@ -31,16 +31,26 @@ SECONDS_MAX = 10 * 366 * 86_400
 
 
 class Effect(Generic[Result_co]):
-    """The base of an effect. The parameter is its result: a message class, a union, or None; for an
-    effect without an id, any type that a field may have."""
+    """The base class of side effects, which a handler starts and a worker runs outside the log.
+
+        @effect
+        class Charge(Effect[str]):
+            card: str
+            cents: int
+
+    Start one with `context.start(Charge(card, 500))`, and implement it with `@runs`. The type
+    parameter is its result: a message class, a union, or None. An effect without an id may return
+    any type that a field may have.
+    """
 
     __slots__ = ()
 
 
 @attrs.frozen
 class GaveUp:
-    """The result of an effect whose time is over, or that an operator gave up. An attempt that
-    failed may have reached the outside all the same: `key` is what to look for there."""
+    """The result of an effect that was abandoned, for example after its retry deadline or by an
+    operator. A failed attempt may still have reached the external system: look for `key` there.
+    """
 
     key: str = ""
     attempts: int = 0
@@ -58,7 +68,7 @@ class PermanentError(Exception):
 
 
 class RetryAfter(Exception):
-    """Raised by an effect's function to fail the attempt, with a pause of at least so many seconds."""
+    """Raise this in an effect's function to fail the attempt and wait at least this many seconds."""
 
     def __init__(self, seconds: float, reason: str = "") -> None:
         self.seconds = max(0.0, min(float(seconds), SECONDS_MAX))
@@ -67,8 +77,11 @@ class RetryAfter(Exception):
 
 @attrs.frozen(kw_only=True)
 class Retry:
-    """The pause after a failed attempt begins with `first_s`, and doubles up to `most_s`. Workers
-    shorten it by up to a quarter, at random. With `give_up_after_s=None` the attempts never end."""
+    """An effect's retry policy: exponential backoff from `first_s`, doubling up to `most_s`.
+
+    Workers add jitter by shortening each delay by up to a quarter. With `give_up_after_s=None`, the
+    effect is retried forever.
+    """
 
     first_s: float = 1
     most_s: float = 300
@@ -147,10 +160,14 @@ def options_of(cls: type) -> EffectOptions:
 
 
 def runs(cls: type[Effect[Any]], /, *, concurrency: int | None = None) -> Callable[[F], F]:
-    """Mark the function, plain or async, by which `leftfold work` runs effects of this class:
-    `(effect, key) -> result`. If it raises, it is called again later, with the same key.
+    """Mark the function, sync or async, that `leftfold work` calls to run effects of this class.
 
-    `concurrency`: the most effects of this class that one worker runs at a time.
+        @runs(Charge)
+        def charge(effect: Charge, key: str) -> str:
+            return payments.charge(effect.card, effect.cents, idempotency_key=key)
+
+    If it raises, it is retried later with the same key. `concurrency` limits how many effects of
+    this class one worker runs at once.
     """
     if concurrency is not None and (type(concurrency) is not int or concurrency < 1):
         raise DefinitionError(f"@runs(concurrency={concurrency!r}): give a positive integer")

@@ -9,7 +9,13 @@ raised to the caller: it is the reply.
 
 
 class Rejected(Exception):
-    """Raise it in a handler, at any point, to roll the command back and answer "no" with a reason."""
+    """Raise this in a handler, at any point, to roll the command back and give the client a reason.
+
+        if self.cents < cents:
+            raise Rejected("insufficient funds")
+
+    The client raises it too, with the same `reason`.
+    """
 
     applied = may_retry = False
     """For clients: see runtime/client/errors.py."""
@@ -24,11 +30,11 @@ class TargetQuarantined(Rejected):
 
 
 class ActorsError(Exception):
-    """The root of this tree."""
+    """The base class of errors in defining or running actors."""
 
 
 class DefinitionError(ActorsError, TypeError):
-    """A message class, an actor class or an App breaks a rule; the text names the remedy."""
+    """A message class, an actor class or an App is invalid. The message says how to fix it."""
 
 
 class ContextMisuse(ActorsError, TypeError):

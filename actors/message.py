@@ -35,9 +35,9 @@ ID_MAX = 65_535
 
 
 class Command(_native.Message, Generic[Reply_co]):
-    """The base of a message that is answered: `class Deposit(Command["Balance"])`.
+    """The base class of commands and queries: `class Deposit(Command["Balance"])`.
 
-    The parameter is the reply: a message class, a union of several, or None. Queries use it too.
+    The type parameter is the reply: a message class, a union of several, or None.
     """
 
     __slots__ = ()
@@ -59,14 +59,16 @@ def message(
     oldest: int = 0,
     was: str | Iterable[str] = (),
 ) -> Any:
-    """Make the class a message.
+    """Declare a message class: a command, a query, a reply or an event.
 
-    `id`: 1 to 65535, which must never change. Without one the message goes by the name of its class,
-    and `was` gives its former name after a rename.
+    - `id`: a number from 1 to 65535, which must never change. Without one, the message is
+      identified by its class name, and `was` gives the former name after a rename.
+    - `version`: the version of its fields. Increase it by one on any change other than adding
+      fields with defaults.
+    - `oldest`: the oldest version that can still be read.
 
-    `version`: of its fields. Raise it by one when they change, unless all that is new are fields
-    with defaults. `oldest`: the oldest version that can still be read. Update whoever reads the
-    message first: clients for a reply or an event, the cluster for a command or a query.
+    Upgrade a message's readers first: clients for a reply or an event, and the cluster for a
+    command or a query.
     """
     check_id(id, "@message(")
     check_version(version, oldest, f"@message(id={id}, ")

@@ -32,7 +32,7 @@ Stamp = tuple[Int63, Int63, Int63, Int63]
 
 @frozen
 class Returned:
-    """Why a post has come back: the actor `key` of `cluster` has not carried it out."""
+    """Explains why a post came back: the actor `key` in `cluster` did not execute it."""
 
     cluster: str
     key: Key

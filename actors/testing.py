@@ -101,7 +101,13 @@ class LoggedEntry:
 
 
 class Folded:
-    """An App whose log is made by calls."""
+    """Runs an app in memory for tests, with no processes, network or real clock.
+
+    fold = Folded(app)
+    fold.at(Account, "alice").deposit(100)
+    fold.advance(seconds=60)  # fires the timers that are due
+    assert fold.actor(Account, "alice").cents == 100
+    """
 
     def __init__(
         self,
@@ -243,9 +249,10 @@ class Folded:
         return padded(COMMAND.pack(*head) + encoded + body)
 
     def advance(self, *, seconds: float = 0, ns: int = 0) -> None:
-        """Let log time pass, with a TIME entry at every deadline on the way and one at the end.
+        """Advance log time and fire due timers, with a TIME entry at each deadline and at the end.
 
-        If the method of a timer fails, time stops there and CommandFailed is raised. The timer is parked.
+        If a timer's method fails, time stops there, the timer is parked, and CommandFailed is
+        raised.
         """
         before = self.machine.failures.counts.total()
         end_ns = self.time_ns + round(seconds * SECOND_NS) + ns
@@ -275,7 +282,7 @@ class Folded:
         return egress
 
     def actor(self, cls: type, key: Key) -> Any:
-        """The live actor, to look at; KeyError if no command has reached it."""
+        """Return the live actor for inspection. Raises KeyError if it does not exist."""
         return self.machine.instance(cls, key)
 
     def quarantine(self, cls: type, key: Key) -> str | None:
@@ -288,9 +295,9 @@ class Folded:
         return f"{why}{self.machine.refused_line(why.index, why.ordinal)}"
 
     def check_replay(self, every: int = 1) -> None:
-        """Fold the log again, through a snapshot after every so many entries (I7).
+        """Check determinism by replaying the log, through a snapshot every `every` entries (I7).
 
-        Outputs must be the same at each entry, and the state at the end.
+        The outputs must match at each entry, and the state at the end.
         """
         machine = Machine(self.app, self.machine.limits, self.machine.seed)
         for index, entry in enumerate(self.log, 1):

@@ -51,7 +51,13 @@ _decode_many = msgspec.msgpack.Decoder(list[Fields], ext_hook=read_extension).de
 
 
 def upcast(*, from_version: int) -> Callable[[L], L]:
-    """A static method that takes the fields of a version and returns those of the next one."""
+    """Mark a static method that migrates the stored fields of one version to the next.
+
+    @upcast(from_version=0)
+    @staticmethod
+    def from_euros(fields: Fields) -> Fields:
+        return {"cents": 100 * fields["euros"]}
+    """
     if type(from_version) is not int or not 0 <= from_version < VERSION_MAX:
         raise DefinitionError(
             f"@upcast(from_version={from_version!r}): a version is an integer from 0 to "

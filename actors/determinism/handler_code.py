@@ -68,8 +68,10 @@ class Unloaded:
 
 @contextmanager
 def unchecked() -> Generator[None]:
-    """Let a function of another module use the clock, files and the like within a handler, for
-    measurements and reports. Nothing of it may reach the state, a reply or an event."""
+    """Suspend the determinism check in a `with` block, for metrics and logging in another module.
+
+    The block may use the clock, files and the like, but must not affect any state, reply or event.
+    """
     mode = _native.swap_call_mode(0)
     _native.swap_call_mode(mode & ~_native.CHECKED_CALLS)
     try:

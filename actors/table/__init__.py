@@ -64,7 +64,13 @@ class TableItems(_View, ItemsView[K, V]):
 
 
 class Table(_native.Table, Generic[K, V], MutableMapping[K, V]):  # noqa: PYI059 (Generic has to answer [])
-    """A mapping with the methods of a dict, in the order of insertion."""
+    """A compact, insertion-ordered mapping for large state, with the methods of a dict.
+
+        class Ledger(Actor[str]):
+            balances: Table[str, int] = Table()
+
+    Keys are str, bytes or int. Prefer it to a dict from about ten thousand keys.
+    """
 
     __slots__ = ()
 

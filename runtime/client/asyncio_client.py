@@ -50,7 +50,13 @@ WAKE_CHUNK = 256
 
 @define(eq=False)
 class Client(ClusterClient):
-    """One session with a cluster, for the tasks of one event loop."""
+    """An asyncio client, which holds one session with a cluster for the tasks of one event loop.
+
+        async with Client.connect("127.0.0.1:7700") as client:
+            await client.ask("alice", Account.deposit(100))
+
+    It follows the leader through failovers, and each command is applied exactly once.
+    """
 
     _link: Connection | None = field(default=None, init=False)
     _runner: "asyncio.Task[None] | None" = field(default=None, init=False)
@@ -134,7 +140,7 @@ class Client(ClusterClient):
     @overload
     async def ask(self, key: Command[Reply], *, deadline_s: float | None = None) -> Reply: ...
     async def ask(self, key: Any, command: Any = None, *, deadline_s: float | None = None) -> Any:
-        """Have the actor with this key handle the command, once; return its reply."""
+        """Execute the command exactly once on the actor with this key, and return its reply."""
         request = self._submit(key, command, False, deadline_s)
         try:  # As `_wait`, without the cost of a second coroutine.
             await request
@@ -180,15 +186,16 @@ class Client(ClusterClient):
     @overload
     async def query(self, key: Command[Reply], *, deadline_s: float | None = None) -> Reply: ...
     async def query(self, key: Any, query: Any = None, *, deadline_s: float | None = None) -> Any:
-        """Have the actor answer from its state, which includes every command acknowledged
-        before."""
+        """Run a linearizable query, which sees every command acknowledged before it."""
         return await self._wait(self._submit(key, query, True, deadline_s))
 
     async def query_with_position(
         self, key: Key, query: Command[Reply], *, deadline_s: float | None = None
     ) -> tuple[Reply, Position]:
-        """The answer of `query`, and the position at which it was true: `subscribe(after=position)`
-        gives every event that the answer does not know of."""
+        """Like `query`, but also return the log position of the answer.
+
+        `subscribe(after=position)` yields exactly the events that the answer does not reflect.
+        """
         request = self._submit(key, query, True, deadline_s)
         return await self._wait(request), position_of(request)
 
@@ -234,12 +241,11 @@ class Client(ClusterClient):
         *,
         deadline_s: float | None = None,
     ) -> Any:
-        """Find out how a request ended that `ask` left Unknown: return its reply, or raise its
-        error.
+        """Find the outcome of a request that raised Unknown: return its reply, or raise its error.
 
-        In the process that asked, the number is enough. In one that has resumed the session, give
-        the key and the command again: if the command was applied, its reply is returned; if not, it
-        is applied now. Without them, NotApplied is raised.
+        In the process that sent it, the request number is enough. In a process that resumed the
+        session, pass the key and the command too: an applied command returns its stored reply, and
+        any other is applied now. Without them, a command that was not applied raises NotApplied.
         """
         loop = self._running_loop()
         number = request.request if isinstance(request, Unknown) else request

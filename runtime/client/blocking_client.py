@@ -60,7 +60,13 @@ class _Leave(Exception):
 
 @define(eq=False)
 class BlockingClient(ClusterClient):
-    """One session with a cluster."""
+    """A synchronous client, which holds one session with a cluster. Threads may share it.
+
+        with BlockingClient.connect("127.0.0.1:7700") as client:
+            client.at(Account, "alice").deposit(100)
+
+    It follows the leader through failovers, and each command is applied exactly once.
+    """
 
     _socket: socket.socket | None = field(default=None, init=False)
     _poll: "select.poll | None" = field(default=None, init=False)
@@ -134,7 +140,7 @@ class BlockingClient(ClusterClient):
     @overload
     def ask(self, key: Command[Reply], *, deadline_s: float | None = None) -> Reply: ...
     def ask(self, key: Any, command: Any = None, *, deadline_s: float | None = None) -> Any:
-        """Have the actor with this key handle the command, once; return its reply."""
+        """Execute the command exactly once on the actor with this key, and return its reply."""
         return self._ask(key, command, False, deadline_s)
 
     def ask_many(
@@ -143,8 +149,7 @@ class BlockingClient(ClusterClient):
         *,
         deadline_s: float | None = None,
     ) -> list[Reply | Exception]:
-        """Ask them all, pipelined. Returns the replies in order; an exception stands for a
-        failure."""
+        """Send many commands, pipelined. Return their replies in order, or exceptions for failures."""
         replies: list[Reply | Exception] = []
         with self._one_thread():
             deadline, unread = self._deadline(deadline_s), iter(pairs)
@@ -169,15 +174,16 @@ class BlockingClient(ClusterClient):
     @overload
     def query(self, key: Command[Reply], *, deadline_s: float | None = None) -> Reply: ...
     def query(self, key: Any, query: Any = None, *, deadline_s: float | None = None) -> Any:
-        """Have the actor answer from its state, which includes every command acknowledged
-        before."""
+        """Run a linearizable query, which sees every command acknowledged before it."""
         return self._ask(key, query, True, deadline_s)
 
     def query_with_position(
         self, key: Key, query: Command[Reply], *, deadline_s: float | None = None
     ) -> tuple[Reply, Position]:
-        """The answer of `query`, and the position at which it was true: `events(after=position)`
-        gives every event that the answer does not know of."""
+        """Like `query`, but also return the log position of the answer.
+
+        `events(after=position)` yields exactly the events that the answer does not reflect.
+        """
         with self._one_thread():
             request = self._request(key, query, True)
             self.session.submit(request)
@@ -213,7 +219,7 @@ class BlockingClient(ClusterClient):
         *,
         deadline_s: float | None = None,
     ) -> Any:
-        """Find out how a request ended that was left Unknown; see Client.resolve."""
+        """Find the outcome of a request that raised Unknown. See Client.resolve."""
         number = request.request if isinstance(request, Unknown) else request
         with self._one_thread():
             unresolved = self._unresolved.pop(number, None)
@@ -257,9 +263,10 @@ class BlockingClient(ClusterClient):
         all_private: bool = False,
         silence_s: float | None = None,
     ) -> Generator[Event[Any], None, None]:
-        """Iterate over the events after a position; None: from this call on. End after a silence.
+        """Iterate over the events after a position, or from now on with `after=None`.
 
-        `message`: only events of this class, or of these. See Client.subscribe.
+        `silence_s` ends the iteration after that long without an event. For the other arguments,
+        see Client.subscribe.
         """
         with self._one_thread():
             wanted = EventFilter.of(actor, key, message)

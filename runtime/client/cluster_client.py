@@ -93,11 +93,11 @@ class ClusterClient:
         cluster: bytes = frames.ANY_CLUSTER,
         **options: Any,
     ) -> Self:
-        """A client of the cluster at these addresses, to be entered with `with` or `async with`.
+        """Create a client for the replicas at these addresses. Use it in `with` or `async with`.
 
-        `session`: go on with the session of an earlier process, which must have ended;
-        SessionExpired is raised if it is gone. `resolve` tells how requests ended that it left
-        unknown. `cluster`: the only cluster to be talked to.
+        `session` resumes the session of an earlier process, which must have exited, and raises
+        SessionExpired if it is gone. Use `resolve` for the requests whose outcome that process
+        never learned. `cluster` refuses any cluster with a different id.
         """
         first, *others = addresses.parse(to)
         given = Session(cluster_id=cluster)

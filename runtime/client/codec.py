@@ -71,7 +71,7 @@ for all other ids."""
 
 @frozen
 class Event(Generic[M_co]):
-    """One event of a subscription. `position` is where to subscribe after, to go on behind it."""
+    """An event delivered by a subscription. To resume after it, pass `after=event.position`."""
 
     position: Position
     time_ns: int

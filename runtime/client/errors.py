@@ -32,7 +32,7 @@ from ..protocol.client_frames import END_OF_INDEX, Answer, Position, Reply
 
 
 class ClientError(LeftfoldError):
-    """Anything that a client raises about a request or its connection."""
+    """The base class of a client's errors. `applied` and `may_retry` say what is safe to do next."""
 
     applied: bool | None = None
     """Whether the command changed anything; None: perhaps."""
@@ -63,7 +63,7 @@ class WrongCluster(Disconnected):
 
 
 class Unknown(ClientError):
-    """No answer came in time. The request may still be applied, once; `resolve(unknown)` asks."""
+    """No reply arrived in time, so the command may or may not be applied. Call `resolve(unknown)`."""
 
     def __init__(self, request: int, why: str = "") -> None:
         super().__init__(f"request {request} was not answered in time{': ' + why if why else ''}")
@@ -71,15 +71,16 @@ class Unknown(ClientError):
 
 
 class NotApplied(ClientError):
-    """A request of an earlier process was not applied and never will be. It may be sent anew."""
+    """An earlier process's request was not applied and never will be. It is safe to send again."""
 
     applied = False
     may_retry = True
 
 
 class Unreadable(ClientError):
-    """This client has other classes than the cluster, and cannot read a reply or an event. The
-    command was applied."""
+    """This client's classes differ from the cluster's, so it cannot decode a reply or an event. The
+    command was applied.
+    """
 
     applied = True
     position: Position | None = None
@@ -105,8 +106,10 @@ class SessionExpired(ClientError):
 
 
 class RequestFailed(ClientError):
-    """The request was answered, with an error; `index` and `ordinal` say where in the log. For a
-    query, that is behind all commands of the entry."""
+    """The cluster answered the request with an error, at the log position `index` and `ordinal`.
+
+    For a query, that position is after all commands of the entry.
+    """
 
     applied = False
 
@@ -132,7 +135,7 @@ class Quarantined(RequestFailed):
 
 
 class RequestRefused(RequestFailed):
-    """The request reached no actor."""
+    """The request was refused before it reached an actor."""
 
 
 class OutOfOrder(RequestRefused):
@@ -142,11 +145,11 @@ class OutOfOrder(RequestRefused):
 
 
 class UnknownMessage(RequestRefused):
-    """No actor takes this message from a client."""
+    """No actor accepts this message from a client."""
 
 
 class BadRequest(RequestRefused):
-    """The key or the body does not decode, or is too large."""
+    """The request's key or body cannot be decoded, or is too large."""
 
 
 class WindowExceeded(RequestRefused):
@@ -156,21 +159,21 @@ class WindowExceeded(RequestRefused):
 
 
 class TooManySessions(RequestRefused):
-    """The cluster takes no more sessions now."""
+    """The cluster has reached its limit of sessions."""
 
     may_retry = True
 
 
 class TooManyActors(RequestRefused):
-    """The cluster takes no more actors now."""
+    """The cluster has reached its limit of actors."""
 
 
 class NoSuchActor(RequestRefused):
-    """A query for an actor that no command has made."""
+    """The query addressed an actor that does not exist."""
 
 
 class AnswerForgotten(RequestRefused):
-    """The session had said that it has this answer; it is not kept any more."""
+    """The session has already acknowledged this reply, so the cluster no longer stores it."""
 
     applied = True
 
@@ -200,7 +203,7 @@ class Skipped(RequestRefused):
 
 
 class EventsLost(ClientError):
-    """Events up to `floor` are no longer kept. Subscribe again after it; some events are lost."""
+    """The events up to `floor` are no longer retained. Subscribe after `floor` to accept the gap."""
 
     def __init__(self, floor: tuple[int, int, int]) -> None:
         super().__init__(f"events up to {floor} are no longer kept")

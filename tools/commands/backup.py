@@ -65,10 +65,10 @@ def backup(
     json: bool = False,
     end_with: Pid = None,
 ) -> None:
-    """Copy a replica, running or not, to a directory or a tar.
+    """Back up a running or stopped replica to a directory or a tar file.
 
-    `leftfold restore` makes a new replica from it. With --every or --keep, and in S3, the target holds
-    a series of backups, each of which was checked by folding it.
+    `leftfold restore` creates a new replica from the backup. With --every or --keep, and in S3, the
+    target holds a series of backups, each of which is verified by replaying it.
 
     Parameters
     ----------
@@ -78,19 +78,20 @@ def backup(
         A directory that does not exist or is empty, a file that ends in .tar, or - for a tar on
         stdout. For a series: a folder, or s3://BUCKET/PREFIX.
     from_
-        The first moment that a restore must be able to reach, as INDEX or as a time such as
-        '2026-12-23 14:00': older snapshots and more of the log are copied too. Default: what the
-        newest snapshot needs.
+        The earliest point that a restore must be able to reach, as INDEX or a time such as
+        '2026-12-23 14:00'. Older snapshots and more of the log are copied as needed. Default: only
+        what the newest snapshot needs.
     every
-        Go on until Ctrl-C, with one backup in each such time, as 15m or 1h. Among replicas with the
-        same target a follower takes it.
+        Take a backup at this interval, such as 15m or 1h, until Ctrl-C. If several replicas share
+        the target, a follower takes it.
     keep
-        Remove older backups of the series: 24h,7d,4w keeps one for each of the last 24 hours, 7 days
-        and 4 weeks. Also mo and y, and a number alone for the newest ones. Default: all.
+        Remove older backups of the series: 24h,7d,4w keeps one for each of the last 24 hours, 7
+        days and 4 weeks. The units mo and y also work, and a bare number keeps that many of the
+        newest. Default: all.
     json
         Print what was written as one JSON object (with - on stderr).
     end_with
-        The pid of the parent process: when that ends, this one is ended at once.
+        The pid of the parent process. This one is killed as soon as that process exits.
     """
     if end_with is not None:
         die_with_parent(end_with)

@@ -55,7 +55,7 @@ SINGLES = 1_000
 
 
 def overview(*, directory: Directory = None, json: bool = False) -> None:
-    """Measure an app through the clients, a replica at its limit and a cluster, in about a minute.
+    """Benchmark an app through the clients, a saturated replica and a cluster, in about a minute.
 
     Parameters
     ----------
@@ -106,24 +106,24 @@ def ring(
     svg: Path | None = None,
     json: bool = False,
 ) -> None:
-    """Measure a ring between two processes, beside other queues.
+    """Benchmark a ring between two processes, compared with other queues.
 
     Parameters
     ----------
     messages
-        How many messages the Python processes exchange for the throughput.
+        How many messages the Python processes exchange in the throughput test.
     native_messages
         How many messages the C processes, and the Disruptor's threads, exchange.
     runs
-        How often the throughput is measured; the medians are shown.
+        The number of throughput runs; the medians are shown.
     rate
-        Messages per second for the latency; each is due at a moment of its own.
+        Messages per second in the latency test, sent on a fixed schedule (open loop).
     seconds
         How long the latency of each system is measured.
     svg
         Write the percentile curves to this file.
     json
-        Print the figures as JSON.
+        Print the results as JSON.
     """
     with progress("throughput", runs, "runs") as done:
         found = bench_ring.run(messages, runs, native_messages, done=done)
@@ -151,14 +151,14 @@ def replica(
     svg: Path | None = None,
     json: bool = False,
 ) -> None:
-    """Measure a replica, beside a Redis that syncs before each answer.
+    """Benchmark a replica, compared with a Redis that syncs before each reply.
 
     Parameters
     ----------
     commands
-        How many commands are sent for the throughput.
+        How many commands the throughput test sends.
     rate
-        Commands per second for the latency; each is due at a moment of its own.
+        Commands per second in the latency test, sent on a fixed schedule (open loop).
     seconds
         How long the latency is measured.
     directory
@@ -166,7 +166,7 @@ def replica(
     svg
         Write the percentile curves to this file.
     json
-        Print the figures as JSON.
+        Print the results as JSON.
     """
     _check(directory)
     found: dict[str, Any] = {
@@ -244,14 +244,14 @@ def accounts(
     directory: Directory = None,
     json: bool = False,
 ) -> int:
-    """Measure durable transfers between a thousand to a million accounts, and a start after kill -9.
+    """Benchmark durable transfers among a thousand to a million accounts, and crash recovery.
 
     Parameters
     ----------
     commands
         Transfers for each number of accounts.
     runs
-        How often; the median is shown.
+        The number of runs; the median is shown.
     directory
         An existing directory on the disk to measure; the logs are removed afterwards.
     json
@@ -273,14 +273,14 @@ def clients(
     directory: Directory = None,
     json: bool = False,
 ) -> int:
-    """Measure SETs of 1 to 500 clients, beside a Redis that syncs before each answer.
+    """Benchmark SETs from 1 to 500 clients, compared with a Redis that syncs before each reply.
 
     Parameters
     ----------
     seconds
         How long each of nine loads lasts, for each server.
     runs
-        How often; the median is shown.
+        The number of runs; the median is shown.
     directory
         An existing directory on the disk to measure; the logs are removed afterwards.
     json

@@ -54,20 +54,21 @@ def certificates(
     days: Annotated[int, between(1, AUTHORITY_DAYS)] = 365,
     json: bool = False,
 ) -> None:
-    """Make a private authority and certificates for the replicas of a cluster, or renew them.
+    """Create a private certificate authority and certificates for the replicas, or renew them.
 
-    Keep the directory where no replica runs: whoever has ca.key can make certificates. Each replica
-    gets ca.pem and its own two files.
+    Keep the directory off the replicas' machines, since anyone with ca.key can issue certificates.
+    Each replica gets ca.pem and its own two files.
 
     Parameters
     ----------
     directory
         Where to write them; created if it does not exist.
     name
-        A replica's host, as in its --peer-address and as clients write it: a name or an IP address.
-        Several for one replica are separated by commas. Repeat it for each replica.
+        A replica's host name or IP address, as it appears in --peer-address and in clients'
+        addresses. Separate several names for one replica with commas. Repeat the option for each
+        replica.
     days
-        For how long the certificates are valid.
+        How many days the certificates are valid.
     json
         Print the names of the files as one JSON object.
     """

@@ -38,7 +38,7 @@ def config(
     Parameters
     ----------
     config
-        The file of settings. Default: LEFTFOLD_CONFIG, or leftfold.toml if it is there.
+        The config file. Default: LEFTFOLD_CONFIG, or leftfold.toml if it exists.
     directory
         The replica's data directory, if the settings do not name it.
     json

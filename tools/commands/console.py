@@ -43,8 +43,8 @@ def console(
     port
         The port to listen on, at 127.0.0.1; 0 picks a free one. Default: 7780 if it is free.
     app
-        Replay all entries with this app, as module:attribute. Default: each with the code that was
-        active.
+        Replay all entries with this app, as module:attribute. Default: the build that was active at
+        each entry.
     open_
         Open the page in a browser.
     json

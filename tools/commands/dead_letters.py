@@ -35,10 +35,10 @@ def dead_letters(
     discard: Annotated[int | None, between(1, 1 << 62)] = None,
     json: bool = False,
 ) -> int:
-    """List the imported messages that failed and still wait; retry or discard them.
+    """List the imported messages that failed and are still pending; retry or discard them.
 
-    A retry applies each once, in order. One that fails again becomes a new dead letter, and the exit
-    code is 1. To correct a message, edit its `data` in the file first.
+    A retry applies each once, in order. One that fails again becomes a new dead letter, and the
+    exit code is 1. To correct a message, edit its `data` in the file first.
 
     Parameters
     ----------
@@ -54,7 +54,7 @@ def dead_letters(
     format
         With --retry: the --format of the import.
     discard
-        Give up those that wait, up to this number. They stay in the file.
+        Discard the pending dead letters up to this number. They stay in the file.
     json
         Print one JSON object on each line.
     """

@@ -72,9 +72,9 @@ def demo(
     host: str = "127.0.0.1",
     port: Port = 8080,
 ) -> int:
-    """Send orders to an exchange, kill it with -9 (of three replicas, the leader), and compare.
+    """Send orders to an exchange, kill -9 its leader or only replica, and check the result.
 
-    With --web: run it until Ctrl-C, with a page in the browser to trade on and to kill its leader.
+    With --web, it runs until Ctrl-C and serves a page on which you can trade and kill the leader.
 
     Exit code 0: nothing was lost. 1: something was, or the demo could not run.
 
@@ -90,10 +90,10 @@ def demo(
     keep
         Keep the data in this directory, which must be empty or missing.
     web
-        Serve a page instead, with order flow of its own.
+        Serve a trading page with simulated order flow instead.
     host
-        With --web: the address to listen on for browsers. For a telephone in the same network, this
-        machine's own address.
+        With --web: the address to listen on for browsers. To reach it from a phone on the same
+        network, use this machine's own address.
     port
         With --web: the port for browsers; 0 picks a free one.
     """

@@ -51,19 +51,22 @@ def deploy(
     app
         The app as module:attribute.
     to
-        Write the files to this new folder, with certificates and a token for each role, instead of printing them.
+        Write the files to this new folder, with certificates and a token for each role, instead of
+        printing them.
     name
         The name of the service. Default: that of the app's module.
     host
-        With systemd: the name or IP address of a machine. Repeat it for each. Default: NAME-1 to NAME-3.
+        With systemd: the name or IP address of a machine. Repeat it for each. Default: NAME-1 to
+        NAME-3.
     backup
-        Where hourly backups go: s3://BUCKET/PREFIX, or with systemd a folder. Default: beside the data.
+        Where hourly backups go: s3://BUCKET/PREFIX, or with systemd a folder. Default: next to the
+        data.
     image
         With Kubernetes: the image that you build from the Containerfile. Default: NAME:1.
     namespace
         With Kubernetes: the namespace, which is a part of the replicas' names.
     json
-        Print one JSON object, with the text of each file but the secrets.
+        Print one JSON object, with the contents of every file except the secrets.
     """
     if host and platform != "systemd":
         raise OperatorError(

@@ -57,7 +57,7 @@ def dev(
     Parameters
     ----------
     app
-        The app as module:attribute; the module must lie in the current directory. By default it is
+        The app as module:attribute; the module must be in the current directory. By default it is
         `app` under `[run]` in leftfold.toml.
     directory
         The replica's data directory; created if it does not exist.
@@ -66,9 +66,9 @@ def dev(
     port
         The port to listen on for clients; 0 picks a free one.
     web
-        Also serve the app to browsers on this port. Pages connect again after each save.
+        Also serve the app to browsers on this port. Pages reconnect after each save.
     last
-        How many of the last commands are compared.
+        How many recent commands to compare.
     no_console
         Do not start `leftfold console`, or open it in a browser.
     """

@@ -71,14 +71,14 @@ def diff(
         With one directory: the later position; default: the end of its log. Otherwise: the last
         INDEX to compare.
     app_a
-        Fold the first side with this app, as module:attribute. Default: each entry with the code
-        that was in force.
+        Replay the first side with this app, as module:attribute. Default: each entry with the build
+        that was active.
     app_b
-        Fold the second side with this app.
+        Replay the second side with this app.
     path_a
-        Fold the first side with the sources in this directory. Default: as for the app.
+        Replay the first side with the sources in this directory. Default: as for the app.
     path_b
-        Fold the second side with the sources in this directory.
+        Replay the second side with the sources in this directory.
     json
         Print one JSON object.
     """

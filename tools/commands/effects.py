@@ -43,11 +43,11 @@ def effects(
     connect
         The addresses of the replicas, as host:port, separated by commas.
     retry
-        Have the effect with this key run again now.
+        Retry the effect with this key now.
     give_up
-        Let the effect with this key have no further attempt: its actor gets GaveUp.
+        Stop retrying the effect with this key. Its actor gets GaveUp.
     limit
-        List so many at most.
+        The maximum number to list.
     json
         Print one JSON object.
     """

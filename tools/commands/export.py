@@ -39,7 +39,7 @@ def export(
     once: bool = False,
     json: bool = False,
 ) -> int:
-    """Write every event to a stream, a table or a file: once, and in order, until Ctrl-C.
+    """Export every event to a stream, a table or a file, exactly once and in order, until Ctrl-C.
 
     For a cluster with TLS or tokens, set LEFTFOLD_TLS_AUTHORITY and LEFTFOLD_TOKEN.
 
@@ -48,30 +48,30 @@ def export(
     app
         The app as module:attribute.
     to
-        nats://HOST, redis://HOST, postgresql://HOST/DATABASE, or the path of a file. $NAME in it
-        is taken from the environment, so that no password is on the command line.
+        nats://HOST, redis://HOST, postgresql://HOST/DATABASE, or the path of a file. $NAME is
+        expanded from the environment, which keeps passwords off the command line.
     connect
         The addresses of the replicas, as host:port, separated by commas.
     stream
         The name of the stream or table. Default: the app's name and `_events`; for posts, the names
         of both clusters, as in `east_to_west`.
     format
-        The function, as module:function, that turns an event into what is written: bytes, text, or
-        anything that JSON can hold; None leaves the event out.
+        The function, as module:function, that turns an event into what is written: bytes, a string
+        or any JSON value. If it returns None, the event is skipped.
     posts_to
         Instead of the events, export what handlers post to the cluster of this name.
     sender
         With --posts-to: the name of this cluster, to which failed posts come back.
     hold_mib
-        The cluster keeps so many MiB of events for this export while it is behind.
+        How many MiB of events the cluster retains for this export while it lags.
     hold_days
-        It keeps them for so many days.
+        How many days the cluster retains them.
     after
-        Leave out the events up to this position, INDEX.ORDINAL.NUMBER.
+        Skip the events up to this position, INDEX.ORDINAL.NUMBER.
     accept_gap
-        Start even if events that the sink lacks are no longer kept.
+        Start even if the sink is missing events that are no longer retained.
     once
-        End when all events are written.
+        Exit when all events have been written.
     json
         Print each line as a JSON object.
     """

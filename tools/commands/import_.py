@@ -28,7 +28,7 @@ def import_(
     once: bool = False,
     json: bool = False,
 ) -> int:
-    """Make each message of a stream or a file one command, exactly once, until Ctrl-C.
+    """Apply each message of a stream or a file as a command, exactly once, until Ctrl-C.
 
     A message is a post of another cluster, or JSON: {"key": "ann", "message": "Move", "fields":
     {"cents": 5}}. For a cluster with TLS or tokens, set LEFTFOLD_TLS_AUTHORITY and LEFTFOLD_TOKEN.
@@ -38,23 +38,24 @@ def import_(
     app
         The app as module:attribute.
     address
-        nats://HOST, redis://HOST, or the path of a file. $NAME in it is taken from the environment,
-        so that no password is on the command line.
+        nats://HOST, redis://HOST, or the path of a file. $NAME is expanded from the environment,
+        which keeps passwords off the command line.
     connect
         The addresses of the replicas, as host:port, separated by commas.
     stream
         The name of the stream.
     format
-        The function, as module:function, that is given a message's bytes and returns (key, command).
+        The function, as module:function, that is given a message's bytes and returns (key,
+        command).
     name
-        Under this name the cluster keeps how far the import is; with another one it begins anew.
-        Default: the kind and the name of the stream or file.
+        The name under which the cluster tracks this import's progress; a new name starts from the
+        beginning. Default: the kind and the name of the stream or file.
     accept_gap
-        Go on even if messages have expired before they were imported.
+        Continue even if messages expired before they were imported.
     dead_letters
         The file to which messages that fail are appended, for `leftfold dead-letters`.
     once
-        End when all messages are taken.
+        Exit when all messages have been imported.
     json
         Print each line as a JSON object.
     """

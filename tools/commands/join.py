@@ -46,11 +46,13 @@ def join(
     Parameters
     ----------
     cluster
-        A member of the cluster, as HOST:PORT, where it serves clients; or several, separated by commas.
+        A member of the cluster, as HOST:PORT, where it serves clients; or several, separated by
+        commas.
     directory
         The new replica's data directory, empty or missing.
     peer_address
-        Listen for the other replicas on HOST:PORT, where they find this one: an IP address or a name.
+        Listen for the other replicas on HOST:PORT, where they find this one: an IP address or a
+        name.
     host
         The address to listen on for clients. Default: the host of --peer-address.
     port
@@ -60,22 +62,23 @@ def join(
     tls_key
         PEM file with the private key of that certificate.
     tls_authority
-        PEM file with the authority that signed the certificates of all replicas.
+        PEM file with the certificate authority that signed the certificates of all replicas.
     token
-        A secret that clients must present. May be repeated. Take --token-file or LEFTFOLD_TOKEN
-        instead, where others use this machine.
+        A secret that clients must present. May be repeated. On a shared machine, use --token-file
+        or LEFTFOLD_TOKEN instead.
     token_file
         A file with one token on each line: name=NAME role=ROLE token=SECRET, or a secret alone.
     insecure_i_know
-        Talk to other machines without certificates: anybody on the network can read and write.
+        Connect to other machines without TLS. Anyone on the network can then read and write.
     learner
-        Copy the log without a vote, until `leftfold members promote`.
+        Join as a learner, which replicates the log but does not vote until `leftfold members
+        promote`.
     replace
-        The id of a member that is gone for good: it is removed first.
+        The id of a permanently lost member, which is removed first.
     json
         Print each event as one JSON object on stdout.
     end_with
-        The pid of the parent process: when that ends, the replica is ended at once.
+        The pid of the parent process. The replica is killed as soon as that process exits.
     """
     if (directory / IDENTITY_NAME).exists():
         raise OperatorError(

@@ -17,14 +17,14 @@ def kill(
     *,
     directory: Annotated[Path, Parameter(name=["--dir", "-d"])] = DEFAULT_DIRECTORY,
 ) -> None:
-    """Kill all five processes of a replica with -9. `leftfold up` starts it again.
+    """Kill all five processes of a replica with SIGKILL. `leftfold up` restarts it.
 
     Parameters
     ----------
     replica
         The replica's id, as `leftfold members` lists it.
     directory
-        The cluster's directory, as `leftfold up` was given it.
+        The cluster's directory, as passed to `leftfold up`.
     """
     if not kill_all(Layout.load(directory).place(replica)):
         raise OperatorError(f"Replica {replica} is not running: `leftfold up` starts the cluster.")

@@ -53,8 +53,8 @@ def log(
         Print only messages of this class (or with this number), or only entries of this kind: open,
         close, time, term_start, upgrade, skip.
     app
-        Decode all commands with this app, as module:attribute. Default: each with the code that was
-        in force.
+        Decode all commands with this app, as module:attribute. Default: the build that was active
+        at each entry.
     """
     history = open_history(directory)
     decoders = decoders_of(history, app)

@@ -50,7 +50,7 @@ def stat(
     directory
         The replica's data directory.
     from_
-        The INDEX of the first entry to count. Default: the first that is kept.
+        The INDEX of the first entry to count. Default: the oldest that is retained.
     to
         The INDEX of the last entry to count. Default: the last.
     app

@@ -45,13 +45,13 @@ def members(
         With add: HOST:PORT, where the new member will listen for replicas. Otherwise the member's
         id.
     directory
-        The cluster's directory, as `leftfold up` was given it.
+        The cluster's directory, as passed to `leftfold up`.
     address
-        Ask the replicas at these addresses instead: HOST:PORT, separated by commas.
+        Connect to the replicas at these addresses instead: HOST:PORT, separated by commas.
     learner
-        With add: the member copies the log without a vote, until it is promoted.
+        With add: the member replicates the log but does not vote until it is promoted.
     wait_s
-        How long to wait until the change is done.
+        How long to wait for the change to complete.
     json
         Print one JSON object.
     """

@@ -30,7 +30,7 @@ def metrics(
     alerts: bool = False,
     dashboard: bool = False,
 ) -> None:
-    """Serve a replica's figures to Prometheus, until Ctrl-C.
+    """Serve a replica's metrics to Prometheus, until Ctrl-C.
 
     Parameters
     ----------
@@ -43,7 +43,7 @@ def metrics(
     alerts
         Print alert rules for Prometheus instead.
     dashboard
-        Print a dashboard for Grafana instead, to be imported there.
+        Print a dashboard to import into Grafana instead.
     """
     if alerts or dashboard:
         if alerts and dashboard:

@@ -38,11 +38,11 @@ def parked(
     connect
         The addresses of the replicas, as host:port, separated by commas.
     retry
-        Run the one with this id again now, or `all`. What fails again is parked again.
+        Retry the one with this id now, or `all`. Any that fails again is parked again.
     discard
         Remove the one with this id, or `all`. Its actor never receives it.
     limit
-        List so many at most.
+        The maximum number to list.
     json
         Print one JSON object.
     """

@@ -20,16 +20,16 @@ def pause(
     seconds: Seconds = 5.0,
     directory: Annotated[Path, Parameter(name=["--dir", "-d"])] = DEFAULT_DIRECTORY,
 ) -> None:
-    """Stop all five processes of a replica (SIGSTOP), and let them go on after some seconds.
+    """Suspend all five processes of a replica with SIGSTOP, and resume them after some seconds.
 
     Parameters
     ----------
     replica
         The replica's id, as `leftfold members` lists it.
     seconds
-        How long the replica stands still.
+        How long to suspend the replica.
     directory
-        The cluster's directory, as `leftfold up` was given it.
+        The cluster's directory, as passed to `leftfold up`.
     """
     place = Layout.load(directory).place(replica)
     if not send_signal(place, signal.SIGSTOP):

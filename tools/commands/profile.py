@@ -51,7 +51,7 @@ def profile(
     output
         The file to write.
     no_flames
-        Leave out the flame graphs. They are made by py-spy, which takes some CPU time.
+        Omit the flame graphs. They come from py-spy, which uses some CPU time.
     """
     first = take_reading(directory)
     if not first.alive:

@@ -48,7 +48,7 @@ def replay(
     pdb: bool = False,
     json: bool = False,
 ) -> None:
-    """Fold a replica's log to a position, and show the state there.
+    """Replay a replica's log to a position, and show the state there.
 
     Parameters
     ----------
@@ -58,18 +58,19 @@ def replay(
         The last command to apply: INDEX or INDEX.ORDINAL. Default: the end of the log.
     until
         Stop after the first command where this Python expression holds, for example
-        'Account["alice"].cents < 0'. It can use the app's actors and messages, and of the command
+        'Account["alice"].cents < 0'. It can use the app's actors and messages, and the command's
         index, ordinal, time_ns, actor, key, message, status, reply and reason.
     invariants
         Stop after the first command that breaks an @invariant of the app.
     exact
-        Check after every command. Without it, invariants and expressions that walk over the state are
-        checked at intervals first, which can miss a time when they held only briefly.
+        Check after every command. Without it, invariants and expressions that walk over the state
+        are checked at intervals first, which can miss a time when they held only briefly.
     from_
-        With --until or --invariants: the first command to look at. Default: the first that can be folded.
+        With --until or --invariants: the first command to check. Default: the first that can be
+        replayed.
     app
-        Fold all entries with this app, as module:attribute. Default: each with the code that was in
-        force.
+        Replay all entries with this app, as module:attribute. Default: the build that was active at
+        each entry.
     pdb
         Stop in the debugger, in the handler of the last command.
     json

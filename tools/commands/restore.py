@@ -66,7 +66,7 @@ def restore(
     cluster: str = "",
     json: bool = False,
 ) -> None:
-    """Make a new replica from a backup, with a cluster id of its own; or list a series of backups.
+    """Create a new replica, with a new cluster id, from a backup; or list a series of backups.
 
     Parameters
     ----------
@@ -74,16 +74,16 @@ def restore(
         What `leftfold backup` wrote: a directory, a file that ends in .tar, or - for a tar on
         stdin. Or a series: its folder, or s3://BUCKET/PREFIX.
     directory
-        The new replica's data directory, which must not exist or be empty. Without it the backups of
-        the series are listed.
+        The new replica's data directory, which must not exist or be empty. Without it the backups
+        of the series are listed.
     to
-        The last moment to restore: the INDEX of an entry, or a time such as '2026-12-23 14:00', in this
-        machine's time zone unless it names another. 14:00 alone is the last time that it was 14:00.
-        Default: the last entry in the backup.
+        The point to restore to: the INDEX of an entry, or a time such as '2026-12-23 14:00', in
+        this machine's time zone unless it names another. A bare 14:00 means its most recent
+        occurrence. Default: the last entry in the backup.
     cluster
-        Where a series has backups of several clusters: the id of one, or its first digits.
+        If the series has backups of several clusters: the id of one, or a prefix of it.
     json
-        Print what was made as one JSON object.
+        Print the result as one JSON object.
     """
     moment = parse_moment(to) if to else None
     if directory is None:

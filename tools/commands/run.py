@@ -106,23 +106,23 @@ def run(
     """Run a replica of an app in the foreground, until Ctrl-C.
 
     Exit codes: 0, stopped; 1, an operator has to act, and the message says how; 3, parked, because
-    the same command ended the logic process again and again.
+    the same command repeatedly crashed the logic process.
 
-    A member of a cluster that was started before needs --dir alone: it takes its addresses,
-    certificates, file of tokens and election time-out from its last start.
+    To restart a cluster member, --dir is the only option needed: it remembers its addresses,
+    certificates, token file and election timeout.
 
-    Each option can also stand under `[run]` in leftfold.toml, or in a variable such as
-    LEFTFOLD_PEER_ADDRESS. A flag counts above a variable, and a variable above the file.
+    Every option can also be set under `[run]` in leftfold.toml, or in an environment variable such
+    as LEFTFOLD_PEER_ADDRESS. A flag overrides a variable, and a variable overrides the file.
 
     Parameters
     ----------
     app
-        The app as module:attribute. The module is looked for in the current directory first.
+        The app as module:attribute. The current directory is searched first.
     config
-        The file of settings. Default: LEFTFOLD_CONFIG, or leftfold.toml if it is there.
+        The config file. Default: LEFTFOLD_CONFIG, or leftfold.toml if it exists.
     alone
-        Take only the app and its own settings from the file and the variables: for a restored
-        replica beside its cluster.
+        Take only the app and its own settings from the config file and the environment. Use it to
+        run a restored replica apart from its cluster.
     directory
         The replica's data directory; created if it does not exist.
     host
@@ -130,105 +130,106 @@ def run(
     port
         The port to listen on for clients; 0 picks a free one. Default: 7700.
     resp
-        Also listen on this port for Redis clients, on this machine alone; 0 picks a free one.
+        Also listen on this port for local Redis clients; 0 picks a free one.
     skip
         Never apply the command at INDEX.ORDINAL. This is written to the log and cannot be undone.
         May be repeated. Refused for a command that a snapshot holds.
     retry
-        Start a parked replica again, after a cause outside the app's code was removed.
+        Restart a parked replica, after you have fixed a cause outside the app's code.
     accept_clock_step
-        Not needed: a replica starts however old its log is. Accepted for scripts that give it.
+        Has no effect, since a replica starts however old its log is. Accepted for existing scripts.
     accept_build
-        Replay entries that another build of the app wrote, whose sources the log does not have, and
-        that no snapshot covers. What this build answers differently is listed first, as far as that
-        can be known.
+        Use this build to replay entries that another build wrote, if the log lacks that build's
+        sources and no snapshot covers them. Any replies that are known to differ are listed first.
     accept_difference
-        Serve although the replay has other results at this entry than clients were answered with.
-        A replica that stops for this reason names the entry.
+        Serve even though replaying this entry gives different results than clients received. A
+        replica that stops for this reason names the entry.
     old_sources
         With --accept-build: the directory with the sources of that other build, so that every
         answer can be compared.
     placement
-        How the processes share the cores: shared, spread or dedicated. Default: by the number of
-        cores.
+        How the processes share the cores: shared, spread or dedicated. Default: chosen by the
+        number of cores.
     handler_budget_ms
         Print the stack of a handler that runs for longer than this. After five times as long the
         replica counts as stuck, and is not ready.
     query_budget_ms
         Interrupt a query that runs for longer than this, and answer it with an error.
     drain_s
-        How long a stop waits for the commands that were already accepted.
+        How long a shutdown waits for the commands that were already accepted.
     snapshot_log_mib
         Take a snapshot when the log has grown by this much since the last one.
     snapshot_at_stop
         Take a snapshot when the replica stops, so that the next start replays nothing.
     disk_max_gib
-        The most that log and snapshots may take together, at least 0.25. Default: what the disk
-        has.
+        The maximum combined size of the log and snapshots, at least 0.25. Default: limited only by
+        the disk.
     peer_address
-        Listen for other replicas on HOST:PORT, where they find this one. HOST is an IP address, or
-        a name that is looked up at each connection. Without it the replica is alone.
+        Listen for other replicas on HOST:PORT, and advertise that address to them. HOST is an IP
+        address, or a name that is resolved on every connection. Without it, the replica runs
+        standalone.
     cluster
-        Found a cluster on several machines: 32 hex digits that you choose, the same at the first
-        start of each replica. The cluster begins once all members are there.
+        Bootstrap a cluster on several machines, with this id: 32 hex digits of your choice, the
+        same at each replica's first start. The cluster forms once all members are up.
     replica
         This replica's id in the new cluster. Default: that of the member at --peer-address.
     member
         A member of the new cluster, as ID=HOST:PORT, where it listens for replicas. Repeat it for
-        each member, this one too. At a later start: where members are found that have moved.
+        each member, including this one. On a later start, it gives the new addresses of members
+        that have moved.
     join
         If the directory holds no member yet, join the running cluster that serves clients at
-        HOST:PORT, instead of founding one. May be repeated.
+        HOST:PORT, instead of bootstrapping one. May be repeated.
     replace
-        With --join: the id of a member that is gone for good, which is removed first.
+        With --join: the id of a permanently lost member, which is removed first.
     any_build
-        Also talk to replicas with another build of the app whose sources cannot be kept, while the
-        cluster is upgraded.
+        During an upgrade, also connect to replicas that run another build whose sources cannot be
+        stored in the log.
     election_ms
-        How long a follower waits for its leader, at least, before it asks for votes; at most it is
-        twice as long. Set it higher where the network is slow, and the same on all replicas: until
-        then each refuses its vote. Default: 240.
+        The election timeout: a follower that hears nothing from its leader starts an election after
+        one to two times this long. Raise it on a slow network, and use the same value on all
+        replicas, since each withholds its vote for that long. Default: 240.
     raft_trace
         Write each step of Raft to this file as a JSON line. A relative name is in the replica's
         directory.
     fast_path
-        Run the ordinary turns of consensus in C. Without it Python does all of them, which is
-        slower and easier to debug.
+        Run the common case of the consensus loop in C. Without it, Python runs the whole loop,
+        which is slower but easier to debug.
     tls_certificate
-        PEM file with this replica's certificate, for replicas and clients. A renewed file is read
-        without a restart.
+        PEM file with this replica's certificate, for replicas and clients. A renewed file is
+        reloaded without a restart.
     tls_key
         PEM file with the private key of that certificate.
     tls_authority
-        PEM file with the authority that signed the certificates of all replicas.
+        PEM file with the certificate authority that signed the certificates of all replicas.
     token
-        A secret that clients must present. Give it twice, old and new, while clients change it. Take
-        --token-file or LEFTFOLD_TOKEN instead, where others use this machine.
+        A secret that clients must present. To rotate it, pass both the old and the new one. On a
+        shared machine, use --token-file or LEFTFOLD_TOKEN instead.
     token_file
-        A file with one token on each line: name=NAME role=ROLE token=SECRET, or a secret alone, which
-        has every right. The roles are read, client, gateway, worker and operator. The file is reloaded
-        when it changes.
+        A file with one token on each line: name=NAME role=ROLE token=SECRET, or a secret alone,
+        which grants every permission. The roles are read, client, gateway, worker and operator. The
+        file is reloaded when it changes.
     insecure_i_know
-        Talk to other machines without certificates: anybody on the network can read and write.
+        Connect to other machines without TLS. Anyone on the network can then read and write.
     web
-        Also serve the app to browsers on this port, as `leftfold web` does; 0 picks a free one.
-        A [web] section in the config file starts that server too, and holds its options.
+        Also serve the app to browsers on this port, as `leftfold web` does; 0 picks a free one. A
+        [web] section in the config file starts that server too, and holds its options.
     health
-        Answer /livez, /readyz and /leader by HTTP on this port, for load balancers and container
+        Serve /livez, /readyz and /leader over HTTP on this port, for load balancers and container
         platforms; 0 picks a free one.
     backup
-        Keep a series of backups in this folder or in s3://BUCKET/PREFIX, as `leftfold backup --every`
-        does.
+        Keep a series of backups in this folder or in s3://BUCKET/PREFIX, as `leftfold backup
+        --every` does.
     backup_every
-        With --backup: the time between two backups.
+        With --backup: the interval between backups.
     backup_keep
-        With --backup: of how many hours, days and weeks one backup is kept.
+        With --backup: how many hourly, daily and weekly backups to keep.
     json
         Print each event as one JSON object on stdout.
     end_with
-        The pid of the parent process: when that ends, the replica is ended at once.
+        The pid of the parent process. The replica is killed as soon as that process exits.
     listed
-        With --accept-build: list what is answered differently, unless the caller has done so.
+        With --accept-build: list the replies that differ, unless the caller has done so.
     """
     del accept_clock_step
     if end_with is not None:

@@ -45,8 +45,8 @@ def freeze(
     file
         The schema's file.
     accept
-        Write it although something would break: right if no log, no snapshot and no client holds
-        any of it.
+        Write it despite breaking changes. This is safe if no log, snapshot or client holds the
+        affected data.
     json
         Print one JSON object.
     """

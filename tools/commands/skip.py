@@ -31,7 +31,7 @@ def skip(
     wait_s: Seconds = 120.0,
     json: bool = False,
 ) -> int:
-    """Leave out the command in which a running cluster is stuck. This cannot be undone.
+    """Skip the command in which a running cluster is stuck. This cannot be undone.
 
     Its client gets `Skipped`. A command that may have been answered is never skipped.
 
@@ -42,7 +42,7 @@ def skip(
     directory
         The directory of a cluster or of a replica. Default: leftfold-cluster, or leftfold-data.
     address
-        Ask the replica that serves clients at HOST:PORT instead.
+        Connect to the replica that serves clients at HOST:PORT instead.
     wait_s
         How long to wait for the replay that follows.
     json

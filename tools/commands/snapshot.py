@@ -25,14 +25,14 @@ def snapshot(
     address: Connect = None,
     json: bool = False,
 ) -> None:
-    """Have a running replica take a snapshot now, and wait until it is written and checked.
+    """Take a snapshot of a running replica now, and wait until it is written and verified.
 
     Parameters
     ----------
     directory
         The replica's data directory.
     address
-        Ask the replica that serves clients at HOST:PORT instead.
+        Connect to the replica that serves clients at HOST:PORT instead.
     json
         Print the outcome as one JSON object.
     """

@@ -53,8 +53,8 @@ def sql(
 ) -> None:
     """Query a replica's actors, commands and events with SQL, now or at any position of its log.
 
-    Each actor type is a table, and so are `commands` and `events`. The replica may be running: it is
-    not asked, and nothing is written to its directory.
+    Each actor type is a table, and so are `commands` and `events`. The replica may be running: it
+    is not asked, and nothing is written to its directory.
 
     Parameters
     ----------
@@ -63,8 +63,8 @@ def sql(
     directory
         The replica's data directory.
     at
-        Query the state after INDEX or INDEX.ORDINAL, or at a time such as 14:00 or
-        '2026-12-23 14:00'. Default: the end of the log.
+        Query the state after INDEX or INDEX.ORDINAL, or at a time such as 14:00 or '2026-12-23
+        14:00'. Default: the end of the log.
     from_
         Begin `commands` and `events` at this index or time, which saves replaying what is before
         it. Default: the start of the retained log.
@@ -81,8 +81,8 @@ def sql(
     memory_mib
         How much memory the statement and its result may use, not counting the state.
     app
-        Replay all entries with this app, as module:attribute. Default: each with the build that
-        was active.
+        Replay all entries with this app, as module:attribute. Default: the build that was active at
+        each entry.
     """
     if json and format not in (None, "json"):
         raise OperatorError(f"--json contradicts --format {format}: leave out one of them.")

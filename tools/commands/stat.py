@@ -31,10 +31,10 @@ def stat(
     seconds: Annotated[float, between(0.01, 3600)] = 1.0,
     hdr: Path | None = None,
 ) -> None:
-    """Show all figures of a replica once, also of a dead one.
+    """Show all metrics of a running or stopped replica, once.
 
-    Of a running replica the tables show the last second (see --seconds); --json has the figures
-    since its start as well.
+    For a running replica, the tables cover the last second (see --seconds). --json also includes
+    the totals since it started.
 
     Parameters
     ----------

@@ -57,14 +57,14 @@ def state(
         The actor's key; keys of type bytes in hexadecimal.
     directory
         The replica's data directory. A running replica is asked for the state, unless --at is
-        given; otherwise the log is folded.
+        given; otherwise the log is replayed.
     address
-        Ask the replicas at these addresses instead: HOST:PORT, separated by commas.
+        Connect to the replicas at these addresses instead: HOST:PORT, separated by commas.
     at
         Show the state after INDEX or INDEX.ORDINAL. Default: the end of the log.
     app
-        Fold all entries with this app, as module:attribute. Default: each with the code that was in
-        force.
+        Replay all entries with this app, as module:attribute. Default: the build that was active at
+        each entry.
     """
     if address is not None and at is not None:
         raise OperatorError(

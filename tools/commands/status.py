@@ -57,17 +57,18 @@ EXIT_ENDED, EXIT_WAITING = 3, 4
 def status(
     directory: Path = DEFAULT_DIRECTORY, /, *, json: bool = False, watch: bool = False
 ) -> int:
-    """Show what a replica is doing, or what a dead one did last.
+    """Show what a replica is doing, or what a stopped one did last.
 
-    Exit codes: 0, clients are served; 3, the replica does not run; 4, it runs and serves nobody,
-    because it starts, stops, is stuck in a command or knows no leader; 1, there is no replica.
+    Exit codes: 0, clients are served; 3, the replica is not running; 4, it is running but not
+    serving, because it is starting, stopping, stuck in a command or without a leader; 1, there is
+    no replica.
 
     Parameters
     ----------
     directory
         The replica's data directory.
     json
-        Print one JSON object; with --watch one a second, each on a line.
+        Print one JSON object, or with --watch, one line of JSON per second.
     watch
         Refresh every second, until Ctrl-C.
     """

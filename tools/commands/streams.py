@@ -25,16 +25,17 @@ def streams(
     rename: str = "",
     json: bool = False,
 ) -> int:
-    """Show the holds of exporters, the sources of importers, and the messages that were set aside.
+    """Show exporters' retention holds, importers' sources, and dead-lettered messages.
 
     Parameters
     ----------
     connect
         The addresses of the replicas, as host:port, separated by commas.
     release
-        End the hold of this name: no more events are kept for its exporter.
+        Release the retention hold with this name, so that no more events are kept for its exporter.
     forget
-        Forget how far the source of this name is. Another import of it would begin anew.
+        Forget the progress of the source with this name. Importing it again starts from the
+        beginning.
     rename
         Correct the name that `export --as` has given this cluster.
     json

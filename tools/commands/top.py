@@ -52,14 +52,14 @@ TABLES = {"h": "handlers", "w": "way of a command", "p": "processes", "r": "ring
 def top(
     directory: Path = DEFAULT_DIRECTORY, /, *, interval: Annotated[float, between(0.1, DAY_S)] = 1.0
 ) -> None:
-    """Show a replica's figures live, until q; of a dead one the last figures.
+    """Show a replica's metrics live, until you press q. For a stopped one, show its last metrics.
 
     Parameters
     ----------
     directory
         The replica's data directory.
     interval
-        Seconds between two updates; the figures are those of the time between them.
+        Seconds between updates. Each update covers that interval.
     """
     before = take_reading(directory)
     if not (sys.stdin.isatty() and sys.stdout.isatty()):

@@ -43,19 +43,19 @@ def trace(
     app: str | None = None,
     json: bool = False,
 ) -> None:
-    """Show where one command is in the log, its way through the processes, and its reply.
+    """Show a command's position in the log, its path through the processes, and its reply.
 
     Parameters
     ----------
     directory
         A replica's data directory, or one that holds those of a cluster; they may be running.
     session
-        The session's id, 32 hex digits, as `leftfold log` shows it. Without it: the way of a
-        typical one of the last commands, and of the slowest.
+        The session's id, 32 hex digits, as `leftfold log` shows it. Without it, a typical recent
+        command and the slowest one are traced.
     request
         The number of the request in the session.
     app
-        Use this app, as module:attribute. Default: the code that was in force.
+        Use this app, as module:attribute. Default: the build that was active.
     json
         Print one JSON object.
     """

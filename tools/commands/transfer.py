@@ -19,16 +19,16 @@ def transfer(
     directory: Annotated[Path, Parameter(name=["--dir", "-d"])] = DEFAULT_DIRECTORY,
     address: Connect = None,
 ) -> int:
-    """Hand the leadership to another replica; without an id, to the one whose log is the longest.
+    """Transfer leadership to another replica; by default, to the one with the longest log.
 
     Parameters
     ----------
     to
         The new leader's id. Default: the replica whose log is the longest.
     directory
-        The cluster's directory, as `leftfold up` was given it.
+        The cluster's directory, as passed to `leftfold up`.
     address
-        Ask the replicas at these addresses instead: HOST:PORT, separated by commas.
+        Connect to the replicas at these addresses instead: HOST:PORT, separated by commas.
     """
     where = candidates(directory, address)
     leader, before = find_leader(where)

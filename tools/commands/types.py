@@ -49,7 +49,7 @@ def types(
     output: Annotated[Path | None, Parameter(name=["--output", "-o"])] = None,
     bigint: bool = False,
 ) -> None:
-    """Write TypeScript's types of an app's messages for browsers.
+    """Generate TypeScript types for an app's messages.
 
     Parameters
     ----------

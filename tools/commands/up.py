@@ -70,27 +70,27 @@ def up(
     Parameters
     ----------
     app
-        The app as module:attribute. The module is looked for in the current directory first.
+        The app as module:attribute. The current directory is searched first.
     replicas
-        The size of a new cluster; a cluster that exists keeps its own.
+        The size of a new cluster. An existing cluster keeps its size.
     directory
         The cluster's data directory; created if it does not exist.
     port
-        The port for clients, the same on each address; replicas talk to each other on the port 100
-        above. 0 picks free ones.
+        The port for clients, the same on each address; replicas talk to each other on this port
+        plus 100. 0 picks free ones.
     resp
-        Also listen for Redis clients: replica 1 on this port of 127.0.0.1, each other one on the next.
-        0 picks free ones.
+        Also listen for Redis clients: replica 1 on this port of 127.0.0.1, each other one on the
+        next. 0 picks free ones.
     web
         Also serve the app to browsers on this port; 0 picks a free one.
     restart_s
-        Start a replica that was killed again after this many seconds.
+        Restart a killed replica after this many seconds.
     accept_build
-        Replay entries that another build of the app wrote, whose sources the log does not have, and
-        that no snapshot covers.
+        Use this build to replay entries that another build wrote, if the log lacks that build's
+        sources and no snapshot covers them.
     raft_trace
-        Have each replica write each step of Raft to raft-trace.jsonl in its directory; the times
-        are of one clock.
+        Have each replica write each step of Raft to raft-trace.jsonl in its directory; all
+        timestamps come from one clock.
     json
         Print events and the state of all replicas as JSON lines on stdout.
     """

@@ -44,7 +44,7 @@ def upgrade(
     last: Annotated[int, between(1, 1_000_000_000)] = 100_000,
     json: bool = False,
 ) -> int:
-    """Show which build of the app is in force, and which ones the replicas offer.
+    """Show which build of the app is active, and which builds the replicas offer.
 
     Exit code 1: with --check, something breaks or differs.
 
@@ -53,17 +53,17 @@ def upgrade(
     directory
         The directory of a cluster or of a replica. Default: leftfold-cluster, or leftfold-data.
     address
-        Ask the replicas at these addresses instead: HOST:PORT, separated by commas.
+        Connect to the replicas at these addresses instead: HOST:PORT, separated by commas.
     back
-        Put the build before the present one in force again. It stays until another build is rolled
-        out, or until --now.
+        Roll back to the previous build. It stays active until another build is rolled out, or until
+        --now.
     now
-        Put the build that all voters offer in force, after --back.
+        After --back: activate the build that all voters offer.
     check
-        Fold the last commands of the log with this app, as module:attribute in the current
+        Replay the last commands of the log with this app, as module:attribute in the current
         directory, and show which answers and states would differ. Nothing is changed.
     last
-        With --check: how many commands.
+        With --check: how many recent commands to replay.
     json
         Print one JSON object.
     """

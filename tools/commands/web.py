@@ -64,7 +64,7 @@ def web(
     Parameters
     ----------
     app
-        The app as module:attribute. What its App(web=[...]) lists may pass, and nothing else.
+        The app as module:attribute. Browsers can reach only what it exposes to the web.
     connect
         The addresses of the replicas, as host:port, separated by commas.
     host
@@ -75,47 +75,47 @@ def web(
         Serve the HTTP API on this port too, without pages and WebSockets.
     static
         Serve the files in this directory too: the app's own pages. Default: the directory `pages`
-        beside the app's module, if there is one.
+        next to the app's module, if there is one.
     single_page
         Answer a navigation to a path without a file with index.html, for pages with a router.
     prefix
         Also serve everything below this path, such as /shop, for a proxy that does not remove it.
     origin
-        Pages from here may connect too, for example https://play.example. Behind a name, its own
-        pages need this as well. May be repeated.
+        Pages from here may connect too, for example https://play.example. If the server is reached
+        by a host name, its own pages need this too. May be repeated.
     token
-        A secret that browsers must send first. Give it twice, old and new, while it is changed.
+        A secret that browsers must send first. To rotate it, pass both the old and the new one.
     token_file
         Read such secrets from this file, one on each line.
     caller
-        The function, as module:function, that is given a browser's token and returns who is
-        calling, for `context.caller`; or None, and the browser is refused. It may be async, take
-        the request as a second argument, and return (name, expiry).
+        The function, as module:function, that maps a browser's token to the name in
+        `context.caller`, or to None to refuse the browser. It may be async, take the request as a
+        second argument, and return (name, expiry).
     recheck_s
-        How often that function is asked again about an open connection.
+        How often that function is called again for an open connection.
     grace_s
         How long a user may be disconnected before their `onLeave` commands run.
     tls_certificate
-        PEM file with the certificate for browsers, and its chain. A renewed file is read without a
-        restart.
+        PEM file with the certificate for browsers, and its chain. A renewed file is reloaded
+        without a restart.
     tls_key
         PEM file with the private key of that certificate.
     insecure_i_know
-        Serve other machines without a certificate: anybody in between can read and write.
+        Serve other machines without TLS. Anyone in between can then read and write.
     connections
-        The most browsers at a time.
+        The maximum number of connected browsers.
     rate
-        The most requests of one caller in a second; beyond it, a page waits and HTTP gets 429.
+        The maximum requests per second from one caller. Beyond it, a page waits and HTTP gets 429.
     caller_connections
-        The most WebSockets and event streams of one caller.
+        The maximum number of WebSockets and event streams per caller.
     caller_live_queries
-        The most live queries of one caller.
+        The maximum number of live queries per caller.
     caller_keys
-        The most idempotency keys of one caller in an hour.
+        The maximum number of idempotency keys per caller and hour.
     caller_actors
-        The most actors that one caller may create in an hour.
+        The maximum number of actors that one caller may create in an hour.
     config
-        The config file. Default: LEFTFOLD_CONFIG, or leftfold.toml if it is there.
+        The config file. Default: LEFTFOLD_CONFIG, or leftfold.toml if it exists.
     json
         Print the events "notice", "ready" and "stopped" as JSON lines on stdout.
     """

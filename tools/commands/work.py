@@ -40,12 +40,12 @@ def work(
     connect
         The addresses of the replicas, as host:port, separated by commas.
     concurrency
-        The most effects that run at a time.
+        The maximum number of effects that run at once.
     concurrency_per_host
-        The most webhooks, or other effects with a field `url`, that go to one host at a time.
+        The maximum number of concurrent webhooks, or other effects with a `url` field, per host.
         Default: half of the slots that other hosts leave free.
     webhook_secrets
-        A file with a URL prefix and its secrets on each line. It is read again when it changes.
+        A file with a URL prefix and its secrets on each line. It is reloaded when it changes.
     json
         Print each line as a JSON object.
     """
