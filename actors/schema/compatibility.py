@@ -17,8 +17,9 @@ from collections.abc import Collection, Iterator
 import msgspec
 from attrs import frozen
 
+from ..protocol.assigned_ids import ACTOR
 from .field_compatibility import Fault, FieldComparison, Schema
-from .schema import FORMAT
+from .schema import FORMAT, reply_text
 
 
 @frozen
@@ -39,12 +40,28 @@ def compare(old: Schema, new: Schema) -> list[Incompatibility]:
     for kind, table, rules in (("actor", "actors", _actor), ("message", "messages", _message)):
         for id in sorted(old[table], key=int):
             was, now = old[table][id], new[table].get(id)
+            if "keyless" in was or ("boxed" in was and now is None):
+                continue  # Its functions, or its method, are reported.
+            subject = f"{was['name']} ({kind} {id})"
+            if "boxed" in was:
+                subject = f"The reply of {was['name'].removesuffix(':reply')}"
+                was = was | {"name": now["name"]}
+            elif is_named(old, kind, id):
+                subject = was["name"]
             for fault in rules(FieldComparison(old, new), was, now):
                 remedy = f"; {fault.remedy}" if fault.remedy else ""
-                sentence = f"{was['name']} ({kind} {id}): {fault.what}{remedy}."
+                sentence = f"{subject}: {fault.what}{remedy}."
+                if "boxed" in was:
+                    sentence = sentence.replace(f"{was['name']}.value", "it")
                 found.append(Incompatibility(kind, int(id), fault.breaks, sentence))
         found += _revived(old, new, kind, table)
     return found
+
+
+def is_named(schema: Schema, kind: str, id: str) -> bool:
+    """Whether programs know this actor type or message by its name, and not by its id."""
+    name = schema[f"{kind}s"][id]["name"]
+    return schema.get("ids", {}).get(ACTOR + name if kind == "actor" else name) == int(id)
 
 
 def of_stored(
@@ -81,6 +98,8 @@ def kept(old: Schema | None, new: Schema) -> Schema:
     """The new schema as it is to be kept: it lists the ids of classes that are gone."""
     if old is None:
         return new
+    if "ids" in old:  # As in a log, a name keeps its id.
+        new = new | {"ids": old["ids"] | new.get("ids", {})}
     gone = retired(old)
     for table, names in gone.items():
         names |= {id: was["name"] for id, was in old[table].items()}
@@ -163,7 +182,7 @@ def _keep(was: Schema, remedy: str) -> str:
 
 
 def _reply(schema: Schema, id: int) -> str:
-    return schema["messages"][str(id)]["name"] if id else "None"
+    return reply_text(schema["messages"][str(id)]) if id else "None"
 
 
 def _actor(comparison: FieldComparison, was: Schema, now: Schema | None) -> Iterator[Fault]:
@@ -195,7 +214,10 @@ def _versions_and_fields(comparison: FieldComparison, was: Schema, now: Schema) 
     is_renamed = name != was["name"]
     if now["version"] == version:
         faults = list(comparison.fields(was, now, name))
-        if is_renamed and faults:
+        is_declared = not {was["name"], ACTOR + was["name"]}.isdisjoint(
+            comparison.old.get("ids", ())
+        )
+        if is_renamed and faults and not is_declared:
             yield Fault(
                 f"its id is {name}'s now",
                 remedy=f"give {name} an id that was never used, and keep {was['name']}",

@@ -230,6 +230,11 @@ def split_type(type_: Type) -> tuple[str, Any, dict[str, Any]]:
     return kind, type_[kind], limits
 
 
+def reply_text(message: Mapping[str, Any]) -> str:
+    """A reply as its method declares it."""
+    return text_of(message["fields"][0]["type"]) if "boxed" in message else message["name"]
+
+
 def text_of(type_: Type) -> str:
     """A type as Python writes it."""
     kind, inner, limits = split_type(type_)

@@ -401,6 +401,8 @@ def _run_logic(context: ProcessContext) -> int:
     def on_build(machine: Machine) -> None:
         names = {id: message.__qualname__ for id, message in machine.app.messages.items()}
         context.report({"messages": names})
+        if machine.state.ids:
+            context.report({"ids": machine.app.ids})
         if machine.build is not None and (changes := loader.changes(machine.build)):
             context.report(
                 {"notice": f"Build {machine.build.name} of the app is active. {changes}"}

@@ -148,6 +148,8 @@ class Supervisor:
     """The last report on failed handlers (runtime/logic/failure_reports.py)."""
     quarantined: dict[str, Any] | None = field(default=None, init=False)
     """The last report on quarantined actors (runtime/logic/quarantine_reports.py)."""
+    ids: dict[str, int] = field(factory=dict[str, int], init=False)
+    """The ids that the log has assigned to the active build, by which the metrics count calls."""
     facts: dict[str, Any] = field(factory=dict[str, Any], init=False)
     """The details that were published with the state."""
     progress_rate: ProgressRate = field(factory=ProgressRate, init=False)
@@ -469,6 +471,9 @@ class Supervisor:
                 self._serve()
             case {"messages": names}:
                 self.stalls.names = names
+            case {"ids": ids}:
+                self.ids = ids
+                self._write_record()
             case {"restart": sentence}:
                 self._restart(sentence, report.get("unless_repeated"))
             case {"warning": sentence}:
@@ -558,6 +563,7 @@ class Supervisor:
             | {name: child.process.pid for name, child in self.children.items()},
             "failures": self.failures,
             "quarantined": self.quarantined,
+            "ids": self.ids,
             "stuck": self.stalls.stuck,
             **self.facts,
         }

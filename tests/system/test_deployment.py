@@ -63,10 +63,13 @@ def move(
 ) -> int:
     """Alice's balance after a client on this machine has moved so much."""
     tls = f"authority='{secrets}/ca.pem', token=open('{secrets}/token').read().strip()"
+    call = f"deposit({cents})" if cents > 0 else f"transfer('bob', {-cents})"
     client = (
-        "from bank import Move; from leftfold import BlockingClient\n"
+        "from bank import Account; from leftfold import BlockingClient\n"
         f"with BlockingClient({host!r}, {port}, deadline_s=60, {tls if secrets else ''}) as client:\n"
-        f"    print(client.ask('alice', Move({cents})).cents)"
+        "    alice = client.at(Account, 'alice')\n"
+        f"    {f'alice.{call}' if cents else 'pass'}\n"
+        "    print(alice.balance())"
     )
     return int(machine.shell(f"{python} -c {shlex.quote(client)}"))
 

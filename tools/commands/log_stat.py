@@ -23,7 +23,7 @@ from ...actors.protocol.slot_layout import COMMAND, EntryKind, SlotType
 from ...actors.protocol.system_requests import SYSTEM
 from ...runtime.journal.records import RECORD_HEADER_BYTES
 from ...runtime.protocol.slots import ENTRY_HEADER_BYTES, padded, slots_of
-from ..history.decoding import NAMES, SESSION_KINDS, decoders_of
+from ..history.decoding import NAMES, SESSION_KINDS, actor_name, decoders_of
 from ..history.log_position import parse_position
 from ..history.log_reader import History, open_history
 from ..terminal.console import stdout_console
@@ -160,7 +160,7 @@ class Usage:
         for message_id, share in _largest(self.messages):
             route = None if app is None else app.commands.get(message_id)
             message = f"message {message_id}" if route is None else route.message.__name__
-            actor = "unknown" if route is None else route.actor.name
+            actor = "unknown" if route is None else actor_name(route.actor) or "(functions)"
             if message_id == SYSTEM:
                 message, actor = "effects and streams", "leftfold"
             actors[actor].merge(share)

@@ -97,7 +97,7 @@ class Series:
 def observe(first: Reading, seconds: float, *, flames: bool) -> dict[str, Any]:
     """Observe a running replica for so many seconds; return all that the page shows."""
     status = first.status
-    names = HandlerNames.of(status.get("app"))
+    names = HandlerNames.of(status.get("app"), status.get("ids"))
     pids = {name: status["pids"][name] for name in PROCESSES}
     with tempfile.TemporaryDirectory(prefix="leftfold-profile-") as place:
         samplers = Flames.start(pids if flames else {}, seconds, Path(place))

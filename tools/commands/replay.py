@@ -120,6 +120,8 @@ def state_of(machine: Machine, ordinal: int | None) -> Line:
     actors: dict[str, list[Line]] = {}
     for type_id, instances in state.actors.items():
         actor = app.actor_types[type_id]
+        if actor.is_keyless:
+            continue
         keys = [app.decode_key(type_id, encoded) for encoded in instances]
         actors[actor.name] = [machine.describe(actor.cls, key) for key in keys]
     return _position(machine, ordinal) | {"actors": actors}
@@ -146,6 +148,7 @@ def _print(machine: Machine, index: int, ordinal: int | None, last: int) -> None
     counts = [
         f"{len(instances)} {machine.app.actor_types[type_id].name}"
         for type_id, instances in state.actors.items()
+        if not machine.app.actor_types[type_id].is_keyless
     ]
     print(f"actors          {', '.join(counts) or 'none'}, {len(state.quarantined)} quarantined")
     for (at, number), failure in machine.failures.recent.items():

@@ -20,14 +20,16 @@ from cyclopts import App as Commands
 from cyclopts import Parameter
 
 from ...actors import App
-from ...actors.schema.compatibility import Incompatibility, compare, decode_schema, kept
-from ...actors.schema.schema import text_of
+from ...actors.errors import DefinitionError
+from ...actors.schema.compatibility import Incompatibility, compare, decode_schema, is_named, kept
+from ...actors.schema.schema import reply_text, text_of
 from ...runtime.errors import OperatorError
 from ...runtime.logic.load_app import load_app
 
 Schema = dict[str, Any]
 DEFAULT_FILE = Path("schema.json")
 SCHEMA_BYTES_MAX = 64 << 20
+PLAIN_KINDS = {"handler": "command", "query": "query", "on_timer": "timer"}
 
 
 def freeze(
@@ -52,6 +54,12 @@ def freeze(
     """
     loaded = load_app(app)
     old = _read(file) if file.exists() else None
+    try:
+        loaded = loaded if old is None else _numbered(loaded, old, file)
+    except OperatorError:
+        if not accept:
+            raise
+        old = None
     found = [] if old is None else compare(old, loaded.schema())
     breaks = any(one.breaks for one in found)
     if breaks and not accept:
@@ -66,7 +74,9 @@ def freeze(
         _write(file, new)
     _say(found, json, compatible=not breaks, frozen=True)
     if not json:
-        what = f"{len(new['messages'])} messages and {len(new['actors'])} actor types"
+        messages = sum("boxed" not in one for one in new["messages"].values())
+        actors = sum("keyless" not in one for one in new["actors"].values())
+        what = f"{messages} messages and {actors} actor types"
         print(f"{file} {'was' if new == old else 'is'} up to date: {what} of App {loaded.name!r}.")
     return 0
 
@@ -90,6 +100,7 @@ def check(app: str, /, *, file: Path = DEFAULT_FILE, json: bool = False) -> int:
             "commit it."
         )
     old = _read(file)
+    loaded = _numbered(loaded, old, file)
     found = compare(old, loaded.schema())
     breaks = any(one.breaks for one in found)
     is_frozen = kept(old, loaded.schema()) == old
@@ -112,6 +123,14 @@ def show(app: str, /, *, json: bool = False) -> None:
     """
     loaded = load_app(app)
     print(_text(loaded.schema()) if json else "\n".join(_lines(loaded)), end="" if json else "\n")
+
+
+def _numbered(app: App, frozen: Schema, file: Path) -> App:
+    """The App with the ids that a log of the frozen schema has, so that `was=` is followed."""
+    try:
+        return app.numbered(frozen.get("ids", {}))
+    except DefinitionError as error:
+        raise OperatorError(f"The app does not fit {file}: {error}.") from None
 
 
 def _say(found: list[Incompatibility], json: bool, *, compatible: bool, frozen: bool) -> None:
@@ -178,21 +197,35 @@ def _text(schema: Schema) -> str:
 
 def _lines(app: App) -> list[str]:
     schema = app.schema()
-    messages, actors = schema["messages"], schema["actors"]
+    messages = schema["messages"]
     lines = [f"App {app.name!r}"]
-    for id, actor in sorted(actors.items(), key=lambda item: int(item[0])):
+    for actor_head, actor in _heads(schema, "actor"):
         emits = ", ".join(messages[str(event)]["name"] for event in actor["emits"])
         emitting = f", emits {emits}" if emits else ""
-        lines += ["", f"actor {id} {actor['name']}{_version(actor)}, key {actor['key']}{emitting}"]
+        lines += ["", f"{actor_head}{_version(actor)}, key {actor['key']}{emitting}"]
         lines += _fields(actor)
-    for id, message in sorted(messages.items(), key=lambda item: int(item[0])):
-        lines += ["", f"message {id} {message['name']}{_version(message)}{_use(message, messages)}"]
+    for head, message in _heads(schema, "message"):
+        lines += ["", f"{head}{_version(message)}{_use(message, messages)}"]
         lines += _fields(message)
     for name, part in sorted(schema["classes"].items()):
         lines += ["", f"class {name}", *_fields(part)]
     for name, members in sorted(schema["enums"].items()):
         lines += ["", f"enum {name}", *(f"    {m} = {value!r}" for m, value in members.items())]
     return lines
+
+
+def _heads(schema: Schema, kind: str) -> list[tuple[str, Schema]]:
+    """What the app has declared of this kind, with headings: by number, and then by name."""
+    found = [
+        (is_named(schema, kind, id), id, one)
+        for id, one in schema[f"{kind}s"].items()
+        if "boxed" not in one and "keyless" not in one
+    ]
+    found.sort(key=lambda item: (item[0], item[2]["name"] if item[0] else int(item[1])))
+    return [
+        (f"{kind} {one['name']}" if named else f"{kind} {id} {one['name']}", one)
+        for named, id, one in found
+    ]
 
 
 def _version(one: Schema) -> str:
@@ -205,9 +238,11 @@ def _use(message: Schema, messages: Schema) -> str:
     taken = message.get("taken")
     if taken is None:
         return ""
-    names = [messages[str(reply)]["name"] if reply else "None" for reply in message["replies"]]
+    names = [reply_text(messages[str(reply)]) if reply else "None" for reply in message["replies"]]
     answered = f" -> {' | '.join(names)}" if taken["kind"] != "on_timer" else ""
     inside = " from actors only" if taken["internal"] else ""
+    if taken["method"] == message["name"]:
+        return f"{answered}, {PLAIN_KINDS[taken['kind']]}{inside}"
     return f"{answered}, {taken['kind']} {taken['method']}{inside}"
 
 

@@ -48,7 +48,7 @@ def stat(
         Write the histograms to this file, in the log format of HdrHistogram.
     """
     window = observe(directory, seconds)
-    names = HandlerNames.of(window.after.status.get("app"))
+    names = HandlerNames.of(window.after.status.get("app"), window.after.status.get("ids"))
     if hdr is not None:
         _write_hdr(hdr, window)
     if json:

@@ -15,7 +15,7 @@ from uuid import UUID
 import msgspec
 from cyclopts import Parameter
 
-from ...actors import App
+from ...actors import Actor, App
 from ...actors.machine.machine import Machine
 from ...actors.protocol.plain_text import json_for_terminals
 from ...actors.protocol.slot_layout import Status
@@ -86,7 +86,7 @@ def state(
 
 def actor_named(app: App, name: str) -> ActorType:
     """The actor type of this name. Raises OperatorError that lists the known ones."""
-    known = {actor.name: actor for actor in app.actor_types.values()}
+    known = {actor.name: actor for actor in app.actor_types.values() if not actor.is_keyless}
     if name in known:
         return known[name]
     close = difflib.get_close_matches(name, known, 1)
@@ -145,6 +145,8 @@ def _missing(machine: Machine, actor: ActorType, key: Key, at: str | None) -> st
     count = len(instances)
     others = "there is 1 other." if count == 1 else f"there are {count} others."
     remedy = f"did you mean {close[0]!r}?" if close else others
+    if issubclass(actor.cls, Actor):
+        return f"{actor.name} {key!r} was never created, or is deleted, {where}: {remedy}"
     return f"No command has reached {actor.name} {key!r} {where}: {remedy}"
 
 

@@ -66,7 +66,7 @@ def top(
         raise OperatorError(
             "`leftfold top` needs a terminal: use `leftfold stat` in a pipe or a script."
         )
-    names = HandlerNames.of(before.status.get("app"))
+    names = HandlerNames.of(before.status.get("app"), before.status.get("ids"))
     console = PlainConsole()
     live = Live(console=console, screen=True, auto_refresh=False, vertical_overflow="crop")
     window, chosen, build = Window(before, before), "", build_in_force(directory)

@@ -4,19 +4,25 @@ The log names the build that applies its entries, and keeps its sources (actors/
 an old entry is folded by the code of its time, whatever the current directory holds now. The app in
 the current directory folds what the log names no sources for, as in logs of older releases. An
 operator can also name one app that folds everything.
+
+The log also assigns the ids of plain actors and methods (actors/protocol/assigned_ids.py). An id never
+changes, so the newest snapshot's table holds for all entries before it, and later builds only add to it.
 """
 
 import sys
 from bisect import bisect_right
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import cast
 
 from attrs import define, field
 
 from ...actors import App
+from ...actors.errors import DefinitionError
 from ...actors.limits import Limits
 from ...actors.machine.machine import Machine
+from ...actors.protocol.assigned_ids import Claim, assign
 from ...actors.protocol.build_record import BuildRecord
 from ...actors.protocol.rules import code_of_a_log
 from ...actors.snapshot import format as snapshot_format
@@ -46,6 +52,8 @@ class Builds:
     in_force: list[tuple[int, BuildRecord]] = field(factory=list[tuple[int, BuildRecord]])
     """From which entry on each build is in force. One that could not take up the state is listed
     too: only a fold finds out."""
+    stored_ids: tuple[int, dict[str, int]] = field(factory=lambda: (0, dict[str, int]()))
+    """The index of the newest snapshot, and its table of ids."""
     _apps: dict[str, App | None] = field(factory=dict[str, App | None], init=False)
 
     @property
@@ -76,11 +84,31 @@ class Builds:
     def _decoder(self, found: BuildRecord) -> App | None:
         if found.names not in self._apps:
             try:
-                self._apps[found.names] = self.app_of(found)
+                app = self.app_of(found)
+                if app.ids and self.only is None:
+                    table = self.stored_ids[1]
+                    if not app.ids.keys() <= table.keys():
+                        table = self.ids()
+                    app = _numbered(self.app_of(found), table)
+                self._apps[found.names] = app
             except OperatorError as error:
                 self._apps[found.names] = None
                 print(f"leftfold: showing numbers and hex: {error}", file=sys.stderr)
         return self._apps[found.names]
+
+    def ids(self) -> dict[str, int]:
+        """The log's table of ids at its end. It imports the builds since the newest snapshot, so
+        get an App that is to run handlers afterwards."""
+        stored, table = self.stored_ids
+        previous: list[Claim] = []
+        records = [record for index, record in self.in_force if index > stored]
+        if records and stored:
+            records.insert(0, self.record_at(stored))
+        for record in records:
+            with suppress(OperatorError, DefinitionError):  # The replicas could not use it either.
+                claims = self.app_of(record).claims
+                table, previous = assign(table, claims, previous), claims
+        return table
 
     def record_at(self, index: int) -> BuildRecord:
         """The build that is in force at entry `index`."""
@@ -140,7 +168,12 @@ def builds_of(
     """
     if name is not None:
         with code_of_a_log():
-            return Builds(load_app(name, sources))
+            app = load_app(name, sources)
+        if app.ids:
+            logged = builds_of(history, None, sources, here=name)
+            table = logged.ids()
+            app = _numbered(logged.own, table)
+        return Builds(app)
     before, builds = _before(history)
     bodies = [builds[0], *(bytes(body) for _, body in history.build_entries())]
     known = [record for body in bodies if (record := BuildRecord.read(body)) is not None]
@@ -166,7 +199,31 @@ def builds_of(
     start = loader.first_record(before) if is_other else None
     found = Builds(None, loader, missing, start or (loader.offered if is_other else first))
     found.in_force = named_builds(history, found.app)
+    found.stored_ids = _stored_ids(history)
     return found
+
+
+def _numbered(app: App, table: dict[str, int]) -> App:
+    """The App with the log's ids. Raises OperatorError if it cannot have them."""
+    with suppress(DefinitionError):
+        return app.numbered(table)
+    # A later build may have turned one of its message classes into a method.
+    names = {name for claim in app.claims for name in claim.names}
+    try:
+        return app.numbered({name: id for name, id in table.items() if name in names})
+    except DefinitionError as error:
+        raise OperatorError(f"The app does not fit this log: {error}.") from None
+
+
+def _stored_ids(history: History) -> tuple[int, dict[str, int]]:
+    """The index of the newest intact snapshot, and its table of ids."""
+    for index, held in sorted(history.snapshots.items(), reverse=True):
+        with suppress(OperatorError):
+            content = snapshot_content(held, history.identity, index)
+            kind, _, payload = next(snapshot_format.split(content))
+            is_build = kind == snapshot_format.Kind.BUILD
+            return index, (snapshot_format.decode_builds(payload).ids if is_build else None) or {}
+    return 0, {}
 
 
 def with_repeated_upgrades(

@@ -4,11 +4,12 @@
     state(Account, "alice").cents > 100 and index > 1000
     any(account.cents < 0 for account in Account.values())
     isinstance(message, Withdraw) and status == "REJECTED"
+    isinstance(message, Account.deposit) and reply > 1000
 
 Names: every actor class of the app, which is a mapping from keys to live actors; every message
-class; and of the command just applied `index`, `ordinal`, `time_ns`, `actor`, `key`, `message`,
-`status`, `reply`, `reason`. Names that do not apply are None. An expression that asks for an actor
-that does not exist yet, or for a field that the message does not have, is false there; one that can
+class and plain method; and of the command just applied `index`, `ordinal`, `time_ns`, `actor`, `key`,
+`message`, `status`, `reply`, `reason`. Names that do not apply are None. An expression that asks for an
+actor that does not exist, or for a field that the message does not have, is false there; one that can
 be evaluated nowhere is refused. It can read the state and must not change it.
 """
 
@@ -24,6 +25,7 @@ from attrs import define, field
 from ...actors import App
 from ...actors.invariants import Actors, NoSuchKey
 from ...actors.machine_state.state import State
+from ...actors.message import message_class
 from ...actors.schema.routes import Key
 from ...runtime.errors import OperatorError
 
@@ -41,6 +43,13 @@ COMMAND_NAMES = (
 BUILTINS = frozenset(vars(builtins))
 REPLY_NAMES = frozenset(("status", "reply", "reason"))
 MESSAGE_NAMES = frozenset(("actor", "key", "message"))
+
+
+class ActorsAndMethods(Actors):
+    """An actor class in an expression: `Account["alice"]`, and also `Account.deposit`."""
+
+    def __getattr__(self, name: str) -> type:
+        return message_class(getattr(self.actor.cls, name))
 
 
 @define
@@ -111,13 +120,14 @@ def _walks(node: ast.AST) -> bool:
 
 def names_of(app: App) -> set[str]:
     """The names that an expression can use."""
-    messages = {cls.__name__ for cls in app.messages.values()}
-    return messages | {actor.name for actor in app.actor_types.values()} | {"state", *COMMAND_NAMES}
+    messages = {cls.__name__ for cls in app.messages.values() if cls.__name__.isidentifier()}
+    actors = {actor.name for actor in app.actor_types.values() if not actor.is_keyless}
+    return messages | actors | {"state", *COMMAND_NAMES}
 
 
 def namespace(app: App, state: State) -> dict[str, Any]:
     """The names that stay the same for all commands."""
-    actors = {actor.name: Actors(actor, state) for actor in app.actor_types.values()}
+    actors = {actor.name: ActorsAndMethods(actor, state) for actor in app.actor_types.values()}
 
     def find(actor: Actors | str, key: Key) -> Any:
         """`state(Account, "alice")` is `Account["alice"]`."""

@@ -10,16 +10,18 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any
 
+import attrs
 import msgspec
 
 from ...actors import ActorsError, App
 from ...actors.codec.json_values import to_builtins
 from ...actors.machine.quarantines import QuarantineRecord
 from ...actors.machine.system import DECODERS, inner_command
-from ...actors.message import message_version
+from ...actors.message import message_names, message_version
 from ...actors.protocol.build_record import BuildRecord
 from ...actors.protocol.slot_layout import COMMAND, SKIP_BODY, EntryKind, SlotType
 from ...actors.protocol.system_requests import SYSTEM, ImportMessage
+from ...actors.schema.routes import ActorType
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.slots import EntryHeader, slots_of
 from .builds import Builds, builds_of
@@ -99,6 +101,11 @@ def _whole(entry: EntryHeader, body: memoryview) -> Line:
     return line
 
 
+def actor_name(actor: ActorType) -> str:
+    """The name of an actor type; empty for the stand-in of functions, which have no actor."""
+    return "" if actor.is_keyless else actor.name
+
+
 def describe(
     message_id: int, key: bytes, body: bytes, app: App | None, version: int | None = None
 ) -> Line:
@@ -126,9 +133,11 @@ def describe(
         fields = to_builtins(app.decode(message_id, body, version))
     except (msgspec.DecodeError, ValueError, ActorsError) as error:
         return raw | {"message": route.message.__name__, "undecoded": str(error)}
+    if message_names(route.message):  # A call reads best in the order of its parameters.
+        fields = {one.name: fields[one.name] for one in attrs.fields(route.message)}
     return {
         "message": route.message.__name__,
-        "actor": route.actor.name,
+        "actor": actor_name(route.actor),
         "key": decoded_key.hex() if isinstance(decoded_key, bytes) else decoded_key,
         "fields": fields,
     }

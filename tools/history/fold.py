@@ -15,6 +15,7 @@ from ...actors.machine.execution import Watch
 from ...actors.machine.machine import Machine, Outputs
 from ...actors.protocol.slot_layout import EntryKind
 from ...actors.snapshot.reader import LoadBuild
+from ...actors.snapshot.writer import empty
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.slots import EntryHeader, padded, slots_of
 from ...runtime.replica.identity import Identity
@@ -104,10 +105,15 @@ def new_machine(
     """A machine at the log's beginning. Raises OperatorError where the log does not begin at 1."""
     if history.first != 1:
         raise OperatorError(_nothing_before(history))
+    limits = Limits(**history.identity.limits)
+    state = empty(limits)
+    if load is None and app is not app.written:  # It has the ids of the log's own builds.
+        state.ids = dict(app.ids)
     machine = Machine(
         app,
-        Limits(**history.identity.limits),
+        limits,
         history.identity.hash_seed,
+        state=state,
         position=position,
         watch=watch,
         load=load,

@@ -24,6 +24,7 @@ import struct
 import sys
 import zlib
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -116,11 +117,14 @@ def answers(history: History, builds: Builds, first: int, last: int) -> Iterator
     yield from answers_of(_before(history, builds, first), history, first, last)
 
 
-def answers_of(machine: Machine, history: History, first: int, last: int) -> Iterator[bytes]:
-    """The same, by a machine that is at the entry before `first`."""
+def answers_of(
+    machine: Machine, history: History, first: int, last: int, renamed: App | None = None
+) -> Iterator[bytes]:
+    """The same, by a machine that is at the entry before `first`. Events and their actors get the
+    names that they have in `renamed`."""
     for line, slots in _outputs_of(machine, history, first, last):
         if slots:
-            shown = msgspec.json.encode([describe(slot, machine.app) for slot in slots])
+            shown = msgspec.json.encode([describe(slot, machine.app, renamed) for slot in slots])
             said = msgspec.json.encode(line)
             yield b"%d %d\t%b\t%b\n" % (line["index"], line["ordinal"], said, shown)
 
@@ -175,7 +179,10 @@ def actors_of(machine: Machine) -> Iterator[bytes]:
 
 def kept(history: History, builds: Builds, first: int, last: int) -> Iterator[bytes]:
     """What the build that is in force at `last` answers from `first` on, and leaves behind."""
-    before = _before(history, builds, first)
+    before = _with_all_ids(history, builds, first)
+    own = None
+    with suppress(ActorsError):  # The other side reports it.
+        own = builds.own.numbered(before.state.ids)
     for record in _in_force_first(before, history, builds, first, last):
         try:  # The build in force may not take up the state of an older one.
             machine = _taken_up(before, history, builds.app_of(record))
@@ -184,8 +191,17 @@ def kept(history: History, builds: Builds, first: int, last: int) -> Iterator[by
             continue
     else:
         raise OperatorError("no build that the log names can take up its state.")
-    yield from _going_on(machine, record, history, first, last)
+    yield from _going_on(machine, record, history, first, last, own)
     yield from actors_of(_taken_up(machine, history, builds.own))
+
+
+def _with_all_ids(history: History, builds: Builds, first: int) -> Machine:
+    """The machine before `first`, for a build that takes over there: it has to know the ids that
+    later entries use."""
+    table = builds.ids() if builds.own.ids else {}
+    machine = _before(history, builds, first)
+    machine.state.ids = table | machine.state.ids
+    return machine
 
 
 def _in_force_first(
@@ -203,7 +219,7 @@ def _in_force_first(
 
 def upgraded(history: History, builds: Builds, first: int, last: int) -> Iterator[bytes]:
     """What the app in `sources` answers and leaves behind if it goes on from entry `first`."""
-    machine = _taken_up(_before(history, builds, first), history, builds.own)
+    machine = _taken_up(_with_all_ids(history, builds, first), history, builds.own)
     in_force = builds.record_at(history.last)
     if in_force.sources and in_force.rules < NEWEST:
         machine = _under_newest_rules(machine, in_force, history, first, last)
@@ -231,11 +247,16 @@ def _under_newest_rules(
 
 
 def _going_on(
-    machine: Machine, record: BuildRecord, history: History, first: int, last: int
+    machine: Machine,
+    record: BuildRecord,
+    history: History,
+    first: int,
+    last: int,
+    renamed: App | None = None,
 ) -> Iterator[bytes]:
     facts = {"build": record.name, "has_sources": bool(record.sources), "rules": record.rules}
     yield _line(facts | {"schema": machine.app.schema()})
-    yield from answers_of(machine, history, first, last)
+    yield from answers_of(machine, history, first, last, renamed)
     yield b"\n"
 
 
@@ -243,12 +264,12 @@ def _taken_up(machine: Machine, history: History, app: App) -> Machine:
     """A machine of this app that goes on from the state of another one, whatever the log names."""
     limits, seed, state = machine.limits, machine.seed, machine.state
     try:
-        if app is not machine.app:
+        if app.written is not machine.app.written:
             state = convert(machine.app, app, state, limits, seed)
+        found = Machine(app, limits, seed, state=state)
     except ActorsError as refused:
         why = str(refused).removesuffix(".")
         raise OperatorError(f"it cannot take up the state of entry {state.index}: {why}.") from None
-    found = Machine(app, limits, seed, state=state)
     for place in history.skips:
         found.skip(*place)
     return found
@@ -256,9 +277,9 @@ def _taken_up(machine: Machine, history: History, app: App) -> Machine:
 
 def _keys(machine: Machine) -> Iterator[tuple[str, bytes, int]]:
     for type_id, instances in machine.state.actors.items():
-        name = machine.app.actor_types[type_id].name
-        for encoded in instances:
-            yield name, encoded, type_id
+        actor = machine.app.actor_types[type_id]
+        for encoded in () if actor.is_keyless else instances:
+            yield actor.name, encoded, type_id
 
 
 def _line(line: Line) -> bytes:

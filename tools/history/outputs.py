@@ -4,12 +4,13 @@ import msgspec
 
 from ...actors import App
 from ...actors.codec.json_values import to_builtins
+from ...actors.message import is_boxed
 from ...actors.post import POST, decode_post
 from ...actors.private_events import decode_audience
 from ...actors.protocol.plain_text import one_line
 from ...actors.protocol.slot_layout import EVENT, REPLY, EntryKind, SlotType, Status, parse_event
 from ...runtime.protocol.slots import EntryHeader, slots_of
-from .decoding import Line
+from .decoding import Line, actor_name
 
 ANSWERED = (SlotType.OPEN, SlotType.COMMAND, SlotType.CLOSE)
 
@@ -38,25 +39,27 @@ def by_ordinal(entry: EntryHeader, body: memoryview, egress: bytes) -> dict[int,
     return found
 
 
-def describe(slot: memoryview, app: App) -> Line:
-    """A reply or an event."""
+def describe(slot: memoryview, app: App, renamed: App | None = None) -> Line:
+    """A reply or an event. `renamed`: a later build, whose `was=` gives an event its names."""
     if slot[4] == SlotType.EVENT:
-        return _event(slot, app)
+        return _event(slot, app, renamed)
     _, _, tag, _, _, _, _, status, version = REPLY.unpack_from(slot)
     return answer(app, tag, Status(status), bytes(slot[REPLY.size :]), version)
 
 
 def answer(app: App, tag: int, status: Status, content: bytes, version: int | None = None) -> Line:
-    """A reply: OK with its message, or another status with the reason."""
+    """A reply: OK with its message or its plain value, or another status with the reason."""
     if status != Status.OK:
         return {"status": status.name, "reason": content.decode(errors="replace")}
     if tag == 0:
         return {"status": "OK"}
+    if is_boxed(app.messages[tag]):
+        return {"status": "OK", "value": _fields(app, tag, content, version)["fields"]}
     name = app.messages[tag].__name__
     return {"status": "OK", "reply": name} | _fields(app, tag, content, version)
 
 
-def _event(slot: memoryview, app: App) -> Line:
+def _event(slot: memoryview, app: App, renamed: App | None) -> Line:
     (_, _, number), _, actor_type, encoded_key, tag, version, body, audience = parse_event(
         bytes(slot)
     )
@@ -64,10 +67,13 @@ def _event(slot: memoryview, app: App) -> Line:
         fields = msgspec.to_builtins(decode_post(body))
         return {"event": "Post", "number": number, "actor": "leftfold", "key": "", "fields": fields}
     key = app.decode_key(actor_type, encoded_key)
+    cls, actor = app.messages[tag], app.actor_types[actor_type]
+    if renamed is not None and renamed.ids:
+        cls, actor = renamed.messages.get(tag, cls), renamed.actor_types.get(actor_type, actor)
     line: Line = {
-        "event": app.messages[tag].__name__,
+        "event": cls.__name__,
         "number": number,
-        "actor": app.actor_types[actor_type].name,
+        "actor": actor_name(actor),
         "key": key.hex() if isinstance(key, bytes) else key,
     }
     if audience:
@@ -85,6 +91,8 @@ def output_text(output: Line | None) -> str:
         return "nothing"
     if "status" in output and output["status"] != "OK":
         return f"{output['status']}: {one_line(output['reason'])}"
+    if "value" in output:
+        return repr(output["value"])
     if "reply" in output:
         return f"{output['reply']}({arguments(output['fields'])})"
     if "event" in output:
@@ -98,7 +106,8 @@ def command_text(line: Line) -> str:
         return str(line["kind"])
     if "fields" not in line:
         return str(line.get("message", f"message {line.get('message_id')}"))
-    return f"{line['message']}({arguments(line['fields'])}) to {one_line(line['key'])}"
+    call = f"{line['message']}({arguments(line['fields'])})"
+    return call if line.get("actor") == "" else f"{call} to {one_line(line['key'])}"
 
 
 def arguments(fields: Line) -> str:

@@ -266,6 +266,8 @@ class Search:
             message = self.machine.app.decode(tag, body, version)
         except Exception:  # noqa: BLE001 - the machine answers BAD_REQUEST; there is no message.
             return {"actor": route.actor.name}
+        if route.actor.is_keyless:
+            return {"message": message}
         return {"actor": route.actor.name, "key": key, "message": message}
 
     def _reply_names(self, slot: bytes) -> dict[str, Any]:

@@ -10,6 +10,7 @@ names; where it cannot be imported, ids are shown.
 from attrs import define, frozen
 
 from ...actors import App
+from ...actors.errors import DefinitionError
 from ...actors.protocol.slot_layout import HANDLER_WORDS
 from ...runtime.errors import OperatorError
 from ...runtime.logic.load_app import load_app
@@ -42,11 +43,11 @@ class HandlerNames:
     app: App | None
 
     @classmethod
-    def of(cls, app_name: str | None) -> "HandlerNames":
-        """The names of the app that a replica runs."""
+    def of(cls, app_name: str | None, ids: dict[str, int] | None = None) -> "HandlerNames":
+        """The names of the app that a replica runs, given the ids in its status."""
         try:
-            return cls(load_app(app_name) if app_name else None)
-        except OperatorError:
+            return cls(load_app(app_name).numbered(ids or {}) if app_name else None)
+        except (OperatorError, DefinitionError):
             return cls(None)
 
     def writers(self) -> list[str]:
@@ -64,7 +65,8 @@ class HandlerNames:
             for routes in (self.app.commands, self.app.queries, self.app.timers, results):
                 if id in routes:
                     route = routes[id]
-                    return route.message.__name__, route.actor.name, route.method.name
+                    actor = "-" if route.actor.is_keyless else route.actor.name
+                    return route.message.__name__, actor, route.method.name
         return f"message {id}", "-", "-"
 
 

@@ -162,7 +162,7 @@ class Recorder:
             ordinal=ordinal,
             status=answer["status"],
             error=answer.get("reason"),
-            reply=answer.get("fields"),
+            reply=answer.get("fields", answer.get("value")),
             caller=self._callers.get(session, b"").decode(errors="replace") or None,
             session=session.hex(),
             request=request,

@@ -1,0 +1,248 @@
+"""The log tools with plain actors, on the log of a real replica that was upgraded by restarts: from
+message classes to plain methods, then with a colliding name, then with renames."""
+
+import json
+import os
+import subprocess
+import sys
+from pathlib import Path
+from shutil import copytree, rmtree
+from zlib import crc32
+
+import pytest
+from replica import replica
+
+from leftfold.tools.cli import call
+
+pytestmark = pytest.mark.campaign
+
+OLD = """
+from leftfold import *
+
+@message(id=2)
+class Pay(Command[None]):
+    cents: int
+
+@actor(id=1, key=str)
+class Account:
+    cents: int = 0
+
+    @handler
+    def pay(self, command: Pay, context: Context) -> None:
+        self.cents += command.cents
+
+app = App(actors=[Account])
+"""
+
+
+def colliding_names() -> list[str]:
+    seen: dict[int, str] = {}
+    for name in (f"add_{number}" for number in range(1 << 16)):
+        other = seen.setdefault(crc32(f"Account.{name}".encode()) % (1 << 15), name)
+        if other != name:
+            return sorted((other, name))
+    raise AssertionError
+
+
+FIRST, SECOND = colliding_names()
+PLAIN = f"""
+from leftfold import *
+
+@event
+class Added:
+    cents: int
+
+class Account(Actor[str], id=1):
+    cents: int = 0
+
+    @command(id=2)
+    def pay(self, cents: int) -> None:
+        self.cents += cents
+
+    @command
+    def {SECOND}(self, cents: int) -> int:
+        self.cents += cents
+        self.context.emit(Added(cents))
+        return self.cents
+
+    @command
+    def close(self) -> None:
+        self.context.delete()
+
+    @query
+    def balance(self) -> int:
+        return self.cents
+
+    # more
+
+@command
+def gift(to: str, cents: int) -> list[int]:
+    Account.at(to).pay(cents)
+    return [cents]
+
+app = App(actors=[Account])
+"""
+COLLIDING = PLAIN.replace(
+    "# more", f"@command\n    def {FIRST}(self) -> str:\n        return 'first'"
+)
+RENAMED = (
+    COLLIDING.replace("Account", "Wallet")
+    .replace("id=1", "was='Account'")
+    .replace("(id=2)", "")
+    .replace(f"@command\n    def {SECOND}", f"@command(was='{SECOND}')\n    def add")
+)
+STEPS = [
+    (OLD, "c.ask('a', Pay(5))", "None"),
+    (PLAIN, f"c.at(Account, 'a').{SECOND}(10), c.ask(gift('b', 3))", "15 [3]"),
+    (COLLIDING, f"c.at(Account, 'a').{FIRST}(), c.at(Account, 'a').{SECOND}(20)", "first 35"),
+    (RENAMED, "c.at(Wallet, 'a').add(40), c.at(Wallet, 'b').close()", "75 None"),
+]
+
+
+def python(place: Path, *arguments: object, code: int = 0, typed: str = "") -> str:
+    ended = subprocess.run(
+        [sys.executable, *map(str, arguments)],
+        cwd=place,
+        input=typed,
+        env=os.environ | {"COLUMNS": "200"},
+        capture_output=True,
+        text=True,
+        timeout=120,
+        check=False,
+    )
+    assert ended.returncode == code, ended.stdout + ended.stderr
+    return ended.stderr if code and not ended.stdout else ended.stdout
+
+
+def tool(place: Path, *arguments: object, code: int = 0, typed: str = "") -> str:
+    said = python(place, "-m", "leftfold.tools", *arguments, code=code, typed=typed)
+    assert ":reply" not in said
+    return said
+
+
+def sources(place: Path, text: str) -> Path:
+    place.mkdir()
+    (place / "till.py").write_text(text)
+    return place
+
+
+@pytest.fixture(scope="module")
+def place(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The last build's directory, with the log in `../data` and, without snapshots, in `../bare`."""
+    root = tmp_path_factory.mktemp("plain")
+    for number, (text, calls, replies) in enumerate(STEPS):
+        here = sources(root / f"build-{number}", text)
+        with replica(root / "data", "till:app", app_directory=str(here)) as running:
+            client = f"from till import *\nwith BlockingClient('127.0.0.1', {running.port}) as c: print({calls})"
+            assert python(here, "-c", client).strip() == replies
+            assert running.stop() == 0
+    copytree(root / "data", root / "bare")
+    rmtree(root / "bare/snapshots")
+    return here
+
+
+def logged(place: Path, *arguments: object) -> list[dict]:
+    lines = map(json.loads, tool(place, "log", *arguments).splitlines())
+    return [line for line in lines if line["kind"] == "command"]
+
+
+@pytest.fixture(scope="module")
+def commands(place: Path) -> list[dict]:
+    return logged(place, "../data")
+
+
+def test_the_log_names_each_call_as_its_build_did(place: Path, commands: list[dict]) -> None:
+    assert [(line["message"], line["key"], line["fields"]) for line in commands] == [
+        ("Pay", "a", {"cents": 5}),
+        (f"Account.{SECOND}", "a", {"cents": 10}),
+        ("gift", "", {"to": "b", "cents": 3}),
+        (f"Account.{FIRST}", "a", {}),
+        (f"Account.{SECOND}", "a", {"cents": 20}),
+        ("Wallet.add", "a", {"cents": 40}),
+        ("Wallet.close", "b", {}),
+    ]
+    assert logged(place, "../bare") == commands
+    stat = json.loads(tool(place, "log", "stat", "../bare", "--json"))
+    assert {one["message"]: one["commands"] for one in stat["messages"]}["Wallet.add"] == 3
+
+
+def test_the_metrics_name_the_methods(place: Path) -> None:
+    handlers = json.loads(tool(place, "stat", "../data", "--json"))["handlers"]
+
+    assert {one["message"] for one in handlers} == {"Wallet.add", "Wallet.close"}
+
+
+def test_a_named_app_gets_the_ids_of_the_log(place: Path) -> None:
+    found = json.loads(tool(place, "replay", "../bare", "--app", "till:app", "--json"))
+
+    assert [(one["key"], one["state"]) for one in found["actors"].pop("Wallet")] == [
+        ("a", {"cents": 75})
+    ]
+    assert found["actors"] == {}
+
+
+def test_a_condition_names_a_method_and_the_debugger_stops_in_it(place: Path) -> None:
+    until = f"isinstance(message, Account.{SECOND}) and reply == Account['a'].balance() > 15"
+
+    said = tool(
+        place, "replay", "../data", "--until", until, "--pdb", typed="p cents, self.cents\nc\n"
+    )
+
+    assert f"{SECOND}()" in said
+    assert "(20, 15)" in said
+    assert "2 Account, 0 quarantined" in said
+
+
+def test_a_function_is_traced_without_a_key(place: Path, commands: list[dict]) -> None:
+    said = tool(place, "trace", "../data", commands[2]["session"], commands[2]["request"])
+
+    rows = [line.split(maxsplit=1) for line in map(str.strip, said.splitlines())]
+    assert ["command", "gift(to='b', cents=3)"] in rows
+    assert ["reply", "[3]"] in rows
+
+
+def test_a_deleted_actor_is_said_to_be_so(place: Path) -> None:
+    assert "deleted" in tool(place, "state", "Wallet", "b", "--dir", "../data", code=1)
+
+
+def test_a_declared_rename_passes_the_check_of_an_upgrade(place: Path, tmp_path: Path) -> None:
+    text = RENAMED.replace("Wallet", "Purse").replace("was='Account'", "was=['Wallet', 'Account']")
+    again = sources(tmp_path / "again", text)
+    data = place / "../bare"
+
+    found = json.loads(tool(again, "upgrade", "--check", "till:app", "--dir", data, "--json"))
+
+    assert (found["passes"], found["commands"]) == (True, 7)
+    (again / "till.py").write_text(text.replace("return [cents]", "return [cents, 0]"))
+    said = tool(again, "upgrade", "--check", "till:app", "--dir", data, code=1)
+    assert "gift(to='b', cents=3): was [3], would be [3, 0]" in said
+
+
+def test_the_frozen_schema_follows_names(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.syspath_prepend(tmp_path)
+
+    def schema(verb: str, text: str) -> tuple[int, str]:
+        name = f"till_{len(list(tmp_path.glob('*.py')))}"
+        (tmp_path / f"{name}.py").write_text(text)
+        sys.path_importer_cache.pop(str(tmp_path), None)
+        try:
+            return call(["schema", verb, f"{name}:app"]), capsys.readouterr().out
+        finally:
+            sys.modules.pop(name, None)
+
+    for text, _, _ in STEPS:
+        code, said = schema("freeze", text)
+        assert code == 0, said
+        assert ":reply" not in said
+    assert schema("check", RENAMED) == (0, "App 'app' reads all that is stored.\n")
+    code, said = schema("check", RENAMED.replace("-> str", "-> bool"))
+    assert code == 1
+    assert said.startswith(f"error: The reply of Wallet.{FIRST}: ")
+    assert ":reply" not in said
+    _, shown = schema("show", RENAMED)
+    assert "message gift -> list[int], command\n" in shown
+    assert "\nactor Wallet, key str, emits Added\n" in shown
+    assert "actor App" not in shown
