@@ -98,7 +98,8 @@ class Builds:
 
     def ids(self) -> dict[str, int]:
         """The log's table of ids at its end. It imports the builds since the newest snapshot, so
-        get an App that is to run handlers afterwards."""
+        get an App that is to run handlers afterwards. It runs no handler, and therefore counts a
+        build among them that could not take up the state."""
         stored, table = self.stored_ids
         previous: list[Claim] = []
         records = [record for index, record in self.in_force if index > stored]

@@ -198,7 +198,10 @@ def kept(history: History, builds: Builds, first: int, last: int) -> Iterator[by
 def _with_all_ids(history: History, builds: Builds, first: int) -> Machine:
     """The machine before `first`, for a build that takes over there: it has to know the ids that
     later entries use."""
-    table = builds.ids() if builds.own.ids else {}
+    table: dict[str, int] = {}
+    named = builds.in_force[-1][0] if builds.in_force else 0
+    if named >= first and builds.own.ids:  # Only a fold tells which builds were refused.
+        table = _before(history, builds, named + 1).state.ids
     machine = _before(history, builds, first)
     machine.state.ids = table | machine.state.ids
     return machine
