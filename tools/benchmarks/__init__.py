@@ -3,7 +3,7 @@
     python -m leftfold.tools.benchmarks.ring --runs 3      one of them; --help lists its options
     make bench                                             all of them
 
-bank.py         an app in the README's style, through leftfold's own clients
+bank.py         an actor for each account, through leftfold's own clients
 alternatives.py the same bank on PostgreSQL, Restate and DBOS
 ring.py         messages between two processes
 machine.py      the fold alone, in one process
