@@ -125,8 +125,9 @@ def on_timer(method: F, /) -> F:
 
 
 def on_result(method: F, /) -> F:
-    """A method that gets the result of an effect that this actor has started, or `GaveUp`:
-    `(self, effect, result, context) -> None`."""
+    """Mark a method that receives the result of one of this actor's effects, or `GaveUp`: `(self,
+    effect, result, context) -> None`. A plain actor's method takes no `context`.
+    """
     method.__leftfold__ = Mark("on_result", True)  # type: ignore[attr-defined]
     return method
 

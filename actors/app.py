@@ -68,17 +68,14 @@ class App:
         imports: Iterable[Callable[..., object]] = (),
         functions: Iterable[Callable[..., object]] = (),
     ) -> None:
-        """`resp`: the messages that Redis's clients may send, by the name of the command
-        (resp_commands.py).
+        """Check the actor types and build their routes. Besides `actors` and `name`, it accepts:
 
-        `web`: the commands and queries that browsers may send, and the events that they may see.
-
-        `imports`: the commands of internal handlers that may come from streams and other clusters.
-
-        `functions`: commands and queries without a key, unless they are in a module of its actors.
-
-        `build`: a text that must change whenever the code answers differently. Without one, the
-        build is computed from the sources (runtime/logic/app_build.py).
+        - `resp`: the messages that Redis clients may send, by command name.
+        - `web`: the commands and queries that browsers may send, and the events that they may see.
+        - `imports`: the internal commands that streams and other clusters may send.
+        - `functions`: keyless commands and queries that are outside the modules of its actors.
+        - `build`: a string that must change whenever the code's behavior does. By default, the
+          build is computed from the sources.
         """
         if build is not None and not (build.isprintable() and 0 < len(build) <= BUILD_MAX):
             raise DefinitionError(

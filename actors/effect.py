@@ -131,9 +131,10 @@ def effect(
     oldest: int = 0,
     was: str | Iterable[str] = (),
 ) -> Any:
-    """Make the class an effect. `id`, `version`, `oldest` and `was` are those of a `@message`.
+    """Declare an effect class. `id`, `version`, `oldest` and `was` are as for `@message`.
 
-    `lease_s`: how long one attempt may take. After that, another worker gets the effect.
+    `retry` is its retry policy. `lease_s` is the timeout for one attempt, after which another
+    worker gets the effect.
     """
     _check_seconds(f"@effect(id={id}, lease_s=", lease_s)
     as_message = message(id=id, version=version, oldest=oldest, was=was)

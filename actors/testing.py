@@ -144,9 +144,9 @@ class Folded:
     @overload
     def ask(self, key: Command[R], *, caller: str = "") -> R: ...
     def ask(self, key: Any, command: Any = None, *, caller: str = "") -> Any:
-        """The reply to a command or a query; `caller` is what the handler's `context.caller` says.
+        """Run a command or a query and return its reply. Handlers see `caller` as `context.caller`.
 
-        Rejected is raised as in the handler; any other bad end is CommandFailed.
+        Raises Rejected if the handler does, and CommandFailed on any other failure.
         """
         key, command = key_and_message(key, command)
         self._ensure_session(caller)
@@ -174,9 +174,9 @@ class Folded:
         return [message for _, message in self._effects()]
 
     def finish(self, effect: Effect[R], result: R | GaveUp) -> None:
-        """Give the oldest effect that equals this one its result, as a worker would.
+        """Deliver a result to the oldest pending effect equal to this one, as a worker would.
 
-        CommandFailed if the @on_result method fails.
+        Raises CommandFailed if the @on_result method fails.
         """
         key = next((one.key for one, message in self._effects() if message == effect), None)
         if key is None:

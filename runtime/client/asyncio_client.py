@@ -297,15 +297,14 @@ class Client(ClusterClient):
         after: Position | None = BEFORE_ALL,
         all_private: bool = False,
     ) -> AsyncGenerator[Event[Any], None]:
-        """Iterate over events, from behind a position on; None: from this call on, so that the
-        events of all that this client asks for later are among them.
+        """Iterate over the events after a position, each once and in order, even across reconnects.
 
-        `message`: only events of this class, or of these; type checkers then know the class of
-        `event.message`. Every event comes once and in order, also after a reconnect. Raises
-        EventsLost if the cluster no longer keeps what was asked for.
+        `after=None` starts from now, which includes the events of this client's later commands.
+        `message` selects a class or a tuple of classes, and gives `event.message` its static type.
+        Raises EventsLost if the requested events are no longer retained.
 
-        Private events come if they are addressed to this client's caller. `all_private` asks for
-        all of them, as a service does that acts for every user.
+        Private events arrive only if they are addressed to this client's caller. `all_private`
+        requests all of them, for a service that acts on behalf of every user.
         """
         self._running_loop()
         wanted = EventFilter.of(actor, key, message)

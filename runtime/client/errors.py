@@ -102,7 +102,7 @@ class TimedOut(ClientError, TimeoutError):
 
 
 class SessionExpired(ClientError):
-    """The cluster does not know the session."""
+    """The session has expired, or the cluster never knew it."""
 
 
 class RequestFailed(ClientError):
@@ -153,7 +153,7 @@ class BadRequest(RequestRefused):
 
 
 class WindowExceeded(RequestRefused):
-    """Too many requests of the session are unanswered."""
+    """The session has too many requests in flight."""
 
     may_retry = True
 
@@ -199,7 +199,7 @@ class Forbidden(RequestRefused):
 
 
 class Skipped(RequestRefused):
-    """An operator had this command skipped."""
+    """An operator skipped this command, so it was not applied."""
 
 
 class EventsLost(ClientError):
