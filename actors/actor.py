@@ -227,22 +227,27 @@ def define_actor(cls: C, key: type | None, emits: tuple[type, ...], *, eq: bool)
         eq=None if eq else False,  # pyright: ignore[reportArgumentType]
         on_setattr=attrs.setters.NO_OP,
         weakref_slot=False,
-        field_transformer=with_own_defaults,
+        field_transformer=_with_required_defaults,
     )(cls)
     owner = made.__qualname__
     check_fields(made, owner)
     check_types(made)
     check_factories(made)
-    for field in attrs.fields(made):
-        if field.default is attrs.NOTHING:
-            raise DefinitionError(
-                f"{owner}.{field.name} needs a default: an actor comes into being by itself "
-                "at the first command for its key"
-            )
     for event in emits:
         if not is_message(event):
             raise DefinitionError(f"{owner}: emits {event!r}, which is not a @message class")
     return made
+
+
+def _with_required_defaults(cls: type, fields: list[Any]) -> list[Any]:
+    """This runs before attrs complains about the order of fields with and without defaults."""
+    for field in fields:
+        if field.default is attrs.NOTHING:
+            raise DefinitionError(
+                f"{cls.__qualname__}.{field.name} needs a default: an actor comes into being by itself "
+                "at the first command for its key"
+            )
+    return with_own_defaults(cls, fields)
 
 
 def declaration(cls: type) -> Declaration:

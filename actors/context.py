@@ -361,6 +361,11 @@ class Context:
         )
         if route is None or route.actor is not actor:
             name = type(message).__qualname__
+            if issubclass(actor.cls, _native.ActorBase):
+                raise ContextMisuse(
+                    f"a timer takes the message of one of {actor.name}'s @timer methods, not {name}: "
+                    f"call the method on the class, as in {actor.name}.expire()"
+                )
             raise ContextMisuse(f"{actor.name} has no @on_timer method that takes {name}")
         if (at_ns is None) == (after_ns is None):
             raise ContextMisuse("set_timer takes either at_ns or after_ns")
@@ -471,6 +476,9 @@ class Context:
         assert actor is not None
         route = self._app.results.get((actor.id, self._app.id_of(type(message)) or 0))
         if route is None or route.method.kind != kind or route.message is not type(message):
+            is_effect = isinstance(message, Effect)
+            if kind == "on_result" and issubclass(actor.cls, _native.ActorBase) and not is_effect:
+                raise ContextMisuse(f"`start` takes an instance of an @effect class, not {name}")
             raise ContextMisuse(f"{actor.name} has no @{kind} method that takes {name}")
         body = self._encode_body(message)
         if len(body) > OUTSIDE_BYTES_MAX:

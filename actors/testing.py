@@ -12,6 +12,7 @@ addition, strict mode raises StrictViolation for a query that writes to the stat
 event that its receiver could not decode, and for a write that bypasses the undo log.
 """
 
+from datetime import timedelta
 from functools import cache, partial
 from hashlib import blake2b
 from typing import Any, TypeVar, overload
@@ -248,14 +249,16 @@ class Folded:
         head = (length, type_, id, _session(caller), request, unanswered, len(encoded), version)
         return padded(COMMAND.pack(*head) + encoded + body)
 
-    def advance(self, *, seconds: float = 0, ns: int = 0) -> None:
+    def advance(self, by: timedelta = timedelta(), /, *, seconds: float = 0, ns: int = 0) -> None:
         """Advance log time and fire due timers, with a TIME entry at each deadline and at the end.
 
         If a timer's method fails, time stops there, the timer is parked, and CommandFailed is
         raised.
         """
         before = self.machine.failures.counts.total()
-        end_ns = self.time_ns + round(seconds * SECOND_NS) + ns
+        end_ns = (
+            self.time_ns + by // timedelta(microseconds=1) * 1000 + round(seconds * SECOND_NS) + ns
+        )
         while True:
             deadline = self.machine.next_deadline_ns
             if deadline is None or deadline > end_ns:
@@ -295,7 +298,7 @@ class Folded:
         return f"{why}{self.machine.refused_line(why.index, why.ordinal)}"
 
     def check_replay(self, every: int = 1) -> None:
-        """Check determinism by replaying the log, through a snapshot every `every` entries (I7).
+        """Check determinism by replaying the log, through a snapshot every `every` entries.
 
         The outputs must match at each entry, and the state at the end.
         """

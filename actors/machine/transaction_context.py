@@ -14,8 +14,10 @@ from attrs import Factory, define, field, setters
 
 from .. import _native
 from ..codec.records import field_names
-from ..context import Context, Lifetime
+from ..context import Context, Lifetime, SetTimer
+from ..effect import Effect
 from ..errors import ContextMisuse, LimitExceeded, Rejected, TargetQuarantined
+from ..machine_state.pending_effects import EFFECT
 from ..message import is_boxed
 from ..plain import indexes
 from ..plain.lookups import SCAN_MAX, Lookup
@@ -79,11 +81,28 @@ class TransactionContext(Context):
         instance = state.actors[actor.id].get(key)
         if instance is None:
             return
+        started = (one for one in self._outputs if type(one) is SetTimer)
+        if any(
+            (one.actor_type, one.key, one.message_id) == (actor.id, key, EFFECT) for one in started
+        ):
+            raise self._effect_would_be_lost()
         self._put(Lifetime(actor.id, key, begins=False))
         if actor.indexes:
             _native.index_actor(instance, False)
         del state.actors[actor.id][key]
         state.actors_count -= 1
+
+    def start(self, effect: Effect[Any]) -> str:
+        actor = self._actor
+        if actor and not actor.is_keyless and self._key not in self._state.actors[actor.id]:
+            raise self._effect_would_be_lost()
+        return Context.start(self, effect)
+
+    def _effect_would_be_lost(self) -> ContextMisuse:
+        return ContextMisuse(
+            "deleting an actor cancels its effects, so this one would never run: delete the actor "
+            "in its @on_result method, or have another actor start the effect"
+        )
 
     def _ask(self, key: Any, command: Any = None) -> Any:
         self._check_handler("ask")

@@ -9,6 +9,7 @@ import operator
 from collections.abc import Callable, Iterator
 from enum import Enum
 from itertools import islice
+from types import NoneType
 from typing import Any, NamedTuple
 
 from attrs import define
@@ -24,6 +25,7 @@ SCAN_MAX = 100_000
 """How many actors one lookup may look at. It is replicated state: a change is a new rule."""
 FEW = 256
 """So many actors with one value are sorted, in place of a walk along the index of `order_by`."""
+CONTAINERS = (list, tuple, set, frozenset, dict)
 OPERATORS: dict[str, Callable[[Any, Any], bool]] = {
     "": operator.eq,
     "gt": operator.gt,
@@ -43,6 +45,11 @@ class Condition(NamedTuple):
     def holds_for(self, actor: object) -> bool:
         """None is in no range."""
         value = _comparable(getattr(actor, self.field))
+        if isinstance(value, CONTAINERS) and not isinstance(self.value, (*CONTAINERS, NoneType)):
+            raise ContextMisuse(
+                f"find compares the whole of {self.field}, not its items: to look actors up by an "
+                "item such as a tag, keep their keys in an actor for that tag"
+            )
         is_comparable = value is not None or not self.operator
         return is_comparable and OPERATORS[self.operator](value, _comparable(self.value))
 
@@ -84,6 +91,8 @@ class Lookup:
             raise ContextMisuse(
                 f"find: `after` is ({field}, key) of the last actor of the page before"
             )
+        if not field and type(after) in (tuple, list):
+            raise ContextMisuse("find: without `order_by`, `after` is the last actor's key alone")
         equal = [one for one in conditions if not one.operator and one.field in self.indexes]
         best = max(
             equal, key=lambda one: self.actor.indexes[one.field].options.is_unique, default=None

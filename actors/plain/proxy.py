@@ -47,8 +47,8 @@ class Proxy:
 
 def proxy(cls: type[A], key: object, ask: Send, query: Send) -> A:
     """To type checkers it is the actor itself."""
-    if not issubclass(cls, _native.ActorBase):
+    if _native.ActorBase not in getattr(cls, "__mro__", ()):
         raise TypeError(
-            f"`at` takes a subclass of Actor; send {cls.__qualname__} its messages with `ask`"
+            f"`at` takes a subclass of Actor, not {cls!r}; send other actors their messages with `ask`"
         )
     return cast(A, Proxy(cls, key, ask, query))

@@ -23,6 +23,7 @@ ALLOWED = {  # Random is seeded from the position.
     ("cache/execution.py", "random"),
     ("game/__init__.py", "random"),
     ("machine/nested_values.py", "datetime"),  # Only the classes of fields.
+    ("actors/testing.py", "datetime"),
     ("plain/indexes.py", "datetime"),  # The same.
     ("transaction/shapes.py", "datetime"),  # The same.
     # Only as values, which come from log time or from fields.
