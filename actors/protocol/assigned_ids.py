@@ -64,6 +64,8 @@ def _check_number(
 ) -> None:
     if id != claim.id:
         raise DefinitionError(f"{claim.shown} has the id {id} in this log: remove `id={claim.id}`")
+    if not claim.names and id is not None and id < FIRST_ASSIGNED:
+        return  # The app chose this number itself. It is going back to a class that it had converted.
     if owner is not None and not any(table.get(name) == id for name in claim.names):
         raise DefinitionError(
             f"{claim.shown}: this log has given the id {id} to {owner.removeprefix(ACTOR)}; take one "

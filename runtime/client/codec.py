@@ -104,6 +104,8 @@ class Call:
             is_command = isinstance(reply, frames.Reply)
             kind, verb = ("a query", "query") if is_command else ("a command", "ask")
             hint = f"; if {self.message.__qualname__} is {kind}, send it with `{verb}`"
+            if hasattr(self.message, "__is_query__"):  # A plain method.
+                hint += "; only actors may call internal methods and timers"
             raise failure_of(reply, hint)
         if reply.status:
             raise failure_of(reply)

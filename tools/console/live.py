@@ -33,7 +33,8 @@ class Live:
             whole = Window(window.after, window.after)
             is_busy = handler_counts(window.before) != handler_counts(window.after)
             timed = window if is_busy else whole
-            self._names = self._names or HandlerNames.of(window.after.status.get("app"))
+            status = window.after.status
+            self._names = self._names or HandlerNames.of(status.get("app"), status.get("ids"))
             handlers = measure_handlers(timed, self._names)
             handlers.sort(key=lambda handler: -(handler.each_ns or 0))
             return {

@@ -168,6 +168,9 @@ app = App(actors=[Account])
         assert not upgrade(fold, module)
         assert fold.at(module.Account, "a").pay(1) == 6 + number
         assert list(fold.app.commands) == [2]
+    assert not upgrade(fold, old)
+    fold.ask("a", old.Pay(1))
+    assert fold.actor(old.Account, "a").cents == 8
 
 
 def test_a_number_that_the_log_has_assigned_is_refused(load):
