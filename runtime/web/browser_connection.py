@@ -438,6 +438,13 @@ class BrowserConnection:
 
     def flush(self) -> None:
         """Send what was given, and events as far as the browser has room for them."""
+        self.socket.cork()
+        try:
+            self._send_pending()
+        finally:
+            self.socket.uncork()
+
+    def _send_pending(self) -> None:
         self._send_out()
         if self.socket.draining is not None:
             if not self._behind and self._has_more:

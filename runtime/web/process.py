@@ -1,7 +1,7 @@
 """The web server's process: one event loop, its ports, and what all browsers share.
 
 `WebServer.run` serves until it is cancelled; routes.py says what. One task polls the cluster for
-changes, at once after a reply or an event and otherwise at an interval. Its answer says which live
+changes, shortly after a reply or an event and otherwise at an interval. Its answer says which live
 queries to rerun, and whether another build of the app is active.
 """
 
@@ -41,6 +41,9 @@ from .routes import Routes
 
 POLL_MIN_S, POLL_STALE_S, POLL_IDLE_S = 0.004, 0.01, 0.25
 """Between two polls: at least; at most while a live query waits; at most without live queries."""
+POLL_DELAY_S = 0.001
+"""From a reply or an event to the poll. The poll wakes the replica's processes, which on a small
+machine would take the CPU from the proxy or browser that is about to read that reply."""
 KNOWN_ACTORS_MAX = 100_000
 FIND_ACTORS_S = 1.0
 UNREADABLE = b"the web server cannot decode the reply: restart it with the active build of the app"
@@ -85,6 +88,7 @@ class WebServer:
         self._unreadable: set[str] = set()
         self._known_actors = OrderedDict[tuple[int, bytes], None]()
         self._poll = asyncio.Event()
+        self._delayed_poll: asyncio.TimerHandle | None = None
         self._polled = asyncio.Event()
         self._warnings = Bucket(20, 1)
         self._to_flush: dict[BrowserConnection, None] = {}
@@ -136,6 +140,10 @@ class WebServer:
     def poll_soon(self) -> None:
         """Ask the cluster for changes without waiting for the interval."""
         self._poll.set()
+
+    def _end_poll_delay(self) -> None:
+        self._delayed_poll = None
+        self.poll_soon()
 
     async def deny_new_actors(
         self, quota: Quota, actors: set[tuple[int, bytes]]
@@ -262,7 +270,8 @@ class WebServer:
 
     def cluster_sent(self, received: list[tuple[int, bytes]]) -> None:
         """Give each frame to whoever it is for."""
-        now_s = asyncio.get_running_loop().time()
+        loop = asyncio.get_running_loop()
+        now_s = loop.time()
         has_changed = has_live_answers = False
         for kind, frame in received:
             session = frame[SESSION]
@@ -280,10 +289,11 @@ class WebServer:
                 self._give_reply(connection, kind, frame)
         for stream in self.feed.streams.values():
             stream.tell()
+        self._flush()  # The batch is complete, so waiting for the loop would only add latency.
         if has_live_answers:
             self._run_live()
-        if has_changed and self.live:
-            self.poll_soon()
+        if has_changed and self.live and self._delayed_poll is None:
+            self._delayed_poll = loop.call_later(POLL_DELAY_S, self._end_poll_delay)
 
     def _give_reply(self, connection: BrowserConnection, kind: int, frame: bytes) -> None:
         _, _, id, _, number, index, ordinal, status, version = REPLY.unpack_from(frame)

@@ -20,6 +20,8 @@ from .config import WebLimits
 FINAL = 0x80
 MEDIUM_HEAD, LONG_HEAD = Struct(">BBH"), Struct(">BBQ")
 CLOSE_S = 2.0
+CORKED_BYTES_MAX = 4 * 1024
+"""More is written at once, so that `draining` is up to date."""
 
 
 @define(eq=False)
@@ -33,6 +35,7 @@ class WebSocket:
     on_writable: Callable[[], None] = lambda: None
     draining: "asyncio.Task[None] | None" = field(default=None, init=False)
     """Set while the browser has too much unread output."""
+    _corked: bytearray | None = field(default=None, init=False)
 
     @classmethod
     async def accept(cls, request: web.Request, limits: WebLimits) -> "WebSocket":
@@ -56,7 +59,25 @@ class WebSocket:
             head = MEDIUM_HEAD.pack(first, 126, length)
         else:
             head = LONG_HEAD.pack(first, 127, length)
-        self.transport.write(head + message)
+        if self._corked is None:
+            self._write(head + message)
+            return
+        self._corked += head + message
+        if len(self._corked) >= CORKED_BYTES_MAX:
+            self.uncork()
+
+    def cork(self) -> None:
+        """Collect small messages until `uncork`, so that they take one write and one wakeup."""
+        self._corked = bytearray()
+
+    def uncork(self) -> None:
+        """Write what was collected."""
+        corked, self._corked = self._corked, None
+        if corked:
+            self._write(corked)
+
+    def _write(self, data: bytes | bytearray) -> None:
+        self.transport.write(data)
         is_full = self.transport.get_write_buffer_size() > self.limits.output_bytes_max
         if is_full and self.draining is None:
             self.draining = asyncio.create_task(self._drain())

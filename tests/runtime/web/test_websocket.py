@@ -1,0 +1,37 @@
+"""A corked WebSocket joins small messages into one write, and keeps their order."""
+
+from unittest.mock import Mock
+
+from aiohttp import WSMsgType
+
+from leftfold.runtime.web.config import WebLimits
+from leftfold.runtime.web.websocket import CORKED_BYTES_MAX, WebSocket
+
+
+def recording_socket() -> tuple[WebSocket, list[bytes]]:
+    writes: list[bytes] = []
+    transport = Mock(write=writes.append, is_closing=lambda: False, get_write_buffer_size=lambda: 0)
+    return WebSocket(Mock(closed=False), transport, Mock(), WebLimits()), writes
+
+
+def test_corked_messages_take_one_write() -> None:
+    socket, writes = recording_socket()
+    socket.cork()
+    socket.send(WSMsgType.BINARY, b"reply")
+    socket.send(WSMsgType.TEXT, b"text")
+    assert writes == []
+    socket.uncork()
+    socket.send(WSMsgType.BINARY, b"later")
+    assert writes == [b"\x82\x05reply\x81\x04text", b"\x82\x05later"]
+
+
+def test_a_large_message_is_written_at_once_after_those_before_it() -> None:
+    socket, writes = recording_socket()
+    large = bytes(CORKED_BYTES_MAX)
+    socket.cork()
+    socket.send(WSMsgType.BINARY, b"reply")
+    socket.send(WSMsgType.BINARY, large)
+    expected = [b"\x82\x05reply\x82\x7e" + len(large).to_bytes(2, "big") + large]
+    assert writes == expected
+    socket.uncork()
+    assert writes == expected
