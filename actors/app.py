@@ -126,6 +126,11 @@ class App:
         # By upper-case name.
         self.resp_commands: dict[str, RespCommand] = resp_commands_of(self._resp, self.route_for)
 
+    def __deepcopy__(self, memo: object) -> "App":
+        """Like the classes that it lists, an App is not copied. Old logs hold the error of a handler
+        that copies its context, and that must not come from here."""
+        return self
+
     @property
     def claims(self) -> list[Claim]:
         """What its classes ask of a log's table of ids."""

@@ -9,7 +9,6 @@ import operator
 from collections.abc import Callable, Iterator
 from enum import Enum
 from itertools import islice
-from types import NoneType
 from typing import Any, NamedTuple
 
 from attrs import define
@@ -25,7 +24,6 @@ SCAN_MAX = 100_000
 """How many actors one lookup may look at. It is replicated state: a change is a new rule."""
 FEW = 256
 """So many actors with one value are sorted, in place of a walk along the index of `order_by`."""
-CONTAINERS = (list, tuple, set, frozenset, dict)
 OPERATORS: dict[str, Callable[[Any, Any], bool]] = {
     "": operator.eq,
     "gt": operator.gt,
@@ -45,13 +43,17 @@ class Condition(NamedTuple):
     def holds_for(self, actor: object) -> bool:
         """None is in no range."""
         value = _comparable(getattr(actor, self.field))
-        if isinstance(value, CONTAINERS) and not isinstance(self.value, (*CONTAINERS, NoneType)):
+        if _is_container(value) and not _is_container(self.value) and self.value is not None:
             raise ContextMisuse(
                 f"find compares the whole of {self.field}, not its items: to look actors up by an "
                 "item such as a tag, keep their keys in an actor for that tag"
             )
         is_comparable = value is not None or not self.operator
         return is_comparable and OPERATORS[self.operator](value, _comparable(self.value))
+
+
+def _is_container(value: object) -> bool:
+    return isinstance(value, list | tuple | set | frozenset | dict)
 
 
 def _comparable(value: Any) -> Any:

@@ -77,6 +77,7 @@ def record_of(sources: Path) -> bytes:
 def write_log(directory: Path, first: Path, second: Path) -> tuple[WrittenLog, list[str]]:
     """The log, and the names of both builds."""
     records = record_of(first), record_of(second)
+    sys.modules.pop("upgraded_shop_app", None)  # Another test may have imported the first build.
     app = load_app(NAME, second)
     log = WrittenLog(directory, app, NAME)
     sell, refund = app.messages[2], app.messages[3]

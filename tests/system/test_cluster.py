@@ -340,12 +340,12 @@ def test_a_wiped_replica_is_replaced_by_one_with_a_new_id(tmp_path: Path) -> Non
 
 
 def test_another_build_is_refused_until_allowed_if_the_log_has_no_sources(tmp_path: Path) -> None:
-    """Then it follows, leads, and answers as the others did. An app that reads a file while it is
-    imported has no sources in the log."""
+    """Then it follows, leads, and answers as the others did. An app that reads a file elsewhere
+    while it is imported has no sources in the log."""
     old, new = tmp_path / "old", tmp_path / "new"
     for sources in (old, new):
         sources.mkdir()
-        source = (APPS / "counting.py").read_text() + "\nopen(__file__).close()\n"
+        source = (APPS / "counting.py").read_text() + f"\nopen({__file__!r}).close()\n"
         (sources / "counting.py").write_text(source)
     with (new / "counting.py").open("a") as changed_source:
         changed_source.write("ANOTHER_BUILD = True\n")

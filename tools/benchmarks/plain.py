@@ -17,7 +17,6 @@ from typing import Any
 from rich.console import Console
 from rich.table import Table
 
-from ...actors.app import App
 from ...actors.protocol.slot_layout import COMMAND, EntryKind, SlotType, padded
 from ...actors.testing import SESSION, Folded
 from .load import bank_app as classic
@@ -45,7 +44,7 @@ TITLES = {
 class Driver:
     """Applies commands to an app's machine in full entries, as a loaded replica does."""
 
-    def __init__(self, app: App) -> None:
+    def __init__(self, app: Any) -> None:
         self.fold = Folded(app, strict=False)
         self._request = 0
 

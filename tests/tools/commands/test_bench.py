@@ -52,7 +52,7 @@ def test_a_person_sees_tables_and_a_plot(
 ) -> None:
     native = {"batch": 8, "messages_per_s": {"in C": 2e8}, "absent": {"in Java": "no java"}}
     found = {"messages_per_s": {bench_ring.RING: 1e7}, "ring_is_faster_by": {}, "absent": []}
-    monkeypatch.setattr(bench_ring, "run", lambda *given: found | {"native": native})
+    monkeypatch.setattr(bench_ring, "run", lambda *given, **named: found | {"native": native})
     monkeypatch.setattr(
         ring_latency, "measure", lambda name, *given: Curve(name, range(1000, 9000))
     )

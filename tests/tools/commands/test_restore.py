@@ -18,6 +18,9 @@ from sample_bank import LIMITS, Account, app, fold, random_log
 from leftfold.actors import App, Command, Context, actor, handler, message
 from leftfold.actors.errors import SnapshotRefused, StateNotEncodable
 from leftfold.actors.machine.machine import Machine
+from leftfold.actors.machine_state.receipts import Receipt
+from leftfold.actors.machine_state.timers import Parked, Schedule
+from leftfold.actors.post import EncodedCommand
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.rules import NEWEST
 from leftfold.actors.snapshot import batching as batch
@@ -90,7 +93,15 @@ def test_by_way_of_any_snapshots_the_log_gives_the_same(seed: int, points: list[
 
 def test_every_kind_of_record_is_in_these_tests() -> None:
     machine = machine_of(2, 300)
-    machine.state.build = BuildRecord("the build in force", NEWEST, b"its sources").encode()
+    state = machine.state
+    state.build = BuildRecord("the build in force", NEWEST, b"its sources").encode()
+    timer = next(iter(state.timers.by_id.values()))
+    state.timers.parked[timer.id] = Parked(timer.id, timer.deadline_ns, "a bug")
+    state.timers.schedules[timer.id] = Schedule(timer.id, 10**9, "", "UTC", True)
+    state.creations[timer.actor_type, timer.key] = 3, 0
+    state.random_key = bytes(range(32))
+    state.receipts.by_key[b"key"] = Receipt(b"key", b"", "ann", 10**18, 0, 0, 0, b"")
+    state.wills.add(b"owner", "ann", EncodedCommand("str", b"a", 1, 0, b"\x80"), 10**18)
     found = records_of(whole(machine))
 
     assert {kind_of(each) for each in found} == set(Kind)
