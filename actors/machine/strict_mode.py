@@ -17,7 +17,7 @@ from ..codec.set_order import in_order
 from ..errors import StrictViolation
 from ..machine_state.state import State
 from ..schema.routes import ActorType, encode_body
-from ..snapshot.round_trip import Places, class_of, is_mutable
+from ..snapshot.round_trip import class_of, shared
 from ..table import Table
 
 Touched = tuple[ActorType, bytes]
@@ -64,7 +64,8 @@ def check_instance(actor: ActorType, key: bytes, instance: Any) -> None:
     except Exception as error:
         raise StrictViolation(f"{where} cannot be decoded again: {error}") from error
     _compare(instance, decoded, where)
-    _check_shared(instance, where, {})
+    if aliasing := shared(instance, where, {}):
+        raise StrictViolation(aliasing)
 
 
 def check_decodes(app: App, id: int, body: bytes, original: Any = None) -> None:
@@ -93,21 +94,6 @@ def _compare(live: Any, decoded: Any, where: str) -> None:
             _compare(value, others[part], where + part)
     elif live != decoded and not (isinstance(live, float) and isnan(live)):
         raise StrictViolation(f"{where} is {live!r} and comes back as {decoded!r}")
-
-
-def _check_shared(value: Any, where: str, seen: Places) -> None:
-    """Refuse one mutable object in two places: a snapshot makes two of it.
-
-    Not `round_trip.shared`, which evaluates the type hints of every object: this runs at each command.
-    """
-    if is_mutable(cast(type[Any], type(value))):
-        first, _ = seen.setdefault(id(value), (where, value))
-        if first != where:
-            raise StrictViolation(
-                f"{where} and {first} are one object; it would become two: copy it"
-            )
-    for part, item in _parts(value):
-        _check_shared(item, where + part, seen)
 
 
 def _parts(value: Any) -> Iterator[tuple[str, Any]]:

@@ -144,7 +144,9 @@ def shared(value: Any, where: str, seen: Places) -> str | None:
         first, _ = seen.setdefault(id(value), (where, value))
         if first != where:
             return f"{where} and {first} are one object, which would become two: copy it"
-    for part, item, _ in _parts(Any, value):
+    for part, item, _ in _parts(
+        Any, value, with_hints=False
+    ):  # `Folded` does this at each command.
         found = shared(item, where + part, seen)
         if found is not None:
             return found
@@ -174,12 +176,12 @@ def _why(declared: Any, value: Any) -> str | None:
     return None
 
 
-def _parts(declared: Any, value: Any) -> Iterator[tuple[str, Any, Any]]:
+def _parts(declared: Any, value: Any, *, with_hints: bool = True) -> Iterator[tuple[str, Any, Any]]:
     """What a value is made of: the place of each part, the part, and what it is declared as."""
     cls = class_of(value)
     if is_record(cls):
         try:
-            hints = get_type_hints(cls)
+            hints = get_type_hints(cls) if with_hints else {}
         except NameError:
             hints = {}
         for name in field_names(cls):

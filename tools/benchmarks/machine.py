@@ -31,7 +31,7 @@ from ...actors.ledger import Ledger, Transfer, Transferred
 from ...actors.ledger import app as ledger
 from ...actors.machine.machine import Machine, Outputs
 from ...actors.protocol.build_record import BuildRecord
-from ...actors.protocol.rules import CALLS_CHECKED
+from ...actors.protocol.rules import CALLS_CHECKED, NEWEST
 from ...actors.protocol.slot_layout import COMMAND, EntryKind, SlotType, padded
 from ...actors.schema.routes import encode_body
 from ...actors.table import Table as StateTable
@@ -55,7 +55,7 @@ class Work:
     bodies: list[bytes]
     accounts: int
 
-    def machine(self, watched: bool, counted: bool = True) -> Machine:
+    def machine(self, watched: bool, counted: bool = True, rules: int = NEWEST) -> Machine:
         """A machine with the accounts and the sessions, before the first transfer."""
         figures = memoryview(bytearray(8 * FIGURES)).cast("Q") if counted else None
         watch = _ignore if watched else None
@@ -63,6 +63,7 @@ class Work:
         actor = ledger.actor_type(Ledger)
         machine.state.actors[actor.id][KEY] = self.ledger()
         machine.state.actors_count = 1
+        machine.name_build(BuildRecord("", rules))
         opens = b"".join(
             COMMAND.pack(COMMAND.size, SlotType.OPEN, 0, _session(number), 0, 0, 0, 0)
             for number in range(SESSIONS)
@@ -141,9 +142,7 @@ def measure(work: Work, rotation: int = 0) -> Figures:
 def checked_by_unchecked(work: Work) -> Iterator[float]:
     """For each entry, its time with the check of handlers' calls over its time by the rules before.
     The difference is small, so two machines take turns."""
-    machines = [work.machine(watched=False) for _ in range(2)]
-    for one, rules in zip(machines, (CALLS_CHECKED, CALLS_CHECKED - 1), strict=True):
-        one.name_build(BuildRecord("", rules))
+    machines = [work.machine(False, rules=rules) for rules in (CALLS_CHECKED, CALLS_CHECKED - 1)]
     gc.disable()
     try:
         for index, entry in enumerate(work.entries, 2):
