@@ -41,5 +41,5 @@ def test_an_app_that_reads_the_clock_goes_on_until_its_next_build(tmp_path: Path
     ):
         with pytest.raises(ActorFailed, match=r"Runner.lap uses the clock.*context.time_ns"):
             client.ask("ann", Lap())
-        told = wait_until(lambda: running.status().get("quarantined"), "it is reported")
-    assert "stopwatch.py:28" in told["newest"][0]["error"]
+        wait_until(lambda: "stopwatch.py:28" in running.output(), "the line is reported")
+        assert not running.status().get("quarantined")
