@@ -126,8 +126,8 @@ def misuse(reserve: Reserve, context: Context) -> None:
     Reserve("tea", price=3)  # type: ignore[call-arg]  # pyright: ignore[reportCallIssue]
     Line("tea", "x")  # type: ignore[arg-type]  # pyright: ignore[reportArgumentType]
     Shelf(free="x")  # type: ignore[arg-type]  # pyright: ignore[reportArgumentType]
-    context.set_timer(Expire(1), after=5)  # type: ignore[arg-type]
-    message(id="1")  # type: ignore[call-overload]
+    context.set_timer(Expire(1), after=5)  # type: ignore[arg-type]  # pyright: ignore[reportArgumentType]
+    message(id="1")  # type: ignore[call-overload]  # pyright: ignore[reportArgumentType]
     actor(id=1)  # type: ignore[call-arg]  # pyright: ignore[reportCallIssue]
 
 

@@ -64,7 +64,7 @@ class Wrong:
 
 def misuse() -> None:
     """Versions are integers, and known by name."""
-    message(id=1, version="1")  # type: ignore[call-overload]
+    message(id=1, version="1")  # type: ignore[call-overload]  # pyright: ignore[reportArgumentType]
     actor(id=1, key=str, versions=1)  # type: ignore[call-arg]  # pyright: ignore[reportCallIssue]
     upcast(0)  # type: ignore[call-arg]  # pyright: ignore[reportCallIssue]
     upcast(from_version="0")  # type: ignore[arg-type]  # pyright: ignore[reportArgumentType]

@@ -39,8 +39,8 @@ class Account(Actor[str]):
         assert_type(self.key, str)
         assert_type(Account.at(to).deposit(cents), int)
         assert_type(Account.deposit(self, -cents), int)
-        Account.at(1)  # type: ignore[arg-type]
-        self.deposit(to)  # type: ignore[arg-type]
+        Account.at(1)  # type: ignore[arg-type]  # pyright: ignore[reportArgumentType]
+        self.deposit(to)  # type: ignore[arg-type]  # pyright: ignore[reportArgumentType]
 
     @timer
     def remind(self) -> None: ...
@@ -74,10 +74,10 @@ def in_a_test() -> None:
 def blocking(client: BlockingClient) -> None:
     assert_type(client.at(Account, "a").deposit(1), int)
     assert_type(client.at(Account, "a").balance(), int)
-    client.at(Account, "a").deposit("1")  # type: ignore[arg-type]
+    client.at(Account, "a").deposit("1")  # type: ignore[arg-type]  # pyright: ignore[reportArgumentType]
 
 
 async def with_asyncio(client: Client) -> None:
     assert_type(await client.ask("a", Account.deposit(1)), int)
     assert_type(await client.query(richest(10)), list[str])
-    await client.ask("a", Account.deposit("1"))  # type: ignore[call-overload]
+    await client.ask("a", Account.deposit("1"))  # type: ignore[call-overload]  # pyright: ignore[reportArgumentType]
