@@ -4,6 +4,8 @@
  * and one that is sent again must get the reply that it had, so the system request `Denied` goes in
  * its place. Other requests are answered here. Operators' requests and refusals are noted in
  * gateway_report for the audit log. A replica without tokens permits everything and notes nothing.
+ *
+ * Not bound to Python.
  */
 #pragma once
 #include "connections.h"
