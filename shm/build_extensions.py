@@ -18,8 +18,6 @@ from setuptools import Extension
 from setuptools.command import bdist_wheel as setuptools_bdist_wheel
 from setuptools.command import build_ext as setuptools_build_ext
 
-C_ONLY = "Not bound to Python."
-"""Marks a header that is listed only so that the source archive has it."""
 ONLY_FOR_GCC = re.compile(r"^#ifndef CFFI_CDEF\n.*?^#endif[^\n]*\n", re.MULTILINE | re.DOTALL)
 GLIBC_MIN = (2, 26)  # The first with pwritev2.
 HEADERS = b"#include <Python.h>\n#include <stdatomic.h>\n#include <sys/random.h>\n"
@@ -84,7 +82,7 @@ class build_ext(setuptools_build_ext.build_ext):
 
     def write_glue(self, ext: Extension) -> Path:
         """Generate the C that binds the headers' declarations to Python."""
-        headers = [path for path in map(Path, ext.depends) if C_ONLY not in path.read_text()]
+        headers = [Path(header) for header in ext.depends]
         ffi = FFI()
         for header in headers:
             ffi.cdef(ONLY_FOR_GCC.sub("", header.read_text()))

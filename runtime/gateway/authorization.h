@@ -4,9 +4,9 @@
  * and one that is sent again must get the reply that it had, so the system request `Denied` goes in
  * its place. Other requests are answered here. Operators' requests and refusals are noted in
  * gateway_report for the audit log. A replica without tokens permits everything and notes nothing.
- *
- * Not bound to Python.
  */
+/* Python calls none of this. */
+#ifndef CFFI_CDEF
 #pragma once
 #include "connections.h"
 
@@ -29,3 +29,4 @@ enum { DENIAL_BYTES_MAX = WIRE_COMMAND_BYTES + sizeof((struct client_token *)0)-
 /* Judge a complete, valid frame for the replica. The connection must have shown a token. */
 enum verdict authorize(struct gateway *gateway, struct connection *connection, const uint8_t *frame,
                        uint8_t denial[DENIAL_BYTES_MAX]);
+#endif
