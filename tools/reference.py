@@ -111,8 +111,8 @@ def _option(argument: Any) -> str:
 
 
 def pages() -> dict[str, str]:
-    """The generated pages by file name."""
-    return {"api.md": api_page(), "cli.md": cli_page()}
+    """The generated pages by their paths in docs/."""
+    return {"reference/api.md": api_page(), "reference/cli.md": cli_page()}
 
 
 if __name__ == "__main__":

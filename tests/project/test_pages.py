@@ -38,8 +38,9 @@ from replica import DEADLINE_S, leavings, wait_until
 from leftfold.tools.cli import COMMANDS, call, cli
 from leftfold.tools.terminal.spellings import respell
 
-DOCS = sorted((ROOT / "docs").glob("*.md"))
+DOCS = sorted((ROOT / "docs").rglob("*.md"))
 PAGES = [ROOT / "README.md", ROOT / "ARCHITECTURE.md", ROOT / "CONTRIBUTING.md", *DOCS]
+PAGE = {page.stem: page for page in PAGES}
 BLOCK = re.compile(r"^```(\w+)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 FILE = re.compile(r"# ([\w./]+\.py)\n")
 COMMAND = re.compile(r"^\$ (.*)\n((?:(?!\$ ).*\n)*)", re.MULTILINE)
@@ -218,7 +219,7 @@ def reader(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Reader]:
     monkeypatch.chdir(tmp_path)
     monkeypatch.syspath_prepend(tmp_path)
     reader = Reader(tmp_path)
-    for _, text in blocks(ROOT / "README.md") + blocks(ROOT / "docs/applications.md"):
+    for _, text in blocks(PAGE["README"]) + blocks(PAGE["message-classes"]):
         if FILE.match(text):
             reader.save(text)
     try:
@@ -233,8 +234,8 @@ def reader(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Reader]:
 
 
 def test_the_bank_of_the_readme_and_what_can_be_seen_of_it(reader: Reader) -> None:
-    for page in ("README.md", "docs/inspection.md", "docs/sql.md", "docs/upgrades.md"):
-        reader.read(ROOT / page)
+    for page in ("README", "inspection", "sql", "upgrades", "compatibility"):
+        reader.read(PAGE[page])
 
     reader.kill()
     reader.run("leftfold run bank:app")
@@ -247,20 +248,21 @@ def test_the_bank_of_the_readme_and_what_can_be_seen_of_it(reader: Reader) -> No
     [
         ("tutorial",),
         ("actors",),
-        ("applications",),
-        ("clients", "operation"),
+        ("testing", "message-classes", "model", "large-state", "schema-migration"),
+        ("clients", "running", "backup-restore"),
         ("redis",),
         ("effects", "export"),
-        ("clusters",),
+        ("sharding", "import"),
         ("console", "simulation"),
         ("benchmarks",),
-        ("containers", "settings"),
+        ("containers", "configuration"),
+        ("deploy", "security", "membership", "monitoring", "troubleshooting"),
     ],
     ids=str,
 )
 def test_the_examples_do_what_the_pages_show(pages: tuple[str, ...], reader: Reader) -> None:
     for page in pages:
-        reader.read(ROOT / f"docs/{page}.md")
+        reader.read(PAGE[page])
 
 
 def test_the_bank_of_the_readme_has_twenty_lines_or_fewer() -> None:

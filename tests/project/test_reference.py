@@ -22,7 +22,7 @@ def test_every_public_class_and_function_has_a_docstring():
 
 
 def test_the_site_and_the_readme_list_every_page():
-    names = {page.stem for page in (ROOT / "docs").glob("*.md")}
+    names = {str(page.relative_to(ROOT).with_suffix("")) for page in ROOT.glob("docs/**/*.md")}
 
-    assert set(re.findall(r"docs/(\w+)", (ROOT / "docs/index.rst").read_text())) == names
-    assert set(re.findall(r"docs/(\w+)\.md", (ROOT / "README.md").read_text())) == names
+    assert set(re.findall(r"(docs/[\w/-]+)", (ROOT / "docs/index.rst").read_text())) == names
+    assert set(re.findall(r"(docs/[\w/-]+)\.md", (ROOT / "README.md").read_text())) == names

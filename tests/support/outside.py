@@ -32,7 +32,7 @@ from leftfold.tools.replicas.local_cluster import free_ports
 @contextlib.contextmanager
 def page_module(page, name, directory):
     """Save the files of a page of the manual, and import one."""
-    text = (ROOT / f"docs/{page}.md").read_text()
+    text = (ROOT / f"docs/guides/{page}.md").read_text()
     for file, source in re.findall(r"```python\n# (\w+\.py)\n(.*?)```", text, re.DOTALL):
         (directory / file).write_text(source)
     with pytest.MonkeyPatch.context() as patch:

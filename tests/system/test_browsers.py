@@ -176,8 +176,8 @@ def test_a_reload_goes_on_with_the_session_and_a_duplicated_tab_does_not(
 def test_the_page_of_the_manual_sells_a_lamp(
     chromium: Browser, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    for name in ("applications", "browsers"):
-        text = (ROOT / f"docs/{name}.md").read_text()
+    for name in ("message-classes", "browsers"):
+        text = (ROOT / f"docs/guides/{name}.md").read_text()
         for file, content in FILE.findall(text):
             (tmp_path / file).parent.mkdir(exist_ok=True)
             (tmp_path / file).write_text(content)

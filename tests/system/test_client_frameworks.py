@@ -64,7 +64,7 @@ async def test_pay(client, cents):
 @pytest.fixture(autouse=True)
 def programs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     """A ledger, and its clients in the current directory; `service` is that of the docs."""
-    page = (ROOT / "docs/clients.md").read_text()
+    page = (ROOT / "docs/guides/clients.md").read_text()
     service = page.partition("# service.py\n")[2].partition("```")[0]
     with replica(tmp_path / "data", "leftfold.actors.ledger:app") as served:
         monkeypatch.chdir(tmp_path)

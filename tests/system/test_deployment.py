@@ -1,4 +1,4 @@
-"""What `leftfold deploy` writes serves on three machines, by the commands of docs/operation.md, and in
+"""What `leftfold deploy` writes serves on three machines, by the commands of the manual, and in
 three containers.
 
 Neither systemd nor a container engine runs here: the tests read the unit and the manifests, and start
@@ -42,7 +42,8 @@ def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Machines]
 
 def manual(heading: str) -> list[str]:
     """The first commands under a heading of the manual."""
-    section = (ROOT / "docs/operation.md").read_text().partition(f"# {heading}\n")[2]
+    pages = "".join(page.read_text() for page in sorted(ROOT.glob("docs/operations/*.md")))
+    section = pages.partition(f"# {heading}\n")[2]
     return re.search(r"```sh\n(.*?)```", section, re.DOTALL)[1].splitlines()
 
 

@@ -2,7 +2,7 @@
 
 It prints them, or writes them to a new folder together with certificates and tokens. That folder
 appears complete or not at all, and none is overwritten, since it holds a cluster's id and authority.
-Installing and starting is left to the operator (docs/operation.md, docs/containers.md).
+Installing and starting is left to the operator (see docs/operations/).
 """
 
 import contextlib

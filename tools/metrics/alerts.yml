@@ -1,4 +1,4 @@
-# Alert rules for Prometheus: each names the heading in docs/operation.md that says what to do.
+# Alert rules for Prometheus: each names the heading in docs/operations/monitoring.md that says what to do.
 #
 # They expect one job for each cluster, whose targets are its replicas (`leftfold metrics`, port 9464).
 groups:
@@ -10,86 +10,86 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The replica at {{ $labels.instance }} does not run."
-          runbook: docs/operation.md#leftfolddown
+          runbook: docs/operations/monitoring.md#leftfolddown
       - alert: LeftfoldNotReady
         expr: leftfold_up == 1 and leftfold_ready == 0
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "The replica at {{ $labels.instance }} runs, and has not served clients for 10 minutes."
-          runbook: docs/operation.md#leftfoldnotready
+          runbook: docs/operations/monitoring.md#leftfoldnotready
       - alert: LeftfoldNoLeader
         expr: max by (job) (leftfold_leads) == 0
         for: 30s
         labels: {severity: critical}
         annotations:
           summary: "The cluster {{ $labels.job }} has no leader and accepts no command."
-          runbook: docs/operation.md#leftfoldnoleader
+          runbook: docs/operations/monitoring.md#leftfoldnoleader
       - alert: LeftfoldStartsAgainAndAgain
         expr: increase(leftfold_starts_total[15m]) > 2
         labels: {severity: warning}
         annotations:
           summary: "The processes of {{ $labels.instance }} were started more than twice in 15 minutes."
-          runbook: docs/operation.md#leftfoldstartsagainandagain
+          runbook: docs/operations/monitoring.md#leftfoldstartsagainandagain
       - alert: LeftfoldHandlerFailing
         expr: max by (job, handler) (increase(leftfold_handler_failures_total[10m])) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.handler }} of {{ $labels.job }} has failed in the last 10 minutes."
-          runbook: docs/operation.md#leftfoldhandlerfailing
+          runbook: docs/operations/monitoring.md#leftfoldhandlerfailing
       - alert: LeftfoldTimersParked
         expr: max by (job) (leftfold_parked and leftfold_up == 1) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} timers or results of {{ $labels.job }} have failed, and wait for a retry."
-          runbook: docs/operation.md#leftfoldtimersparked
+          runbook: docs/operations/monitoring.md#leftfoldtimersparked
       - alert: LeftfoldActorsQuarantined
         expr: leftfold_logic_quarantined > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} actors of {{ $labels.instance }} refuse commands, because the replicas disagreed about them."
-          runbook: docs/operation.md#leftfoldactorsquarantined
+          runbook: docs/operations/monitoring.md#leftfoldactorsquarantined
       - alert: LeftfoldInvariantBroken
         expr: leftfold_logic_broken_invariants > 0
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} invariants of the app did not hold in the last snapshot of {{ $labels.instance }}."
-          runbook: docs/operation.md#leftfoldinvariantbroken
+          runbook: docs/operations/monitoring.md#leftfoldinvariantbroken
       - alert: LeftfoldBackupFailing
         expr: leftfold_backup_failures > 0
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "The last {{ $value }} backups of {{ $labels.instance }} have failed."
-          runbook: docs/operation.md#leftfoldbackupfailing
+          runbook: docs/operations/monitoring.md#leftfoldbackupfailing
       - alert: LeftfoldBackupOverdue
         expr: min by (job) (leftfold_backup_age_seconds / leftfold_backup_interval_seconds) > 2.5
         for: 5m
         labels: {severity: critical}
         annotations:
           summary: "The cluster {{ $labels.job }} has had no good backup for {{ $value | humanize }} intervals."
-          runbook: docs/operation.md#leftfoldbackupoverdue
+          runbook: docs/operations/monitoring.md#leftfoldbackupoverdue
       - alert: LeftfoldDiskNearlyFull
         expr: leftfold_disk_free_bytes / leftfold_disk_size_bytes < 0.15
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $value | humanizePercentage }} of the disk of {{ $labels.instance }} is free."
-          runbook: docs/operation.md#leftfolddisknearlyfull
+          runbook: docs/operations/monitoring.md#leftfolddisknearlyfull
       - alert: LeftfoldCommandsRefused
         expr: rate(leftfold_consensus_refused_total[5m]) > 0 and leftfold_leads == 1
         for: 5m
         labels: {severity: critical}
         annotations:
           summary: "The leader {{ $labels.instance }} refuses commands."
-          runbook: docs/operation.md#leftfoldcommandsrefused
+          runbook: docs/operations/monitoring.md#leftfoldcommandsrefused
       - alert: LeftfoldDiskSlow
         expr: histogram_quantile(0.99, rate(leftfold_journal_fsync_seconds_bucket[5m])) > 0.1
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "One sync in a hundred takes {{ $value | humanizeDuration }} on {{ $labels.instance }}."
-          runbook: docs/operation.md#leftfolddiskslow
+          runbook: docs/operations/monitoring.md#leftfolddiskslow
       - alert: LeftfoldReplicaBehind
         expr: >-
           (max by (job) (leftfold_consensus_commit_index) - on (job) group_right () leftfold_logic_applied_index > 10000)
@@ -98,11 +98,11 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is {{ $value }} entries behind the others."
-          runbook: docs/operation.md#leftfoldreplicabehind
+          runbook: docs/operations/monitoring.md#leftfoldreplicabehind
       - alert: LeftfoldHandlersBusy
         expr: sum by (job, instance) (rate(leftfold_handler_seconds_total[5m])) > 0.8
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "The handlers of {{ $labels.instance }} take {{ $value | humanizePercentage }} of their one thread."
-          runbook: docs/operation.md#leftfoldhandlersbusy
+          runbook: docs/operations/monitoring.md#leftfoldhandlersbusy

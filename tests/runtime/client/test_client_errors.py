@@ -1,4 +1,4 @@
-"""Errors say whether the command was applied and whether to try again, as docs/clients.md does."""
+"""Errors say whether the command was applied and whether to try again, as the manual does."""
 
 import re
 
@@ -12,7 +12,7 @@ from leftfold.runtime.client.errors import NEVER_APPLIED, ClientError, ReplyTooL
 ROW = re.compile(r"^\| (`\w+`(?:, `\w+`)*) \| .* \| `(\w+)` \| `(\w+)` \|$", re.MULTILINE)
 ROWS = [
     (name, applied, may_retry)
-    for names, applied, may_retry in ROW.findall((ROOT / "docs/clients.md").read_text())
+    for names, applied, may_retry in ROW.findall((ROOT / "docs/guides/clients.md").read_text())
     for name in re.findall(r"\w+", names)
 ]
 

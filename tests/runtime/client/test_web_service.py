@@ -1,4 +1,4 @@
-"""The FastAPI service of docs/clients.md serves requests, called as an ASGI server calls it."""
+"""The FastAPI service of the manual serves requests, called as an ASGI server calls it."""
 
 import asyncio
 from pathlib import Path
@@ -38,7 +38,7 @@ async def post(service: Any, state: dict[str, Any], path: str, query: bytes) -> 
 def test_the_service_of_the_docs_answers_with_what_the_cluster_says(tmp_path: Path) -> None:
     (source,) = [
         block
-        for block in (ROOT / "docs/clients.md").read_text().split("```python\n")
+        for block in (ROOT / "docs/guides/clients.md").read_text().split("```python\n")
         if block.startswith("# service.py\n")
     ]
 

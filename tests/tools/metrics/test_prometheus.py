@@ -45,11 +45,11 @@ def test_alerts_and_dashboard_ask_for_metrics_that_there_are(directory: Path) ->
 def test_each_alert_has_its_heading_in_the_manual() -> None:
     names = re.findall(r"alert: (\w+)", ALERTS)
     headings = re.findall(
-        r"^### (Leftfold\w+)$", (ROOT / "docs/operation.md").read_text(), re.MULTILINE
+        r"^### (Leftfold\w+)$", (ROOT / "docs/operations/monitoring.md").read_text(), re.MULTILINE
     )
 
     assert names == headings
-    assert re.findall(r"runbook: docs/operation.md#(\w+)", ALERTS) == [
+    assert re.findall(r"runbook: docs/operations/monitoring.md#(\w+)", ALERTS) == [
         name.lower() for name in names
     ]
 
