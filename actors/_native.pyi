@@ -134,9 +134,16 @@ class CommandLoop:
         skips: set[tuple[int, int]] | None,
         /,
     ) -> bool: ...
-    def answer(
-        self, slot: bytes | memoryview, index: int, /
-    ) -> bytes | tuple[int, int, bytes] | None: ...
+    def answer(self, slot: bytes | memoryview, index: int, /) -> bytes | None: ...
+    def answer_queries(
+        self,
+        run: memoryview,
+        index: int,
+        watch: tuple[memoryview, int, memoryview],
+        bytes_max: int,
+        due_ns: int,
+        /,
+    ) -> tuple[bytes, int, BaseException | None]: ...
 
 class Shape:
     def define(

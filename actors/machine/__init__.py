@@ -9,6 +9,7 @@ failures.py       the messages and stacks of recent failures, which are no state
 adoption.py       hands the actors of older rules over to transactions
 command_loop.c    the commands of an entry, one after the other    outputs.c       what an entry puts out
 entry_loop.c      one entry of commands after the other, from an entry_source.h
+query_loop.c      a batch of queries
 targets.py        for each message: its decoder, its method and its checks
 quarantines.py    quarantines for different results, and when quarantines end
 system.py         requests for the machine itself; effects.py and imports.py carry out theirs

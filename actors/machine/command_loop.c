@@ -441,7 +441,8 @@ static void loop_end(PyObject *object)
 
 static PyMethodDef methods[] = {
     {"apply", loop_apply, METH_VARARGS, "(body, index, time_ns, clock_ns, skips or None): every slot, in order. Whether one failed."},
-    {"answer", (PyCFunction)(void (*)(void))answer_query, METH_FASTCALL, "See command_loop.h."},
+    {"answer", answer_query, METH_VARARGS, "See command_loop.h."},
+    {"answer_queries", answer_queries, METH_VARARGS, "See Machine.answer_queries."},
     {"apply_entries", apply_entries, METH_VARARGS, "See Machine.apply_entries."},
     {NULL, NULL, 0, NULL},
 };

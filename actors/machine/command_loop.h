@@ -77,6 +77,8 @@ int apply_commands(struct command_loop *self, struct execution *execution, const
                    PyObject *skips);
 /* entry_loop.c */
 PyObject *apply_entries(PyObject *self, PyObject *arguments);
+/* query_loop.c */
+PyObject *answer_queries(PyObject *self, PyObject *arguments);
 
 /* Where a client's message goes; NULL: nowhere. */
 struct target *target_of(struct command_loop *self, uint16_t id);
@@ -108,8 +110,12 @@ void prefetch(struct command_loop *self, struct prefetch *ahead, const uint8_t *
 
 /* Run the command, and answer it. */
 int run(struct command_loop *self, const struct execution *execution);
-/* (QUERY slot, index): the ANSWER; or (status, id, text); or None, if it is left to Python. */
-PyObject *answer_query(PyObject *self, PyObject *const *arguments, Py_ssize_t count);
+/* The ANSWER to a QUERY slot, as bytes; None if the query is left to Python. */
+PyObject *answer_slot(struct command_loop *self, const uint8_t *slot, size_t bytes, uint64_t index);
+/* The same for Python: (slot, index). */
+PyObject *answer_query(PyObject *self, PyObject *arguments);
+/* Clear the exception that is set, and return it as an object. */
+PyObject *take_raised(void);
 /* The reply to a command that was applied: it goes out, and is kept. */
 int answer(struct command_loop *self, const struct execution *execution, enum status status, uint16_t id,
            const uint8_t *text, size_t text_bytes);

@@ -99,8 +99,7 @@ static int run_slowly(struct command_loop *self, const struct execution *executi
                                              execution->body, (Py_ssize_t)execution->body_bytes));
 }
 
-/* The exception that is set, as an object; it is set no longer. */
-static PyObject *take_raised(void)
+PyObject *take_raised(void)
 {
     PyObject *new_type, *new_error, *new_traceback;
     PyErr_Fetch(&new_type, &new_error, &new_traceback);
@@ -392,27 +391,40 @@ int run(struct command_loop *self, const struct execution *execution)
 
 /* Queries */
 
-static PyObject *make_answer(const struct command_loop *self, const struct command *query, uint64_t index,
-                             const struct encoded *encoded)
+static PyObject *make_answer(const struct command_loop *self, const struct execution *execution, enum status status,
+                             uint16_t id, const uint8_t *text, size_t text_bytes)
 {
-    size_t length = REPLY_BYTES + encoded->length, padded = slot_padded(length);
+    size_t length = REPLY_BYTES + text_bytes, padded = slot_padded(length);
     struct reply reply = {
         .length = (uint32_t)length,
         .type = TYPE_ANSWER,
-        .tag = encoded->id,
-        .request = query->request,
-        .index = index,
-        .status = STATUS_OK,
-        .version = version_of(self, encoded->id),
+        .tag = id,
+        .request = execution->command->request,
+        .index = execution->index,
+        .status = (uint16_t)status,
+        .version = version_of(self, id),
     };
-    memcpy(reply.session, query->session, SESSION_ID_BYTES);
+    memcpy(reply.session, execution->command->session, SESSION_ID_BYTES);
     PyObject *new_answer = bytes_from(NULL, padded);
     char *room = new_answer ? PyBytes_AsString(new_answer) : NULL;
     if (room) {
         memset(room + padded - 8, 0, 8);
         memcpy(room, &reply, sizeof reply);
-        memcpy(room + REPLY_BYTES, encoded->text, encoded->length);
+        memcpy(room + REPLY_BYTES, text, text_bytes);
     }
+    return new_answer;
+}
+
+/* The same from (status, id, text), as Python returns it. Takes the reference; NULL: an exception is set. */
+static PyObject *make_answer_from(const struct command_loop *self, const struct execution *execution, PyObject *new_parts)
+{
+    unsigned short status, id;
+    const char *text;
+    Py_ssize_t length;
+    PyObject *new_answer = NULL;
+    if (new_parts && PyArg_ParseTuple(new_parts, "HHy#", &status, &id, &text, &length))
+        new_answer = make_answer(self, execution, status, id, (const uint8_t *)text, (size_t)length);
+    Py_XDECREF(new_parts);
     return new_answer;
 }
 
@@ -451,42 +463,46 @@ static PyObject *run_query(struct command_loop *self, struct target *target, con
         new_answer = NULL;
     } else if (!done) {
         PyObject *new_error = take_raised();
-        new_answer = PyObject_CallMethod(self->executor, "end_query", "OH", new_error, query->tag);
+        new_answer = make_answer_from(self, execution, PyObject_CallMethod(self->executor, "end_query", "OH", new_error, query->tag));
         Py_XDECREF(new_error);
     } else if (encoded.length > self->reply_bytes_max) {
-        new_answer = PyObject_CallMethod(self->executor, "refuse_answer", "n", (Py_ssize_t)encoded.length);
+        new_answer = make_answer_from(self, execution,
+                                      PyObject_CallMethod(self->executor, "refuse_answer", "n", (Py_ssize_t)encoded.length));
     } else {
-        new_answer = make_answer(self, query, execution->index, &encoded);
+        new_answer = make_answer(self, execution, STATUS_OK, encoded.id, encoded.text, encoded.length);
     }
     Py_XDECREF(encoded.new_text);
     return new_answer;
 }
 
-PyObject *answer_query(PyObject *object, PyObject *const *arguments, Py_ssize_t count)
+PyObject *answer_slot(struct command_loop *self, const uint8_t *slot, size_t bytes, uint64_t index)
 {
-    struct command_loop *self = (struct command_loop *)object;
-    Py_buffer slot;
-    if (count != 2)
-        return PyErr_Format(PyExc_TypeError, "it takes a slot and an index");
     struct command query = {0};
-    struct execution execution = {.command = &query, .index = PyLong_AsUnsignedLongLong(arguments[1])};
-    if (PyErr_Occurred() || PyObject_GetBuffer(arguments[0], &slot, PyBUF_SIMPLE) < 0)
-        return NULL;
-    if ((size_t)slot.len >= COMMAND_BYTES)
-        memcpy(&query, slot.buf, sizeof query);
+    struct execution execution = {.command = &query, .index = index};
+    if (bytes >= COMMAND_BYTES)
+        memcpy(&query, slot, sizeof query);
     size_t caller_bytes = query.unanswered >= CALLER_FOLLOWS ? query.unanswered - CALLER_FOLLOWS : 0;
     size_t other_bytes = COMMAND_BYTES + query.key_length + caller_bytes;
-    struct target *target = query.length <= (size_t)slot.len && other_bytes <= query.length ? target_of(self, query.tag) : NULL;
-    PyObject *instance = NULL;
-    if (target && target->route && target->route->is_query && target->version == query.version && !self->slow &&
-        !PyDict_Size(self->quarantined)) {
-        execution.key = (const uint8_t *)slot.buf + COMMAND_BYTES;
-        execution.body = execution.key + query.key_length;
-        execution.body_bytes = query.length - other_bytes;
-        instance = table_object(target->instances, execution.key, query.key_length);
-    }
-    PyObject *new_answer = instance ? run_query(self, target, &execution, instance, execution.body + execution.body_bytes, caller_bytes)
-                                    : Py_NewRef(Py_None);
+    struct target *target = query.length <= bytes && other_bytes <= query.length ? target_of(self, query.tag) : NULL;
+    if (!target || !target->route || !target->route->is_query || target->version != query.version || self->slow ||
+        PyDict_Size(self->quarantined))
+        Py_RETURN_NONE;
+    execution.key = slot + COMMAND_BYTES;
+    execution.body = execution.key + query.key_length;
+    execution.body_bytes = query.length - other_bytes;
+    PyObject *instance = table_object(target->instances, execution.key, query.key_length);
+    if (!instance)
+        Py_RETURN_NONE;
+    return run_query(self, target, &execution, instance, execution.body + execution.body_bytes, caller_bytes);
+}
+
+PyObject *answer_query(PyObject *self, PyObject *arguments)
+{
+    Py_buffer slot;
+    unsigned long long index;
+    if (!PyArg_ParseTuple(arguments, "y*K", &slot, &index))
+        return NULL;
+    PyObject *new_answer = answer_slot((struct command_loop *)self, slot.buf, (size_t)slot.len, index);
     PyBuffer_Release(&slot);
     return new_answer;
 }

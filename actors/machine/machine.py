@@ -328,16 +328,13 @@ class Machine:
         With tag 0 it is a system request, or with version 0 too an inspection: the body names an
         actor type, and the answer is JSON.
         """
-        found = self._commands.answer(slot, index)
-        if type(found) is bytes:
-            return found
+        if native := self._commands.answer(slot, index):
+            return native
         slot = bytes(slot)
         length, _, tag, session, request, asks, key_length, version = COMMAND.unpack_from(slot)
         caller_length = asks - CALLER_FOLLOWS if asks >= CALLER_FOLLOWS else 0
         body_at, end = COMMAND.size + key_length, length - caller_length
-        if type(found) is tuple:
-            status, id, body = found
-        elif not body_at <= end <= length <= len(slot):
+        if not body_at <= end <= length <= len(slot):
             status, id, body = Status.BAD_REQUEST, 0, REFUSALS[Status.BAD_REQUEST]
         elif tag == SYSTEM and version:
             status, id, body = system.answer(
@@ -356,6 +353,20 @@ class Machine:
             )
         answer, version = SlotType.ANSWER, self.app.versions.get(id, 0)
         return reply_slot(answer, id, session, request, (index, 0), Status(status), body, version)
+
+    def answer_queries(
+        self,
+        run: memoryview,
+        watch: tuple[memoryview, int, memoryview],
+        bytes_max: int,
+        due_ns: int,
+    ) -> tuple[bytes, int, BaseException | None]:
+        """Answer the ordinary queries at the start of a run, until the size or the time is reached.
+
+        `watch` is a word, the value that it has while a query runs, and a buffer for that query.
+        Returns the answers, the offset of the first unanswered slot, and what that slot raised.
+        """
+        return self._commands.answer_queries(run, self.state.index, watch, bytes_max, due_ns)
 
     def read(self, function: Callable[[], T]) -> T:
         """Call a function as a query over the whole state: it may look actors up, and whatever it

@@ -83,7 +83,8 @@ static size_t fetch_cells(struct command_loop *self, struct lookups *lookups, co
         memcpy(&command, slots + at, sizeof command);
         if (command.length < COMMAND_BYTES + (size_t)command.key_length || command.length > bytes - at)
             break;
-        const struct target *target = command.type == TYPE_COMMAND ? target_of(self, command.tag) : NULL;
+        int is_request = command.type == TYPE_COMMAND || command.type == TYPE_QUERY;
+        const struct target *target = is_request ? target_of(self, command.tag) : NULL;
         if (target)
             add_lookups(lookups, &tables, target, &command, slots + at + COMMAND_BYTES);
         at += slot_padded(command.length);

@@ -4,6 +4,7 @@
  *   CommandLoop     machine/command_loop.c            the commands of an entry, one after the other
  *                   machine/execution.c               how one of them runs
  *                   machine/entry_loop.c              one entry after the other
+ *                   machine/query_loop.c              a batch of queries
  *   Transaction     machine/transaction.c             runs handlers, and commits or rolls back what they did
  *   send, ask, emit machine/context_calls.c           what a handler asks of its transaction
  *   Shape           transaction/                      the undo log, tracked containers, and declared types

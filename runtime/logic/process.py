@@ -69,10 +69,6 @@ from .replay_digests import ReplayDigests
 from .snapshot_child import EXIT_NOT_ENCODABLE, SnapshotChild
 
 APPLY_RUN_BYTES = 512 * 1024
-ANSWERS_BYTES = 2048
-ANSWERS_NS = 1_000_000
-"""Answers to queries that came together leave together, up to this size and time, so that the gateway
-is woken once for many."""
 COLLECT_EVERY_BYTES = 1024 * 1024
 """The collector looks at each new object once, sooner or later. Often, it pauses logic for at most
 a millisecond per 10,000 new objects."""
@@ -125,7 +121,6 @@ class Logic:
     """What consensus was told last about the replay."""
     build_since: int = field(default=0, init=False)
     outputs: Outputs = field(factory=Outputs, init=False)
-    answers: bytearray = field(factory=bytearray, init=False)
     digests: "array[int]" = field(factory=lambda: array("I"), init=False)
     digests_first: int = field(default=0, init=False)
     recent: RecentOutputs = field(factory=RecentOutputs, init=False)
@@ -178,12 +173,7 @@ class Logic:
             return 0
         started_ns = monotonic_ns()
         last_index = 0
-        for kind, tag, slot in slots.slots_of(run):
-            if kind == slots.QUERY:
-                self._answer(slot, started_ns + ANSWERS_NS)
-                continue
-            if self.answers:
-                self._send_answers()
+        for kind, tag, slot in self._answer_queries(run):
             if kind == slots.ENTRY:
                 if self.verdict.finding is not Finding.HALTED:
                     last_index = self._apply_entry(slot, tag)
@@ -207,8 +197,6 @@ class Logic:
                 self._name_culprit(unpack_ask_culprit(slot))
             else:
                 raise AssertionError(f"apply carried a slot of type {kind}")
-        if self.answers:
-            self._send_answers()
         done = len(run)
         self.apply.release(done)
         if self.digests:
@@ -429,16 +417,17 @@ class Logic:
             for record in self.machine.unsettled:
                 self._want(EntryKind.QUARANTINE, record.encode())
 
-    def _answer(self, slot: memoryview, due_ns: int) -> None:
-        if self.verdict.is_wrong:
-            return  # The client asks again when this replica restarts or stops.
-        self.answers += self.query_guard.answer(self.machine, slot)
-        if len(self.answers) >= ANSWERS_BYTES or monotonic_ns() >= due_ns:
-            self._send_answers()
-
-    def _send_answers(self) -> None:
-        answers, self.answers = self.answers, bytearray()
-        self._write(self.egress, answers)
+    def _answer_queries(self, run: memoryview) -> Iterator[tuple[int, int, memoryview]]:
+        """Answer the queries of a run in their turn, and yield (type, tag, slot) for its other slots."""
+        while run:
+            kind, tag, slot = next(slots.slots_of(run))
+            done = slots.padded(len(slot))
+            if kind != slots.QUERY:
+                yield kind, tag, slot
+            elif not self.verdict.is_wrong:  # Otherwise the client retries after our restart.
+                answers, done = self.query_guard.answer(self.machine, run)
+                self._write(self.egress, answers)
+            run = run[done:]
 
     # Snapshots
 

@@ -13,6 +13,8 @@ from types import FrameType
 from attrs import define
 
 from ...actors.machine.machine import Machine
+from ...shm import monotonic_ns
+from ..protocol import slots
 from ..replica.running_command import (
     IDLE,
     OVERDUE,
@@ -24,6 +26,10 @@ from ..replica.running_command import (
 )
 from .code_hash import OWN, SHIPPED
 
+ANSWERS_BYTES = 16 * 1024
+ANSWERS_NS = 1_000_000
+"""Queries that arrive together are answered together, up to this size and time, so that the gateway
+is woken once for many."""
 CRASHED = "this query has crashed the replica's logic process, and is not run again"
 _SHIPPED = tuple(SHIPPED)
 
@@ -45,7 +51,35 @@ class QueryGuard:
         """Handle the supervisor's signal."""
         signal.signal(signal.SIGUSR2, self._interrupt)
 
-    def answer(self, machine: Machine, query: memoryview) -> bytes:
+    def answer(self, machine: Machine, run: memoryview) -> tuple[bytes, int]:
+        """Answer a batch of the queries at the start of a run. Returns the ANSWER slots, and how many
+        bytes of the run were consumed. C answers the ordinary queries (query_loop.c)."""
+        running, due_ns = self.running, monotonic_ns() + ANSWERS_NS
+        watch = running.words[RUNNING : RUNNING + 1], QUERYING, running.query
+        answers, at = b"", 0
+        while at < len(run):
+            length, kind, _ = slots.HEADER.unpack_from(run, at)
+            if kind != slots.QUERY:
+                break
+            batch, done, error = b"", 0, None
+            if not self.crashed:
+                room = ANSWERS_BYTES - len(answers)
+                batch, done, error = machine.answer_queries(run[at:], watch, room, due_ns)
+            if isinstance(error, QueryInterrupted):
+                length = slots.HEADER.unpack_from(run, at + done)[0]
+                batch += self._interrupted(run[at + done :], machine.state.index)
+                running.words[RUNNING] = IDLE
+                done += slots.padded(length)
+            elif error is not None:
+                raise error
+            elif not done:
+                batch, done = self.answer_one(machine, run[at : at + length]), slots.padded(length)
+            answers, at = answers + batch, at + done
+            if len(answers) >= ANSWERS_BYTES or monotonic_ns() >= due_ns:
+                break
+        return answers, at
+
+    def answer_one(self, machine: Machine, query: memoryview) -> bytes:
         """The ANSWER slot for a QUERY slot."""
         index, running = machine.state.index, self.running
         if self.crashed and fingerprint(query) in self.crashed:
@@ -55,10 +89,13 @@ class QueryGuard:
         try:
             answer = machine.query(query, index)
         except QueryInterrupted:
-            why = f"the query was interrupted after {self.budget_ms} ms (--query-budget-ms)"
-            answer = failed_answer(query, index, why)
+            answer = self._interrupted(query, index)
         running.words[RUNNING] = IDLE  # Not after another exception: the supervisor must see it.
         return answer
+
+    def _interrupted(self, query: memoryview, index: int) -> bytes:
+        why = f"the query was interrupted after {self.budget_ms} ms (--query-budget-ms)"
+        return failed_answer(query, index, why)
 
     def _interrupt(self, number: int, frame: FrameType | None) -> None:
         """leftfold's own code is never interrupted, since it may be rolling a write back. The

@@ -1,0 +1,88 @@
+/* Answers the queries at the start of a run of slots, with one call from Python for all of them.
+ *
+ * It does the same as QueryGuard.answer_one (runtime/logic/query_guard.py) for each, and a test compares the two. Before a
+ * query runs, it is copied to where the supervisor can see it, so that it can be interrupted, or named after a crash.
+ */
+#include <time.h>
+
+#include "command_loop.h"
+
+struct query_loop {
+    Py_buffer run, running, copy;
+    unsigned long long index, querying;
+    Py_ssize_t answers_bytes_max;
+    long long due_ns;
+    size_t at;
+    struct fifo answers;
+};
+
+static int is_due(const struct query_loop *loop)
+{
+    struct timespec now;
+    clock_gettime(CLOCK_MONOTONIC, &now);
+    return now.tv_sec * INT64_C(1000000000) + now.tv_nsec >= loop->due_ns;
+}
+
+/* The length of the next slot; 0 if it is not a whole query. */
+static size_t next_length(const struct query_loop *loop)
+{
+    struct command query;
+    if (loop->at + COMMAND_BYTES > (size_t)loop->run.len)
+        return 0;
+    memcpy(&query, (const uint8_t *)loop->run.buf + loop->at, sizeof query);
+    int fits = query.length >= COMMAND_BYTES && query.length <= (size_t)loop->run.len - loop->at &&
+               query.length <= (size_t)loop->copy.len;
+    return query.type == TYPE_QUERY && fits ? query.length : 0;
+}
+
+/* After an exception, `at` and the supervisor's words still name the query that raised it. */
+static void answer_all(struct command_loop *self, struct query_loop *loop)
+{
+    struct prefetch ahead = {0};
+    uint64_t *running = loop->running.buf;
+    for (size_t count = 0, length; (length = next_length(loop)); count++) {
+        const uint8_t *slot = (const uint8_t *)loop->run.buf + loop->at;
+        if (count % PREFETCH_COMMANDS == 0 && (count || slot_padded(length) < (size_t)loop->run.len))
+            prefetch(self, &ahead, loop->run.buf, (size_t)loop->run.len);
+        memcpy(loop->copy.buf, slot, length);
+        __atomic_store_n(running, loop->querying, __ATOMIC_RELEASE);
+        PyObject *new_answer = answer_slot(self, slot, length, loop->index);
+        if (!new_answer)
+            return;
+        __atomic_store_n(running, 0, __ATOMIC_RELEASE);
+        int appended = new_answer != Py_None &&
+                       fifo_append(&loop->answers, (uint8_t *)PyBytes_AsString(new_answer), (size_t)Py_SIZE(new_answer));
+        Py_DECREF(new_answer);
+        if (!appended)
+            return;
+        loop->at += slot_padded(length);
+        if (fifo_bytes(&loop->answers) >= (size_t)loop->answers_bytes_max || is_due(loop))
+            return;
+    }
+}
+
+PyObject *answer_queries(PyObject *object, PyObject *arguments)
+{
+    struct command_loop *self = (struct command_loop *)object;
+    struct query_loop loop = {0};
+    if (!PyArg_ParseTuple(arguments, "y*K(w*Kw*)nL", &loop.run, &loop.index, &loop.running, &loop.querying, &loop.copy,
+                          &loop.answers_bytes_max, &loop.due_ns))
+        return NULL;
+    if (loop.running.len != sizeof(uint64_t)) {
+        PyErr_SetString(PyExc_ValueError, "expected one word");
+    } else if (self->executor && self->transaction != Py_None && !self->slow) {
+        struct handler_thread *thread = &((struct transaction *)self->transaction)->query_times->thread;
+        *thread = begin_handlers();
+        answer_all(self, &loop);
+        end_handlers(thread);
+    }
+    PyObject *new_error = PyErr_Occurred() ? take_raised() : Py_NewRef(Py_None);
+    size_t bytes = fifo_bytes(&loop.answers);
+    PyObject *new_result = Py_BuildValue("y#nN", bytes ? (const char *)fifo_first(&loop.answers) : "", (Py_ssize_t)bytes,
+                                         (Py_ssize_t)loop.at, new_error);
+    fifo_free(&loop.answers);
+    PyBuffer_Release(&loop.run);
+    PyBuffer_Release(&loop.running);
+    PyBuffer_Release(&loop.copy);
+    return new_result;
+}
