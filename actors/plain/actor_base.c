@@ -43,6 +43,8 @@ static PyObject *actor_context(PyObject *self, void *unused)
 /* NULL: the context has raised for a class that is not the app's. */
 static struct actors *checked_actors(struct transaction *transaction, PyObject *class)
 {
+    if (transaction && transaction->current && transaction->current->class == class)
+        return transaction->current;
     struct actors *actors = transaction ? actors_for(transaction, class) : NULL;
     if (transaction && !actors)
         Py_XDECREF(PyObject_CallMethod(transaction->context, "_actor_type", "O", class));

@@ -104,13 +104,10 @@ static int are_duplicates(const struct entry *one, const struct entry *other)
 
 /* Changes. Each has the index as its owner, the actor's key, and the value as `old`. */
 
-/* 1: done; 0: the index is like that already; -1: an exception is set. */
-static int change_entry(struct index *self, PyObject *value, PyObject *key, int adds)
+/* Takes ownership of the entry. 1: done; 0: nothing had to change; -1: an exception is set. */
+static int change_entry(struct index *self, struct entry entry, size_t guess, int adds)
 {
-    struct entry entry;
-    if (!entry_of(self, value, (uint8_t *)PyBytes_AsString(key), (size_t)Py_SIZE(key), &entry))
-        return -1;
-    struct place place = find_place(&self->tree, &entry);
+    struct place place = find_place(&self->tree, &entry, guess);
     const struct entry *found = entry_at(&self->tree, place);
     int is_there = found && compare_entries(found, &entry) == 0;
     if (adds && !is_there && insert_entry(&self->tree, place, entry))
@@ -129,26 +126,55 @@ static int change_entry(struct index *self, PyObject *value, PyObject *key, int 
 
 static int undo_entry(struct change *change)
 {
-    return change_entry((struct index *)change->owner, change->old, change->key, !change->added) >= 0;
+    struct index *self = (struct index *)change->owner;
+    struct entry entry;
+    return entry_of(self, change->old, (uint8_t *)PyBytes_AsString(change->key), (size_t)Py_SIZE(change->key), &entry) &&
+           change_entry(self, entry, NO_GUESS, !change->added) >= 0;
 }
 
 static const struct change_kind entry_changed = {.undo = undo_entry};
 
-static int log_entry(struct undo_log *log, struct index *self, PyObject *value, PyObject *key, int adds)
+/* Takes ownership of the entry. */
+static int log_entry(struct undo_log *log, struct index *self, PyObject *value, PyObject *key, struct entry entry, size_t guess, int adds)
 {
-    if (log->count == log->capacity || log->count >= CHANGES_MAX) /* so that logging cannot fail afterwards */
-        if (!grow_log(log))
-            return 0;
-    int changed = change_entry(self, value, key, adds);
-    if (changed < 0) /* a value that does not fit was never in the index, and the commit will refuse it */
-        return ignore_wrong_value() && (!adds || (log->has_unindexed = 1));
-    struct change *change = changed ? log_change(log, &entry_changed, (PyObject *)self) : NULL;
+    if ((log->count == log->capacity || log->count >= CHANGES_MAX) && !grow_log(log)) { /* so that logging cannot fail afterwards */
+        free_entry(&entry);
+        return 0;
+    }
+    int changed = change_entry(self, entry, guess, adds);
+    struct change *change = changed > 0 ? log_change(log, &entry_changed, (PyObject *)self) : NULL;
     if (change) {
         change->key = Py_NewRef(key);
         change->old = Py_NewRef(value);
         change->added = adds;
     }
     return !changed || change;
+}
+
+/* Remove the actor's entry for one value and add that for another. Either value may be NULL. */
+static int replace_entry(struct undo_log *log, struct index *self, PyObject *key, PyObject *removed, PyObject *added)
+{
+    PyObject *values[2] = {removed, added};
+    struct entry entries[2] = {{.rest = 1}, {.rest = 1}};
+    size_t guesses[2] = {NO_GUESS, NO_GUESS};
+    const uint8_t *bytes = (uint8_t *)PyBytes_AsString(key);
+    int done = 1;
+    for (int adds = 0; done && adds < 2; adds++) {
+        if (!values[adds] || entry_of(self, values[adds], bytes, (size_t)Py_SIZE(key), &entries[adds]))
+            continue;
+        values[adds] = NULL; /* a value of the wrong type was never in the index, and the commit will refuse it */
+        done = ignore_wrong_value();
+        log->has_unindexed |= done && adds;
+    }
+    if (values[0] && values[1])
+        guess_leaves(&self->tree, entries, guesses);
+    for (int adds = 0; adds < 2; adds++) {
+        if (done && values[adds])
+            done = log_entry(log, self, values[adds], key, entries[adds], guesses[adds], adds);
+        else
+            free_entry(&entries[adds]);
+    }
+    return done;
 }
 
 static int undo_update(struct change *change)
@@ -192,7 +218,7 @@ static int update_indexes(struct transaction *transaction, int is_final)
         struct change change = log->changes[at]; /* the log may move */
         struct index *index = index_of_change(transaction, &change);
         PyObject *key = index ? ((struct keyed_actor *)change.owner)->key : NULL, *value = index ? field_value(index, change.owner) : NULL;
-        if (index && !(log_entry(log, index, change.old, key, 0) && (!value || log_entry(log, index, value, key, 1))))
+        if (index && !replace_entry(log, index, key, change.old, value))
             return 0;
     }
     log->indexed = log->count;
@@ -205,7 +231,7 @@ static int check_entry(struct index *self, PyObject *value, PyObject *key)
     struct entry entry;
     if (!entry_of(self, value, (uint8_t *)PyBytes_AsString(key), (size_t)Py_SIZE(key), &entry))
         return 0;
-    struct place place = find_place(&self->tree, &entry), before = place;
+    struct place place = find_place(&self->tree, &entry, NO_GUESS), before = place;
     const struct entry *found = entry_at(&self->tree, place);
     int is_there = found && compare_entries(found, &entry) == 0;
     free_entry(&entry);
@@ -251,7 +277,7 @@ static PyObject *index_actor(PyObject *module, PyObject *arguments)
     for (Py_ssize_t at = 0; actors && at < Py_SIZE(actors->indexes); at++) {
         struct index *index = (struct index *)PyTuple_GetItem(actors->indexes, at);
         PyObject *value = field_value(index, instance);
-        if (value && !log_entry(&transaction->log, index, value, ((struct keyed_actor *)instance)->key, adds))
+        if (!replace_entry(&transaction->log, index, ((struct keyed_actor *)instance)->key, adds ? NULL : value, adds ? value : NULL))
             return NULL;
     }
     Py_RETURN_NONE;
@@ -324,7 +350,7 @@ static PyObject *index_keys(PyObject *object, PyObject *arguments)
     PyObject *new_keys = make_entry(&low, (uint8_t *)start, (size_t)start_length, 0) && make_entry(&high, (uint8_t *)end, (size_t)end_length, 0)
                              ? PyList_New(0)
                              : PyErr_NoMemory();
-    struct place place = find_place(&self->tree, is_backward ? &high : &low);
+    struct place place = find_place(&self->tree, is_backward ? &high : &low, NO_GUESS);
     while (new_keys && Py_SIZE(new_keys) < count && (!is_backward || step_back(&self->tree, &place))) {
         const struct entry *entry = entry_at(&self->tree, place);
         if (!entry || compare_entries(entry, &low) < 0 || compare_entries(entry, &high) >= 0)

@@ -67,30 +67,65 @@ int compare_entries(const struct entry *one, const struct entry *other) { return
 
 /* Places */
 
-struct place find_place(const struct sorted_entries *tree, const struct entry *entry)
+/* Load the whole leaf at once: a search would wait for one cache line after another, and a change moves half of them anyway. */
+static inline __attribute__((always_inline)) void prefetch_leaf(const struct leaf *leaf)
 {
+    for (size_t at = 0; at <= leaf->count && at < LEAF_ENTRIES_MAX; at += 2)
+        __builtin_prefetch(&leaf->entries[at]);
+}
+
+void guess_leaves(const struct sorted_entries *tree, const struct entry entries[2], size_t guesses[2])
+{
+    size_t left = 0, right = 0;
+    for (size_t count = tree->count, half; (half = count / 2); count -= half) {
+        left += half & -(size_t)(tree->firsts[left + half] < entries[0].words[0]);
+        right += half & -(size_t)(tree->firsts[right + half] < entries[1].words[0]);
+    }
+    guesses[0] = left;
+    guesses[1] = right;
+    if (tree->count) {
+        __builtin_prefetch(tree->leaves[right].entries); /* so that the two TLB misses overlap too */
+        prefetch_leaf(&tree->leaves[left]);
+        prefetch_leaf(&tree->leaves[right]);
+    }
+}
+
+/* The last leaf whose first entry is not greater than this one, or else the first leaf. */
+static size_t find_leaf(const struct sorted_entries *tree, const struct entry *entry, size_t guess)
+{
+    uint64_t word = entry->words[0];
+    if (guess < tree->count && tree->firsts[guess] < word && (guess + 1 == tree->count || word < tree->firsts[guess + 1]))
+        return guess;
     size_t low = 0, high = tree->count;
     while (high - low > 1) {
         size_t middle = low + (high - low) / 2;
         uint64_t first = tree->firsts[middle];
-        int is_after = first == entry->words[0] ? compare(&tree->leaves[middle].first, entry) > 0 : first > entry->words[0];
+        int is_after = first == word ? compare(&tree->leaves[middle].first, entry) > 0 : first > word;
         high = is_after ? middle : high;
         low = is_after ? low : middle;
     }
+    prefetch_leaf(&tree->leaves[low]);
+    return low;
+}
+
+struct place find_place(const struct sorted_entries *tree, const struct entry *entry, size_t guess)
+{
     if (!tree->count)
         return (struct place){0, 0};
-    const struct leaf *leaf = &tree->leaves[low];
-    /* All at once: a search would wait for one line after the other, and a change moves half of them anyway. */
-    for (size_t at = 0; at < leaf->count; at += 2)
-        __builtin_prefetch(&leaf->entries[at]);
-    size_t at = 0;
-    for (size_t end = leaf->count; at < end;) {
+    size_t number = find_leaf(tree, entry, guess), at = 0;
+    const struct leaf *leaf = &tree->leaves[number];
+    /* The first word usually decides, and comparing it needs no branch. */
+    for (size_t count = leaf->count, half; (half = count / 2); count -= half)
+        at += half & -(size_t)(leaf->entries[at + half].words[0] < entry->words[0]);
+    at += leaf->entries[at].words[0] < entry->words[0];
+    size_t end = at < leaf->count && compare(&leaf->entries[at], entry) < 0 ? leaf->count : at;
+    while (at < end) {
         size_t middle = at + (end - at) / 2;
         int is_less = compare(&leaf->entries[middle], entry) < 0;
         at = is_less ? middle + 1 : at;
         end = is_less ? end : middle;
     }
-    return at < leaf->count ? (struct place){low, at} : (struct place){low + 1, 0};
+    return at < leaf->count ? (struct place){number, at} : (struct place){number + 1, 0};
 }
 
 void step_forward(const struct sorted_entries *tree, struct place *place)

@@ -43,8 +43,11 @@ void free_entry(struct entry *entry);
 const uint8_t *entry_bytes(const struct entry *entry, uint8_t buffer[ENTRY_INLINE_BYTES], size_t *length, size_t *value_length);
 int compare_entries(const struct entry *one, const struct entry *other);
 
-/* Of the first entry that is not less than this one. */
-struct place find_place(const struct sorted_entries *tree, const struct entry *entry);
+#define NO_GUESS SIZE_MAX
+/* Guess the leaves of two entries and prefetch both, so that their cache misses overlap. */
+void guess_leaves(const struct sorted_entries *tree, const struct entry entries[2], size_t guesses[2]);
+/* The position of the first entry that is not less than this one. A wrong guess of its leaf only costs time. */
+struct place find_place(const struct sorted_entries *tree, const struct entry *entry, size_t guess);
 /* NULL: it is after the last. */
 static inline struct entry *entry_at(const struct sorted_entries *tree, struct place place)
 {

@@ -31,6 +31,7 @@ TITLES = {
     "deposit_classic": "deposit, message classes",
     "deposit_plain": "deposit, plain method",
     "transfer_classic": "transfer with send and an event, message classes",
+    "transfer_plain_send": "transfer with send and an event, plain methods",
     "transfer_plain": "transfer with a call and an event, plain methods",
     "write_unindexed": "deposit among all actors, no index",
     "write_indexed": "deposit among all actors, ordered index",
@@ -94,6 +95,7 @@ def measure_styles(commands: int, rng: Random) -> dict[str, float]:
         deposit_classic=(old, lambda: (key(), classic.Deposit(5))),
         deposit_plain=(new, lambda: (key(), plain.Account.deposit(5))),
         transfer_classic=(old, lambda: (key(), classic.Transfer(key(), 5))),
+        transfer_plain_send=(new, lambda: (key(), plain.Account.transfer_by_send(key(), 5))),
         transfer_plain=(new, lambda: (key(), plain.Account.transfer(key(), 5))),
     )
 

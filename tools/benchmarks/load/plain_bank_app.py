@@ -26,6 +26,20 @@ class Account(Actor[str]):
         self.context.emit(Transferred(target, cents))
         return self.cents
 
+    @command
+    def transfer_by_send(self, target: str, cents: int) -> int:
+        """Step for step the transfer of `bank_app.py`."""
+        if cents > self.cents:
+            raise Rejected("insufficient funds")
+        self.cents -= cents
+        self.context.send(target, Account.credit(cents))
+        self.context.emit(Transferred(target, cents))
+        return self.cents
+
+    @command(internal=True)
+    def credit(self, cents: int) -> None:
+        self.cents += cents
+
 
 class Ranked(Actor[str]):
     cents: int = index(0, ordered=True)
