@@ -1,5 +1,5 @@
 /* See hash_table.h. Probing is linear, and at most half of the cells are in use. */
-#define _DEFAULT_SOURCE
+#define _GNU_SOURCE
 #include "hash_table.h"
 
 #include <stdlib.h>
@@ -147,40 +147,74 @@ static size_t bytes_for(const struct hash_table *table, size_t capacity)
     return capacity * (2 * sizeof(uint32_t) + sizeof(struct record) + table->row_bytes);
 }
 
-/* Give an empty table its memory. Much of it is mapped: it then goes back to the system when the table grows, and may
- * lie on huge pages, without which each lookup would also miss the TLB. */
+/* One block holds the records, then their rows, then the cells. The records come first so that it can grow in place. */
+static void lay_out(struct hash_table *table, void *block, size_t capacity)
+{
+    table->records = block;
+    table->mask = (uint32_t)(2 * capacity - 1);
+    table->cells = (uint32_t *)((char *)(table->records + capacity) + capacity * table->row_bytes);
+    large_tables += is_large(table);
+}
+
+static void count_release(const struct hash_table *table)
+{
+    large_tables -= is_large(table);
+    large_tables_released += is_large(table);
+}
+
+static int is_mapped(const struct hash_table *table) { return bytes_for(table, capacity_of(table)) >= HUGE_PAGE_BYTES; }
+
+/* Allocate an empty table's memory. A large block is mapped, so that it can be returned to the system and can use huge
+ * pages, without which each lookup would also miss the TLB. */
 static int allocate(struct hash_table *table, size_t capacity)
 {
     size_t bytes = bytes_for(table, capacity);
-    uint32_t *cells;
+    void *block;
     if (bytes < HUGE_PAGE_BYTES) {
-        if (!(cells = aligned_alloc(sizeof(struct record), bytes)))
+        if (!(block = aligned_alloc(sizeof(struct record), bytes)))
             return 0;
-        memset(cells, 0, capacity * (2 * sizeof *cells + sizeof(struct record)));
+        memset(block, 0, bytes);
     } else {
-        if ((cells = mmap(NULL, bytes, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0)) == MAP_FAILED)
+        if ((block = mmap(NULL, bytes, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0)) == MAP_FAILED)
             return 0;
-        (void)madvise(cells, bytes, MADV_HUGEPAGE);
+        (void)madvise(block, bytes, MADV_HUGEPAGE);
     }
-    table->cells = cells;
-    table->records = (struct record *)(cells + 2 * capacity);
-    table->mask = (uint32_t)(2 * capacity - 1);
-    large_tables += is_large(table);
+    lay_out(table, block, capacity);
     return 1;
 }
 
 static void release(const struct hash_table *table)
 {
-    size_t bytes = bytes_for(table, capacity_of(table));
-    large_tables -= is_large(table);
-    large_tables_released += is_large(table);
-    if (bytes < HUGE_PAGE_BYTES)
-        free(table->cells);
+    count_release(table);
+    if (is_mapped(table))
+        munmap(table->records, bytes_for(table, capacity_of(table)));
     else
-        munmap(table->cells, bytes);
+        free(table->records);
 }
 
-/* Move to new memory, with room for half as many again, and without holes unless places are kept. */
+/* Give `made` the mapped block of `table`, at least as large as before and with empty cells. Copying the records to
+ * fresh pages would take most of a rebuild's time in page faults. `table` still describes where records and rows are. */
+static int remap(struct hash_table *made, struct hash_table *table, size_t capacity)
+{
+    size_t before = capacity_of(table), bytes = bytes_for(table, before);
+    char *block = mremap(table->records, bytes, bytes_for(table, capacity), MREMAP_MAYMOVE);
+    if (block == MAP_FAILED)
+        return 0;
+    count_release(table);
+    lay_out(made, block, capacity);
+    memset(block + bytes - 2 * before * sizeof(uint32_t), 0, 2 * before * sizeof(uint32_t));
+    if (capacity > before) {
+        char *rows = (char *)(made->records + before), *moved_rows = (char *)(made->records + capacity);
+        size_t rows_bytes = before * table->row_bytes, gap = (size_t)(moved_rows - rows);
+        memmove(moved_rows, rows, rows_bytes);
+        memset(rows, 0, rows_bytes < gap ? rows_bytes : gap);
+    }
+    table->records = made->records;
+    table->mask = made->mask;
+    return 1;
+}
+
+/* Make room for half as many records again, and close the holes unless places are kept. */
 static int rebuild(struct hash_table *table, uint32_t row_bytes)
 {
     size_t keeps = table->keeps_places, needed = keeps ? table->end : table->count;
@@ -189,36 +223,39 @@ static int rebuild(struct hash_table *table, uint32_t row_bytes)
         capacity *= 2;
     struct hash_table made = {
         .count = table->count, .row_bytes = row_bytes, .keeps_places = keeps, .has_kept_holes = keeps, .changes = table->changes};
-    if (capacity > RECORDS_MOST || !allocate(&made, capacity))
+    if (capacity > RECORDS_MOST)
         return 0;
+    int is_in_place =
+        is_mapped(table) && capacity >= capacity_of(table) && row_bytes == table->row_bytes && remap(&made, table, capacity);
+    if (!is_in_place && !allocate(&made, capacity))
+        return 0;
+    for (uint32_t at = table->first; at < table->end;) {
+        uint64_t hashes[REBUILD_BATCH];
+        uint32_t places[REBUILD_BATCH], count = 0;
+        for (; at < table->end && count < REBUILD_BATCH; at++) {
+            struct record *source = &table->records[at], *target = &made.records[keeps ? at : made.end];
+            if (!source->value)
+                continue;
+            if (target != source) {
+                *target = *source;
+                if (table->row_bytes)
+                    memcpy(row_of(&made, target), row_of(table, source), row_bytes);
+                if (is_in_place)
+                    memset(source, 0, sizeof *source);
+            }
+            places[count] = keeps ? at : made.end++;
+            hashes[count] = hash_of(&target->key);
+            __builtin_prefetch(&made.cells[hashes[count++] & made.mask]);
+        }
+        for (uint32_t number = 0; number < count; number++)
+            add_cell(&made, hashes[number], places[number]);
+    }
     if (keeps) {
         made.first = table->first;
         made.end = table->end;
     }
-    for (uint32_t at = table->first; keeps && at < table->end; at++) {
-        if (!table->records[at].value)
-            continue;
-        made.records[at] = table->records[at];
-        if (table->row_bytes)
-            memcpy(row_of(&made, &made.records[at]), row_of(table, &table->records[at]), row_bytes);
-        add_cell(&made, hash_of(&made.records[at].key), at);
-    }
-    for (uint32_t at = table->first; !keeps && at < table->end;) {
-        uint64_t hashes[REBUILD_BATCH];
-        uint32_t count = 0;
-        for (; at < table->end && count < REBUILD_BATCH; at++) {
-            if (!table->records[at].value)
-                continue;
-            made.records[made.end + count] = table->records[at];
-            if (table->row_bytes)
-                memcpy(row_of(&made, &made.records[made.end + count]), row_of(table, &table->records[at]), row_bytes);
-            hashes[count] = hash_of(&table->records[at].key);
-            __builtin_prefetch(&made.cells[hashes[count++] & made.mask]);
-        }
-        for (uint32_t number = 0; number < count; number++)
-            add_cell(&made, hashes[number], made.end++);
-    }
-    release(table);
+    if (!is_in_place)
+        release(table);
     *table = made;
     return 1;
 }
@@ -291,7 +328,8 @@ int hash_table_copy(struct hash_table *copy, const struct hash_table *table)
         return 1;
     if (!allocate(copy, capacity_of(table)))
         return 0;
-    memcpy(copy->cells, table->cells, (size_t)((char *)(table->records + table->end) - (char *)table->cells));
+    memcpy(copy->cells, table->cells, ((size_t)table->mask + 1) * sizeof *table->cells);
+    memcpy(copy->records, table->records, table->end * sizeof *table->records);
     copy->count = table->count;
     copy->used_cells = table->used_cells;
     for (copy->first = copy->end = table->first; copy->end < table->end; copy->end++) {

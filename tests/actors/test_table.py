@@ -68,6 +68,16 @@ def test_random_steps_have_the_results_of_a_dict(keys):
             table = chance.choice([table, table.copy(), copy.deepcopy(table)])
 
 
+def test_a_large_table_keeps_its_order_when_it_is_rebuilt_in_place():
+    table, model = Table(), {}
+    for number in range(400_000):  # It first grows with holes, then only closes them.
+        table[number] = model[number] = number
+        for gone in (number - 1,) if number % 4 == 3 else (number - 150_000,):
+            assert table.pop(gone, None) == model.pop(gone, None)
+    assert list(table.items()) == list(table.copy().items()) == list(model.items())
+    assert all(table[key] == key for key in model)
+
+
 def test_it_grows_and_shrinks_as_a_queue():
     table = Table(zip(range(70_000), range(70_000), strict=True))
     for key in range(70_000, 139_990):

@@ -91,6 +91,17 @@ def test_random_steps_have_the_results_of_a_dict(keys):
     assert list(map(shown, table[0].values())) == list(map(shown, model[0].values()))
 
 
+def test_rows_move_with_their_records_when_a_table_grows_in_place():
+    table = seats(count=2 * MANY)
+    for number in range(2 * MANY, 6 * MANY):
+        table[number] = Seat(number)
+        if number % 3 == 0:
+            del table[number // 2]
+    assert objects_in(table) < MANY
+    assert len(table) == 6 * MANY - 4 * MANY // 3
+    assert all(seat == Seat(key) for key, seat in table.items())
+
+
 def test_records_that_were_all_in_use_become_rows_again():
     table = seats()
     for seat in list(table.values()):
