@@ -196,7 +196,7 @@ class Actor(_native.ActorBase, Generic[K], metaclass=ActorClass):
 
         A condition is `field=value`, or a range with `__gt`, `__gte`, `__lt` or `__lte`. The result is
         sorted by `order_by`, descending after a `-`, and then by key. For the next page, `after` is
-        `(value, key)` of the last actor, or its key if there is no `order_by`.
+        `(value, key)` of the last actor, or just its key if `order_by` is absent or `"key"`.
         """
         return _context()._lookup(cls).find(conditions, order_by, limit, after)
 

@@ -1,8 +1,8 @@
 """Indexes on the fields of plain actors: how they are declared, and how their values are ordered.
 
-An index holds (value, key) of each actor as bytes that sort as the values do. None comes first,
-strings go by their UTF-8, enums by their values, and ties by the key. It is built from the state
-whenever a machine is made, so snapshots do not hold it. index.c keeps it current.
+An index holds each actor's (value, key) in an order-preserving encoding. None sorts first, strings
+sort by their UTF-8, enums by their values, and ties by key. It is rebuilt from the state whenever a
+machine is created, so snapshots do not contain it. index.c keeps it up to date.
 """
 
 from collections.abc import Callable
@@ -10,7 +10,7 @@ from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from enum import Enum
 from functools import partial
-from math import isnan
+from math import ceil, floor, inf, isnan
 from struct import pack
 from types import NoneType
 from typing import Any, TypeVar, cast
@@ -31,7 +31,7 @@ from ..transaction.shapes import SCALARS, converter, hint_of, slot_owner
 
 T = TypeVar("T")
 ABSENT, PRESENT, END = b"\0", b"\1", b"\xff"
-"""The first bytes of None and of a value other than an integer; and what is above all entries."""
+"""The first byte of None, that of most other values, and a bound above all entries."""
 MICROSECOND = timedelta(microseconds=1)
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 DUPLICATES_SHOWN_MAX = 5
@@ -40,7 +40,7 @@ INVERTED = bytes(range(255, -1, -1))
 
 @attrs.frozen
 class Options:
-    """What `index` notes on a field."""
+    """The metadata that `index` attaches to a field."""
 
     is_unique: bool
     is_ordered: bool
@@ -66,12 +66,12 @@ class IndexedField:
     name: str
     options: Options
     kind: type
-    """Of its values, or of an enum's values."""
+    """The type of its values; for an enum, the type of the members' values."""
     convert: Callable[[Any], Any]
     where: str
 
     def encode(self, value: Any) -> bytes:
-        """The bytes of a value. No value's are the beginning of another's."""
+        """Encode a value. No encoding is a prefix of another."""
         if value is None:
             return ABSENT
         if type(value) is not self.kind:
@@ -80,6 +80,15 @@ class IndexedField:
             return ENCODERS[self.kind](value.value if isinstance(value, Enum) else value)
         except ValueError as error:
             raise WrongValue(f"{self.where} has an index, and {error}") from None
+
+    def bounds(self, value: Any) -> tuple[bytes, bytes]:
+        """Where the entries with this value start and end. It may lie between two integers."""
+        if self.kind is int and isinstance(value, float | Decimal):
+            if abs(value) == inf:
+                return (END, END) if value > 0 else (PRESENT, PRESENT)
+            return _integer(ceil(value)), _integer(floor(value) + 1)
+        encoded = self.encode(value)
+        return encoded, _prefix_end(encoded)
 
 
 def indexed_fields(cls: type) -> dict[str, IndexedField]:
@@ -156,14 +165,14 @@ def sortable_key(kind: type, key: bytes) -> bytes:
     return bytes([key[-1] ^ 0x80]) + key[-2::-1] if kind is int else key
 
 
-def after_all_with(prefix: bytes) -> bytes:
-    """The least bytes that are above all that begin with these."""
+def _prefix_end(prefix: bytes) -> bytes:
+    """The smallest byte string that is greater than every string with this prefix."""
     kept = prefix.rstrip(END)
     return kept[:-1] + bytes([kept[-1] + 1])
 
 
 def _integer(number: int) -> bytes:
-    """Its length, counted away from 0x80 by its sign, and then its two's complement."""
+    """0x80 plus the length (minus, for a negative number), then the two's complement."""
     length = ((~number | 1 if number < 0 else number).bit_length() + 7) // 8
     digits = (number % (1 << 8 * length)).to_bytes(length)
     if length <= 8:

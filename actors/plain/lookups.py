@@ -1,7 +1,7 @@
 """`all` and `find` of plain actors: which index serves a lookup, and how far it may scan.
 
 The result of `find` is defined without indexes: the actors that meet the conditions, in the order of
-(`order_by`, key), after the cursor. An index only decides how many actors have to be looked at.
+(`order_by`, key), after the cursor. An index only affects how many actors are examined.
 Quarantined actors are never found, since replicas may disagree about them.
 """
 
@@ -9,6 +9,7 @@ import operator
 from collections.abc import Callable, Iterator
 from enum import Enum
 from itertools import islice
+from math import isnan
 from typing import Any, NamedTuple
 
 from attrs import define
@@ -18,12 +19,12 @@ from ..errors import ContextMisuse, LimitExceeded
 from ..machine_state.state import State
 from ..schema.routes import ActorType, encode_key
 from ..transaction.shapes import field_names
-from .indexes import END, PRESENT, after_all_with, sortable_key
+from .indexes import END, PRESENT, sortable_key
 
 SCAN_MAX = 100_000
-"""How many actors one lookup may look at. It is replicated state: a change is a new rule."""
+"""The most actors that one lookup may examine. Changing it needs a new rule."""
 FEW = 256
-"""So many actors with one value are sorted, in place of a walk along the index of `order_by`."""
+"""Up to this many actors with one value are sorted instead of scanning the `order_by` index."""
 OPERATORS: dict[str, Callable[[Any, Any], bool]] = {
     "": operator.eq,
     "gt": operator.gt,
@@ -41,7 +42,7 @@ class Condition(NamedTuple):
     value: Any
 
     def holds_for(self, actor: object) -> bool:
-        """None is in no range."""
+        """None never matches a range."""
         value = _comparable(getattr(actor, self.field))
         if _is_container(value) and not _is_container(self.value) and self.value is not None:
             raise ContextMisuse(
@@ -54,6 +55,14 @@ class Condition(NamedTuple):
 
 def _is_container(value: object) -> bool:
     return isinstance(value, list | tuple | set | frozenset | dict)
+
+
+def _is_pair(value: Any) -> bool:
+    return type(value) in (tuple, list) and len(value) == 2
+
+
+def _is_nan(value: object) -> bool:
+    return isinstance(value, float) and isnan(value)
 
 
 def _comparable(value: Any) -> Any:
@@ -70,7 +79,7 @@ class Lookup:
     scan_max: int
 
     def all(self) -> list[Any]:
-        """In the order of their creation."""
+        """All actors, in creation order."""
         instances, quarantined = self.state.actors[self.actor.id], self.state.quarantined
         if len(instances) > self.scan_max:
             raise self._too_many()
@@ -80,16 +89,18 @@ class Lookup:
         return _native.reach_actors(self.actor.cls, keys)
 
     def find(
-        self, given: dict[str, Any], order_by: str | None, limit: int | None, after: Any
+        self, filters: dict[str, Any], order_by: str | None, limit: int | None, after: Any
     ) -> list[Any]:
         """See `Actor.find`."""
-        conditions = [self._condition(name, value) for name, value in given.items()]
+        conditions = [self._condition(name, value) for name, value in filters.items()]
         field, is_backward = (order_by or "").removeprefix("-"), (order_by or "").startswith("-")
-        if order_by is not None:
+        if field == "key":  # Ties are ordered by key anyway.
+            field, after = "", after[1] if _is_pair(after) else after
+        elif order_by is not None:
             self._check_field(field)
         if limit is not None and limit < 0:
             raise ContextMisuse("find: the limit is 0 or more")
-        if after is not None and field and (type(after) not in (tuple, list) or len(after) != 2):
+        if after is not None and field and not _is_pair(after):
             raise ContextMisuse(
                 f"find: `after` is ({field}, key) of the last actor of the page before"
             )
@@ -101,7 +112,7 @@ class Lookup:
         )
         if best is not None and not field:
             cursor = None if after is None else (best.value, after)
-            actors = self._walk(best.field, conditions, False, cursor, limit)
+            actors = self._walk(best.field, conditions, is_backward, cursor, limit)
         elif self._is_ordered(field) and not (best and self._are_few(best)):
             actors = self._walk(field, conditions, is_backward, after, limit)
         else:
@@ -114,8 +125,8 @@ class Lookup:
                 else self.all()
             )
             actors = self._sorted([*some], field, is_backward, after)
-        found = (one for one in actors if all(each.holds_for(one) for each in conditions))
-        return list(islice(found, limit))
+        matches = (actor for actor in actors if all(test.holds_for(actor) for test in conditions))
+        return list(islice(matches, limit))
 
     def _condition(self, name: str, value: Any) -> Condition:
         field, _, suffix = name.rpartition("__")
@@ -143,13 +154,15 @@ class Lookup:
     def _range(self, name: str, conditions: list[Condition]) -> tuple[bytes, bytes]:
         start, end = b"", END
         for condition in (one for one in conditions if one.field == name):
-            value = self.actor.indexes[name].encode(condition.value)
+            if _is_nan(condition.value):
+                return END, END
+            first, above = self.actor.indexes[name].bounds(condition.value)
             low, high = {
-                "": (value, after_all_with(value)),
-                "gt": (after_all_with(value), END),
-                "gte": (value, END),
-                "lt": (PRESENT, value),
-                "lte": (PRESENT, after_all_with(value)),
+                "": (first, above),
+                "gt": (above, END),
+                "gte": (first, END),
+                "lt": (PRESENT, first),
+                "lte": (PRESENT, above),
             }[condition.operator]
             start, end = max(start, low), min(end, high)
         return start, end
@@ -162,16 +175,17 @@ class Lookup:
         after: Any,
         limit: int | None,
     ) -> Iterator[Any]:
-        """The actors within the conditions on this field, in the order of its index."""
+        """The actors that meet the conditions on this field, in index order."""
         start, end = self._range(name, conditions)
         left, batch = self.scan_max, limit or FEW
-        while True:
+        while start < end:
             if after is not None:
                 key = sortable_key(self.actor.key, encode_key(self.actor.key, after[1]))
-                entry = self.actor.indexes[name].encode(after[0]) + key
-                start, end = (
-                    (start, min(end, entry)) if is_backward else (max(start, entry + b"\0"), end)
-                )
+                first, above = self.actor.indexes[name].bounds(after[0])
+                if is_backward:
+                    end = min(end, first + key, above)
+                else:
+                    start = max(start, min(first + key + b"\0", above))
             keys = self.indexes[name].keys(start, end, is_backward, min(batch, left) or 1)
             if not keys:
                 return

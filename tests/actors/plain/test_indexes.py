@@ -32,6 +32,7 @@ VALUES = {
     "seat": [None] * 50 + [*range(400)],
     "plain": [1, 2, 3],
 }
+NON_INTEGERS = [7.0, 7.5, -0.5, Decimal("20.5"), Decimal(9), *map(float, ["inf", "-inf", "nan"])]
 RANGES = {"gt": operator.gt, "gte": operator.ge, "lt": operator.lt, "lte": operator.le}
 
 
@@ -45,6 +46,8 @@ def check_lookup(rng):
     for field in rng.sample([*VALUES], rng.randrange(3)):
         value, suffix = rng.choice(VALUES[field]), rng.choice(["", "", *RANGES])
         suffix = "" if value is None else suffix
+        if field == "cents" and rng.random() < 0.4:
+            value = rng.choice(NON_INTEGERS)
         conditions[f"{field}__{suffix}" if suffix else field] = value
         expected = [
             one
@@ -52,7 +55,7 @@ def check_lookup(rng):
             if (found := plain(getattr(one, field))) is not None or not suffix
             if RANGES.get(suffix, operator.eq)(found, plain(value))
         ]
-    field, sign = rng.choice([None, *VALUES]), rng.choice(["", "-"])
+    field, sign = rng.choice([None, "key", *VALUES]), rng.choice(["", "-"])
     expected.sort(key=lambda one: one.key, reverse=bool(field and sign))
     if field:
         values = {one.key: plain(getattr(one, field)) for one in expected}
@@ -65,6 +68,8 @@ def check_lookup(rng):
     ):
         found += page
         after = (getattr(page[-1], field), page[-1].key) if field else page[-1].key
+        if field == "key" and rng.random() < 0.5:
+            after = page[-1].key
     assert found == expected, (conditions, sign, field)
 
 
