@@ -1,18 +1,19 @@
-"""A replica with a large state: how long a start takes, and what clients notice of a snapshot.
+"""A replica with a large state: how long it takes to start, and how a snapshot affects clients.
 
     python -m leftfold.tools.benchmarks.large_state [--commands N] [--accounts N] [--tail N]
-    [--seconds N] [--part PART]... [--json]
+    [--seconds N] [--part PART]... [--shape SHAPE]... [--json]
 
-log       a start with N commands in the log and no snapshot, beside the time that the same
-          commands took when clients sent them; and the log's bytes per command besides the body
-snapshot  a start with a snapshot of so many accounts and more commands behind it, and when it began
-          to read the snapshot and the log: before that, five interpreters start
-service   half of the highest load, in an open loop, without a snapshot and with one: the latency of
-          clients, the memory (PSS) of all processes, and how long the call of fork took
+log       startup with N commands in the log and no snapshot, compared with the time that the same
+          commands took live; and the log's overhead in bytes per command
+snapshot  startup from a snapshot of all accounts plus a tail of commands, and when reading the
+          snapshot and the log began (the processes start before that)
+service   an open loop at half of the peak load, without a snapshot and with one: client latency,
+          the memory (PSS) of all processes, the duration of the fork, and the longest log entry
+          while the accounts were created, which is when tables grow
 
-The last two are measured for one ledger with all accounts, and for an actor for each account. Every
-replica is new, in a temporary directory (`--dir`: on which disk), and shares the cores with its
-clients. No threshold decides; the load average is printed beside the figures.
+The last two are measured for one ledger with all accounts (`--shape ledger`) and for an actor per
+account (`--shape actors`). Every replica is new, in a temporary directory (`--dir` picks the disk),
+and shares the cores with its clients. Nothing passes or fails; the load average is printed too.
 """
 
 import json
@@ -48,15 +49,15 @@ BLOCK = 1_000_000
 NO_SCHEDULE = ("--snapshot-log-mib", "1000000")
 READY_S_MAX = 1800.0
 SNAPSHOT_AFTER_S = 5.0
-LOOK_EVERY_S = 0.25
+POLL_S = 0.25
 FULL_LOAD = 400_000
-SHAPES = (load.ONE_LEDGER, load.AN_ACTOR_EACH)
-Figures = dict[str, Any]
+SHAPES = {"ledger": load.ONE_LEDGER, "actors": load.AN_ACTOR_EACH}
+Results = dict[str, Any]
 
 
 @contextmanager
 def replica(directory: Path) -> Generator[Child]:
-    """A replica that takes no snapshot by itself, and is killed at the end of the block."""
+    """A replica that takes no automatic snapshots, and is killed at the end of the block."""
     child = Child(APP, directory, ready_s_max=READY_S_MAX, options=NO_SCHEDULE)
     child.start()
     try:
@@ -65,37 +66,37 @@ def replica(directory: Path) -> Generator[Child]:
         child.kill()
 
 
-def recovery(directory: Path) -> Figures:
+def recovery(directory: Path) -> Results:
     """The time from the start of the first process until the replica serves, and until reading the
     snapshot and the log began.
     """
-    began_s = time.perf_counter()
+    started_s = time.perf_counter()
     with replica(directory) as child:
-        found: Figures = {"recovery_s": time.perf_counter() - began_s}
+        results: Results = {"recovery_s": time.perf_counter() - started_s}
         for event in ("restoring", "replaying"):
             if event in child.seen_s:
-                found[f"until_{event}_s"] = child.seen_s[event] - began_s
-        return found
+                results[f"until_{event}_s"] = child.seen_s[event] - started_s
+        return results
 
 
-def from_the_log(place: Path, commands: int) -> Figures:
+def from_the_log(parent: Path, commands: int) -> Results:
     """The same commands from clients, and from the log at a start."""
-    directory = place / "replica"
-    began_s = time.perf_counter()
+    directory = parent / "replica"
+    started_s = time.perf_counter()
     live_s = 0.0
     done = 0
     with replica(directory) as child, progress("live", commands, "commands") as advance:
-        empty_s = time.perf_counter() - began_s
+        empty_s = time.perf_counter() - started_s
         while done < commands:
             block = min(BLOCK, commands - done)
-            found = load.throughput("127.0.0.1", child.port, commands=block, prepared=done > 0)
-            assert not found["failures"] and not found["refused"], found
-            done += found["commands"]
-            live_s += found["elapsed_s"]
+            results = load.throughput("127.0.0.1", child.port, commands=block, prepared=done > 0)
+            assert not results["failures"] and not results["refused"], results
+            done += results["commands"]
+            live_s += results["elapsed_s"]
             advance(done)
     recovery_s = recovery(directory)["recovery_s"]
-    asked = [sys.executable, "-P", "-m", "leftfold.tools", "log", "stat", str(directory)]
-    usage = json.loads(subprocess.check_output([*asked, "--json"]))
+    command = [sys.executable, "-P", "-m", "leftfold.tools", "log", "stat", str(directory)]
+    usage = json.loads(subprocess.check_output([*command, "--json"]))
     return {
         "commands": done,
         "live_s": live_s,
@@ -109,9 +110,9 @@ def from_the_log(place: Path, commands: int) -> Figures:
     }
 
 
-def from_a_snapshot(place: Path, shape: load.Shape, accounts: int, tail: int) -> Figures:
+def from_a_snapshot(parent: Path, shape: load.Shape, accounts: int, tail: int) -> Results:
     """Take a snapshot of all accounts, send more transfers, kill -9, and start again."""
-    directory = place / "replica"
+    directory = parent / "replica"
     with replica(directory) as child:
         load.prepare("127.0.0.1", child.port, accounts, shape)
         address = address_of(directory)
@@ -134,11 +135,13 @@ def from_a_snapshot(place: Path, shape: load.Shape, accounts: int, tail: int) ->
     }
 
 
-def in_service(place: Path, shape: load.Shape, accounts: int, seconds: int) -> Figures:
-    """Half of the highest load, without a snapshot and with one."""
-    directory = place / "replica"
+def in_service(parent: Path, shape: load.Shape, accounts: int, seconds: int) -> Results:
+    """Half of the peak load, without a snapshot and with one."""
+    directory = parent / "replica"
     with replica(directory) as child:
         load.prepare("127.0.0.1", child.port, accounts, shape)
+        creation = Counters.read(directory / "counters")["logic"].histograms["apply_ns"]
+        growth_ms = creation.max / 1e6
         full = load.throughput(
             "127.0.0.1",
             child.port,
@@ -147,7 +150,7 @@ def in_service(place: Path, shape: load.Shape, accounts: int, seconds: int) -> F
             shape=shape,
             prepared=True,
         )
-        found: Figures = {"full_load_per_s": full["per_second"]}
+        results: Results = {"full_load_per_s": full["per_second"], "growth_ms": growth_ms}
         for name, with_snapshot in (("without", False), ("with", True)):
             paced = OpenLoop.connect(
                 "127.0.0.1", child.port, shape, accounts, full["per_second"] / 2, seconds
@@ -157,17 +160,17 @@ def in_service(place: Path, shape: load.Shape, accounts: int, seconds: int) -> F
                     latencies = paced.run()
             finally:
                 paced.close()
-            found[name] = asdict(latencies) | seen
+            results[name] = asdict(latencies) | seen
         logic = Counters.read(directory / "counters")["logic"]
-        found["fork_ms"] = logic.histograms["fork_ns"].max / 1e6
-    found["p999_ratio"] = found["with"]["p999_ms"] / found["without"]["p999_ms"]
-    found["pss_ratio"] = found["with"]["pss_bytes_max"] / found["without"]["pss_bytes_max"]
-    return found
+        results["fork_ms"] = logic.histograms["fork_ns"].max / 1e6
+    results["p999_ratio"] = results["with"]["p999_ms"] / results["without"]["p999_ms"]
+    results["pss_ratio"] = results["with"]["pss_bytes_max"] / results["without"]["pss_bytes_max"]
+    return results
 
 
 @contextmanager
-def _watched(directory: Path, with_snapshot: bool, after_s: float) -> Generator[Figures]:
-    """Observe the replica from a process of its own; the result is filled in at the end of the
+def _watched(directory: Path, with_snapshot: bool, after_s: float) -> Generator[Results]:
+    """Observe the replica from a separate process; the result is filled in at the end of the
     block.
     """
     context = multiprocessing.get_context("spawn")
@@ -177,7 +180,7 @@ def _watched(directory: Path, with_snapshot: bool, after_s: float) -> Generator[
     )
     process.start()
     there.close()  # So `recv` raises if the process ends.
-    seen: Figures = {}
+    seen: Results = {}
     try:
         here.recv()
         yield seen
@@ -190,26 +193,26 @@ def _watched(directory: Path, with_snapshot: bool, after_s: float) -> Generator[
 def _watch(directory: Path, with_snapshot: bool, after_s: float, connection: Any) -> None:
     address = address_of(directory)
     assert address is not None
-    most = footprint(directory)
+    peak_bytes = footprint(directory)
     connection.send(None)
-    began_s = time.monotonic()
+    started_s = time.monotonic()
     asked_s = taken_s = 0.0
     index = 0
     with AdminClient(address) as client:
         # On busy cores a snapshot may outlast the load; `snapshot_s` shows that.
         while not connection.poll() or (with_snapshot and not taken_s):
-            time.sleep(LOOK_EVERY_S)
-            most = max(most, footprint(directory))
+            time.sleep(POLL_S)
+            peak_bytes = max(peak_bytes, footprint(directory))
             now_s = time.monotonic()
-            if with_snapshot and not asked_s and now_s - began_s >= after_s:
+            if with_snapshot and not asked_s and now_s - started_s >= after_s:
                 index = json.loads(client.control(CONTROL_SNAPSHOT).body)["index"]
                 asked_s = now_s
             elif asked_s and not taken_s:
                 state = json.loads(client.control(CONTROL_STATUS).body)["snapshot"]
                 if state["index"] >= index:
                     taken_s = now_s
-                assert now_s - asked_s < READY_S_MAX, "the snapshot does not end"
-    connection.send({"pss_bytes_max": most, "snapshot_s": taken_s - asked_s})
+                assert now_s - asked_s < READY_S_MAX, "the snapshot never finished"
+    connection.send({"pss_bytes_max": peak_bytes, "snapshot_s": taken_s - asked_s})
 
 
 PARTS = ("log", "snapshot", "service")
@@ -222,23 +225,24 @@ def run(
     seconds: int = 60,
     wanted: Annotated[Sequence[str], Flag("only these", "--part", PARTS)] = PARTS,
     directory: Directory = None,
-) -> Figures:
-    """Measure all parts that are wanted."""
-    found: Figures = {
+    shapes: Annotated[Sequence[str], Flag("only these", "--shape", (*SHAPES,))] = (*SHAPES,),
+) -> Results:
+    """Measure the selected parts."""
+    results: Results = {
         "machine": machine(),
         "load_average_before": os.getloadavg()[0],
         "accounts": accounts,
     }
-    parts: list[tuple[str, str, Callable[[Path], Figures]]] = []
+    parts: list[tuple[str, str, Callable[[Path], Results]]] = []
     if "log" in wanted:
-        parts.append(("log", "", lambda place: from_the_log(place, commands)))
-    for shape in SHAPES:
+        parts.append(("log", "", lambda parent: from_the_log(parent, commands)))
+    for shape in (SHAPES[name] for name in shapes):
         if "snapshot" in wanted:
             parts.append(
                 (
                     "snapshot",
                     shape.name,
-                    lambda place, shape=shape: from_a_snapshot(place, shape, accounts, tail),
+                    lambda parent, shape=shape: from_a_snapshot(parent, shape, accounts, tail),
                 )
             )
         if "service" in wanted:
@@ -246,53 +250,54 @@ def run(
                 (
                     "service",
                     shape.name,
-                    lambda place, shape=shape: in_service(place, shape, accounts, seconds),
+                    lambda parent, shape=shape: in_service(parent, shape, accounts, seconds),
                 )
             )
     for part, shape, measure in parts:
         print(f"{part} {shape}".strip(), file=sys.stderr, flush=True)
-        with tempfile.TemporaryDirectory(dir=directory) as place:
-            figures = measure(Path(place))
-        found.setdefault(part, {}).update({shape: figures} if shape else figures)
-    found["load_average_after"] = os.getloadavg()[0]
-    return found
+        with tempfile.TemporaryDirectory(dir=directory) as parent:
+            result = measure(Path(parent))
+        results.setdefault(part, {}).update({shape: result} if shape else result)
+    results["load_average_after"] = os.getloadavg()[0]
+    return results
 
 
-def show(found: Figures) -> None:
+def show(results: Results) -> None:
     """Print the tables."""
     console = Console()
     console.print(
-        f"{found['machine']}, {found['accounts']:,} accounts; load average "
-        f"{found['load_average_before']:.1f} before, {found['load_average_after']:.1f} after"
+        f"{results['machine']}, {results['accounts']:,} accounts; load average "
+        f"{results['load_average_before']:.1f} before, {results['load_average_after']:.1f} after"
     )
-    if "log" in found:
+    if "log" in results:
         table = Table("from the log alone", "")
-        for name, value in found["log"].items():
+        for name, value in results["log"].items():
             table.add_row(name, f"{value:,.2f}")
         console.print(table)
-    if "snapshot" in found:
-        _show_shapes(console, "from a snapshot and a tail", found["snapshot"])
-    if "service" in found:
-        for shape, figures in found["service"].items():
+    if "snapshot" in results:
+        _show_shapes(console, "from a snapshot and a tail", results["snapshot"])
+    if "service" in results:
+        for shape, result in results["service"].items():
             table = Table(f"in service: {shape}", "without", "with a snapshot")
-            for name in figures["without"]:
+            for name in result["without"]:
                 table.add_row(
-                    name, *(f"{figures[window][name]:,.2f}" for window in ("without", "with"))
+                    name, *(f"{result[window][name]:,.2f}" for window in ("without", "with"))
                 )
-            table.add_row("p99.9, and PSS, relatively", "", _ratios(figures))
-            table.add_row("fork_ms", "", f"{figures['fork_ms']:,.2f}")
-            table.add_row("full load per s", f"{figures['full_load_per_s']:,.0f}", "")
+            table.add_row("p99.9 and PSS ratios", "", _ratios(result))
+            table.add_row("fork_ms", "", f"{result['fork_ms']:,.2f}")
+            table.add_row("growth_ms", f"{result['growth_ms']:,.2f}", "")
+            table.add_row("full load per s", f"{result['full_load_per_s']:,.0f}", "")
             console.print(table)
 
 
-def _ratios(figures: Figures) -> str:
-    return f"{figures['p999_ratio']:.2f} x, {figures['pss_ratio']:.2f} x"
+def _ratios(result: Results) -> str:
+    return f"{result['p999_ratio']:.2f} x, {result['pss_ratio']:.2f} x"
 
 
-def _show_shapes(console: Console, title: str, shapes: Figures) -> None:
+def _show_shapes(console: Console, title: str, shapes: Results) -> None:
     table = Table(title, *shapes)
     for name in next(iter(shapes.values())):
-        table.add_row(name, *(f"{figures[name]:,.2f}" for figures in shapes.values()))
+        table.add_row(name, *(f"{result[name]:,.2f}" for result in shapes.values()))
     console.print(table)
 
 
