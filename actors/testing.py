@@ -37,13 +37,13 @@ from .protocol.build_record import BuildRecord
 from .protocol.rules import NEWEST
 from .protocol.slot_layout import (
     CALLER_FOLLOWS,
-    COMMAND,
     EVENT,
     HEADER,
     REPLY,
     EntryKind,
     SlotType,
     Status,
+    pack_command,
     padded,
     parse_event,
 )
@@ -216,8 +216,10 @@ class Folded:
         self._ensure_session("")
         self._requests[""] += not is_query
         type_ = SlotType.QUERY if is_query else SlotType.COMMAND
-        head = (COMMAND.size + len(body), type_, requests.SYSTEM, SESSION, self._requests[""], 1, 0)
-        slot = padded(COMMAND.pack(*head, message_version(cls)) + body)
+        request_id = SESSION, self._requests[""]
+        slot = padded(
+            pack_command(requests.SYSTEM, *request_id, 1, b"", body, message_version(cls), type_)
+        )
         if is_query:
             reply = self.machine.query(slot, self.machine.state.index)
         else:
@@ -230,24 +232,23 @@ class Folded:
         """A session expires while a test advances the time, since no client keeps it alive."""
         if caller in self._requests and self.machine.state.sessions.find(_session(caller)):
             return
-        named = caller.encode()
-        head = (COMMAND.size + len(named), SlotType.OPEN, 0, _session(caller), 0, 0, len(named), 0)
-        self.apply(EntryKind.COMMANDS, padded(COMMAND.pack(*head) + named))
+        opening = pack_command(0, _session(caller), 0, 0, caller.encode(), b"", type_=SlotType.OPEN)
+        self.apply(EntryKind.COMMANDS, padded(opening))
         self._requests[caller] = 0
 
     def slot(self, key: Key, command: object, caller: str = "") -> bytes:
         """The padded slot in which a client would send this as its next request."""
         id, body = self.app.encode(command)
         encoded = encode_key(self.app.route_for(type(command)).actor.key, key)
-        length = COMMAND.size + len(encoded) + len(body)
         type_, request, unanswered = SlotType.COMMAND, self._requests[caller] + 1, 1
         if self.app.is_query(type(command)):
             named = caller.encode()
             type_, request, unanswered = SlotType.QUERY, 1, CALLER_FOLLOWS + len(named)
-            body, length = body + named, length + len(named)
+            body += named
         version = message_version(type(command))
-        head = (length, type_, id, _session(caller), request, unanswered, len(encoded), version)
-        return padded(COMMAND.pack(*head) + encoded + body)
+        return padded(
+            pack_command(id, _session(caller), request, unanswered, encoded, body, version, type_)
+        )
 
     def advance(self, by: timedelta = timedelta(), /, *, seconds: float = 0, ns: int = 0) -> None:
         """Advance log time and fire due timers, with a TIME entry at each deadline and at the end.

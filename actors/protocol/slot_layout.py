@@ -168,6 +168,22 @@ def padded(slot: bytes) -> bytes:
     return slot + PADDINGS[len(slot) & 7]
 
 
+def pack_command(
+    message_id: int,
+    session: bytes,
+    request: int,
+    unanswered: int,
+    key: bytes,
+    body: bytes,
+    version: int = 0,
+    type_: SlotType = SlotType.COMMAND,
+) -> bytes:
+    """An unpadded command. `unanswered` is 1 if every earlier request has been answered."""
+    length = COMMAND.size + len(key) + len(body)
+    head = COMMAND.pack(length, type_, message_id, session, request, unanswered, len(key), version)
+    return head + key + body
+
+
 def reply_slot(
     type_: SlotType,
     tag: int,

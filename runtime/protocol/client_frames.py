@@ -25,6 +25,7 @@ from ...actors.protocol.slot_layout import (
     SUBSCRIBED,
     SlotType,
     Status,
+    pack_command,
     parse_event,
 )
 from ..errors import LeftfoldError
@@ -299,20 +300,7 @@ def close_session(session: bytes) -> bytes:
     return COMMAND.pack(COMMAND.size, SlotType.CLOSE, 0, session, 0, 0, 0, 0)
 
 
-def command(
-    message_id: int,
-    session: bytes,
-    request: int,
-    unanswered: int,
-    key: bytes,
-    body: bytes,
-    version: int = 0,
-) -> bytes:
-    """A command. `unanswered` is 1 if every earlier request has been answered."""
-    length = COMMAND.size + len(key) + len(body)
-    kind = SlotType.COMMAND
-    head = COMMAND.pack(length, kind, message_id, session, request, unanswered, len(key), version)
-    return head + key + body
+command = pack_command
 
 
 def query(

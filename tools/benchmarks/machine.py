@@ -32,7 +32,7 @@ from ...actors.ledger import app as ledger
 from ...actors.machine.machine import Machine, Outputs
 from ...actors.protocol.build_record import BuildRecord
 from ...actors.protocol.rules import CALLS_CHECKED, NEWEST
-from ...actors.protocol.slot_layout import COMMAND, EntryKind, SlotType, padded
+from ...actors.protocol.slot_layout import COMMAND, EntryKind, SlotType, pack_command, padded
 from ...actors.schema.routes import encode_body
 from ...actors.table import Table as StateTable
 from .measure.report import machine, program
@@ -92,18 +92,11 @@ def work_of(commands: int, accounts: int) -> Work:
             id, body = ledger.encode(command)
             requests[session] += 1
             request = requests[session]
-            head = COMMAND.pack(
-                COMMAND.size + len(KEY) + len(body),
-                SlotType.COMMAND,
-                id,
-                _session(session),
-                request,
-                min(request, UNANSWERED_MAX),
-                len(KEY),
-                0,
-            )
+            unanswered = min(request, UNANSWERED_MAX)
             bodies.append(body)
-            slots.append(padded(head + KEY + body))
+            slots.append(
+                padded(pack_command(id, _session(session), request, unanswered, KEY, body))
+            )
     entries = [
         b"".join(slots[at : at + ENTRY_COMMANDS]) for at in range(0, commands, ENTRY_COMMANDS)
     ]

@@ -17,7 +17,7 @@ from typing import Any
 from rich.console import Console
 from rich.table import Table
 
-from ...actors.protocol.slot_layout import COMMAND, EntryKind, SlotType, padded
+from ...actors.protocol.slot_layout import EntryKind, pack_command, padded
 from ...actors.testing import SESSION, Folded
 from .load import bank_app as classic
 from .load import plain_bank_app as plain
@@ -67,9 +67,7 @@ class Driver:
     def _slot(self, key: bytes, command: object) -> bytes:
         id, body = self.fold.app.encode(command)
         self._request += 1
-        length = COMMAND.size + len(key) + len(body)
-        head = COMMAND.pack(length, SlotType.COMMAND, id, SESSION, self._request, 1, len(key), 0)
-        return padded(head + key + body)
+        return padded(pack_command(id, SESSION, self._request, 1, key, body))
 
 
 def compare(commands: int, **variants: tuple[Driver, Callable[[], Request]]) -> dict[str, float]:

@@ -27,7 +27,7 @@ from attrs import asdict, define, field, frozen
 
 from ....actors import App
 from ....actors.machine.machine import Machine, Outputs
-from ....actors.protocol.slot_layout import COMMAND, EntryKind, SlotType, padded
+from ....actors.protocol.slot_layout import COMMAND, EntryKind, SlotType, pack_command, padded
 from ....actors.schema.routes import encode_body
 from ....actors.snapshot import large_fields
 from ....actors.snapshot.actor_codec import ActorCodec
@@ -125,11 +125,7 @@ def batches_of(app: App, commands: Callable[[Random], Keyed], count: int) -> Ite
             request += 1
             key, message = commands(chance)
             id, body = app.encode(message)
-            length = COMMAND.size + len(key) + len(body)
-            head = COMMAND.pack(
-                length, SlotType.COMMAND, id, SESSION, request, min(request, 64), len(key), 0
-            )
-            slots.append(padded(head + key + body))
+            slots.append(padded(pack_command(id, SESSION, request, min(request, 64), key, body)))
             actors.append((app.route_for(type(message)).actor.id, key))
         yield Batch(b"".join(slots), tuple(actors))
 
