@@ -5,6 +5,7 @@ open_files.py        files kept open, so that a running replica cannot remove th
 start_point.py       the nearest snapshot from which a fold can begin
 fold.py              the machine at a position of the log
 builds.py            the code that folds it: the builds of the app that the log names
+refused_builds.py    which of those builds never became active
 log_position.py      INDEX and INDEX.ORDINAL as people write them
 moment.py            an index or a time, as `--from` and `--to` take it
 decoding.py          commands as plain values        outputs.py   replies and events as plain values

@@ -11,7 +11,7 @@ changes, so the newest snapshot's table holds for all entries before it, and lat
 
 import sys
 from bisect import bisect_right
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import cast
@@ -50,8 +50,8 @@ class Builds:
     start: BuildRecord = NO_BUILD
     """The build that folds the entries before the first one that the log names."""
     in_force: list[tuple[int, BuildRecord]] = field(factory=list[tuple[int, BuildRecord]])
-    """From which entry on each build is in force. One that could not take up the state is listed
-    too: only a fold finds out."""
+    """The entry at which each build becomes active. Builds that could not read the state are listed
+    too, until refused_builds.py removes them."""
     stored_ids: tuple[int, dict[str, int]] = field(factory=lambda: (0, dict[str, int]()))
     """The index of the newest snapshot, and its table of ids."""
     _apps: dict[str, App | None] = field(factory=dict[str, App | None], init=False)
@@ -269,13 +269,15 @@ def _before(history: History) -> tuple[Build, tuple[bytes, bytes, str]]:
     return Build.read(body), nothing
 
 
-def named_builds(history: History, app: App) -> list[tuple[int, BuildRecord]]:
-    """From which entry on each build that the log names is in force, as a machine without actors
-    says; `app` is any."""
+def named_builds(
+    history: History, app: App, ignored: Iterable[int] = ()
+) -> list[tuple[int, BuildRecord]]:
+    """The entry at which each build in the log becomes active, according to a machine without
+    actors. `app` can be any App; the entries in `ignored` change nothing."""
     state = empty(Limits())
     _, (state.build, state.previous_build, state.withdrawn_build) = _before(history)
     machine = Machine(app, state=state)
-    for place in history.skips:
+    for place in (*history.skips, *((index, 0) for index in ignored)):
         machine.skip(*place)
     found: list[tuple[int, BuildRecord]] = []
     if machine.build is not None:

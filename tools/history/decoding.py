@@ -26,6 +26,7 @@ from ...runtime.errors import OperatorError
 from ...runtime.protocol.slots import EntryHeader, slots_of
 from .builds import Builds, builds_of
 from .log_reader import BUILD_KINDS, History
+from .refused_builds import leave_out_refused
 
 Line = dict[str, Any]
 
@@ -47,7 +48,9 @@ def decoders_of(history: History, name: str | None) -> Builds | None:
     code is not available.
     """
     try:
-        return builds_of(history, name)
+        builds = builds_of(history, name)
+        leave_out_refused(builds, history)
+        return builds
     except OperatorError as error:
         if name is not None:
             raise

@@ -12,6 +12,8 @@ python -P -m leftfold.tools.history.fold_worker build DIRECTORY APP SOURCES
     the names of the app's build, one on a line
 python -P -m leftfold.tools.history.fold_worker state DIRECTORY APP SOURCES INDEX [ORDINAL]
     a JSON line about the state, then one for each actor, sorted by type and key
+python -P -m leftfold.tools.history.fold_worker unchanged DIRECTORY APP SOURCES FIRST LAST
+    a line for each entry that could have changed the build, but did not (refused_builds.py)
 python -P -m leftfold.tools.history.fold_worker kept DIRECTORY APP SOURCES FIRST LAST
 python -P -m leftfold.tools.history.fold_worker upgraded DIRECTORY APP SOURCES FIRST LAST
     a JSON line about the build that folds: the one in force at LAST, or APP; its answers from the
@@ -45,6 +47,7 @@ from .decoding import Line, lines_of
 from .fold import advance_to, apply, begin, check_index, entries_between, fold
 from .log_reader import BUILD_KINDS, History, open_history
 from .outputs import by_ordinal, describe
+from .refused_builds import MARKER
 
 MARK = struct.Struct("<QII")
 """The index, a crc of the entry (kind, log time and body), and the machine's digest of outputs."""
@@ -71,6 +74,7 @@ def main() -> int:
             "entry": commands,
             "answers": answers,
             "state": actors,
+            "unchanged": unchanged,
             "kept": kept,
             "upgraded": upgraded,
         }
@@ -102,6 +106,23 @@ def _before(history: History, builds: Builds, first: int) -> Machine:
     machine = begin(history, builds.app, first - 1, load=builds.load)
     advance_to(machine, history, first - 1)
     return machine
+
+
+def unchanged(history: History, builds: Builds, first: int, last: int) -> Iterator[bytes]:
+    """The entries that could have changed the build, but did not."""
+    machine: Machine | None = None
+    for entry, _ in history.build_entries():
+        if not first <= entry.index <= last:
+            continue
+        if machine is None or any(
+            machine.state.index < at < entry.index for at in history.snapshots
+        ):
+            machine = begin(history, builds.app, entry.index - 1, load=builds.load)
+        advance_to(machine, history, entry.index - 1)
+        before = machine.state.build
+        advance_to(machine, history, entry.index)
+        if machine.state.build == before:
+            yield b"\n%b%d\n" % (MARKER, entry.index)
 
 
 def commands(history: History, builds: Builds, index: int) -> Iterator[bytes]:

@@ -5,15 +5,20 @@ import re
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
 import pytest
 from attrs import define
-from upgraded_shop import FIRST, NAME, SECOND, write_log, write_sources
+from imported_modules import imports_undone
+from upgraded_shop import FIRST, NAME, SECOND, record_of, write_log, write_sources
 from written_log import SESSION, WrittenLog, environment_for
 
 from leftfold.actors.protocol.rules import NEWEST
+from leftfold.actors.protocol.slot_layout import EntryKind
+from leftfold.runtime.logic.load_app import load_app
+from leftfold.runtime.replica import acknowledged
 from leftfold.tools.history.builds import builds_of
 from leftfold.tools.history.digest_worker import digest_log
 from leftfold.tools.history.fold import fold
@@ -197,3 +202,31 @@ def test_a_snapshot_names_the_build_when_the_log_before_it_is_gone(
     assert builds.record_at(history.last).name == shop.names[1]
     (till,) = machine.state.actors[1].values()
     assert till.cents == 2 * log.requests
+
+
+def test_log_and_trace_do_not_decode_with_a_refused_build(tmp_path: Path) -> None:
+    unfit = FIRST.replace("Sell", "Sale").replace("cents: int = 0", 'cents: str = ""')
+    texts = {"first": FIRST, "unfit": unfit, "second": SECOND}
+    places = {name: write_sources(tmp_path / name, text) for name, text in texts.items()}
+    records = {name: record_of(place) for name, place in places.items()}
+    with imports_undone():
+        sys.modules.pop("upgraded_shop_app", None)
+        app = load_app(NAME, places["second"])
+    with closing(WrittenLog(tmp_path / "data", app, NAME)) as log:
+        log.append(EntryKind.TERM_START, [records["first"]])
+        log.commands(log.open_session())
+        log.commands(log.command("a", app.messages[2](100)))
+        for kind in EntryKind.UPGRADE, EntryKind.TERM_START:
+            log.append(kind, [records["unfit"]])
+            log.commands(log.command("a", app.messages[2](100)))
+        log.append(EntryKind.UPGRADE, [records["second"]])
+        log.commands(log.command("a", app.messages[3](30)))
+    acknowledged.create(log.directory)
+    acknowledged.attach(log.directory)[0] = acknowledged.Acknowledged.pack(9, 0)
+    shop = Shop(log, [], places)
+
+    lines = shop.run("unfit", "log", LOG, "--type", "command").stdout.splitlines()
+    assert [json.loads(line)["message"] for line in lines] == [*["Sell"] * 3, "Refund"]
+    traced = shop.run("first", "trace", LOG, SESSION.hex(), 2, "--json")
+    assert json.loads(traced.stdout)["command"]["message"] == "Sell"
+    assert not traced.stderr, "the code in this directory was active"

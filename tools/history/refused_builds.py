@@ -1,0 +1,75 @@
+"""Finds the builds that a log names but that never became active, because they could not read the
+state.
+
+The log does not record a refusal. A snapshot follows each upgrade and shows the active build; where
+there is none, another process replays the entries. It replays only entries that a replica is known
+to have applied, so a handler that never returns cannot hang the caller.
+"""
+
+import subprocess
+import sys
+from contextlib import suppress
+from pathlib import Path
+
+from ...actors.protocol.build_record import BuildRecord
+from ...actors.snapshot import format as snapshot_format
+from ...runtime.errors import OperatorError
+from ...runtime.protocol.slots import read_outputs_note
+from ...runtime.replica.acknowledged import Acknowledged
+from . import worker
+from .builds import Builds, named_builds
+from .log_reader import History
+from .start_point import snapshot_content
+
+MARKER = b"unchanged "
+"""Starts each line of the worker's result, since handlers may print too."""
+
+
+def leave_out_refused(builds: Builds, history: History) -> None:
+    """Correct `builds.in_force`. If the replay fails, say so on stderr and change nothing."""
+    first = _first_unconfirmed(builds.in_force, history)
+    if first is None:
+        return
+    later = (entry.index for entry, _ in history.build_entries() if entry.index >= first)
+    last = max((index for index in later if _was_applied(history, index)), default=None)
+    if last is None:
+        return
+    arguments = "unchanged", str(history.directory.resolve()), "-", ".", str(first), str(last)
+    process = worker.start("fold_worker", history.identity, Path("."), subprocess.PIPE, *arguments)
+    output, errors = process.communicate()
+    if process.returncode:
+        why = worker.error_text(process, errors).splitlines()[-1]
+        print(f"leftfold: assuming that no build was refused: {why}", file=sys.stderr)
+        return
+    lines = (line for line in output.splitlines() if line.startswith(MARKER))
+    unchanged = [int(line.removeprefix(MARKER)) for line in lines]
+    builds.in_force = named_builds(history, builds.app, unchanged)
+
+
+def _first_unconfirmed(changes: list[tuple[int, BuildRecord]], history: History) -> int | None:
+    """The first entry that names other code, and that no snapshot shows to have taken effect."""
+    ends = [*(index for index, _ in changes[2:]), history.last + 1]
+    for (_, before), (index, record), end in zip(changes, changes[1:], ends, strict=False):
+        stored = (_stored_build(history, at) for at in history.snapshots if index <= at < end)
+        can_replay = history.earliest is not None and history.earliest < index
+        if record.names != before.names and can_replay and record not in stored:
+            return index
+    return None
+
+
+def _stored_build(history: History, index: int) -> BuildRecord | None:
+    with suppress(OperatorError):  # The snapshot is damaged.
+        content = snapshot_content(history.snapshots[index], history.identity, index)
+        kind, _, payload = next(snapshot_format.split(content))
+        if kind == snapshot_format.Kind.BUILD:
+            return BuildRecord.read(snapshot_format.decode_builds(payload)[0])
+    return None
+
+
+def _was_applied(history: History, index: int) -> bool:
+    if max(history.snapshots, default=0) >= index:
+        return True
+    return Acknowledged.read(history.directory).reaches(index) or any(
+        (distance := read_outputs_note(entry.note)[0]) and entry.index - distance >= index
+        for entry, _ in history.entries(index + 1, history.last)
+    )
