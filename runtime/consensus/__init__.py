@@ -18,6 +18,7 @@ disk_handover.py      hands the leadership over when the leader's disk is full o
 standstill.py         tells the operator that nothing can be committed, or nobody elected
 upgrades.py           when another build of the application comes into force
 state_repair.py       replaces a state that the replay has shown to be wrong, or stops the replica
+idle_digest.py        when an idle leader records the digest of its last replies
 skips.py              leaves out commands that an operator has skipped
 member_addresses.py   updates the list of members when one comes back at another address
 admin_requests.py     operators' requests: status, snapshot, leader, members

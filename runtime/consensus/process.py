@@ -41,6 +41,7 @@ from .disk_handover import DiskHandover
 from .divergence.monitor import HAND_OVER_NS, DivergenceMonitor
 from .divergence.outputs import OutputChecks
 from .divergence.state import StateChecks
+from .idle_digest import IdleDigest
 from .ingress import Ingress
 from .journal_writes import JournalWrites
 from .log_clock import LogClock
@@ -135,6 +136,7 @@ class Consensus:
     time_entry: int = field(default=0, init=False)
     """The index of the newest TIME entry of this term."""
     proposals: Proposals = field(init=False)
+    idle_digest: IdleDigest = field(init=False)
     hand_over_until_ns: int = field(default=0, init=False)
 
     # From the start to the stop
@@ -171,6 +173,7 @@ class Consensus:
     def __attrs_post_init__(self) -> None:
         self.apply, self.send = self.producers["apply"], self.producers["send"]
         self.proposals = Proposals(self.counters)
+        self.idle_digest = IdleDigest(self.raft, self.config.idle_digest_ms * NS_PER_MS)
         inputs = tuple(self.consumers[name] for name in INPUTS)
         self.inputs = Inputs(inputs)
         outputs = (self.apply, self.journal.ring, self.send)
@@ -245,6 +248,7 @@ class Consensus:
         interval_ns = self.tick_ns if self.divergence.urgent else HOUSEKEEPING_NS
         self.next_housekeeping_ns = now_ns + interval_ns
         self._upgrade(now_ns)
+        self._record_last_digest(now_ns)
         if self.config.peer_address:
             self.peers.announce_members()
             self.member_addresses.look(now_ns)
@@ -446,6 +450,13 @@ class Consensus:
             return 0
         self.time_entry = self.propose(EntryKind.TIME, b"", now_ns)
         return 1
+
+    def _record_last_digest(self, now_ns: int) -> None:
+        """Once the log is idle, add an entry that records the digest of the last replies."""
+        if self._may_propose_time() and self.records_outputs and self._has_room_for(0):
+            covered = self.snapshots.taken if self._is_alone else 0  # A peer may lack the snapshot.
+            if self.idle_digest.is_due(now_ns, self.applied_index, self.digest, covered):
+                self._propose_time(now_ns)
 
     def _settle_difference(self, now_ns: int) -> None:
         """Put the entry into the log that settles a difference between replicas."""

@@ -1,11 +1,12 @@
 """The file `acknowledged`: the last entry that logic has applied live, and the digest of all outputs
 up to it.
 
-Each log entry records the digest of an earlier one, so the newest entries have none. This file
-covers them. Logic stores one word in it before an entry's replies leave, and the next replay checks
-that word (runtime/logic/replay_digests.py). The file is mapped, so the word survives `kill -9` at
-once. It survives a power failure once the supervisor has synced it, about a second after the last
-command. An outdated word is still true, and a missing file only means that less is checked.
+Each log entry records the digest of an earlier one, so the newest entries have none until the next
+one, which an idle leader adds only after a delay. This file covers that interval. Logic stores one
+word in it before an entry's replies leave, and the next replay checks that word
+(runtime/logic/replay_digests.py). The file is mapped, so the word survives `kill -9` at once. It
+survives a power failure once the supervisor has synced it, about a second after the last command.
+An outdated word is still true, and a missing file only means that less is checked.
 """
 
 import contextlib

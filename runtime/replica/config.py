@@ -190,6 +190,9 @@ class ReplicaConfig:
     accept_build: bool = False
     accept_difference: int = 0
     """The entry at which the replay may differ from what was acknowledged, or 0."""
+    idle_digest_ms: int = 2_000
+    """A leader whose log has been idle this long records the digest of its last replies
+    (runtime/consensus/idle_digest.py); 0: never."""
     snapshot_log_bytes: int = SNAPSHOT_LOG_BYTES
     snapshot_at_stop: bool = True
     snapshot_stop_s: float = 600.0

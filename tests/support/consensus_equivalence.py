@@ -71,6 +71,7 @@ class ConsensusProcess:
             limits=limits,
             peer_address=peer_address,
             snapshot_log_bytes=1 << 40,
+            idle_digest_ms=0,
         )
         self.written = {}
         self.heads = {}

@@ -70,8 +70,9 @@ class RunningReplica:
 
     @staticmethod
     def configured(directory: Path, app: str, **config: Any) -> ReplicaConfig:
-        """The configuration of a replica in a test; every field may be overridden."""
-        defaults = {"app_directory": str(APPS), "port": 0, "limits": LIMITS}
+        """The configuration of a replica in a test; every field may be overridden. An idle
+        leader adds no entry, so log positions do not depend on how fast the test runs."""
+        defaults = {"app_directory": str(APPS), "port": 0, "limits": LIMITS, "idle_digest_ms": 0}
         return ReplicaConfig(directory=directory, app=app, **(defaults | config))
 
     def status(self) -> dict[str, Any]:

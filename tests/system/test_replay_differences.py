@@ -14,8 +14,12 @@ from imported_modules import imports_undone
 from replica import DEADLINE_S, RunningReplica, refusal, replica, wait_until
 
 from leftfold import BlockingClient
+from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.runtime.logic.load_app import load_app
+from leftfold.tools.commands.backup import backup
+from leftfold.tools.commands.restore import restore
 from leftfold.tools.commands.upgrade import upgrade
+from leftfold.tools.history.log_reader import open_history
 
 APP = "taxed:app"
 TAXED = """
@@ -100,6 +104,47 @@ def test_a_changed_library_stops_a_replica_until_it_is_put_back_or_accepted(tmp_
         wait_until(lambda: running.events("snapshot"), "the accepted state is kept")
     with replica(data, APP, app_directory=sources) as running:
         assert total(running, buy(0)) == 121
+
+
+def ends_with_a_digest(directory: Path) -> bool:
+    """Whether the last entry is the one that an idle leader adds."""
+    history = open_history(directory)
+    ((entry, _),) = history.entries(history.last, history.last)
+    return entry.kind == EntryKind.TIME
+
+
+def test_a_restored_backup_checks_the_last_command_too(tmp_path, buy) -> None:
+    data, sources = tmp_path / "replica", installed(tmp_path / "app", 119)
+    with replica(data, APP, app_directory=sources, idle_digest_ms=1) as running:
+        client = BlockingClient("127.0.0.1", running.port)
+        assert client.ask("ann", buy(100)).cents == 119
+        wait_until(lambda: ends_with_a_digest(data), "the idle leader records its digest")
+        backup(data, str(tmp_path / "backup"))
+        client.close()
+    restored = tmp_path / "restored"
+    restore(str(tmp_path / "backup"), restored)
+
+    said = refusal(restored, app=APP, app_directory=installed(tmp_path / "changed", 121))
+    assert "Buy for 'ann') has other results" in said
+    with replica(restored, APP, app_directory=sources) as running:
+        assert total(running, buy(0)) == 119
+
+
+@pytest.mark.campaign
+def test_a_member_that_was_away_checks_the_last_command_too(tmp_path, buy) -> None:
+    sources = installed(tmp_path / "app", 119)
+    with cluster(tmp_path, APP, app_directory=sources, idle_digest_ms=1) as running:
+        running.agree()
+        away = min(set(running.replicas) - {running.leader()})
+        running.kill(away)
+        with BlockingClient.connect(running.addresses, deadline_s=DEADLINE_S) as client:
+            client.ask("ann", buy(100))
+            wait_until(lambda: ends_with_a_digest(running.path(running.leader())), "the digest")
+            repaired = running.start(away, app_directory=installed(tmp_path / "changed", 121))
+            repaired.wait_for("ready")
+            assert "Buy for 'ann') has other results" in repaired.output()
+            running.agree()
+        assert not any(one.events("quarantined") for one in running.replicas.values())
 
 
 def test_a_replay_logs_nothing_again_and_marks_what_it_prints(tmp_path, buy) -> None:

@@ -531,9 +531,9 @@ def test_a_timer_fires_after_a_restart(directory: Path) -> None:
             wait_until(lambda: again.read()["value"] == 5, "the timer fires")
 
 
-def test_an_idle_replica_writes_nothing(directory: Path) -> None:
-    with replica(directory) as running, connected(running) as client:
-        before = client.ask(1, ADD, amount=1).index
+def test_an_idle_replica_records_its_digest_and_then_writes_nothing(directory: Path) -> None:
+    with replica(directory, idle_digest_ms=1) as running, connected(running) as client:
+        before = client.ask(1, ADD, amount=1).index + 1
         wait_until(
             lambda: figure(directory, "journal", "durable_index") >= before, "the journal is quiet"
         )

@@ -1,0 +1,59 @@
+"""Decides when an idle leader adds an entry, so that the log covers its last replies with a digest.
+
+Each entry records the digest of an earlier one (runtime/logic/replay_digests.py), so the newest
+commands have none until another entry follows. A TIME entry fills that gap for every copy of the
+log: backups, and replicas that catch up later. It emits nothing unless a timer is due, so it needs
+no successor. A client that closes its session needs none either: that entry has the digest.
+"""
+
+from attrs import define, field
+
+from ...actors.protocol.slot_layout import EntryKind, SlotType
+from ...raft import Entry, Raft
+from ..protocol import slots
+
+
+@define(eq=False)
+class IdleDigest:
+    """Watches the end of a leader's log."""
+
+    raft: Raft
+    delay_ns: int
+    """How long the log must stand still; 0: never add an entry."""
+    _last: int = field(default=0, init=False)
+    _due_ns: int | None = field(default=None, init=False)
+    """None once the log has been examined up to `_last`."""
+
+    def is_due(self, now_ns: int, applied: int, digest: int, covered: int) -> bool:
+        """Whether to propose the entry now; true at most once in each idle period. Logic has
+        reached `digest` at entry `applied`, and no replay needs the entries up to `covered`."""
+        last = self.raft.log.last
+        if last != self._last or applied < last:
+            self._last, self._due_ns = last, now_ns + self.delay_ns
+        if not self.delay_ns or self._due_ns is None or now_ns < self._due_ns:
+            return False
+        self._due_ns = None
+        return digest != 0 and self._has_unrecorded_outputs(digest, covered)
+
+    def _has_unrecorded_outputs(self, digest: int, covered: int) -> bool:
+        log = self.raft.log
+        index = log.last
+        while index > covered:
+            entries = log.entries(index, index) if index >= log.first else None
+            if entries is None:
+                return True  # Reading it from disk would cost more than the entry.
+            distance, recorded = slots.read_outputs_note(entries[0].note)
+            if distance and recorded == digest:
+                return False
+            if _runs_handlers(entries[0]):
+                return True
+            if distance:
+                covered = max(covered, index - distance)
+            index -= 1
+        return False
+
+
+def _runs_handlers(entry: Entry) -> bool:
+    if entry.kind != EntryKind.COMMANDS:
+        return entry.kind == EntryKind.TIME
+    return any(kind == SlotType.COMMAND for kind, _, _ in slots.slots_of(memoryview(entry.body)))
