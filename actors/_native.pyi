@@ -340,6 +340,14 @@ class SessionCore:
 def encode_request(
     routes: dict[type, Any], key: object, message: object, is_query: bool, /
 ) -> Request | None: ...
+def submit_pairs(
+    routes: dict[type, Any],
+    items: Iterable[Any],
+    append: Callable[[Request], None],
+    submit: Callable[[Request], None],
+    /,
+) -> tuple[Any, ...]: ...
+def take_replies(requests: Iterable[Request], replies: list[Any], /) -> None: ...
 def wake(requests: list[Request], limit: int, /) -> None: ...
 def read_events(
     frames: Iterable[Any], frame: type, event: type, key: type, readers: dict[Any, Any], /

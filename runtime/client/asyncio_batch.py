@@ -6,7 +6,7 @@ from collections.abc import AsyncGenerator, AsyncIterable, Callable, Coroutine, 
 from contextlib import aclosing
 from typing import Any, TypeVar
 
-from .batch import CHUNK, Batch, Pair
+from .batch import CHUNK, Batch, Item
 from .request import Request
 
 Reply = TypeVar("Reply")
@@ -53,7 +53,7 @@ class Replies(Coroutine[Any, Any, list[Reply | Exception]]):
 
 async def outcomes_of(
     batch: Batch,
-    pairs: Iterable[Pair] | AsyncIterable[Pair],
+    pairs: Iterable[Item[Any]] | AsyncIterable[Item[Any]],
     watch: Callable[[list[Request]], None],
 ) -> AsyncGenerator[list[Any], None]:
     """Send the commands, and yield their outcomes in chunks. `watch` gets each new request."""
@@ -73,7 +73,7 @@ async def outcomes_of(
 
 
 async def _from_iterable(
-    batch: Batch, pairs: Iterable[Pair], watch: Callable[[list[Request]], None]
+    batch: Batch, pairs: Iterable[Item[Any]], watch: Callable[[list[Request]], None]
 ) -> AsyncGenerator[list[Any], None]:
     unread, count = iter(pairs), batch.room
     while True:
@@ -92,7 +92,7 @@ async def _from_iterable(
 
 
 async def _from_async(
-    batch: Batch, pairs: AsyncIterable[Pair], watch: Callable[[list[Request]], None]
+    batch: Batch, pairs: AsyncIterable[Item[Any]], watch: Callable[[list[Request]], None]
 ) -> AsyncGenerator[list[Any], None]:
     """A task of its own reads the input, so that replies are not held up while that is idle."""
     changed = asyncio.Event()

@@ -22,11 +22,11 @@ import contextlib
 from collections.abc import AsyncGenerator, AsyncIterable, Iterable
 from math import inf
 from types import TracebackType
-from typing import Any, Self, TypeVar, cast, overload
+from typing import TYPE_CHECKING, Any, Self, TypeVar, cast, overload
 
 from attrs import define, field
 
-from ...actors._native import wake
+from ...actors._native import encode_request, wake
 from ...actors.message import Command
 from ...actors.schema.routes import Key
 from ..protocol import client_frames as frames
@@ -34,6 +34,7 @@ from ..protocol.client_frames import BEFORE_ALL, Position
 from . import failover
 from .asyncio_batch import Replies, outcomes_of
 from .asyncio_connection import Connection, set_done
+from .batch import Item
 from .cluster_client import ClusterClient
 from .codec import ATTEMPT_S, Event, EventFilter, M, position_of
 from .deadlines import Deadlines
@@ -133,6 +134,15 @@ class Client(ClusterClient):
 
     # Asking
 
+    if not TYPE_CHECKING:  # A type checker could not see that a proxy's methods must be awaited.
+
+        @property
+        def at(self):
+            raise AttributeError(
+                "only BlockingClient has `at`; with the asyncio client, write "
+                '`await client.ask("alice", Account.deposit(100))`, or `client.query` for a query'
+            )
+
     @overload
     async def ask(
         self, key: Key, command: Command[Reply], *, deadline_s: float | None = None
@@ -153,7 +163,7 @@ class Client(ClusterClient):
 
     def ask_many(
         self,
-        pairs: Iterable[tuple[Key, Command[Reply]]] | AsyncIterable[tuple[Key, Command[Reply]]],
+        pairs: Iterable[Item[Reply]] | AsyncIterable[Item[Reply]],
         *,
         deadline_s: float | None = None,
     ) -> Replies[Reply]:
@@ -187,7 +197,15 @@ class Client(ClusterClient):
     async def query(self, key: Command[Reply], *, deadline_s: float | None = None) -> Reply: ...
     async def query(self, key: Any, query: Any = None, *, deadline_s: float | None = None) -> Any:
         """Run a linearizable query, which sees every command acknowledged before it."""
-        return await self._wait(self._submit(key, query, True, deadline_s))
+        request = self._submit(key, query, True, deadline_s)
+        try:  # See `ask`.
+            await request
+        except BaseException as error:
+            self._abandon(request, error)
+            raise
+        if request.settled and request.recording is None:
+            return request.outcome()
+        return self._outcome(request)
 
     async def query_with_position(
         self, key: Key, query: Command[Reply], *, deadline_s: float | None = None
@@ -205,7 +223,9 @@ class Client(ClusterClient):
         loop = asyncio.get_running_loop()
         if loop is not self._loop:
             self._running_loop()
-        request = self._request(key, message, is_query)
+        request = (  # The common case of `_request`, without the cost of two calls.
+            self._recorder is None and encode_request(self._codec.routes, key, message, is_query)
+        ) or self._request(key, message, is_query)
         due_s = loop.time() + (self.deadline_s if deadline_s is None else deadline_s)
         request.loop, request.deadline_s = loop, due_s
         self.session.submit(request)
@@ -433,7 +453,13 @@ class Client(ClusterClient):
         if session.opened or session.dead is not None:
             self._opened.set()
         self._in_step = False
-        self._flush_soon()
+        if session.woken and not self._flushing:
+            # Resume the tasks now: their next requests leave one turn of the event loop earlier.
+            loop.call_soon(self._flush_again)
+            self._flushing = True
+            self._flush()
+        else:
+            self._flush_soon()
 
     def _retry(self) -> None:
         self._retrying = False

@@ -7,11 +7,11 @@ both clients use it.
 from collections import deque
 from collections.abc import Callable, Iterable
 from itertools import islice
-from typing import Any, TypeAlias
+from typing import Any, TypeAlias, TypeVar
 
 from attrs import define, field
 
-from ...actors._native import encode_request
+from ...actors._native import encode_request, submit_pairs, take_replies
 from ...actors.errors import Rejected
 from ...actors.message import Command
 from ...actors.schema.routes import Key
@@ -19,7 +19,9 @@ from .errors import ClientError, Unknown
 from .request import Request
 from .session import Session
 
-Pair: TypeAlias = tuple[Key, Command[Any]]
+Reply = TypeVar("Reply")
+Item: TypeAlias = tuple[Key, Command[Reply]] | Command[Reply]
+"""A key and a command, or the command of a function, which has no key."""
 
 CHUNK = 512
 """Commands that are encoded before they are sent, so that the cluster works while the client does."""
@@ -30,7 +32,7 @@ class Batch:
     """The three functions are those of a single call in cluster_client.py."""
 
     session: Session
-    encode: Callable[[Key, Command[Any], bool], Request]
+    encode: Callable[[Any, Any, bool], Request]
     outcome: Callable[[Request], Any]
     abandon: Callable[[Request, BaseException], None]
     routes: dict[type, Any]
@@ -44,11 +46,12 @@ class Batch:
         room = min(CHUNK, self.session.room, self.session.window - len(self.requests))
         return max(room, 0 if self.requests else 1)
 
-    def add(self, pairs: Iterable[Pair], count: int) -> list[Request]:
+    def add(self, pairs: Iterable[Item[Any]], count: int) -> list[Request]:
         """Submit up to `count` commands. One that cannot be encoded has the error as its outcome."""
         encode, submit, append = self.encode, self.session.submit, self.requests.append
-        before, routes = len(self.requests), self.routes
-        for key, command in islice(pairs, count):
+        before, routes, unread = len(self.requests), self.routes, islice(pairs, count)
+        while unusual := submit_pairs(routes, unread, append, submit):
+            key, command = (*unusual, None) if isinstance(unusual[0], Command) else unusual[0]
             try:
                 request = encode_request(routes, key, command, False) or encode(key, command, False)
             except Exception as error:
@@ -67,6 +70,7 @@ class Batch:
         """
         requests, outcome = self.requests, self.outcome
         outcomes: list[Any] = []
+        take_replies(requests, outcomes)
         while requests and (overdue or requests[0].settled or requests[0].overdue):
             request = requests.popleft()
             try:

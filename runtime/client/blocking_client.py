@@ -32,7 +32,7 @@ from ...actors.schema.routes import Key
 from ..protocol import client_frames as frames
 from ..protocol.client_frames import BEFORE_ALL, Position
 from . import failover
-from .batch import CHUNK
+from .batch import CHUNK, Item
 from .cluster_client import ClusterClient, Link
 from .codec import ATTEMPT_S, Event, EventFilter, M, position_of
 from .errors import ClientClosed, NotApplied, Unknown
@@ -145,7 +145,7 @@ class BlockingClient(ClusterClient):
 
     def ask_many(
         self,
-        pairs: Iterable[tuple[Key, Command[Reply]]],
+        pairs: Iterable[Item[Reply]],
         *,
         deadline_s: float | None = None,
     ) -> list[Reply | Exception]:

@@ -18,7 +18,7 @@ from attrs import define, evolve, field, frozen
 
 from ...actors import _native
 from ...actors.codec.integers import decoder
-from ...actors.codec.message_codec import codec_for
+from ...actors.codec.message_codec import codec_for, row_codec
 from ...actors.errors import UnreadableVersion, UpcastFailed
 from ...actors.message import (
     Command,
@@ -63,10 +63,11 @@ EVENTS_CHUNK = 128
 """Events that are decoded at a time: few enough to be freed before the garbage collector runs."""
 
 Reader: TypeAlias = "_native.MessageCodec | Callable[[bytes], Any]"
-Readers: TypeAlias = "dict[int | None, tuple[int, Reader] | None]"
-"""By message id: the version that C may decode, and what decodes it. A function returns
-NotImplemented to leave a body to Python. An entry of None decodes as None, and the key None stands
-for all other ids."""
+ReaderEntry: TypeAlias = "tuple[int, Reader] | tuple[int, Reader, str]"
+Readers: TypeAlias = "dict[int | None, ReaderEntry | None]"
+"""By message id: the version that C may decode, its decoder, and for a boxed reply the field to unwrap.
+A function returns NotImplemented to leave a body to Python. An entry of None decodes as None, and
+the key None stands for all other ids."""
 
 
 @frozen
@@ -266,10 +267,12 @@ def _readers(classes: Iterable[type]) -> Readers:
     return {message_id(cls): _reader(cls) for cls in classes if is_message(cls)}
 
 
-def _reader(cls: type) -> tuple[int, Reader]:
-    return message_version(cls), (
-        None if is_boxed(cls) else _native_codec(cls)
-    ) or _declining_decoder(cls)
+def _reader(cls: type) -> ReaderEntry:
+    version = message_version(cls)
+    if not is_boxed(cls):
+        return version, _native_codec(cls) or _declining_decoder(cls)
+    codec = row_codec(cls)
+    return (version, codec, "value") if codec else (version, _declining_decoder(cls))
 
 
 def _body_decoder(cls: type) -> Callable[[bytes], Any]:

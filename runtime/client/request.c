@@ -13,7 +13,7 @@
 enum { KEY_CLASS, MESSAGE_ID, VERSION, KEY_TYPE, CODEC, ENCODE, READERS, CALL, ROUTE_FIELDS };
 
 PyTypeObject *request_type;
-static PyObject *empty_string, *run_name, *outcome_name, *call_soon_name, *context_keyword;
+static PyObject *empty_string, *run_name, *outcome_name, *call_soon_name, *popleft_name, *context_keyword;
 
 struct request *as_request(PyObject *object)
 {
@@ -108,19 +108,18 @@ static PyObject *new_key_bytes(PyObject *key)
     return overflow ? NULL : bytes_from((const uint8_t *)&number, sizeof number);
 }
 
-static PyObject *new_body(PyObject *route, PyObject *message)
+/* NULL, with or without an exception, if the codec in C cannot encode the message. */
+static PyObject *new_plain_body(PyObject *route, PyObject *message)
 {
     PyObject *codec = PyTuple_GetItem(route, CODEC);
-    if (Py_IS_TYPE(codec, message_codec_type) && Py_IS_TYPE(message, ((struct message_codec *)codec)->type)) {
-        uint8_t body[CODEC_TEXT_BYTES];
-        size_t length = codec_encode((struct message_codec *)codec, message, body);
-        if (length)
-            return bytes_from(body, length);
-    }
-    return PyObject_Vectorcall(PyTuple_GetItem(route, ENCODE), &message, 1, NULL);
+    if (!Py_IS_TYPE(codec, message_codec_type) || !Py_IS_TYPE(message, ((struct message_codec *)codec)->type))
+        return NULL;
+    uint8_t body[CODEC_TEXT_BYTES];
+    size_t length = codec_encode((struct message_codec *)codec, message, body);
+    return length ? bytes_from(body, length) : NULL;
 }
 
-static PyObject *new_routed(PyObject *route, PyObject *key, PyObject *message, int is_query)
+static PyObject *new_routed(PyObject *route, PyObject *key, PyObject *message, int is_query, int may_call_python)
 {
     long message_id = PyLong_AsLong(PyTuple_GetItem(route, MESSAGE_ID));
     if (!fits_16_bits(message_id))
@@ -131,7 +130,9 @@ static PyObject *new_routed(PyObject *route, PyObject *key, PyObject *message, i
     PyObject *new_key = new_key_bytes(key);
     if (!new_key)
         return PyErr_Occurred() ? NULL : Py_NewRef(Py_None);
-    PyObject *body = new_body(route, message);
+    PyObject *body = new_plain_body(route, message);
+    if (!body && !PyErr_Occurred() && may_call_python)
+        body = PyObject_Vectorcall(PyTuple_GetItem(route, ENCODE), &message, 1, NULL);
     struct request *request = NULL;
     if (body && PyBytes_Size(body) >= 0)
         request = new_request(new_key, body, PyTuple_GetItem(route, KEY_TYPE));
@@ -144,15 +145,13 @@ static PyObject *new_routed(PyObject *route, PyObject *key, PyObject *message, i
     }
     Py_DECREF(new_key);
     Py_XDECREF(body);
-    return (PyObject *)request;
+    return request || PyErr_Occurred() ? (PyObject *)request : Py_NewRef(Py_None);
 }
 
-static PyObject *encode_request(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_ssize_t count)
+/* A Request, or None if the message is left to Python. */
+static PyObject *new_encoded(PyObject *routes, PyObject *key, PyObject *message, int is_query, int may_call_python)
 {
-    if (!has_arguments(count, 4))
-        return NULL;
-    PyObject *key = arguments[1], *message = arguments[2];
-    PyObject *route = PyDict_GetItemWithError(arguments[0], (PyObject *)Py_TYPE(message));
+    PyObject *route = PyDict_GetItemWithError(routes, (PyObject *)Py_TYPE(message));
     if (!route)
         return PyErr_Occurred() ? NULL : Py_NewRef(Py_None);
     if (PyTuple_Size(route) != ROUTE_FIELDS)
@@ -160,9 +159,51 @@ static PyObject *encode_request(PyObject *Py_UNUSED(module), PyObject *const *ar
     if (PyTuple_GetItem(route, KEY_CLASS) != (PyObject *)Py_TYPE(key))
         Py_RETURN_NONE;
     Py_INCREF(route); /* Another thread may replace it while the body is encoded. */
-    PyObject *request = new_routed(route, key, message, arguments[3] == Py_True);
+    PyObject *request = new_routed(route, key, message, is_query, may_call_python);
     Py_DECREF(route);
     return request;
+}
+
+static PyObject *encode_request(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_ssize_t count)
+{
+    return has_arguments(count, 4) ? new_encoded(arguments[0], arguments[1], arguments[2], arguments[3] == Py_True, 1) : NULL;
+}
+
+/* The Request for an item of `ask_many`, or None. No Python runs, so an error cannot come from a signal handler. */
+static PyObject *new_encoded_pair(PyObject *routes, PyObject *item)
+{
+    if (!PyTuple_CheckExact(item) || Py_SIZE(item) != 2)
+        Py_RETURN_NONE;
+    PyObject *request = new_encoded(routes, PyTuple_GetItem(item, 0), PyTuple_GetItem(item, 1), 0, 0);
+    if (request || !PyErr_ExceptionMatches(PyExc_UnicodeError))
+        return request;
+    PyErr_Clear();
+    Py_RETURN_NONE;
+}
+
+static int call_with(PyObject *function, PyObject *argument)
+{
+    PyObject *result = PyObject_Vectorcall(function, &argument, 1, NULL);
+    Py_XDECREF(result);
+    return result != NULL;
+}
+
+static PyObject *submit_pairs(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_ssize_t count)
+{
+    if (!has_arguments(count, 4))
+        return NULL;
+    if (!PyIter_Check(arguments[1]))
+        return PyErr_Format(PyExc_TypeError, "expected an iterator");
+    for (PyObject *item; (item = PyIter_Next(arguments[1]));) {
+        PyObject *request = new_encoded_pair(arguments[0], item);
+        int submitted = request && request != Py_None && call_with(arguments[2], request) && call_with(arguments[3], request);
+        PyObject *unusual = request == Py_None ? PyTuple_Pack(1, item) : NULL;
+        Py_XDECREF(request);
+        Py_DECREF(item);
+        if (!submitted)
+            return unusual;
+    }
+    return PyErr_Occurred() ? NULL : PyTuple_New(0);
 }
 
 /* Decoding */
@@ -177,8 +218,15 @@ PyObject *new_decoded(PyObject *readers, PyObject *message_id, unsigned long ver
     PyObject *reader = PyTuple_GetItem(entry, 1);
     if (!reader || PyLong_AsLong(PyTuple_GetItem(entry, 0)) != (long)version)
         return NULL;
-    if (Py_IS_TYPE(reader, message_codec_type))
-        return codec_decode((struct message_codec *)reader, body, length);
+    if (Py_IS_TYPE(reader, message_codec_type)) {
+        const struct message_codec *codec = (struct message_codec *)reader;
+        PyObject *message = codec_decode(codec, body, length);
+        if (!message || Py_SIZE(entry) < 3)
+            return message;
+        PyObject *value = Py_XNewRef(*place_of(message, &codec->fields[0]));
+        Py_DECREF(message);
+        return value;
+    }
     PyObject *new_bytes = bytes_from(body, length);
     PyObject *decoded = new_bytes ? PyObject_Vectorcall(reader, &new_bytes, 1, NULL) : NULL;
     Py_XDECREF(new_bytes);
@@ -213,6 +261,26 @@ static PyObject *request_outcome(struct request *self, PyObject *Py_UNUSED(unuse
         return PyErr_Format(PyExc_AssertionError, "the request has no outcome");
     PyObject *reply = new_reply(self);
     return reply || PyErr_Occurred() ? reply : PyObject_CallMethodObjArgs(self->call, outcome_name, self->reply, NULL);
+}
+
+static PyObject *take_replies(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_ssize_t count)
+{
+    if (!has_arguments(count, 2))
+        return NULL;
+    PyObject *requests = arguments[0];
+    for (int taken = 1; taken && PySequence_Size(requests) > 0;) {
+        PyObject *first = PySequence_GetItem(requests, 0), *removed = NULL;
+        struct request *request = first ? as_request(first) : NULL;
+        int is_ordinary = request && request->reply && !request->error && !request->recording;
+        PyObject *reply = is_ordinary ? new_reply(request) : NULL;
+        if (reply && PyList_Append(arguments[1], reply) == 0)
+            removed = PyObject_CallMethodObjArgs(requests, popleft_name, NULL);
+        taken = removed != NULL;
+        Py_XDECREF(removed);
+        Py_XDECREF(reply);
+        Py_XDECREF(first);
+    }
+    return PyErr_Occurred() ? NULL : Py_NewRef(Py_None);
 }
 
 /* Awaiting */
@@ -397,6 +465,11 @@ static PyType_Spec spec = {"leftfold.actors._native.Request", sizeof(struct requ
 
 static PyMethodDef functions[] = {
     {"encode_request", FASTCALL(encode_request), "(routes, key, message, is_query): a Request; None leaves it to Python."},
+    {"submit_pairs", FASTCALL(submit_pairs),
+     "(routes, iterator, append, submit): pass the Request of each (key, command) to both functions. Returns a tuple with "
+     "the first item that is left to Python, or an empty one."},
+    {"take_replies", FASTCALL(take_replies),
+     "(deque of requests, list): move replies to the list, up to a request that is unanswered or left to Python."},
     {"wake", FASTCALL(wake), "(requests, limit): remove up to `limit` requests from the list, and resume their tasks."},
     {0},
 };
@@ -405,6 +478,7 @@ int add_request(PyObject *module)
 {
     return (empty_string = PyUnicode_InternFromString("")) && (run_name = PyUnicode_InternFromString("run")) &&
            (outcome_name = PyUnicode_InternFromString("outcome")) &&
+           (popleft_name = PyUnicode_InternFromString("popleft")) &&
            (call_soon_name = PyUnicode_InternFromString("call_soon")) &&
            (context_keyword = Py_BuildValue("(N)", PyUnicode_InternFromString("context"))) &&
            (request_type = (PyTypeObject *)PyType_FromSpec(&spec)) && PyModule_AddType(module, request_type) == 0 &&

@@ -3,6 +3,7 @@
 import asyncio
 
 import pytest
+import tally
 from plain_bank import Account, Paid, richest
 from replica import replica
 
@@ -50,3 +51,22 @@ def test_the_asyncio_client_keeps_the_order_of_calls_while_it_asks(tmp_path):
 
     with replica(tmp_path, "plain_bank:app") as running:
         asyncio.run(main(running.port))
+
+
+def test_ask_many_takes_the_commands_of_functions_without_a_key(tmp_path):
+    commands = [tally.add(1), tally.add(2), ("sum", tally.Tally.add(3)), tally.Tally.add(4)] * 2
+
+    def summary(replies):
+        return [type(reply) if isinstance(reply, Exception) else reply for reply in replies]
+
+    async def main(port):
+        async with Client("127.0.0.1", port) as client:
+            with pytest.raises(AttributeError, match=r"write `await client\.ask"):
+                client.at(tally.Tally, "sum")
+            return await client.ask_many(commands)
+
+    with replica(tmp_path, "tally:app") as running:
+        with BlockingClient("127.0.0.1", running.port) as client:
+            assert summary(client.ask_many(commands)) == [1, 3, 6, TypeError, 7, 9, 12, TypeError]
+            assert client.ask_many([tally.add(0)] * 2000) == [12] * 2000
+        assert summary(asyncio.run(main(running.port)))[:4] == [13, 15, 18, TypeError]

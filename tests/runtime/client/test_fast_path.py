@@ -20,12 +20,14 @@ from cells import app as cells_app
 from gateway_thread import Fold, RunningGateway
 
 from leftfold import BlockingClient, Client, Command, Context, Rejected, actor, handler, message
+from leftfold import command as plain_command
 from leftfold.actors.ledger import BalanceOf, Deposit, Withdraw, app
 from leftfold.actors.limits import Limits
 from leftfold.actors.post import POST
 from leftfold.actors.protocol.slot_layout import AUDIENCE_SHIFT, EVENT, REPLY, SlotType, Status
 from leftfold.actors.schema.routes import encode_body
 from leftfold.runtime.client import codec
+from leftfold.runtime.client.batch import Batch
 from leftfold.runtime.client.codec import Codec, EventFilter, call
 from leftfold.runtime.client.errors import BadRequest, ClientClosed, Disconnected, Unknown
 from leftfold.runtime.client.session import Session
@@ -139,6 +141,46 @@ def test_requests_and_replies_equal_those_of_python() -> None:
             assert not list(decoder.remaining(part, session.take))
         assert attempt(request.outcome) == attempt(expected.result, frames.decode(reply))
     assert session.answered == numbers[0] and not session.unanswered
+
+
+@pytest.mark.parametrize("hint", [int, float, str | None, bytes, bool, list[int]])
+def test_boxed_replies_equal_those_of_python(hint: Any) -> None:
+    def method() -> None: ...
+
+    method.__annotations__["return"] = hint
+    command, requests, session = plain_command(method)(), Codec(), opened()
+    requests.ids["method"] = 77
+    values = [0, -1 << 63, 1 << 70, 1.5, "", "é" * 400, None, b"\xff", True, [1], {}]
+    bodies = [encode_body({"value": value}) for value in values] + [b"", b"\x80"]
+    for number, body in enumerate(bodies, 1):
+        request = requests.request(b"", command, False)
+        session.submit(request)
+        fields = (SlotType.REPLY, 78, session.id, number, 9, number, Status.OK, 0)
+        reply = REPLY.pack(REPLY.size + len(body), *fields) + body
+        assert session.take(bytearray(reply), 0) == len(reply)
+        expected = attempt(call(b"", command).result, frames.decode(reply))
+        assert repr(attempt(request.outcome)) == repr(expected)
+
+
+def test_a_batch_makes_the_requests_that_single_calls_make() -> None:
+    rng, session, requests = random.Random(3), opened(), Codec()
+    keys = ["a"] * 8 + ["\ud800", 5, 1 << 63, None]
+    texts = ["", "é", "x" * 600, "\ud800"]
+    pairs = [
+        rng.choice([tuple, list])(
+            (rng.choice(keys), Ask(rng.choice([1, 1 << 70]), rng.choice(texts)))
+        )
+        for _ in range(500)
+    ]
+    batch = Batch(session, requests.request, None, None, requests.routes)
+    batch.add(iter(pairs), len(pairs))
+    for pair, request in zip(pairs, batch.requests, strict=True):
+        expected = attempt(call, *pair)
+        if isinstance(expected, tuple):
+            assert attempt(request.outcome) == expected
+        else:
+            assert (request.key, request.body) == (expected.key, expected.body)
+            assert request in session.waiting()
 
 
 @pytest.mark.parametrize(
