@@ -1,4 +1,4 @@
-"""Clients of a replica or a cluster: they send commands, ask queries and follow events.
+"""Clients of a replica or a cluster: they send commands, run queries and subscribe to events.
 
 asyncio_client.py       `Client`, for asyncio
 blocking_client.py      `BlockingClient`, without an event loop
@@ -13,15 +13,16 @@ session.py              requests, their answers, and what to send again; no I/O
 request.py              one of these requests
 batch.py                the commands of one `ask_many`
 key_checks.py           asks the replica whether a key has the right type
-session_resume.py       how a process goes on with the session of an earlier one
+session_resume.py       how a process resumes an earlier process's session
 subscriptions.py        the events of a session's subscriptions
 codec.py                messages to requests, replies to messages
 failover.py             what to do after a rejection or a disconnect; no I/O
 reconnect.py            which address to try next, and after what pause
-liveness.py             whether the replica still answers
-window_queue.py         `WindowQueue`, which only remains because it was released
+liveness.py             whether the replica still responds
+log_ids.py              an App with the ids that a cluster has assigned
+window_queue.py         `WindowQueue`, kept only for compatibility
 credentials.py          the certificate authority and the token
-history.py              a record of all calls, for checkers of consistency
+history.py              a record of all calls, for consistency checkers
 
 session.c, request.c and subscriptions.c do the work that is needed for every message.
 """
@@ -74,7 +75,7 @@ if TYPE_CHECKING:
 
     Turns = WindowQueue
 
-# This and `Turns` are earlier names, which programs may import.
+# This and `Turns` are former names, kept for compatibility.
 Correspondent = ClusterClient
 
 _WITH_ASYNCIO = {
@@ -82,7 +83,7 @@ _WITH_ASYNCIO = {
     "WindowQueue": ("window_queue", "WindowQueue"),
     "Turns": ("window_queue", "WindowQueue"),
 }
-"""These are imported at their first use: asyncio is slow to import, and most commands need none."""
+"""These are imported on first use: asyncio is slow to import, and most commands don't need it."""
 
 __all__ = [
     "BEFORE_ALL",

@@ -1,4 +1,4 @@
-"""`ask_many` of the asyncio client: the waiting for a batch (batch.py), and the object that is
+"""`ask_many` of the asyncio client: waits for a batch (batch.py), and defines the object that is
 awaited for a list of replies or iterated for a stream of them."""
 
 import asyncio

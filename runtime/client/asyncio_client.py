@@ -4,16 +4,16 @@
         balance = await client.ask("alice", Deposit("alice", 100))
 
 `ask` returns the reply that the command's class promises, or raises one of errors.py. Any number of
-tasks may ask at once. Requests are pipelined, up to the window that the cluster grants; beyond it,
+tasks may call it at once. Requests are pipelined, up to the window that the cluster grants; beyond it,
 `ask` waits. `ask_many` sends any number of commands from one task.
 
 When the connection breaks, or the replica falls silent or is not the leader, the client connects to
 the leader or to another address. It sends the unanswered requests again with their old numbers, so
 each command is applied once. If a command has no answer by its deadline, `ask` raises Unknown, and
-`resolve(unknown)` waits on for the outcome. A process that was restarted goes on with the session
-of the one before: `Client.connect(addresses, session=id)`.
+`resolve(unknown)` keeps waiting for the outcome. A restarted process can resume its predecessor's
+session: `Client.connect(addresses, session=id)`.
 
-This file has the time and the waiting. asyncio_connection.py has the socket, session.py decides
+This file handles time and waiting. asyncio_connection.py owns the socket, session.py decides
 what is sent, reconnect.py where the client connects, and liveness.py when it gives up.
 """
 
@@ -46,7 +46,7 @@ from .subscriptions import Subscription
 Reply = TypeVar("Reply")
 
 WAKE_CHUNK = 256
-"""Tasks that are resumed before their next requests are sent, so that the cluster works meanwhile."""
+"""How many tasks are resumed between two writes, so that the cluster works in the meantime."""
 
 
 @define(eq=False)
@@ -120,7 +120,7 @@ class Client(ClusterClient):
         if self.session.dead is None:
             self.session.expire(ClientClosed("the client was closed"))
         self._deadlines.set(inf)
-        # Calls that still wait record their end in the next turn of the event loop.
+        # Pending calls record their outcome in the next turn of the event loop.
         await asyncio.sleep(0)
         self._stop_recording()
 
@@ -328,40 +328,40 @@ class Client(ClusterClient):
         """
         self._running_loop()
         wanted = EventFilter.of(actor, key, message)
-        came = asyncio.Event()
+        arrived = asyncio.Event()
         subscription = self.session.subscribe(
-            wanted.actor_type, wanted.key, after, came.set, all_private=all_private, named=wanted
+            wanted.actor_type, wanted.key, after, arrived.set, all_private=all_private, named=wanted
         )
         self._flush_soon()
-        events = self._events(wanted, subscription, came)
+        events = self._events(wanted, subscription, arrived)
         with contextlib.suppress(StopIteration):
             events.__anext__().__await__().send(None)
         return events
 
     async def _events(
-        self, wanted: EventFilter, subscription: Subscription, came: asyncio.Event
+        self, wanted: EventFilter, subscription: Subscription, arrived: asyncio.Event
     ) -> AsyncGenerator[Event[Any], None]:
         try:
-            # Taken by `subscribe`, so that even a subscription that nobody reads is ended.
+            # Consumed by `subscribe`, so that even an unread subscription is cleaned up.
             yield cast(Any, None)
             while True:
                 received = self.session.subscriptions.next_events(subscription)
                 if not received:
                     self._flush_soon()  # It may have asked for more.
-                    came.clear()
-                    await came.wait()
+                    arrived.clear()
+                    await arrived.wait()
                 for event in wanted.events(received):
                     yield event
         finally:
             self.session.subscriptions.unsubscribe(subscription)
             self._flush_soon()
 
-    # What an exception interrupted
+    # Recovery from interrupts
 
     def _begin_step(self) -> None:
         """Begin to change the session or the connection.
 
-        If the step before never ended, a signal handler's exception interrupted it. Then everything
+        If the previous step never ended, a signal handler's exception interrupted it. Then everything
         unanswered is sent again on another connection, and applied once.
         """
         if self._in_step:
@@ -379,7 +379,7 @@ class Client(ClusterClient):
         self._runner.add_done_callback(self._ended)
 
     def _ended(self, runner: "asyncio.Task[None]") -> None:
-        """Go on if an exception ended the task that keeps the connection."""
+        """Restart the connection task if an exception ended it."""
         if runner.cancelled() or self._closing or self.session.dead is not None:
             return
         now_s = asyncio.get_running_loop().time()
@@ -390,7 +390,7 @@ class Client(ClusterClient):
     # The connection
 
     async def _run(self) -> None:
-        """Connect, and again whenever the connection ends, until closed or the session is over."""
+        """Connect and reconnect until the client is closed or the session ends."""
         now_s = asyncio.get_running_loop().time
         while self.session.dead is None and not self._closing:
             address, pause_s = self._addresses.next(now_s())
@@ -398,7 +398,7 @@ class Client(ClusterClient):
                 await asyncio.sleep(pause_s)
             link = Connection(self)
             try:
-                await self._converse(link, address)
+                await self._use_connection(link, address)
             except (OSError, UnicodeError) as error:
                 link.leave(failover.on_exception(error))
             finally:
@@ -409,7 +409,7 @@ class Client(ClusterClient):
             self._depart(link.departure or failover.CLOSED, now_s())
         self._opened.set()
 
-    async def _converse(self, link: Connection, address: Address) -> None:
+    async def _use_connection(self, link: Connection, address: Address) -> None:
         """Use one connection until it ends."""
         self._liveness.several = self._addresses.several
         loop = asyncio.get_running_loop()
@@ -423,7 +423,7 @@ class Client(ClusterClient):
             self._flush_soon()
             await link.greeted
         while not link.lost.done():
-            why, ping, look_s = self._liveness.look(
+            why, ping, check_s = self._liveness.look(
                 loop.time(),
                 waiting=self.session.is_waiting,
                 listening=len(self.session.subscriptions) > 0,
@@ -433,7 +433,7 @@ class Client(ClusterClient):
                 return
             if ping and link.transport is not None and link.writable:
                 link.transport.write(frames.ping(0))
-            await asyncio.wait({link.lost}, timeout=look_s)
+            await asyncio.wait({link.lost}, timeout=check_s)
 
     def _received(self, connection: Connection, count: int) -> None:
         self._begin_step()
@@ -467,7 +467,7 @@ class Client(ClusterClient):
         self._flush_soon()
 
     def _flush_soon(self) -> None:
-        """Send everything that is asked in this turn of the event loop in one write."""
+        """Send all requests from this turn of the event loop in one write."""
         if not self._flushing:
             call_soon = asyncio.get_running_loop().call_soon
             call_soon(self._flush)
@@ -475,7 +475,7 @@ class Client(ClusterClient):
             self._flushing = True
 
     def _flush(self) -> None:
-        """Resume the tasks whose replies have arrived, and send what is to be sent."""
+        """Resume the tasks whose replies have arrived, and send the pending output."""
         woken = self.session.woken
         while True:
             wake(woken, WAKE_CHUNK)

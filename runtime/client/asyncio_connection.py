@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 class Connection(asyncio.BufferedProtocol):
-    """See the head of this file."""
+    """The asyncio protocol that passes a socket's data to its client."""
 
     def __init__(self, client: "Client") -> None:
         self.client = client
@@ -27,7 +27,7 @@ class Connection(asyncio.BufferedProtocol):
         """Why the connection ends; the first cause takes precedence."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        # Other event loops, such as uvloop's, have transports that inherit nothing of asyncio's.
+        # Other event loops, such as uvloop's, have transports that do not inherit from asyncio's.
         self.transport = cast(asyncio.Transport, transport)
         self.transport.write(frames.hello(self.client.session.cluster_id, self.client.token))
 
@@ -64,9 +64,9 @@ class Connection(asyncio.BufferedProtocol):
 def set_done(future: "asyncio.Future[None]") -> None:
     """Complete a future, unless it is done.
 
-    To ask `done()` first is not enough. On Ctrl-C asyncio cancels the main task from a signal
-    handler, which can run between any two steps of this program, and with the task the future that
-    it waits for.
+    Checking `done()` first is not enough. On Ctrl-C asyncio cancels the main task from a signal
+    handler, which can run between any two steps of this program, and that also cancels the future
+    that the task awaits.
     """
     with contextlib.suppress(asyncio.InvalidStateError):
         future.set_result(None)

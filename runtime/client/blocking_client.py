@@ -5,12 +5,12 @@
         replies = client.ask_many((name, Deposit(name, 1)) for name in names)
 
 `ask_many` fills the window, so it is as fast as many tasks. Threads may share a client: they take
-turns, and the one that has its turn also sends the requests of those that wait. A client for each
-thread is still faster. While a thread waits for events, the others may have
-to wait for 50 ms. A forked child gets a session of its own.
+turns, and the active thread also sends the requests of the waiting ones. One client per thread is
+still faster. A thread that waits for events may delay the others by 50 ms. A forked child gets its
+own session.
 
 The client uses its connection only inside calls. After a long silence the gateway may have closed
-it, and the next call connects again.
+it, and the next call reconnects.
 """
 
 import os
@@ -45,14 +45,14 @@ Reply = TypeVar("Reply")
 NOT_YET = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
 TURN_S = 0.05
 HANDOVER_S = 0.0001
-"""How long a thread that waits for events has the client for itself, and leaves it to others."""
+"""How long a thread that waits for events holds the client, and how long it then yields it."""
 
 
 A = TypeVar("A")
 
 
 class _Leave(Exception):
-    """Raised to give up the connection."""
+    """Raised to drop the connection."""
 
     def __init__(self, departure: failover.Departure) -> None:
         self.departure = departure
@@ -82,7 +82,7 @@ class BlockingClient(ClusterClient):
     """The lock of a forked child, by its process id."""
     _pumped_s: float = field(default=0.0, init=False)
     _waiting: set[Request] = field(factory=set[Request], init=False)
-    """Requests of threads that wait for their turn. The thread that has it sends them as well."""
+    """Requests of threads that wait for their turn. The active thread sends them too."""
 
     def __enter__(self) -> Self:
         self._begin_recording()
@@ -195,7 +195,7 @@ class BlockingClient(ClusterClient):
         lock, deadline = self._one_thread(), self._deadline(deadline_s)
         request = self._request(key, message, is_query)
         try:
-            # While another thread waits for its answer, that one may send this request too.
+            # Another thread that is waiting for its own reply may send this request too.
             if joins := self._in_step:
                 self._waiting.add(request)
                 self.session.defer(request)
@@ -209,7 +209,7 @@ class BlockingClient(ClusterClient):
         finally:
             if self._waiting:
                 self._waiting.discard(request)
-                time.sleep(HANDOVER_S)  # Else this thread would have the lock again at once.
+                time.sleep(HANDOVER_S)  # Otherwise this thread would retake the lock at once.
 
     def resolve(
         self,
@@ -291,7 +291,7 @@ class BlockingClient(ClusterClient):
     ) -> Generator[Event[Any], None, None]:
         subscriptions = self.session.subscriptions
         try:
-            yield cast(Any, None)  # Taken by `events`, so that even one that nobody reads is ended.
+            yield cast(Any, None)  # Consumed by `events`, so that an unread stream is cleaned up.
             deadline = None
             while True:
                 deadline = deadline or time.monotonic() + (1e9 if silence_s is None else silence_s)
@@ -311,8 +311,8 @@ class BlockingClient(ClusterClient):
         finally:
             subscriptions.unsubscribe(subscription)
 
-    def _deadline(self, given_s: float | None) -> float:
-        return time.monotonic() + (self.deadline_s if given_s is None else given_s)
+    def _deadline(self, limit_s: float | None) -> float:
+        return time.monotonic() + (self.deadline_s if limit_s is None else limit_s)
 
     def _one_thread(self) -> AbstractContextManager[Any]:
         """Threads that share the client take turns."""
@@ -320,8 +320,8 @@ class BlockingClient(ClusterClient):
         return self._lock
 
     def _check_process(self) -> None:
-        """In a forked child, begin with a session and a connection of its own: those that it has
-        are its parent's."""
+        """In a forked child, start a new session and connection: the inherited ones belong to the
+        parent."""
         process = os.getpid()
         if self._process == process:
             return
@@ -330,22 +330,22 @@ class BlockingClient(ClusterClient):
         with self._lock:
             if self._process != process:
                 self._leave_parent()
-                self._process = process  # Last, so that an interrupted change is made again.
+                self._process = process  # Last, so that an interrupted change is repeated.
 
     def _leave_parent(self) -> None:
-        parents = self.session
+        inherited = self.session
         self._drop()
-        parents.expire(ClientClosed("the request was made by the parent process"))
+        inherited.expire(ClientClosed("the request was made by the parent process"))
         self._unresolved.clear()
         self._waiting.clear()
-        self.session = Session(cluster_id=parents.cluster_id, caller=parents.caller)
+        self.session = Session(cluster_id=inherited.cluster_id, caller=inherited.caller)
         if self._recorder is not None:
             self._begin_recording()
 
     def _begin_step(self) -> None:
         """Begin to change the session or the connection.
 
-        If the step before never ended, a signal's exception interrupted it, and may have left a
+        If the previous step never ended, a signal's exception interrupted it, and may have left a
         frame half sent or half read. Then everything unanswered is sent again on another
         connection, and applied once.
         """
@@ -370,7 +370,7 @@ class BlockingClient(ClusterClient):
     # The connection
 
     def _pump(self, deadline: float, *, wait: bool = True) -> bool:
-        """Send what is to be sent, and receive what comes. False when the time is over.
+        """Send pending output and receive input. Returns False once the deadline has passed.
 
         Without `wait`, receive only what has arrived already.
         """
@@ -379,7 +379,7 @@ class BlockingClient(ClusterClient):
             return False
         self._begin_step()
         if now_s - self._pumped_s > self.patience_s / 3:
-            self._liveness.began(now_s)  # nobody looked: that is no silence of the gateway's
+            self._liveness.began(now_s)  # We were not listening, so the gateway was not silent.
         try:
             if self._socket is None:
                 self._check_alive()
@@ -395,7 +395,7 @@ class BlockingClient(ClusterClient):
             self._drop()
             departure, current = failover.on_exception(error), self._addresses.current
             if departure.timed_out and time.monotonic() >= deadline and current:
-                # An attempt that the deadline cut short says less than the one before it.
+                # An attempt that the deadline cut short tells less than the previous one.
                 reason = self._addresses.why.get(current, departure.reason)
                 departure = failover.TryNext(reason, timed_out=True)
             self._depart(departure, time.monotonic())
@@ -404,7 +404,7 @@ class BlockingClient(ClusterClient):
         return True
 
     def _connect(self, deadline: float) -> bool:
-        """Connect to the next address, after the pause that is due. False when the time is over."""
+        """Connect to the next address, after any backoff. Returns False past the deadline."""
         address, pause_s = self._addresses.next(time.monotonic())
         time.sleep(max(0.0, min(pause_s, deadline - time.monotonic())))
         attempt_s = ATTEMPT_S if self._addresses.several else self.connect_s
@@ -437,21 +437,21 @@ class BlockingClient(ClusterClient):
                 pass
         wanted = select.POLLIN | (select.POLLOUT if self._unsent else 0)
         self._poll.modify(self._socket, wanted)
-        ready = self._poll.poll(max(0.0, min(left_s, self._look())) * 1000)
+        ready = self._poll.poll(max(0.0, min(left_s, self._check_liveness())) * 1000)
         for _, events in ready:
             if events & ~select.POLLOUT:
                 self._receive(self._socket)
                 while isinstance(self._socket, ssl.SSLSocket) and self._socket.pending():
-                    self._receive(self._socket)  # `poll` does not see what TLS holds.
+                    self._receive(self._socket)  # `poll` does not see what TLS has buffered.
 
-    def _look(self) -> float:
+    def _check_liveness(self) -> float:
         """How long to wait for data. Raises _Leave if the replica has been silent for too long."""
         now_s = time.monotonic()
         if self._greet_by_s is not None:
             if now_s >= self._greet_by_s:
                 raise _Leave(failover.NO_GREETING)
             return self._greet_by_s - now_s
-        why, ping, look_s = self._liveness.look(
+        why, ping, check_s = self._liveness.look(
             now_s, waiting=self.session.is_waiting, listening=len(self.session.subscriptions) > 0
         )
         if why:
@@ -459,13 +459,13 @@ class BlockingClient(ClusterClient):
         if ping and not self._unsent:
             self._unsent = frames.ping(0)
             return 0.0
-        return look_s
+        return check_s
 
     def _receive(self, connected: socket.socket) -> None:
         try:
             count = connected.recv_into(self._link.buffer)
         except NOT_YET:
-            return  # A record of TLS is not whole yet.
+            return  # A TLS record is still incomplete.
         departure = self._take(self._link, count, time.monotonic()) if count else failover.CLOSED
         if departure is not None:
             raise _Leave(departure)
@@ -473,7 +473,7 @@ class BlockingClient(ClusterClient):
             self._greet_by_s = None
 
     def _refused(self, refusal: frames.Refused, deadline: float) -> None:
-        """Go to the leader or to another replica, or ask this one again after a pause."""
+        """Go to the leader or to another replica, or retry this one after a pause."""
         if departure := self._rejected(self._link, refusal):
             raise _Leave(departure)
         self._link.retries += 1

@@ -1,7 +1,7 @@
-"""What both clients have in common: a session with a cluster, the cluster's addresses, what
-becomes of received bytes, and the outcome of a call.
+"""What both clients have in common: a session with a cluster, the cluster's addresses, the
+handling of received bytes, and the outcome of a call.
 
-asyncio_client.py and blocking_client.py add the sockets, the time and the waiting.
+asyncio_client.py and blocking_client.py add the sockets, clocks and waiting.
 """
 
 import ssl
@@ -62,7 +62,7 @@ class ClusterClient:
     """PEM file of the authority that signed the replicas' certificates. With it, the client uses
     TLS."""
     token: str = field(default="", kw_only=True, repr=False)
-    """The token that the replicas ask for, if they ask for one."""
+    """The token, if the replicas require one."""
     caller: str = field(default="", kw_only=True)
     """Who is asking: handlers see it as `context.caller`."""
     history: "Recorder | Path | str | None" = field(default=None, kw_only=True)
@@ -100,10 +100,10 @@ class ClusterClient:
         never learned. `cluster` refuses any cluster with a different id.
         """
         first, *others = addresses.parse(to)
-        given = Session(cluster_id=cluster)
+        initial = Session(cluster_id=cluster)
         if session is not None:
-            given = Session(session, cluster_id=cluster, resumption=Resumption())
-        return cls(*first, tuple(others), session=given, **options)
+            initial = Session(session, cluster_id=cluster, resumption=Resumption())
+        return cls(*first, tuple(others), session=initial, **options)
 
     @property
     def session_id(self) -> bytes:
@@ -122,7 +122,7 @@ class ClusterClient:
 
     @property
     def applied_before(self) -> int:
-        """Of a resumed session: the last request of the earlier process that was applied."""
+        """In a resumed session, the earlier process's last applied request."""
         return self.session.resumption.applied if self.session.resumption else 0
 
     # The connection
@@ -168,11 +168,11 @@ class ClusterClient:
 
     def _begin_recording(self) -> None:
         if self.history is not None:
-            given = self.history
-            self._recorder = given if isinstance(given, Recorder) else Recorder(Path(given))
+            history = self.history
+            self._recorder = history if isinstance(history, Recorder) else Recorder(Path(history))
 
     def _stop_recording(self) -> None:
-        """Close the record, unless the caller made it."""
+        """Close the recorder, unless the caller created it."""
         if self._recorder is not None and self._recorder is not self.history:
             self._recorder.close()
 
@@ -233,7 +233,7 @@ class ClusterClient:
             return TimedOut("the query was not answered in time")
         if request.number:
             return Unknown(request.number, request.why)
-        return Disconnected("no room in the window came in time: the command was not sent")
+        return Disconnected("the window stayed full until the deadline: the command was not sent")
 
     def _resolved(self, number: int, key: Key | None, command: Command[Any] | None) -> Any:
         """How a request of an earlier process ended. Raises NotApplied if it was not applied."""
@@ -241,5 +241,7 @@ class ClusterClient:
             raise ValueError(f"request {number} is not one that this client left unknown")
         reply = self.session.resumption.outcome(number)
         if key is None or command is None:
-            raise ValueError("the command says which reply it was promised: give it and its key")
+            raise ValueError(
+                "pass the key and the command too: its class defines how to decode the reply"
+            )
         return call(key, command).result(reply)

@@ -56,7 +56,7 @@ Reply = TypeVar("Reply")
 DEADLINE_S = 30.0
 CONNECT_S = 5.0
 ATTEMPT_S = 1.0
-"""How long one address may take to greet, when there are others."""
+"""The handshake timeout for one address, when there are others to try."""
 
 ROUTES_MAX = 4096
 EVENTS_CHUNK = 128
@@ -83,7 +83,7 @@ class Event(Generic[M_co]):
     message_id: int
     body: bytes
     version: int = 0
-    """Of the message in the body."""
+    """The version of the message in the body."""
 
 
 @frozen
@@ -96,11 +96,11 @@ class Call:
     message: type
     version: int = 0
     key_type: str = ""
-    """Of the key, if only the replica can say whether that is right (key_checks.py). For a message
-    whose id only the replica knows, NAMED and its name."""
+    """The key's type, if only the replica can check it (key_checks.py). For a message whose id only
+    the replica knows, it is NAMED followed by the name."""
 
     def result(self, reply: "frames.Reply | frames.Answer") -> Any:
-        """The reply object, or what the reply says went wrong, raised."""
+        """Return the reply object, or raise the error that the reply reports."""
         if reply.status == Status.UNKNOWN_MESSAGE:
             is_command = isinstance(reply, frames.Reply)
             kind, verb = ("a query", "query") if is_command else ("a command", "ask")
@@ -214,7 +214,7 @@ def call(key: Key, message: Command[Any]) -> Call:
     if kind not in keys_of(cls):
         _check_key(cls, key)
         if id != SYSTEM and not keys_of(cls):
-            key_type = next(name for name, one in KEY_TYPES.items() if isinstance(key, one))
+            key_type = next(name for name, base in KEY_TYPES.items() if isinstance(key, base))
     if message_id(cls) is None:
         key_type = NAMED + message_names(cls)[0]
     return Call(id, encode_key(kind, key), encode_body(message), cls, version, key_type)
@@ -222,7 +222,7 @@ def call(key: Key, message: Command[Any]) -> Call:
 
 @lru_cache(maxsize=4096)
 def _id_and_version(cls: type) -> tuple[int, int]:
-    """Those of a message class; TypeError if it cannot be sent."""
+    """The id and version of a message class; TypeError if it cannot be sent."""
     if _native.Method in cls.__mro__:
         raise TypeError("call the method to build its message, as in Account.deposit(100)")
     if not is_message(cls):
@@ -239,7 +239,7 @@ def _prepared(cls: type) -> type:
 
 
 def _check_key(cls: type, key: Any) -> None:
-    """Refuse a key of a type that no actor has, or not the actor that takes this message."""
+    """Reject a key whose type is invalid, or wrong for the actor that takes this message."""
     keys = keys_of(cls)
     if not isinstance(key, tuple(KEY_TYPES.values())):
         raise TypeError(
@@ -254,7 +254,7 @@ def _check_key(cls: type, key: Any) -> None:
 
 @lru_cache(maxsize=4096)
 def _reply_decoders(message: type) -> dict[int | None, Any]:
-    """By id. A reply that has a name alone is under None, and takes whichever id the log gave it."""
+    """By id. A reply without a fixed id is under None, and matches whichever id the log assigned."""
     return {message_id(cls): _decoder(cls) for cls in reply_types(message) if is_message(cls)}
 
 
@@ -301,7 +301,7 @@ def _declining_decoder(cls: type) -> Callable[[bytes], Any]:
 
 
 def _decoder(cls: type) -> Callable[[int, bytes], Any]:
-    """Decodes what a version of the class wrote, lifted to the present one."""
+    """Decodes any version of the class, upcast to the current one."""
     versions = message_versions(cls)
     decode = _body_decoder(cls)
 
@@ -329,11 +329,11 @@ class EventFilter:
     key_kind: type
     decoders: dict[int, Any]
     decoded_only: bool = False
-    """Whether it wants no messages but those that it can decode."""
+    """Whether it wants only the messages that it can decode."""
     readers: Readers = field(factory=dict[int | None, Any], kw_only=True, repr=False)
     classes: tuple[type, ...] = field(default=(), kw_only=True, repr=False)
     names: list[str] = field(factory=list[str], kw_only=True, repr=False)
-    """Those whose ids only the cluster knows."""
+    """The names whose ids only the cluster knows."""
     actor_name: str = field(default="", kw_only=True, repr=False)
 
     @classmethod
@@ -343,7 +343,7 @@ class EventFilter:
         key: Key | None,
         message: type | tuple[type, ...] | None = None,
     ) -> "EventFilter":
-        """From what the caller named."""
+        """Build the filter from the caller's arguments."""
         messages = () if message is None else message if isinstance(message, tuple) else (message,)
         declared = None if actor is None else complete_declaration(actor)
         classes = messages or (declared.emits if declared else ())
@@ -357,7 +357,7 @@ class EventFilter:
         kind = declared.key if declared else bytes
         encoded = b"" if key is None else encode_key(kind, key)
         actor_type = (declared.id or 0) if declared else 0
-        names = [message_names(one)[0] for one in classes if message_id(one) is None]
+        names = [message_names(each)[0] for each in classes if message_id(each) is None]
         actor_name = ACTOR + declared.names[0] if declared and not actor_type else ""
         names += filter(None, [actor_name])
         wanted = cls(
@@ -385,7 +385,7 @@ class EventFilter:
         return ids.get(self.actor_name, self.actor_type)
 
     def wants(self, frame: "frames.EventFrame") -> bool:
-        """Whether the event's message is one of those that the caller named. A post is none."""
+        """Whether the event's message is one of those that the caller named. Posts never are."""
         return frame.message_id in self.decoders if self.decoded_only else frame.message_id != POST
 
     def events(self, received: Iterable[frames.EventFrame]) -> Iterator[Event[Any]]:

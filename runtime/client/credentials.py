@@ -1,7 +1,6 @@
-"""How a client and a replica know that they may trust each other: a certificate authority, and a
-token.
+"""How a client and a replica authenticate each other: a certificate authority and a token.
 
-With an authority, the connection uses TLS, and the replica must show a certificate for the host to
+With an authority, the connection uses TLS, and the replica must present a certificate for the host to
 which the client connects. Without one, nothing is encrypted. The replica's side is in
 runtime/gateway/tls.py.
 """
@@ -18,8 +17,8 @@ from ..protocol.client_frames import TOKEN_BYTES_MAX, TOKEN_VARIABLE
 AUTHORITY_VARIABLE = "LEFTFOLD_TLS_AUTHORITY"
 
 
-def _path(given: "Path | str | None") -> Path | None:
-    return Path(given) if given else None
+def _path(path: "Path | str | None") -> Path | None:
+    return Path(path) if path else None
 
 
 @frozen
@@ -35,8 +34,7 @@ class Credentials:
 
     @classmethod
     def from_environment(cls) -> "Credentials":
-        """Those in the environment. On a command line, every user of the machine could read a
-        token."""
+        """Read them from the environment: a token on a command line is visible to every user."""
         return cls(os.environ.get(AUTHORITY_VARIABLE), os.environ.get(TOKEN_VARIABLE, ""))
 
     def context(self) -> ssl.SSLContext | None:

@@ -28,9 +28,9 @@ class Deadlines:
     _timers: list[asyncio.TimerHandle] = field(factory=list[asyncio.TimerHandle], init=False)
 
     def set(self, due_s: float) -> None:
-        """Let the timer fire at this time of the running loop; `inf` stops it."""
+        """Set the timer to this time on the running loop's clock; `inf` stops it."""
         loop, replaced = asyncio.get_running_loop(), self._timers
-        # The spare fires only if the exception of a signal handler ends the scan.
+        # The spare fires only if a signal handler's exception aborts the scan.
         times_s = (due_s, due_s + SPARE_S) if due_s < inf else ()
         self._timers = [loop.call_at(time_s, self._scan) for time_s in times_s]
         self.due_s = due_s

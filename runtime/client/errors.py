@@ -1,17 +1,17 @@
-"""What a call of a client can raise: one class for each way to end without a reply.
+"""What a client call can raise: one class for each way it can end without a reply.
 
-Rejected                  the handler said no, with a reason; nothing changed
+Rejected                  the handler rejected it, with a reason; nothing changed
 ClientError
 ├── RequestFailed         the request was answered with an error
 │   ├── ActorFailed       the handler raised: nothing changed
 │   ├── Quarantined       the actor is out of service, since the replicas disagreed about it
-│   └── RequestRefused    the cluster could not take it, or a limit was passed:
+│   └── RequestRefused    the cluster could not take it, or a limit was exceeded:
 │                         UnknownMessage, BadRequest, OutOfOrder, NoSuchActor, ReplyTooLarge …
-├── SessionExpired        the session is gone, and with it what became of unknown requests
+├── SessionExpired        the session is gone, and with it the outcomes of unknown requests
 ├── Unknown               no answer in time: applied or not, `resolve` will tell
 ├── NotApplied            a request of an earlier process was not applied, and never will be
-├── Unreadable            a reply or an event is of a class that is another one here
-├── DiskFull              the replica has no room: the command was not applied, and never will be
+├── Unreadable            the class of a reply or an event differs from this client's
+├── DiskFull              the disk is full: the command was not applied, and never will be
 ├── TimedOut              a query was not answered in time
 ├── EventsLost            a subscription asked for events that are no longer kept
 └── Disconnected          there is no connection, and none could be made in time
@@ -21,8 +21,7 @@ ClientError
 All of them say what is known: `applied` tells whether the command changed anything, and `may_retry`
 whether it may be sent again.
 
-`Rejected` is the actors' own class, so that a test of a handler and a client
-catch the same thing.
+`Rejected` is the actors' own class, so that handler tests and clients catch the same exception.
 """
 
 from ...actors.errors import Rejected
@@ -35,9 +34,9 @@ class ClientError(LeftfoldError):
     """The base class of a client's errors. `applied` and `may_retry` say what is safe to do next."""
 
     applied: bool | None = None
-    """Whether the command changed anything; None: perhaps."""
+    """Whether the command changed anything; None if that is unknown."""
     may_retry: bool = False
-    """Whether to make the same call again makes sense: it changed nothing, and may succeed later."""
+    """Whether a retry makes sense: it changed nothing, and may succeed later."""
 
 
 class Disconnected(ClientError):
@@ -48,8 +47,8 @@ class Disconnected(ClientError):
 
 
 class ClientClosed(Disconnected):
-    """The client was closed, or belongs to the parent process. A command that waited then may have
-    been applied."""
+    """The client was closed, or belongs to the parent process. A pending command may have been
+    applied."""
 
     applied = None
     may_retry = False
@@ -84,7 +83,7 @@ class Unreadable(ClientError):
 
     applied = True
     position: Position | None = None
-    """Of an event: where to subscribe after, to go on behind it."""
+    """For an event: subscribe after this position to skip it."""
 
 
 class DiskFull(ClientError):
@@ -121,7 +120,7 @@ class RequestFailed(ClientError):
 
     @property
     def position(self) -> Position:
-        """Where to subscribe after, to get the events that came later."""
+        """Subscribe after this position to get the later events."""
         return self.index, self.ordinal, END_OF_INDEX
 
 
@@ -243,7 +242,7 @@ NEVER_APPLIED = (
     DiskFull,
     TimedOut,
 )
-"""After these errors the command has changed nothing. After any other it has, or may have."""
+"""After these errors the command has changed nothing. After any other it may have."""
 
 
 def failure(status: int, body: bytes, index: int, ordinal: int) -> Exception:

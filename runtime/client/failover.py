@@ -102,11 +102,11 @@ def depart(addresses: Addresses, departure: Departure, now_s: float) -> None:
 
 
 def reason_of(error: OSError | UnicodeError) -> str:
-    """Why there is no connection, or none any more, with the remedy where there is one."""
+    """Why a connection failed or was lost, with the remedy if there is one."""
     text = str(error)
     if isinstance(error, UnicodeError):  # A part of the name is empty, or too long.
-        return "this is no host's name; correct the address"
-    # asyncio makes one error of several addresses' errors, and it has no number.
+        return "this is not a valid host name; correct the address"
+    # asyncio merges the errors of several addresses into one, which has no errno.
     if error.errno == errno.ECONNREFUSED or f"[Errno {errno.ECONNREFUSED}]" in text:
         return (
             "connection refused: nothing listens there; start the replica, or correct the address"

@@ -1,4 +1,4 @@
-"""Records what clients asked and were answered, as JSON lines, for checkers of consistency.
+"""Records clients' requests and replies as JSON lines, for consistency checkers.
 
     {"process":0,"type":"invoke","f":"deposit","key":"alice","value":{"cents":5},"time":81235711}
     {"process":0,"type":"ok","f":"deposit","key":"alice","value":{"cents":105},"time":81377002}
@@ -9,10 +9,10 @@ known later, an `ok` or a `fail` follows. `time` is CLOCK_MONOTONIC in nanosecon
 same for all processes of a machine.
 
 Each line is one write to a file that is open for appending. So several processes can share a file,
-and one that is killed has written everything that it asked.
+and one that is killed has recorded all of its requests.
 
 A function decides what `f` and `value` are, from the message and its reply. By default they are the
-name of the class in small letters, and the fields.
+lowercase class name, and the fields.
 """
 
 import os
@@ -29,7 +29,7 @@ from ...actors.codec.json_values import to_builtins
 from ...actors.schema.routes import Key
 
 PROCESSES_MAX = 1_000_000
-"""How many numbers a recorder has for its operations. They begin at this times the process id."""
+"""How many process numbers a recorder has. They start at this value times its process id."""
 
 Describe = Callable[[Any], tuple[str, Any]]
 Outcome = Callable[[Any, Any], Any]
@@ -110,7 +110,7 @@ class Recorder:
         return recording
 
     def write(self, recording: Recording, type_: str, value: Any) -> None:
-        """One line."""
+        """Append one line."""
         line: dict[str, Any] = {
             "process": recording.process,
             "type": type_,
@@ -124,7 +124,7 @@ class Recorder:
             os.write(self._fd, msgspec.json.encode(line) + b"\n")
 
     def release(self, process: int) -> None:
-        """This process may ask again."""
+        """Make this process number available again."""
         with self._lock:
             self._free.append(process)
 

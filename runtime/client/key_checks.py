@@ -1,10 +1,10 @@
 """Asks the replica whether a key has the right type, for a client that lacks the actor's class.
 
-A command holds only the bytes of its key, and those of 5 are a text too. So before the first request
-with a message and a type of key, a query asks about the two, and this request and all later ones
-wait. A replica that does not know the query gets the request unchecked. No I/O.
+A command holds only the bytes of its key, and those of 5 are also a valid string. So before the
+first request with a message and a type of key, a query asks about the two, and this request and all
+later ones wait. A replica that does not know the query gets the request unchecked. No I/O.
 
-In the same way it asks for the id of a message that has a name alone, once for each session.
+In the same way it asks for the id of a message without a fixed id, once per session.
 """
 
 import msgspec
@@ -46,10 +46,10 @@ def unknown_name(name: str) -> UnknownMessage:
 
 @define(eq=False)
 class KeyChecks:
-    """Those of one connection: the next one may lead to another build."""
+    """The checks of one connection: the next one may reach another build."""
 
     waiting: dict[int, Request] = field(factory=dict[int, Request])
-    """The request that waits, if one does, by the number of the query."""
+    """The waiting request, if any, by query number."""
     accepted: set[tuple[int, str]] = field(factory=set[tuple[int, str]])
     """The message ids and key types that the replica has confirmed; session.c looks them up."""
 
@@ -62,7 +62,7 @@ class KeyChecks:
         return frames.query(SYSTEM, session, number, NO_KEY, body, message_version(CheckKey))
 
     def take(self, request: Request, answer: frames.Answer) -> BadRequest | None:
-        """What is wrong with the request, by this answer."""
+        """The error that this answer reports for the request, if any."""
         if answer.status == Status.REJECTED:
             return BadRequest(frames.failure_text(answer.body))
         self.accepted.add((request.message_id, request.key_type))

@@ -2,11 +2,11 @@
 
 The gateway answers PING by itself. If it is silent, the gateway, its machine or the network has
 failed. If it answers PING but no requests, the replica behind it makes no progress; it may have
-lost its majority, and not know who leads.
+lost its quorum, and not know the leader.
 
 If there is another address, a client leaves after `patience_s` of silence, or after twice that time
 without answers to requests. This second limit doubles each time that it ends a connection and the
-next replica does not answer either, so a slow cluster is not asked everything again and again. With
+next replica does not answer either, so a slow cluster is not flooded with retries. With
 one address, only a long silence ends the connection.
 
 The clients send the PING, close the connection, and pass the time to each call.
@@ -16,7 +16,7 @@ from attrs import define, field
 
 PING_S = 15.0
 SILENCE_S = 60.0
-"""When to send PING and when to give up, if nothing is waited for or there is no other address."""
+"""When to send PING and when to give up, if no reply is pending or there is no other address."""
 
 PATIENCE_S = 1.5
 STALLED_S_MAX = 60.0
@@ -24,7 +24,7 @@ STALLED_S_MAX = 60.0
 
 @define(eq=False)
 class Liveness:
-    """Watches one connection after the other."""
+    """Monitors successive connections."""
 
     patience_s: float = PATIENCE_S
     several: bool = False
@@ -40,31 +40,30 @@ class Liveness:
         self._pinged_s = self._waiting_s = None
 
     def heard(self, now_s: float) -> None:
-        """Bytes came."""
+        """Data has arrived."""
         self._heard_s = now_s
         self._pinged_s = None
 
     def answered(self) -> None:
-        """Something that was asked has its answer."""
+        """A request was answered."""
         self._waiting_s = None
         self._stalled_s = 0.0
 
     def look(
         self, now_s: float, *, waiting: bool, listening: bool = False
     ) -> tuple[str, bool, float]:
-        """Why to leave (empty: stay), whether to ping, and how long until it is worth looking
-        again.
+        """Why to leave (empty: stay), whether to ping, and how long until the next check.
 
-        `waiting`: something was asked and is not answered. `listening`: events may come.
+        `waiting`: a request is unanswered. `listening`: events may arrive.
         """
         if not waiting:
             self._waiting_s = None
         elif self._waiting_s is None:
             self._waiting_s = now_s
-        keen = self.several and (waiting or listening)
-        ping_s = self.patience_s / 3 if keen else PING_S
-        patience_s = self.patience_s if keen else SILENCE_S - PING_S
-        # Counted from the ping, which this process sent when it last had the time to look.
+        is_urgent = self.several and (waiting or listening)
+        ping_s = self.patience_s / 3 if is_urgent else PING_S
+        patience_s = self.patience_s if is_urgent else SILENCE_S - PING_S
+        # Measured from the ping, since this process may have been too busy to send it earlier.
         if self._pinged_s is not None and now_s - self._pinged_s >= patience_s:
             return "the gateway is silent", False, 0.0
         if self.several and self._waiting_s is not None:

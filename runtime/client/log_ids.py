@@ -25,7 +25,7 @@ class LogIds:
     app: App
     _table: dict[str, int] | None = field(default=None, init=False)
     _guesses: set[tuple[bool, int]] = field(factory=set[tuple[bool, int]], init=False)
-    """Whether it is that of an actor type, and the id."""
+    """Pairs of (is an actor type, id)."""
 
     def has_message(self, id: int) -> bool:
         """Whether this id means the same message class in `app` and in the log."""
@@ -44,7 +44,7 @@ class LogIds:
         with suppress(NotUnderstood):  # Before cluster version 6, no log assigns ids.
             for at in range(0, len(names), NAMES_PER_QUERY):
                 table |= (await cluster.query(ReadIds(names[at : at + NAMES_PER_QUERY]))).assigned
-        # Another task may have got a later answer meanwhile.
+        # Another task may have received a later answer meanwhile.
         table |= self._table or {}
         if table == self._table:
             return

@@ -1,15 +1,15 @@
-"""Where a client connects next, and how long it pauses before. No I/O; both clients use it.
+"""Where a client connects next, and after what backoff. No I/O; both clients use it.
 
-Every known address is tried in turn until one serves. After a round over all of them comes a pause.
-It grows by a half each time, up to a limit, and its length is random within its upper half, so that
-clients do not all come back at once.
+Every known address is tried in turn until one serves. A pause follows each full round. It grows by
+half each time, up to a limit, with jitter in its upper half, so that clients do not all reconnect at
+once.
 
 A replica that is not the leader may name the leader's address. The client goes there at once, but
-that counts as a try, so a circle of such hints is as slow as any other failure. An address that
-timed out is left alone for a while, even if a replica names it. One that belongs to another
+that counts as an attempt, so a cycle of hints is as slow as any other failure. An address that
+timed out is avoided for a while, even if a replica names it. One that belongs to another
 cluster, or speaks another version, is never tried again.
 
-The clients have the sockets, and pass the time to each call.
+The clients own the sockets, and pass the time to each call.
 """
 
 import random
@@ -23,11 +23,11 @@ from ..replica.host_address import address_text, parse_address
 Address = tuple[str, int]
 
 PAUSE_S = (0.01, 0.2)
-"""The first and the longest pause after a round of tries."""
+"""The first and the longest pause after a round of attempts."""
 
 PAUSE_GROWTH = 1.5
 COLD_S = (1.0, 8.0)
-"""How long an address that timed out is left alone: the first time, and at most."""
+"""How long an address that timed out is avoided: the first time, and at most."""
 
 ADDRESSES_MAX = 64
 
@@ -35,15 +35,15 @@ ADDRESSES_MAX = 64
 def parse(addresses: "str | Iterable[str | Address]") -> tuple[Address, ...]:
     """`"127.0.0.1:7700,127.0.0.2:7700"`, or a list of such addresses or of (host, port)."""
     listed = addresses.split(",") if isinstance(addresses, str) else list(addresses)
-    found = tuple(dict.fromkeys(parse_address(one) for one in listed))
-    if not found or len(found) > ADDRESSES_MAX:
+    parsed = tuple(dict.fromkeys(parse_address(one) for one in listed))
+    if not parsed or len(parsed) > ADDRESSES_MAX:
         raise OperatorError(f"A client needs from 1 to {ADDRESSES_MAX} addresses; give host:port.")
-    return found
+    return parsed
 
 
 @define
 class _Cold:
-    """An address that timed out, until when it is left alone, and for how long the next time."""
+    """An address that timed out, until when it is avoided, and for how long next time."""
 
     until_s: float
     next_s: float
@@ -56,11 +56,11 @@ class Addresses:
     known: list[Address]
     rng: random.Random = field(factory=random.Random)
     why: dict[Address, str] = field(factory=dict[Address, str], init=False)
-    """What was last wrong with each, for a person."""
+    """Each address's last failure, for error messages."""
     current: Address | None = field(default=None, init=False)
     _at: int = field(default=0, init=False)
     _hinted: Address | None = field(default=None, init=False)
-    _tries: int = field(default=0, init=False)
+    _attempts: int = field(default=0, init=False)
     _pause_s: float = field(default=PAUSE_S[0], init=False)
     _cold: dict[Address, _Cold] = field(factory=dict[Address, _Cold], init=False)
     _banned: set[Address] = field(factory=set[Address], init=False)
@@ -76,21 +76,21 @@ class Addresses:
         return not self.known
 
     def next(self, now_s: float) -> tuple[Address, float]:
-        """The address to try now, and the pause before."""
+        """The address to try now, and how long to pause first."""
         assert self.known, "nothing is left to be tried"
         pause_s = 0.0
-        if self._tries and self._tries % len(self.known) == 0:
+        if self._attempts and self._attempts % len(self.known) == 0:
             pause_s = self.pause_s()
-        self._tries += 1
+        self._attempts += 1
         hinted, self._hinted = self._hinted, None
         if hinted is not None and not self._is_cold(hinted, now_s):
             self.current = hinted
         else:
-            self.current = self._turn(now_s)
+            self.current = self._next_in_turn(now_s)
         return self.current, pause_s
 
     def pause_s(self) -> float:
-        """The next pause, for whoever waits where it is."""
+        """The next backoff, also for a client that retries on the same connection."""
         pause_s, self._pause_s = (
             self._pause_s,
             min(self._pause_s * PAUSE_GROWTH, PAUSE_S[1]),
@@ -98,10 +98,10 @@ class Addresses:
         return pause_s * self.rng.uniform(0.5, 1.0)
 
     def served(self) -> None:
-        """The current one took a request or answered one: what went before is forgotten."""
+        """The current address has accepted or answered a request: forget earlier failures."""
         address = self.current
         assert address is not None
-        self._tries, self._pause_s = 0, PAUSE_S[0]
+        self._attempts, self._pause_s = 0, PAUSE_S[0]
         self._cold.pop(address, None)
         self.why.pop(address, None)
         if address not in self.known and len(self.known) < ADDRESSES_MAX:
@@ -110,23 +110,23 @@ class Addresses:
             self._at = self.known.index(address)
 
     def failed(self, why: str, now_s: float, *, timed_out: bool = False) -> None:
-        """The current one cannot be reached, or hung up, or fell silent."""
+        """The current address cannot be reached, or hung up, or fell silent."""
         address = self.current
         assert address is not None
-        if address in self.known or self._tries:
+        if address in self.known or self._attempts:
             self.why[address] = why
         if timed_out:
             wait_s = self._cold[address].next_s if address in self._cold else COLD_S[0]
             self._cold[address] = _Cold(now_s + wait_s, min(2 * wait_s, COLD_S[1]))
-        self._bound()
-        self._go_on(address)
+        self._trim()
+        self._advance(address)
 
     def redirected(self, hint: str) -> None:
-        """The current one is not the leader; the hint may say who is."""
+        """The current address is not the leader; the hint may say who is."""
         address = self.current
         assert address is not None
         self.why[address] = f"not the leader{'; it names ' + hint if hint else ''}"
-        self._go_on(address)
+        self._advance(address)
         try:
             hinted = parse_address(hint) if hint else None
         except OperatorError:
@@ -135,7 +135,7 @@ class Addresses:
             self._hinted = hinted
 
     def ban(self, why: str) -> None:
-        """The current one can never serve: another cluster, another version."""
+        """The current address can never serve: another cluster, another version."""
         address = self.current
         assert address is not None
         self.why[address] = why
@@ -146,15 +146,15 @@ class Addresses:
         self._at = 0
 
     def report(self) -> str:
-        """What is wrong with each of them, for a sentence."""
+        """Each address's last failure, as part of an error message."""
         addresses = [*self.known, *(one for one in self.why if one not in self.known)]
         return "; ".join(
             f"{address_text(one)}{': ' + self.why[one] if one in self.why else ''}"
             for one in addresses
         )
 
-    def _turn(self, now_s: float) -> Address:
-        """The next in turn that is not cold; if all are, the one that is so for the least time."""
+    def _next_in_turn(self, now_s: float) -> Address:
+        """The next address that is not being avoided, or else the one that is available soonest."""
         order = [
             self.known[(self._at + offset) % len(self.known)] for offset in range(len(self.known))
         ]
@@ -163,7 +163,7 @@ class Addresses:
                 return address
         return min(order, key=lambda address: self._cold[address].until_s)
 
-    def _go_on(self, address: Address) -> None:
+    def _advance(self, address: Address) -> None:
         if address in self.known:
             self._at = (self.known.index(address) + 1) % len(self.known)
 
@@ -171,8 +171,8 @@ class Addresses:
         cold = self._cold.get(address)
         return cold is not None and now_s < cold.until_s
 
-    def _bound(self) -> None:
-        """Hints may name any number of addresses; what is remembered of them is limited (I10)."""
+    def _trim(self) -> None:
+        """Hints may name any number of addresses; the tables about them are bounded (I10)."""
         for table in (self.why, self._cold):
             while len(table) > 2 * ADDRESSES_MAX:
                 del table[next(iter(table))]

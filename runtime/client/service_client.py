@@ -1,8 +1,8 @@
 """The client of a process that runs for as long as its cluster: a worker, an exporter, an importer.
 
-When the cluster is away or the session has expired, it says so, opens
-another session and sends the request again. So it suits only requests that do no harm when they come
-twice, as those of actors/protocol/system_requests.py. It stays with the first cluster that has answered.
+When the cluster is unreachable or the session has expired, it reports that, opens a new session and
+resends the request. So it suits only idempotent requests, such as those in
+actors/protocol/system_requests.py. It stays with the first cluster that answers.
 """
 
 import asyncio
@@ -29,7 +29,7 @@ Report = Callable[[str, str], None]
 """Tells the operator (level, sentence); the levels are "info" and "warning"."""
 
 RETRY_S = 0.25
-POLL_FIRST_S, POLL_MOST_S = 0.002, 0.05
+POLL_FIRST_S, POLL_MAX_S = 0.002, 0.05
 
 
 class NotUnderstood(OperatorError):
@@ -46,7 +46,7 @@ def _raise_if_cancelled() -> None:
 
 @define
 class Poll:
-    """The pauses between questions that find nothing to do: short after work, longer when idle."""
+    """The pauses between polls that find no work: short after work, longer when idle."""
 
     _pause_s: float = POLL_FIRST_S
 
@@ -57,12 +57,12 @@ class Poll:
             self._pause_s = POLL_FIRST_S
         else:
             await asyncio.sleep(self._pause_s)
-            self._pause_s = min(2 * self._pause_s, POLL_MOST_S)
+            self._pause_s = min(2 * self._pause_s, POLL_MAX_S)
 
 
 @define
 class Outage:
-    """Says once that a server is away, and once that it is back."""
+    """Reports once that a server is unreachable, and once that it is back."""
 
     what: str
     report: Report
@@ -71,7 +71,7 @@ class Outage:
     _since_s: float = 0.0
 
     async def wait(self, error: BaseException) -> None:
-        """The server has failed: pause before the next try. OperatorError if it has for too long."""
+        """The server has failed: pause before retrying. Raises OperatorError after too long."""
         _raise_if_cancelled()
         reason = redact(" ".join(str(error).split())).rstrip(".") or type(error).__name__
         if not self._reason:
@@ -97,7 +97,7 @@ class ServiceClient:
     addresses: str
     report: Report
     patience_s: float = inf
-    """How long the process waits for a server that is away."""
+    """How long the process waits for an unreachable server."""
     credentials: Credentials = field(factory=Credentials.from_environment)
     _client: Client | None = field(default=None, init=False)
     _cluster: bytes = field(default=ANY_CLUSTER, init=False)
@@ -109,7 +109,7 @@ class ServiceClient:
         return self
 
     def outage_of(self, server: str) -> Outage:
-        """What waits for this server."""
+        """An outage tracker for this server."""
         return Outage(server, self.report, self.patience_s)
 
     async def __aexit__(self, *raised: object) -> None:
@@ -125,15 +125,15 @@ class ServiceClient:
         return await self._send(request, is_query=False)
 
     async def ask_or_end(self, request: Command[Reply]) -> Reply:
-        """As `ask`, for a command without which the process cannot go on."""
+        """Like `ask`, for a command without which the process cannot continue."""
         try:
             return await self.ask(request)
         except Rejected as rejected:
             raise OperatorError(f"The cluster refuses: {rejected.reason}.") from None
 
     async def ask_all(self, requests: Sequence[Command[Reply]]) -> list[Reply]:
-        """As `ask_or_end` for each, pipelined. After a failure the list is shorter: that request is
-        sent again, and what became of the later ones is unknown."""
+        """Like `ask_or_end` for each, pipelined. After a failure the list is shorter: that request is
+        sent again, and the outcome of the later ones is unknown."""
         client = self._client or await self._connect()
         replies: list[Reply] = []
         with suppress(ClientError):

@@ -1,4 +1,4 @@
-"""A client's session: what was asked, what was answered, and what must be sent again. No I/O.
+"""A client's session: its requests, their replies, and what must be resent. No I/O.
 
 Both clients use it. They pass in requests and frames, and get back the bytes to send (`outgoing()`)
 and the outcome of each request (`settle`). It is the client's half of exactly-once (I9):
@@ -23,8 +23,8 @@ use, to a command that no actor takes.
 A request waits in the backlog until the window has room. session.c numbers and frames requests, and
 takes the replies that arrive in order; this file handles everything else.
 
-session_resume.py tells how the session of an earlier process goes on, and subscriptions.py has the
-events. The clients have the sockets, the time, the pauses and the choice of a replica.
+session_resume.py resumes an earlier process's session, and subscriptions.py handles events. The
+clients own the sockets, the clock, the backoff and the choice of a replica.
 """
 
 import secrets
@@ -84,7 +84,7 @@ class Session(SessionCore):
         self.cluster_id = cluster_id
         """Known from the first WELCOME on; other clusters are refused."""
         self.resumption = resumption
-        """Of a session that an earlier process opened."""
+        """Set if an earlier process opened the session."""
         self.refusal: frames.Refused | None = None
         """The cluster refused for now: nothing is sent before `retry()` or a reconnect."""
         self.hindrance: frames.Refused | None = None
@@ -94,7 +94,7 @@ class Session(SessionCore):
         self._found = False
         """The probe of a resumed session was answered."""
         self.ids: dict[str, int] = {}
-        """Of names. A cluster never changes one."""
+        """The ids assigned to names. A cluster never changes one."""
         self._keys = KeyChecks()
         self._out: list[bytes] = []
         self.subscriptions = Subscriptions(self.id, self._out)
@@ -103,12 +103,12 @@ class Session(SessionCore):
 
     @property
     def room(self) -> int:
-        """How many more commands may be asked before one is answered."""
+        """How many more commands may be sent before one is answered."""
         return self.window - (self.last_request - self.answered) if self.opened else 0
 
     @property
     def query_room(self) -> int:
-        """How many more queries may be asked before one is answered."""
+        """How many more queries may be sent before one is answered."""
         return self.window - len(self._queries) if self.opened else 0
 
     @property
@@ -125,7 +125,7 @@ class Session(SessionCore):
 
     @property
     def is_settled(self) -> bool:
-        """Whether the session is open, and nothing that was asked is without an outcome."""
+        """Whether the session is open, and every command has an outcome."""
         return self.opened and self.dead is None and not self._commands
 
     @property
@@ -215,7 +215,7 @@ class Session(SessionCore):
     # Connecting
 
     def connected(self, welcome: frames.Welcome) -> None:
-        """The replica has answered HELLO: open the session, or go on with it. Raises
+        """The replica has answered HELLO: open or continue the session. Raises
         WrongCluster."""
         assert not self.connected_now
         if self.cluster_id not in (frames.ANY_CLUSTER, welcome.cluster_id):
@@ -346,9 +346,9 @@ class Session(SessionCore):
         self.ids.update(ids_in(answer).assigned)
         if name not in self.ids:
             return unknown_name(name)
-        for one in (request, *self.waiting()):
-            if one.key_type == marked:
-                one.message_id, one.key_type = self.ids[name], ""
+        for pending in (request, *self.waiting()):
+            if pending.key_type == marked:
+                pending.message_id, pending.key_type = self.ids[name], ""
         return None
 
     def _take_reply(self, reply: frames.Reply) -> None:
@@ -368,18 +368,18 @@ class Session(SessionCore):
             if self._is_lost(reply):
                 self.expire(OutOfOrder("the cluster has lost earlier requests of this session"))
             elif request.in_flight:
-                self._come_back(request, "")
+                self._queue_for_resend(request, "")
             return
-        self._landed(request)
+        self._end_flight(request)
         # In this order, so that an interrupt between two steps leaves a request that is sent again.
         self._answered(reply)
         _settle(request, reply)
         del self._commands[reply.request]
         self._send_returned()
-        self._resume_further()
+        self._continue_resuming()
 
     def _is_lost(self, reply: frames.Reply) -> bool:
-        """A request at the foot of the window cannot be out of order, if this is news: a replica
+        """The oldest request cannot be out of order, unless the reply is stale: a replica
         that is behind may still be answering what was sent to it long ago."""
         return (
             reply.status == Status.OUT_OF_ORDER
@@ -411,8 +411,8 @@ class Session(SessionCore):
             return
         self.resumption.opened(reply.last_request)
         self.answered = max(0, self.last_request - self.window)
-        self._ask_ourselves(range(self.answered + 1, self.last_request + 1))
-        self._resume_further()
+        self._send_own_requests(range(self.answered + 1, self.last_request + 1))
+        self._continue_resuming()
 
     def _take_probed(self, reply: frames.Reply) -> None:
         if self._found or self.resumption is None:
@@ -430,7 +430,7 @@ class Session(SessionCore):
 
     # Resuming
 
-    def _resume_further(self) -> None:
+    def _continue_resuming(self) -> None:
         """After the answers to the recall, send the fence. After those to the fence, open the
         session."""
         if self.opened or self.resumption is None or self._commands or self.dead is not None:
@@ -438,10 +438,10 @@ class Session(SessionCore):
         if self.resumption.fenced > self.resumption.last:
             self._open()
             return
-        self._ask_ourselves(range(self.last_request + 1, self.last_request + 1 + self.window))
+        self._send_own_requests(range(self.last_request + 1, self.last_request + 1 + self.window))
         self.last_request += self.window
 
-    def _ask_ourselves(self, numbers: range) -> None:
+    def _send_own_requests(self, numbers: range) -> None:
         assert self.resumption is not None
         for number in numbers:
             body, version = self.resumption.content(number, self.window)
@@ -455,7 +455,7 @@ class Session(SessionCore):
             self.resumption.take(reply)
 
     def expire(self, error: Exception) -> None:
-        """The session is over: nothing of it can be asked any more."""
+        """The session is over: it accepts no further requests."""
         self.dead = error
         waiting = [*self._commands.values(), *self._queries.values()]
         self._commands.clear()
@@ -486,16 +486,16 @@ class Session(SessionCore):
             )
         return None
 
-    # What comes back
+    # Refused requests
 
-    def _landed(self, request: Request) -> None:
+    def _end_flight(self, request: Request) -> None:
         if request.in_flight:
             request.in_flight = False
             self._in_flight -= 1
         self._returned.discard(request.number)
 
-    def _come_back(self, request: Request, why: str) -> None:
-        self._landed(request)
+    def _queue_for_resend(self, request: Request, why: str) -> None:
+        self._end_flight(request)
         request.why = why
         self._returned.add(request.number)
         self._send_returned()
@@ -537,13 +537,13 @@ class Session(SessionCore):
             self.refusal = frame
             if frame.reason == DISK_FULL:
                 request.full = frame.hint or WHY[DISK_FULL]
-            self._come_back(request, why(frame))
+            self._queue_for_resend(request, why(frame))
         elif kind == SlotType.QUERY and (request := self._keys.waiting.pop(frame.request, None)):
             request.why = why(frame)
             if frame.reason == DISK_FULL and request.key_type.startswith(NAMED):
                 self._fail_unsent(request, DiskFull(frame.hint or WHY[DISK_FULL]))
                 return
-            if frame.reason == DISK_FULL:  # The request is to be refused itself.
+            if frame.reason == DISK_FULL:  # Let the request itself be refused.
                 request.key_type = ""
                 return
         elif kind == SlotType.QUERY and frame.request > LOOKUPS:
@@ -570,7 +570,7 @@ class Session(SessionCore):
 
 
 def why(refusal: frames.Refused) -> str:
-    """A refusal as a sentence; the hint of one that is not the leader is an address."""
+    """A refusal as a sentence; the hint of NOT_LEADER is an address."""
     sentence = WHY.get(refusal.reason, f"the replica refused (reason {refusal.reason})")
     return refusal.hint if refusal.hint and refusal.reason != NOT_LEADER else sentence
 

@@ -1,23 +1,24 @@
-"""How a process goes on with the session of an earlier one, which may have been killed.
+"""How a process resumes the session of an earlier one, which may have been killed.
 
 It knows only the session's id. Four steps follow, and each is sent again after a reconnect, like
 any other request:
 
 1. Probe: a request with an impossible number. The answer OUT_OF_ORDER means that the session
-   exists, and SESSION_EXPIRED that it is gone, which is an error. OPEN alone would silently make a
+   exists, and SESSION_EXPIRED that it is gone, which is an error. OPEN alone would silently create a
    new one.
 2. Open: the answer says which request was applied last.
 3. Recall: the last requests, up to the window, are sent again, with any content. They were applied,
    so the cluster returns the replies that it kept. `resolve` answers from these.
 4. Fence: as many new requests as the window holds, which no actor takes. What the earlier process
-   had sent may still lie in a socket, in a ring, or in the log of a deposed leader, and it has one
+   had sent may still be in a socket, in a ring, or in the log of a deposed leader, and it has one
    of these numbers. Either it was applied before the fence, and then the fence gets its reply; or
    its number is taken, and it is never applied. So after the fence it is certain which earlier
-   requests were applied, and the numbers behind it are free.
+   requests were applied, and the numbers after it are free.
 
 A process that resumed the session may have been killed too. Its fence is then part of what is
-recalled, and known by the same answers. That fence has pushed the earlier replies out of the session,
-so its first and its last request carry a memo of them, which the cluster keeps as their reply.
+recalled, and is recognized by the same answers. That fence has pushed the earlier replies out of
+the session, so its first and its last request carry a memo of them, which the cluster keeps as
+their reply.
 
 If the earlier process had several commands in flight, a later one may have been applied without an
 earlier one. Two processes must not use one session at the same time. session.py carries out the
@@ -38,7 +39,7 @@ PROBE = 0xFFFF_FFFF_FFFF_FFFF
 """A number that no session reaches."""
 
 FENCED = {Status.UNKNOWN_MESSAGE, Status.BAD_REQUEST}
-"""The answers to a fence, of this process or of an earlier one. A real request that was answered so
+"""The answers to a fence, of this process or of an earlier one. A real request with such an answer
 has changed nothing either."""
 
 MEMO_START = b"\0memo"
@@ -50,10 +51,10 @@ _decode_memo = msgspec.msgpack.Decoder(tuple[list[frames.Reply], list[tuple[int,
 
 @define(eq=False)
 class Resumption:
-    """What became of the requests of an earlier process."""
+    """The outcomes of an earlier process's requests."""
 
     fenced: int = field(default=0, init=False)
-    """The highest number that it can have used."""
+    """The highest number that the earlier process may have used."""
     last: int = field(default=0, init=False)
     """The highest number that was taken when the session was opened again."""
     _replies: dict[int, frames.Reply] = field(factory=dict[int, frames.Reply], init=False)
@@ -98,14 +99,14 @@ class Resumption:
             if (size := len(encode_body(reply))) <= room:
                 replies.append(reply)
                 room -= size
-        firsts = sorted(one for one in self._barred if one - 1 not in self._barred)
-        lasts = sorted(one for one in self._barred if one + 1 not in self._barred)
+        firsts = sorted(n for n in self._barred if n - 1 not in self._barred)
+        lasts = sorted(n for n in self._barred if n + 1 not in self._barred)
         runs = [*zip(firsts, lasts, strict=True)][-MEMO_RUNS_MAX:]
         memo = MEMO_START + encode_body((replies, runs))
         return encode_body(Fence(memo)), message_version(Fence)
 
     def outcome(self, number: int) -> frames.Reply:
-        """The reply that an earlier request had. Raises NotApplied if it was not applied, and never
+        """The reply to an earlier request. Raises NotApplied if it was not applied, and never
         will be, AnswerForgotten if the cluster has not kept the answer."""
         reply = self._replies.get(number)
         if reply is not None:
@@ -114,6 +115,6 @@ class Resumption:
             raise NotApplied(f"request {number} was not applied, and will not be")
         if not 0 < number <= self.last:
             raise ValueError(f"request {number} is not one of an earlier process")
-        forgotten = AnswerForgotten(f"the answer to request {number} is not kept any more", 0, 0)
+        forgotten = AnswerForgotten(f"the answer to request {number} is no longer kept", 0, 0)
         forgotten.applied = None  # It may have been the fence of a process that was killed too.
         raise forgotten

@@ -1,13 +1,13 @@
-"""The subscriptions of a session: every event comes once and in order, whichever replica sends it.
+"""The subscriptions of a session: each event arrives once and in order, from whichever replica.
 No I/O.
 
 Each subscription knows the position of its last event. After a reconnect, to the same replica or to
-another, it asks for the events behind it, and ignores what a replica sends again. If the cluster no
+another, it asks for the events after it, and ignores duplicates. If the cluster no
 longer keeps them, the reader gets EventsLost. If the reader is slower than the events, the
 subscription is stopped, and started again when its queue is empty (I10).
 
-One that begins from now on has no position until the cluster has answered. Until then the session
-sends no request (`starting`): on the way it could overtake the subscription, and its events would be
+One that starts from now has no position until the cluster has answered. Until then the session
+sends no request (`starting`): a request could overtake the subscription, and its events would be
 missed.
 """
 
@@ -57,14 +57,14 @@ class Subscription:
     caller: bytes = b""
     all_private: bool = False
     named: Named | None = None
-    """Until the cluster has told all of its ids."""
+    """Set until the cluster has reported all of its ids."""
 
     def wants(self, event: frames.EventFrame) -> bool:
-        """Whether the filter takes it and it is not queued already."""
+        """Whether the event matches the filter and is not queued yet."""
         return bool(self.select([event]))
 
     def select(self, events: list[frames.EventFrame]) -> list[frames.EventFrame]:
-        """Those of the events that the filter takes and that are not queued already."""
+        """The events that match the filter and are not queued yet."""
         if actor_type := self.actor_type:
             events = [event for event in events if event.actor_type == actor_type]
         if key := self.key:
@@ -91,7 +91,7 @@ class Subscriptions:
     """Whether SUBSCRIBE may be sent: connected, and the session is open."""
     ended: Exception | None = field(default=None, init=False)
     starting: set[int] = field(factory=set[int], init=False)
-    """The numbers of those that begin from now on and have no answer yet."""
+    """The numbers of the subscriptions that start from now and have no answer yet."""
     _by_number: dict[int, Subscription] = field(factory=dict[int, Subscription], init=False)
     _last_number: int = field(default=0, init=False)
     _retaining: Subscription | None = field(default=None, init=False)
@@ -128,7 +128,7 @@ class Subscriptions:
         return subscription
 
     def unsubscribe(self, subscription: Subscription) -> None:
-        """End it."""
+        """End a subscription."""
         self.starting.discard(subscription.number)
         if self._by_number.pop(subscription.number, None) and self.flowing:
             self.out.append(frames.unsubscribe(self.session, subscription.number))
@@ -155,7 +155,7 @@ class Subscriptions:
     # The connection
 
     def start(self) -> None:
-        """The session is open on a connection: ask for everything, each behind its last event."""
+        """The session is open on a connection: resume each subscription after its last event."""
         self.flowing = True
         for subscription in self._by_number.values():
             if not subscription.behind:
@@ -181,7 +181,7 @@ class Subscriptions:
             self._send(subscription)
         return subscription is not None
 
-    # What comes
+    # Receiving
 
     def take_ids(self, answer: frames.Answer) -> None:
         """An event class that the cluster does not know yet is expected with its next build."""
@@ -207,12 +207,12 @@ class Subscriptions:
             return
         subscription.live = not frame.partial
         if subscription.position is None:
-            # From now on means: behind everything of the index that the logic had reached.
+            # "From now" means after all events of the index that logic had reached.
             subscription.position = (frame.index, END_OF_INDEX, END_OF_INDEX)
             self.starting.discard(subscription.number)
         self._retaining_part = frame.partial
         if frame.partial and not frame.count:
-            self._is_behind(subscription)
+            self._fall_behind(subscription)
 
     def take_events(self, events: list[frames.EventFrame]) -> None:
         """Retained events are for one subscription, live ones for all."""
@@ -221,14 +221,14 @@ class Subscriptions:
             if self._retaining is not None:
                 self._queue(self._retaining, events[:count])
             if self._retaining is not None and self._retaining_part and not self._retained_left:
-                self._is_behind(self._retaining)
+                self._fall_behind(self._retaining)
             events = events[count:]
         for subscription in list(self._by_number.values()):
             if subscription.live and (selected := subscription.select(events)):
                 self._queue(subscription, selected)
 
     def take_lost(self, frame: frames.Lost) -> None:
-        """What was asked for is not kept any more."""
+        """The requested events are no longer retained."""
         subscription = self._by_number.get(frame.request)
         if subscription is None:
             return
@@ -266,8 +266,8 @@ class Subscriptions:
             )
         )
 
-    def _is_behind(self, subscription: Subscription) -> None:
-        """A part has come whole: what follows it is asked for when the reader wants it."""
+    def _fall_behind(self, subscription: Subscription) -> None:
+        """One page is complete: the next is requested when the reader needs it."""
         subscription.behind = True
         subscription.wake()
 

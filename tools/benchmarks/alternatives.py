@@ -125,15 +125,15 @@ def run(
     return {"machine": machine(), "accounts": accounts, "systems": systems, "absent": absent}
 
 
-def show(found: dict[str, Any]) -> None:
+def show(report: dict[str, Any]) -> None:
     """Print the median rates, and leftfold's rate as a multiple of each other system's."""
 
     def rate(system: str, load: str) -> float:
-        return median(results[load]["per_s"] for results in found["systems"][system])
+        return median(results[load]["per_s"] for results in report["systems"][system])
 
     table = Table("transfers/s", "1 task", "64 tasks", "1,000 tasks", "pipelined", box=None)
-    for system, runs in found["systems"].items():
-        is_rival = system != "leftfold" and "leftfold" in found["systems"]
+    for system, runs in report["systems"].items():
+        is_rival = system != "leftfold" and "leftfold" in report["systems"]
         cells = [
             f"{rate(system, load):,.0f}"
             + (f" ({rate('leftfold', load) / rate(system, load):.2f} x)" if is_rival else "")
@@ -141,7 +141,7 @@ def show(found: dict[str, Any]) -> None:
         ]
         table.add_row(system, *cells)
     stdout_console().print(table)
-    for system, why in found["absent"].items():
+    for system, why in report["absent"].items():
         print(f"Not measured: {system}: {why}.")
 
 

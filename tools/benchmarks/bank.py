@@ -130,18 +130,18 @@ def run(
     return {"machine": machine(), "accounts": accounts, "loads": rows}
 
 
-def show(found: dict[str, Any]) -> None:
+def show(report: dict[str, Any]) -> None:
     """Print the medians."""
-    forms = {"per_s": "{:,.0f}", "p50_us": "{:,.0f}", "p99_us": "{:,.0f}"}
-    forms |= {"client_us": "{:.1f}", "logic_us": "{:.1f}"}
+    formats = {"per_s": "{:,.0f}", "p50_us": "{:,.0f}", "p99_us": "{:,.0f}"}
+    formats |= {"client_us": "{:.1f}", "logic_us": "{:.1f}"}
     table = Table("", "calls/s", "p50 µs", "p99 µs", "client CPU µs", "logic CPU µs", box=None)
-    if any("other" in row for row in found["loads"].values()):
+    if any("other" in row for row in report["loads"].values()):
         table.add_column("x the other")
-    for load, row in found["loads"].items():
+    for load, row in report["loads"].items():
         runs = row["this"]
         cells = [
-            form.format(median(results[name] for results in runs)) if name in runs[0] else ""
-            for name, form in forms.items()
+            template.format(median(results[name] for results in runs)) if name in runs[0] else ""
+            for name, template in formats.items()
         ]
         if row.get("other", [None])[0]:
             rates = [median(results["per_s"] for results in row[name]) for name in row]

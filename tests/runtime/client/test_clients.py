@@ -801,14 +801,14 @@ def test_a_client_goes_past_an_address_that_is_no_hosts_name(served: RunningGate
     async def run() -> None:
         async with Client.connect(addresses) as client:
             assert (await client.ask("bank", Deposit("alice", 1))).cents == 1
-        with pytest.raises(Disconnected, match="this is no host's name"):
+        with pytest.raises(Disconnected, match="this is not a valid host name"):
             async with Client.connect(addresses[:1], connect_s=0.2):
                 pass
 
     asyncio.run(run())
     with BlockingClient.connect(addresses) as client:
         assert client.ask("bank", Deposit("alice", 1)).cents == 2
-    with pytest.raises(Disconnected, match="this is no host's name"):
+    with pytest.raises(Disconnected, match="this is not a valid host name"):
         BlockingClient.connect(addresses[:1], connect_s=0.2).__enter__()
 
 
