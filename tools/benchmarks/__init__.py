@@ -1,4 +1,4 @@
-"""Benchmarks: each file here is a program that measures one thing and prints the figures.
+"""Benchmarks: each file here is a program that measures one thing and prints the results.
 
     python -m leftfold.tools.benchmarks.ring --runs 3      one of them; --help lists its options
     make bench                                             all of them
@@ -6,28 +6,28 @@
 bank.py         an actor for each account, through leftfold's own clients
 alternatives.py the same bank on PostgreSQL, Restate and DBOS
 ring.py         messages between two processes
-machine.py      the fold alone, in one process
-replica.py      one replica                       redis.py        one replica beside Redis
-accounts.py     a thousand to a million accounts  clients.py      1 to 500 clients, beside Redis
+machine.py      the state machine alone, in one process
+replica.py      one replica                       redis.py        one replica against Redis
+accounts.py     a thousand to a million accounts  clients.py      1 to 500 clients, against Redis
 memory.py       bytes for each item of state      export.py       events into JetStream, and back
 records.py      records in a dict and in a Table
-cluster.py      three replicas, beside etcd and PySyncObj
+cluster.py      three replicas, against etcd and PySyncObj
 exchange.py     where the time of an order goes   placement.py    the profiles of --placement
 connections.py  ten thousand connections          idle.py         a replica that no client uses
 snapshot.py     writing and reading a snapshot    large_state.py  a million accounts
-recovery.py     a killed process                  recording.py    what the replica's figures cost
+recovery.py     a killed process                  recording.py    the overhead of metrics
 browsers.py     what a browser costs              game.py         what a tick of the game costs
 sql.py          `leftfold sql` over a million actors and their commands
 threads.py      threads that share a blocking client
-clicks.py       from a click to the other players, beside Colyseus and Socket.IO
+clicks.py       from a click to the other players, against Colyseus and Socket.IO
 
 load/      clients that send encoded commands, in a closed loop or an open one
-rivals/    the systems that are measured beside leftfold
+rivals/    the systems that leftfold is compared with
 measure/   measurements that several programs share, and report.py: options and output
 
-To write one: `run(...)` measures and returns plain values, `show(found)` prints them as a table,
-and `main = program(run, show)` derives the flags from run's parameters (measure/report.py). Measure what
-is compared in the same run, in turns, and name what is not installed. No threshold decides: people
-judge the figures, which stand in docs/benchmarks.md with their command. A test runs each program in
-a short form.
+To write one: `run(...)` measures and returns plain values, `show(results)` prints them as a table,
+and `main = program(run, show)` derives the flags from run's parameters (measure/report.py).
+Alternate the systems under comparison within one run, and report any that are not installed. No
+benchmark has a pass/fail threshold. Publish the results in docs/benchmarks.md with their command. A
+test runs a short form of each program.
 """

@@ -1,11 +1,11 @@
-"""Durable transfers between random pairs of a thousand to a million accounts, and the recovery.
+"""Durable transfers between random pairs of 1,000 to a million accounts, and recovery time.
 
     python -m leftfold.tools.benchmarks.accounts [--accounts N ...] [--commands N] [--runs N]
     [--beside DIR] [--json]
 
-Each run opens the accounts in a new replica, takes a snapshot, sends the transfers, kills the replica
-and starts it again. `--beside` names a directory with another release of leftfold, such as an unpacked
-wheel: both get the same commands, in turns. No threshold decides.
+Each run opens the accounts in a new replica, takes a snapshot, sends the transfers, kills the
+replica and restarts it. `--beside` names a directory with another release of leftfold, such as an
+unpacked wheel: both get the same commands, in alternating runs.
 """
 
 import random
@@ -40,7 +40,7 @@ def run(
     beside: Annotated[Path | None, Flag("an unpacked release to compare with")] = None,
     directory: Directory = None,
 ) -> dict[str, Any]:
-    """For each number of accounts, the figures of each run."""
+    """Return the results of every run, by number of accounts."""
     releases: dict[str, dict[str, str]] = {"this": {}}
     if beside is not None:
         releases["other"] = {"PYTHONPATH": str(beside.absolute())}
@@ -51,7 +51,8 @@ def run(
         draw = random.Random(accounts).randrange
         sources = (draw(accounts) for _ in range(commands))
         transfers = [
-            load.ONE_LEDGER.transfer(one, (one + draw(1, accounts)) % accounts) for one in sources
+            load.ONE_LEDGER.transfer(source, (source + draw(1, accounts)) % accounts)
+            for source in sources
         ]
         row: dict[str, Any] = {"accounts": accounts}
         for _ in range(runs):
@@ -66,8 +67,8 @@ def run(
 def _measure(
     openings: list[Call], transfers: list[Call], environment: dict[str, str], directory: Path | None
 ) -> dict[str, float]:
-    with tempfile.TemporaryDirectory(prefix="leftfold-bench-", dir=directory) as place:
-        child = Child(LEDGER_APP, Path(place) / "replica", environment=environment)
+    with tempfile.TemporaryDirectory(prefix="leftfold-bench-", dir=directory) as scratch:
+        child = Child(LEDGER_APP, Path(scratch) / "replica", environment=environment)
         child.start()
         try:
             load.send_all(LOOPBACK, child.port, openings, SESSIONS)
@@ -82,17 +83,17 @@ def _measure(
             child.kill()
 
 
-def show(found: dict[str, Any]) -> None:
+def show(results: dict[str, Any]) -> None:
     """Print the medians."""
     table = Table("accounts", "transfers/s", "start after kill -9", box=None)
-    for row in found["rows"]:
+    for row in results["rows"]:
         cells: list[str] = []
-        for figure, form in (("transfers_per_s", "{:,.0f}"), ("recovery_s", "{:.2f} s")):
-            values = [one[figure] for one in row["this"]]
+        for metric, form in (("transfers_per_s", "{:,.0f}"), ("recovery_s", "{:.2f} s")):
+            values = [result[metric] for result in row["this"]]
             cells.append(form.format(median(values)))
             if "other" in row:
                 ratios = (
-                    ours / other[figure] for ours, other in zip(values, row["other"], strict=True)
+                    ours / other[metric] for ours, other in zip(values, row["other"], strict=True)
                 )
                 cells[-1] += f", {median(ratios):.2f} x the other"
         table.add_row(f"{row['accounts']:,}", *cells)

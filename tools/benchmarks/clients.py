@@ -1,14 +1,13 @@
-"""SETs a second with few and many clients, with and without pipelines, beside a Redis that syncs.
+"""SETs per second by client count and pipeline depth, compared with a Redis that syncs.
 
     python -m leftfold.tools.benchmarks.clients [--seconds N] [--runs N] [--dir DIR]
     [--slower-ms N] [--json]
 
-redis-benchmark plays the clients of both servers, in turns, with 100,000 random keys. A first run of
-each finds out how many requests fill the time. The ratio is the median of those of the pairs. No
-threshold decides.
+redis-benchmark loads the servers alternately, with 100,000 random keys. A calibration run finds how
+many requests each server needs to fill the time. The reported ratio is the median over paired runs.
 
-A Redis without any log shows how much the clients can send at all. Its turn follows the replica's,
-which meanwhile prepares its next files, so that the Redis that syncs has the disk to itself.
+A Redis without a log shows the most that the clients can send. It runs right after the replica,
+which preallocates its next files meanwhile, so that the syncing Redis has the disk to itself.
 """
 
 import itertools
@@ -43,17 +42,17 @@ def run(
     *,
     loads: Sequence[tuple[int, int]] = LOADS,
 ) -> dict[str, Any]:
-    """For each load, the rates of each run."""
-    if lacking := missing():
-        raise OperatorError(f"{lacking}.")
+    """Return the rates of every run, by load."""
+    if reason := missing():
+        raise OperatorError(f"{reason}.")
     rows: list[dict[str, Any]] = []
     with (
-        tempfile.TemporaryDirectory(prefix="leftfold-bench-", dir=directory) as place,
-        slower_syncs(slower_ms, Path(place)),
-        servers(Path(place)) as ports,
+        tempfile.TemporaryDirectory(prefix="leftfold-bench-", dir=directory) as scratch,
+        slower_syncs(slower_ms, Path(scratch)),
+        servers(Path(scratch)) as ports,
         progress("measuring", len(loads), "loads") as advance,
     ):
-        unlogged, unlogged_port = synced_server(Path(place) / "unlogged", logs=False)
+        unlogged, unlogged_port = synced_server(Path(scratch) / "unlogged", logs=False)
         named = {"redis": ports.redis, "leftfold": ports.cache, "unlogged": unlogged_port}
         with unlogged:
             # A new replica fills its first files with zeros, which would slow down both servers.
@@ -63,7 +62,7 @@ def run(
                 rows.append({"clients": clients, "pipeline": pipeline} | rates)
                 advance(len(rows))
         return {"machine": machine(), "slower_ms": slower_ms, "rows": rows} | sync_alone(
-            Path(place)
+            Path(scratch)
         )
 
 
@@ -72,11 +71,13 @@ def _measure(
 ) -> dict[str, list[float]]:
     rates: dict[str, list[float]] = {name: [] for name in ports}
     for _ in range(1 + runs):
-        for name, found in rates.items():
+        for name, samples in rates.items():
             requests = (
-                round(max(found) * seconds) if found else min(100 + 10 * clients * pipeline, 30_000)
+                round(max(samples) * seconds)
+                if samples
+                else min(100 + 10 * clients * pipeline, 30_000)
             )
-            figures = benchmark(
+            result = benchmark(
                 ports[name],
                 clients=clients,
                 pipeline=pipeline,
@@ -84,16 +85,16 @@ def _measure(
                 test="SET",
                 keys=KEYS,
             )
-            found.append(figures.per_second)
-    return {name: found[1:] for name, found in rates.items()}
+            samples.append(result.per_second)
+    return {name: samples[1:] for name, samples in rates.items()}
 
 
-def show(found: dict[str, Any]) -> None:
+def show(results: dict[str, Any]) -> None:
     """Print the medians."""
     table = Table(
         "clients", "in flight each", "Redis /s", "leftfold /s", "ratio", "Redis, no log", box=None
     )
-    for row in found["rows"]:
+    for row in results["rows"]:
         ratios = (
             median(a / b for a, b in zip(row[name], row["redis"], strict=True))
             for name in ("leftfold", "unlogged")
@@ -102,9 +103,11 @@ def show(found: dict[str, Any]) -> None:
         table.add_row(
             *(f"{number:,.0f}" for number in numbers), *(f"{ratio:.2f}" for ratio in ratios)
         )
-    stdout_console().print(table, f"A sync of this disk takes {found['fdatasync_p50_us']:.0f} µs.")
-    if found["slower_ms"]:
-        stdout_console().print(f"Both servers waited {found['slower_ms']:g} ms longer for each.")
+    stdout_console().print(
+        table, f"A sync of this disk takes {results['fdatasync_p50_us']:.0f} µs."
+    )
+    if results["slower_ms"]:
+        stdout_console().print(f"Both servers waited {results['slower_ms']:g} ms longer for each.")
 
 
 main = program(run, show)

@@ -1,21 +1,21 @@
-"""Three replicas on one machine: how fast they agree, beside etcd and PySyncObj, and what clients
-notice when the leader is killed.
+"""Three replicas on one machine: replication speed compared with etcd and PySyncObj, and what
+clients notice when the leader is killed.
 
     python -m leftfold.tools.benchmarks.cluster [--part PART]... [--runs N] [--kills N] [--calm
     SECONDS] [--json]
 
-latency      one client with one command in flight, at the leader; beside it etcd's puts, and
+latency      one client with one command in flight, at the leader; compared with etcd's puts and
              PySyncObj's transfers without batching
 throughput   pipelined transfers; etcd with as many clients and with many more, PySyncObj batched
              and with its journal
 kills        kill -9 of the leader's processes under load: the longest time without an answer
-restart      kill -9 of all three: the time from their start to the answer to a command
-calm         full load, and nothing fails: the terms before and after
-away         a follower that missed commands comes back while clients send half of the highest
-             load: the rate that they keep
+restart      kill -9 of all three: the time from their restart to the first reply
+calm         full load without failures: the terms before and after
+away         a follower that missed commands rejoins while clients send half of the highest
+             load: the rate that they sustain
 
 Clients, replicas and the other systems share the cores and the disk; the load average is printed.
-Systems that are not installed are named. No threshold decides.
+Systems that are not installed are reported as such.
 """
 
 import asyncio
@@ -62,7 +62,7 @@ LEADER_S = 60.0
 CAUGHT_UP_S = 600.0
 POLL_S = 0.02
 BEHIND_S = 0.1
-"""A follower that has all that the leader had this long ago has caught up."""
+"""A follower counts as caught up once it lags the leader by no more than this."""
 SETTLE_S = 1.0
 PACED_S = 10
 RATE_COMMANDS = 200_000
@@ -98,11 +98,11 @@ class Cluster:
     def leader(self) -> int:
         """The leader's id; waits until there is one."""
         deadline = time.monotonic() + LEADER_S
-        while not (found := leader_of(self.layout)):
+        while not (leader := leader_of(self.layout)):
             if time.monotonic() > deadline:
                 raise OperatorError(f"No replica leads within {LEADER_S:.0f} s.")
             time.sleep(POLL_S)
-        return found
+        return leader
 
     def address(self) -> tuple[str, int]:
         """Where the leader serves clients."""
@@ -118,7 +118,7 @@ class Cluster:
         return figures(self.layout.places[id]).get(name, 0)
 
     def kill(self, id: int) -> None:
-        """kill -9 of the replica's process group; returns when all its processes are gone."""
+        """Kill the replica's process group with SIGKILL, and wait until its processes are gone."""
         process = self.members.members[id].process
         assert process is not None
         os.killpg(process.pid, signal.SIGKILL)
@@ -126,9 +126,7 @@ class Cluster:
         kill_replica(self.layout.places[id])
 
     def catch_up(self, id: int) -> float:
-        """Wait until a replica that was started is at most BEHIND_S behind; return how many seconds
-        it took.
-        """
+        """Wait until a restarted replica lags by at most BEHIND_S; return the seconds it took."""
         began_s = time.monotonic()
         while True:
             goal = self.figure(self.leader(), "commit_index")
@@ -137,14 +135,14 @@ class Cluster:
             if self.members.members[id].ready and self.figure(id, "applied_index") >= goal:
                 return time.monotonic() - began_s
             if not self.members.members[id].alive:
-                raise OperatorError(f"Replica {id} ended while it caught up.")
+                raise OperatorError(f"Replica {id} exited while catching up.")
             if time.monotonic() - began_s > CAUGHT_UP_S:
                 raise OperatorError(f"Replica {id} did not catch up in {CAUGHT_UP_S:.0f} s.")
 
 
 @contextmanager
 def running(directory: Path) -> Generator[Cluster]:
-    """A new cluster in this directory, until the end of the block."""
+    """Run a new cluster in this directory for the duration of the block."""
     layout = Layout.found(directory / "cluster", APP, 3, 0)
     with (directory / "output.txt").open("ab") as errors:
         members = Members(layout, errors=errors)
@@ -155,8 +153,8 @@ def running(directory: Path) -> Generator[Cluster]:
             yield Cluster(members)
         except OperatorError as error:
             errors.flush()
-            said = (directory / "output.txt").read_text(errors="replace")[-2000:]
-            raise OperatorError(f"{error} The replicas said:\n{said}") from error
+            output = (directory / "output.txt").read_text(errors="replace")[-2000:]
+            raise OperatorError(f"{error} The replicas printed:\n{output}") from error
         finally:
             members.kill()
             for place in layout.places.values():
@@ -165,17 +163,19 @@ def running(directory: Path) -> Generator[Cluster]:
 
 def latency(directory: Path, sizes: Sizes) -> dict[str, Any]:
     """The latency with one command in flight."""
-    found: dict[str, Any] = {}
+    results: dict[str, Any] = {}
     with running(directory) as cluster:
         alone = load.latency(*cluster.address(), commands=sizes.singles, warm_up=WARM_UP)
         trails = read_trails(place.directory for place in cluster.layout.places.values())
-    found["leftfold"] = {"p50_us": alone["p50_us"], "p99_us": alone["p99_us"]}
-    if syncs := [row.released_ns - row.taken_ns for one in trails for row in one.rows["persist"]]:
-        found["leftfold"]["journal_sync_p50_us"] = _percentiles(syncs)["p50_us"]
-    found["leftfold"]["sync_alone_p50_us"] = sync_alone(directory)["fdatasync_p50_us"]
+    results["leftfold"] = {"p50_us": alone["p50_us"], "p99_us": alone["p99_us"]}
+    if syncs := [
+        row.released_ns - row.taken_ns for trail in trails for row in trail.rows["persist"]
+    ]:
+        results["leftfold"]["journal_sync_p50_us"] = _percentiles(syncs)["p50_us"]
+    results["leftfold"]["sync_alone_p50_us"] = sync_alone(directory)["fdatasync_p50_us"]
     if etcd.program():
         with etcd_nodes(directory / "etcd") as nodes:
-            found["etcd"] = _percentiles(nodes.latencies_ns(sizes.singles, WARM_UP))
+            results["etcd"] = _percentiles(nodes.latencies_ns(sizes.singles, WARM_UP))
     if syncobj.is_installed():
         *took_ns, _ = syncobj.measure(
             directory / "syncobj",
@@ -184,12 +184,12 @@ def latency(directory: Path, sizes: Sizes) -> dict[str, Any]:
             batched=False,
             journal=False,
         )
-        found["pysyncobj"] = _percentiles(took_ns[WARM_UP:])
-    return found
+        results["pysyncobj"] = _percentiles(took_ns[WARM_UP:])
+    return results
 
 
 def restart(directory: Path, sizes: Sizes) -> dict[str, Any]:
-    """How long a client waits when all three start at once, with its pauses between attempts."""
+    """How long a client waits after all three start at once, including its retry backoff."""
     with running(directory) as cluster:
         load.prepare(*cluster.address())
         for id in cluster.layout.places:
@@ -205,17 +205,17 @@ def restart(directory: Path, sizes: Sizes) -> dict[str, Any]:
 
 def throughput(directory: Path, sizes: Sizes) -> dict[str, Any]:
     """The highest rate of commands."""
-    found: dict[str, Any] = {}
+    results: dict[str, Any] = {}
     with running(directory) as cluster:
         rate = load.throughput(*cluster.address(), commands=sizes.commands, sessions=SESSIONS)
         if rate["failures"] or rate["refused"]:
             raise OperatorError(f"Not every transfer was applied: {rate}.")
-        found["leftfold"] = rate["per_second"]
+        results["leftfold"] = rate["per_second"]
     fewer = max(SESSIONS, sizes.commands // 50)
     if etcd.program():
         with etcd_nodes(directory / "etcd") as nodes:
-            found["etcd"] = nodes.throughput(fewer, SESSIONS)
-            found[f"etcd, {MANY_CLIENTS} clients"] = nodes.throughput(fewer, MANY_CLIENTS)
+            results["etcd"] = nodes.throughput(fewer, SESSIONS)
+            results[f"etcd, {MANY_CLIENTS} clients"] = nodes.throughput(fewer, MANY_CLIENTS)
     if syncobj.is_installed():
         *took_ns, all_ns = syncobj.measure(
             directory / "syncobj",
@@ -224,13 +224,13 @@ def throughput(directory: Path, sizes: Sizes) -> dict[str, Any]:
             batched=True,
             journal=True,
         )
-        found["pysyncobj"] = len(took_ns) * 1e9 / all_ns
-    return found
+        results["pysyncobj"] = len(took_ns) * 1e9 / all_ns
+    return results
 
 
 @contextmanager
 def etcd_nodes(directory: Path) -> Generator[etcd.Etcd]:
-    """Three nodes of etcd, until the end of the block."""
+    """Run three etcd nodes for the duration of the block."""
     nodes = etcd.Etcd(directory)
     try:
         nodes.start()
@@ -241,8 +241,8 @@ def etcd_nodes(directory: Path) -> Generator[etcd.Etcd]:
 
 @define(eq=False)
 class ClientTasks:
-    """Many tasks of one client, in a thread, that each send one command after the other; it notes
-    when each was answered.
+    """A thread whose tasks share one client and each send commands in a closed loop. Records the
+    time of every reply.
     """
 
     addresses: Sequence[tuple[str, int]]
@@ -262,7 +262,7 @@ class ClientTasks:
         deadline = time.monotonic() + LEADER_S
         while len(self.answers_ns) < goal:
             if time.monotonic() > deadline or not self.thread.is_alive():
-                raise OperatorError(f"Clients are not answered: {self.failures[-3:]}.")
+                raise OperatorError(f"Clients get no replies: {self.failures[-3:]}.")
             time.sleep(POLL_S)
 
     def stop(self) -> None:
@@ -271,8 +271,8 @@ class ClientTasks:
         self.thread.join()
 
     def gap_ms(self, since_ns: int) -> float:
-        """The longest time without an answer since a moment; the last answer before it counts as
-        its begin.
+        """The longest gap between replies since `since_ns`, counting from the last reply
+        before it.
         """
         answers = [*self.answers_ns]
         first = max(0, next((at for at, ns in enumerate(answers) if ns >= since_ns), 0) - 1)
@@ -297,7 +297,7 @@ class ClientTasks:
 
 
 def kills(directory: Path, sizes: Sizes) -> dict[str, Any]:
-    """Kill the leader again and again."""
+    """Kill the leader repeatedly under load."""
     gaps: list[float] = []
     with running(directory) as cluster:
         load.prepare(*cluster.address())
@@ -328,7 +328,7 @@ def kills(directory: Path, sizes: Sizes) -> dict[str, Any]:
 
 
 def keep_loading(host: str, port: int, first: bool, until_s: float, counted: Any) -> None:
-    """Transfers at full rate until `until_s`. Two processes do this in turns: one encodes its next
+    """Send transfers at full rate until `until_s`. Two processes alternate: one encodes its next
     commands while the other sends.
     """
     if not first:
@@ -359,16 +359,16 @@ def calm(directory: Path, sizes: Sizes) -> dict[str, Any]:
             )
             for first in (True, False)
         ]
-        for one in loads:
-            one.start()
-        for one in loads:
-            one.join()
+        for process in loads:
+            process.start()
+        for process in loads:
+            process.join()
         took_s = time.monotonic() - began_s
         after, successor = cluster.term(), leader_of(cluster.layout)
     return {
         "seconds": took_s,
         "transfers_per_s": counted.value / took_s,
-        "loads_failed": sum(one.exitcode != 0 for one in loads),
+        "loads_failed": sum(process.exitcode != 0 for process in loads),
         "term_before": before,
         "term_after": after,
         "elections": after - before,
@@ -377,7 +377,7 @@ def calm(directory: Path, sizes: Sizes) -> dict[str, Any]:
 
 
 def away(directory: Path, sizes: Sizes) -> dict[str, Any]:
-    """A follower misses commands, and comes back under load."""
+    """A follower misses commands, then rejoins under load."""
     with running(directory) as cluster:
         host, port = cluster.address()
         full = load.throughput(host, port, commands=min(RATE_COMMANDS, sizes.away))
@@ -400,9 +400,9 @@ def away(directory: Path, sizes: Sizes) -> dict[str, Any]:
         thread = threading.Thread(target=join, daemon=True)
         thread.start()
         during = _rate(joining, caught_up)
-        stretches = [during]
+        rates = [during]
         while thread.is_alive():
-            stretches.append(_rate(_paced(host, port, pace), caught_up))
+            rates.append(_rate(_paced(host, port, pace), caught_up))
         thread.join()
         if not took_s:
             raise OperatorError(f"Replica {follower} did not catch up.")
@@ -413,8 +413,8 @@ def away(directory: Path, sizes: Sizes) -> dict[str, Any]:
         "two_replicas_per_s": missed["per_second"],
         "pace_per_s": round(joining.schedule.per_second),
         "rate_before_per_s": before,
-        "rate_during_per_s": [round(rate) for rate in stretches],
-        "kept_percent": 100 * min(stretches) / before,
+        "rate_during_per_s": [round(rate) for rate in rates],
+        "kept_percent": 100 * min(rates) / before,
         "caught_up_s": took_s[0],
         "same_leader": leader == after,
     }
@@ -429,18 +429,18 @@ def _rate(paced: OpenLoop, enough: threading.Event) -> float:
     at: list[tuple[float, int]] = []
     done = threading.Event()
 
-    def look() -> None:
+    def sample() -> None:
         while not enough.wait(POLL_S) and not done.is_set():
             at.append((time.monotonic(), paced.replies.tally.replies))
 
     began_s, before = time.monotonic(), paced.replies.tally.replies
-    looking = threading.Thread(target=look, daemon=True)
-    looking.start()
+    sampler = threading.Thread(target=sample, daemon=True)
+    sampler.start()
     try:
         paced.run()
     finally:
         done.set()
-        looking.join()
+        sampler.join()
         paced.close()
     ended_s, answered = at[-1] if enough.is_set() and at else (time.monotonic(), len(paced.took_ns))
     return (answered - before) / (ended_s - began_s)
@@ -476,7 +476,7 @@ def run(
         for name, present in (("etcd", etcd.program()), ("pysyncobj", syncobj.is_installed()))
         if not present
     ]
-    found: dict[str, Any] = {
+    results: dict[str, Any] = {
         "machine": machine(),
         "load_before": os.getloadavg(),
         "absent": absent,
@@ -486,40 +486,40 @@ def run(
         for _ in range(runs if part in ("latency", "throughput", "restart") else 1):
             with tempfile.TemporaryDirectory(dir=place, prefix="leftfold-bench-") as directory:
                 measured.append(MEASURE[part](Path(directory), sizes))
-        found[part] = measured
-    return found | {"load_after": os.getloadavg()}
+        results[part] = measured
+    return results | {"load_after": os.getloadavg()}
 
 
-def show(found: dict[str, Any]) -> None:
+def show(results: dict[str, Any]) -> None:
     """Print the table."""
     loads = (
-        " ".join(f"{load:.1f}" for load in found[when]) for when in ("load_before", "load_after")
+        " ".join(f"{load:.1f}" for load in results[when]) for when in ("load_before", "load_after")
     )
     table = Table(
-        "part", "figure", "median", "runs", title=f"{found['machine']}, load {' → '.join(loads)}"
+        "part", "metric", "median", "runs", title=f"{results['machine']}, load {' → '.join(loads)}"
     )
     for part in PARTS:
-        for name in found[part][0] if part in found else ():
-            values = [one[name] for one in found[part]]
+        for name in results[part][0] if part in results else ():
+            values = [one[name] for one in results[part]]
             for label, numbers in _columns(name, values):
                 table.add_row(part, label, _middle(numbers), " · ".join(map(_say, numbers)))
     console = Console()
     console.print(table)
-    for name in found["absent"]:
+    for name in results["absent"]:
         console.print(f"Not installed, not measured: {name}.")
 
 
 def _columns(name: str, values: list[Any]) -> list[tuple[str, list[Any]]]:
     if isinstance(values[0], dict):
         rows: list[dict[str, float]] = values
-        return [(f"{name} {key}", [one[key] for one in rows]) for key in rows[0]]
+        return [(f"{name} {key}", [result[key] for result in rows]) for key in rows[0]]
     if isinstance(values[0], list):
-        return [(name, [number for one in values for number in one])]
+        return [(name, [number for result in values for number in result])]
     return [(name, values)]
 
 
 def _middle(numbers: list[Any]) -> str:
-    plain = all(isinstance(one, int | float) for one in numbers)
+    plain = all(isinstance(number, int | float) for number in numbers)
     return _say(statistics.median(numbers)) if plain and numbers else ""
 
 

@@ -5,11 +5,11 @@
     [--commands N] [--dir DIR] [--json]
 
 One replica of the ledger. Each active session has a connection of its own and one transfer in
-flight all the time; first alone, then with all idle connections and their sessions open. Then each
-idle connection must be answered a PING, and the replica is killed and started again. One Python
-program plays all clients (load/closed_loop.py), so compare the two latencies with each other and
-not with other benchmarks. Memory is the PSS of each process, before any client came and at the end.
-No threshold decides.
+The server is one replica of the ledger. Each active session has its own connection and always one
+transfer in flight: first alone, then with all idle connections and their sessions open. Every idle
+connection must then get a reply to a PING, and the replica is killed and restarted. One Python
+program runs all clients (load/closed_loop.py), so compare the two latencies with each other, not
+with other benchmarks. Memory is the PSS of each process, before the first client and at the end.
 """
 
 import contextlib
@@ -44,15 +44,15 @@ from .rivals.redis_server import LOOPBACK
 
 SPARE_DESCRIPTORS = 512
 SOURCES = 8
-"""Loopback addresses that clients connect from: each has ports of its own."""
+"""Number of loopback source addresses; each has its own range of ephemeral ports."""
 AT_ONCE = 200
-"""How many connections are made before waiting for their answers."""
+"""How many connections to open before waiting for their replies."""
 RECEIVE_BYTES = 1 << 16
 
 
 @frozen
 class Sizes:
-    """How many of what."""
+    """The size of the load."""
 
     connections: int = 10_000
     sessions: int = 100_000
@@ -62,15 +62,15 @@ class Sizes:
 
 @define(eq=False)
 class IdleConnection:
-    """A connection with some sessions that sends nothing."""
+    """A connection that holds some sessions and sends nothing."""
 
     link: socket.socket
     expects: int
-    """Frames that it waits for."""
+    """The number of frames still expected."""
     decoder: frames.Decoder = field(factory=frames.Decoder)
 
     def receive(self) -> int:
-        """Read what has come; return how many frames are still missing."""
+        """Read what has arrived; return how many frames are still missing."""
         data = self.link.recv(RECEIVE_BYTES)
         if not data:
             raise OperatorError("The replica closed a connection.")
@@ -93,8 +93,8 @@ class IdleConnections:
     def open(self, connections: int, sessions: int, done: Any) -> None:
         """Connect, and open the sessions, spread over the connections."""
         for first in range(0, connections, AT_ONCE):
-            some = range(first, min(connections, first + AT_ONCE))
-            fresh = [self._opened(number, connections, sessions) for number in some]
+            batch = range(first, min(connections, first + AT_ONCE))
+            fresh = [self._opened(number, connections, sessions) for number in batch]
             self.all += fresh
             _await(fresh)
             done(len(self.all))
@@ -109,31 +109,31 @@ class IdleConnections:
         return IdleConnection(link, 1 + own)
 
     def ping(self) -> None:
-        """Check that every connection is answered."""
+        """Check that every connection gets a reply."""
         for first in range(0, len(self.all), AT_ONCE):
-            some = self.all[first : first + AT_ONCE]
-            for one in some:
-                one.expects = 1
-                one.link.sendall(frames.ping(7))
-            _await(some)
+            batch = self.all[first : first + AT_ONCE]
+            for connection in batch:
+                connection.expects = 1
+                connection.link.sendall(frames.ping(7))
+            _await(batch)
 
     def close(self) -> None:
         """Close all connections."""
-        for one in self.all:
-            one.link.close()
+        for connection in self.all:
+            connection.link.close()
 
 
-def _await(some: Sequence[IdleConnection]) -> None:
+def _await(connections: Sequence[IdleConnection]) -> None:
     """Wait until each connection has all frames that it expects."""
     poller = select.epoll()
-    by_fd = {one.link.fileno(): one for one in some}
+    by_fd = {connection.link.fileno(): connection for connection in connections}
     try:
         for fd in by_fd:
             poller.register(fd, select.EPOLLIN)
         while by_fd:
             ready = poller.poll(load.STALLED_S)
             if not ready:
-                raise OperatorError(f"{len(by_fd)} clients are not answered.")
+                raise OperatorError(f"{len(by_fd)} clients got no reply.")
             for fd, _ in ready:
                 if not by_fd[fd].receive():
                     poller.unregister(fd)
@@ -165,48 +165,48 @@ def memory(directory: Path) -> dict[str, int]:
 
 
 def run(sizes: Sizes, directory: Directory = None) -> dict[str, Any]:
-    """All figures. Raises OperatorError if a client was not served."""
+    """Return all results. Raises OperatorError if a client was not served."""
     idle = sizes.connections - sizes.active
     assert idle > 0 and sizes.sessions > sizes.active, "there are more than the active ones"
     _allow(sizes.connections + SPARE_DESCRIPTORS)
-    found: dict[str, Any] = {}
-    with tempfile.TemporaryDirectory(prefix="leftfold-bench-", dir=directory) as place:
-        child = Child(LEDGER_APP, Path(place) / "replica")
+    results: dict[str, Any] = {}
+    with tempfile.TemporaryDirectory(prefix="leftfold-bench-", dir=directory) as scratch:
+        child = Child(LEDGER_APP, Path(scratch) / "replica")
         child.start()
         idle_connections = IdleConnections(child.port)
         try:
             load.prepare(LOOPBACK, child.port)
-            found["pss_bytes_before"] = memory(child.directory)
-            found["alone"] = active(child.port, sizes)
+            results["pss_bytes_before"] = memory(child.directory)
+            results["alone"] = active(child.port, sizes)
             with progress("connections", idle, "clients") as done:
                 idle_connections.open(idle, sizes.sessions - sizes.active, done)
-            found["among_all"] = active(child.port, sizes)
+            results["among_all"] = active(child.port, sizes)
             idle_connections.ping()
-            found["pss_bytes"] = memory(child.directory)
+            results["pss_bytes"] = memory(child.directory)
             reading = take_reading(child.directory)
-            found["connections"] = reading.counter("gateway", "connections")
-            found["sessions"] = reading.counter("gateway", "sessions")
+            results["connections"] = reading.counter("gateway", "connections")
+            results["sessions"] = reading.counter("gateway", "sessions")
             child.kill()
             child = Child(LEDGER_APP, child.directory)
             began_s = time.perf_counter()
             child.start()
-            found["started_again_s"] = time.perf_counter() - began_s
+            results["started_again_s"] = time.perf_counter() - began_s
         finally:
             idle_connections.close()
             child.kill()
-    grown = sum(found["pss_bytes"].values()) - sum(found["pss_bytes_before"].values())
+    grown = sum(results["pss_bytes"].values()) - sum(results["pss_bytes_before"].values())
     return {
         "machine": f"{platform.machine()}, {os.cpu_count()} cores, Python {platform.python_version()}",
         "load_average": round(os.getloadavg()[0], 1),
         "active": sizes.active,
-        **found,
+        **results,
         "bytes_per_session": grown / sizes.sessions,
-        "p50_ratio": found["among_all"]["p50_us"] / found["alone"]["p50_us"],
+        "p50_ratio": results["among_all"]["p50_us"] / results["alone"]["p50_us"],
     }
 
 
 def _allow(descriptors: int) -> None:
-    """Raise the limit of open files, for this process and those that it starts."""
+    """Raise the open-file limit of this process and its children."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if soft >= descriptors:
         return
@@ -218,27 +218,27 @@ def _allow(descriptors: int) -> None:
     resource.setrlimit(resource.RLIMIT_NOFILE, (descriptors, hard))
 
 
-def show(found: dict[str, Any]) -> None:
+def show(results: dict[str, Any]) -> None:
     """Print the tables."""
     console = Console()
     console.print(
-        f"{found['connections']:,} connections and {found['sessions']:,} sessions idle, {found['active']:,} active; "
-        f"{found['machine']}, load average {found['load_average']}"
+        f"{results['connections']:,} connections and {results['sessions']:,} sessions idle, {results['active']:,} active; "
+        f"{results['machine']}, load average {results['load_average']}"
     )
     table = Table("one in flight each", "per s", "p50", "p99", "max")
     for name in ("alone", "among_all"):
-        one = found[name]
+        one = results[name]
         times = (f"{one[figure] / 1e3:,.1f} ms" for figure in ("p50_us", "p99_us", "max_us"))
         table.add_row(name.replace("_", " "), f"{one['per_second']:,.0f}", *times)
     console.print(table)
     table = Table("PSS", "before", "with all of them")
-    for name, size in found["pss_bytes"].items():
-        before = found["pss_bytes_before"][name]
+    for name, size in results["pss_bytes"].items():
+        before = results["pss_bytes_before"][name]
         table.add_row(name, f"{before / 2**20:,.1f} MiB", f"{size / 2**20:,.1f} MiB")
     console.print(table)
     console.print(
-        f"{found['bytes_per_session']:,.0f} bytes for each session, all processes together; "
-        f"killed and started again in {found['started_again_s']:.2f} s"
+        f"{results['bytes_per_session']:,.0f} bytes for each session, all processes together; "
+        f"killed and restarted in {results['started_again_s']:.2f} s"
     )
 
 

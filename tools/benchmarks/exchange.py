@@ -2,11 +2,10 @@
 
     python -m leftfold.tools.benchmarks.exchange [--file PITCH] [--runs N] [--json]
 
-The orders of the file, or generated ones, go through the asyncio client to a replica of the
-exchange. The processor time of each process is what the kernel counted meanwhile. Then the log is
-folded again in this process with a clock around each handler, which tells the handlers from the
-machine around them; what the clock itself costs is measured and subtracted. Medians of the runs;
-clients and replica share the cores.
+The file's orders, or generated ones, go through the asyncio client to a replica of the exchange.
+The CPU time of each process comes from the kernel. The log is then replayed in this process with
+each handler timed, which separates the handlers from the machine around them; the timing overhead
+is measured and subtracted. Results are medians. Clients and replica share the cores.
 """
 
 import asyncio
@@ -41,14 +40,14 @@ Figures = dict[str, float]
 
 @define
 class Spent:
-    """The calls of one handler, and their time."""
+    """A handler's call count and total time."""
 
     calls: int = 0
     ns: int = 0
 
 
 def measure(orders: Sequence[traffic.Order]) -> tuple[Figures, dict[str, Spent]]:
-    """One run: figures for each order, and the time of each handler."""
+    """One run: the costs per order, and the time spent in each handler."""
     with tempfile.TemporaryDirectory() as directory:
         child = Child(EXCHANGE_APP, Path(directory) / "exchange")
         child.start()
@@ -61,22 +60,20 @@ def measure(orders: Sequence[traffic.Order]) -> tuple[Figures, dict[str, Spent]]
             spent = {name: processor_s(pid) - before[name] for name, pid in pids.items()}
         finally:
             child.kill()
-        figures = {"orders_per_s": sent.orders / sent.seconds, "client_us": own_s}
-        figures |= {f"{name}_us": seconds for name, seconds in spent.items()}
-        for name in figures.keys() - {"orders_per_s"}:
-            figures[name] *= 1e6 / sent.orders
+        results = {"orders_per_s": sent.orders / sent.seconds, "client_us": own_s}
+        results |= {f"{name}_us": seconds for name, seconds in spent.items()}
+        for name in results.keys() - {"orders_per_s"}:
+            results[name] *= 1e6 / sent.orders
         handlers, fold_ns = fold_timed(child.directory)
-    handled_ns = sum(found.ns for found in handlers.values())
-    figures["fold_us"] = fold_ns / 1e3 / sent.orders
-    figures["handlers_us"] = handled_ns / 1e3 / sent.orders
-    figures["machine_us"] = figures["fold_us"] - figures["handlers_us"]
-    return figures, handlers
+    handled_ns = sum(handler.ns for handler in handlers.values())
+    results["fold_us"] = fold_ns / 1e3 / sent.orders
+    results["handlers_us"] = handled_ns / 1e3 / sent.orders
+    results["machine_us"] = results["fold_us"] - results["handlers_us"]
+    return results, handlers
 
 
 def fold_timed(directory: Path) -> tuple[dict[str, Spent], int]:
-    """Fold a log with a clock around each handler; (the time of each handler, the time of the whole
-    fold in ns).
-    """
+    """Replay a log, timing each handler. Returns each handler's time, and the total in ns."""
     from ...runtime.logic.load_app import load_app
 
     history = open_history(directory)
@@ -92,21 +89,21 @@ def fold_timed(directory: Path) -> tuple[dict[str, Spent], int]:
             apply(machine, entry, memoryview(body), outputs)
             outputs.egress.clear()
         took_ns = time.perf_counter_ns() - began_ns
-    for found in handlers.values():
-        found.ns -= found.calls * clock_ns[0]
-    calls = sum(found.calls for found in handlers.values())
+    for spent in handlers.values():
+        spent.ns -= spent.calls * clock_ns[0]
+    calls = sum(spent.calls for spent in handlers.values())
     return handlers, took_ns - calls * clock_ns[1]
 
 
 @contextlib.contextmanager
 def _clocks(app: App) -> Generator[dict[str, Spent]]:
-    """A clock around each handler, for machines that are made in the block."""
+    """Time every handler of the machines that are created in the block."""
     spent: dict[str, Spent] = {}
     methods = [route.method for route in app.commands.values()]
     plain = [(method, method.function, method.takes_context) for method in methods]
     for route in app.commands.values():
-        found = spent[route.method.name] = Spent()
-        object.__setattr__(route.method, "function", timed(route.call, found))
+        total = spent[route.method.name] = Spent()
+        object.__setattr__(route.method, "function", timed(route.call, total))
         object.__setattr__(route.method, "takes_context", True)
     try:
         yield spent
@@ -117,7 +114,7 @@ def _clocks(app: App) -> Generator[dict[str, Spent]]:
 
 
 def timed(function: Callable[..., Any], spent: Spent) -> Callable[..., Any]:
-    """The function, with its time added to `spent`."""
+    """Wrap the function so that its time is added to `spent`."""
     now_ns = time.perf_counter_ns
 
     def call(instance: Any, message: Any, context: Any) -> Any:
@@ -132,7 +129,7 @@ def timed(function: Callable[..., Any], spent: Spent) -> Callable[..., Any]:
 
 
 def cost_of_clock_ns(calls: int = 200_000) -> tuple[int, int]:
-    """(what a clock around a function adds to the measured time, what it adds to the whole)."""
+    """The overhead of `timed`: on the time it measures, and on the total."""
     spent = Spent()
 
     def nothing(instance: Any, message: Any, context: Any) -> None:
@@ -150,7 +147,7 @@ def cost_of_clock_ns(calls: int = 200_000) -> tuple[int, int]:
 
 
 def processor_s(pid: int) -> float:
-    """The processor time that a process has used, in seconds."""
+    """The CPU time that a process has used, in seconds."""
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
     return (int(fields[11]) + int(fields[12])) / TICKS_PER_S
 
@@ -163,38 +160,38 @@ def run(
     """Medians over the runs."""
     flow = read_pitch(file) if file else generate(SEED, count)
     orders = [to_command(action) for action in flow]
-    found = [measure(orders) for _ in range(runs)]
-    names = found[0][0]
+    samples = [measure(orders) for _ in range(runs)]
+    names = samples[0][0]
     handlers = {
         name: {
-            "calls": found[0][1][name].calls,
+            "calls": samples[0][1][name].calls,
             "us_each": statistics.median(
-                each[name].ns / 1e3 / each[name].calls for _, each in found
+                each[name].ns / 1e3 / each[name].calls for _, each in samples
             ),
         }
-        for name, spent in found[0][1].items()
+        for name, spent in samples[0][1].items()
         if spent.calls
     }
     return {
         "machine": machine(),
         "median": {
-            name: statistics.median(figures[name] for figures, _ in found) for name in names
+            name: statistics.median(result[name] for result, _ in samples) for name in names
         },
-        "runs": {name: [figures[name] for figures, _ in found] for name in names},
+        "runs": {name: [result[name] for result, _ in samples] for name in names},
         "handlers": handlers,
     }
 
 
-def show(found: dict[str, Any]) -> None:
+def show(results: dict[str, Any]) -> None:
     """Print the table."""
-    table = Table("for each order", "median", "runs", title=str(found["machine"]))
-    for name, values in found["runs"].items():
+    table = Table("for each order", "median", "runs", title=str(results["machine"]))
+    for name, values in results["runs"].items():
         shown = " ".join(f"{value:,.1f}" for value in values)
-        table.add_row(name, f"{found['median'][name]:,.1f}", shown)
+        table.add_row(name, f"{results['median'][name]:,.1f}", shown)
     Console().print(table)
     table = Table("handler", "calls", "us each", "us for each order")
-    orders = sum(found["calls"] for found in found["handlers"].values())
-    for name, handler in found["handlers"].items():
+    orders = sum(results["calls"] for results in results["handlers"].values())
+    for name, handler in results["handlers"].items():
         whole = handler["us_each"] * handler["calls"]
         table.add_row(
             name, f"{handler['calls']:,}", f"{handler['us_each']:.2f}", f"{whole / orders:.2f}"

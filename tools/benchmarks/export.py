@@ -1,10 +1,10 @@
-"""Events into JetStream, beside a bare publisher; and commands out of it.
+"""Export to JetStream, compared with a bare publisher, and import from it.
 
     python -m leftfold.tools.benchmarks.export [--events N] [--runs N] [--json]
 
-The exporter reads the events of one replica, makes JSON of them and writes them. The bare publisher
-is nats-py alone: it is given the same messages and headers in the same batches, ready-made. The server
-syncs each batch. No threshold decides.
+The exporter reads the events of one replica, converts them to JSON and writes them. The bare
+publisher is nats-py alone, given the same messages and headers in the same prebuilt batches. The
+server syncs each batch.
 """
 # nats-py leaves some parameters without types:
 # pyright: reportUnknownMemberType=false
@@ -52,17 +52,17 @@ class RecordingStream(JetStream):
 
 
 def run(events: int = 100_000, runs: int = 3) -> dict[str, Any]:
-    """Messages a second, of each run."""
-    with tempfile.TemporaryDirectory(prefix="leftfold-bench-") as place:
+    """Messages per second in each run."""
+    with tempfile.TemporaryDirectory(prefix="leftfold-bench-") as scratch:
         (port,) = free_ports("127.0.0.1", 1)
-        command = nats_server.command(Path(place), port)
+        command = nats_server.command(Path(scratch), port)
         if command is None:
             raise SystemExit("nats-server is not installed.")
-        child = Child(LEDGER_APP, Path(place) / "replica")
+        child = Child(LEDGER_APP, Path(scratch) / "replica")
         with subprocess.Popen(ending_with_parent(command), stderr=subprocess.DEVNULL) as server:
             try:
                 child.start()
-                url, letters = f"nats://127.0.0.1:{port}", DeadLetterFile(Path(place) / "letters")
+                url, letters = f"nats://127.0.0.1:{port}", DeadLetterFile(Path(scratch) / "letters")
                 return asyncio.run(_measure(child.port, url, letters, events, runs))
             finally:
                 server.kill()
@@ -72,20 +72,20 @@ def run(events: int = 100_000, runs: int = 3) -> dict[str, Any]:
 async def _measure(
     port: int, url: str, letters: DeadLetterFile, events: int, runs: int
 ) -> dict[str, Any]:
-    found: dict[str, list[float]] = {"exporter": [], "bare nats-py": [], "importer": []}
+    rates: dict[str, list[float]] = {"exporter": [], "bare nats-py": [], "importer": []}
 
     async def measure(name: str, work: Awaitable[None]) -> None:
         began_s = time.perf_counter()
         await work
-        found[name].append(events / (time.perf_counter() - began_s))
+        rates[name].append(events / (time.perf_counter() - began_s))
 
-    async with ServiceClient(f"127.0.0.1:{port}", lambda level, sentence: None) as cluster:
+    async with ServiceClient(f"127.0.0.1:{port}", lambda level, message: None) as cluster:
         sinks = [RecordingStream(url, f"events{number}") for number in range(runs)]
         exporters = [
             Exporter(cluster, one, EventRecords(app), one.name, once=True) for one in sinks
         ]
         for exporter in exporters:
-            await exporter.run()  # It makes its hold.
+            await exporter.run()  # This creates its retention hold.
         with BlockingClient("127.0.0.1", port) as client:
             client.ask_many((f"account-{number % 1000}", PayIn(1)) for number in range(events))
         for number, exporter in enumerate(exporters):
@@ -101,7 +101,7 @@ async def _measure(
             )
             await measure("importer", importer.run())
             assert (importer.taken, importer.set_aside) == (events, 0)
-    return found
+    return rates
 
 
 def _messages(stream: str, batches: list[Sequence[Record]]) -> list[Batch]:
@@ -137,11 +137,11 @@ async def _publish(url: str, stream: str, batches: list[Batch]) -> None:
             assert "error" not in json.loads(reply.data)
 
 
-def show(found: dict[str, Any]) -> None:
+def show(results: dict[str, Any]) -> None:
     """Print the medians and the ranges."""
-    for name, rates in found.items():
+    for name, rates in results.items():
         print(f"{name:14}{median(rates):9,.0f} /s  ({min(rates):,.0f} to {max(rates):,.0f})")
-    pairs = zip(found["exporter"], found["bare nats-py"], strict=True)
+    pairs = zip(results["exporter"], results["bare nats-py"], strict=True)
     print(f"exporter / bare: {median(ours / bare for ours, bare in pairs):.2f}")
 
 

@@ -1,10 +1,10 @@
-"""What a tick of the game costs, and how many players the handlers' one core carries.
+"""What a tick of the game costs, and how many players one core can serve.
 
     python -m leftfold.tools.benchmarks.game [--ticks N] [--json]
 
-One arena is folded in this process. Each player turns twice a second, and joins again as soon as
-their snake has lost. That log is then folded by a new machine, whose processor time is counted.
-Disk, network and web server are left to browsers.py and clicks.py.
+One arena runs in this process. Each player turns twice a second, and rejoins as soon as their snake
+dies. A new machine then replays that log, and its CPU time is measured. For disk, network and web
+server, see browsers.py and clicks.py.
 """
 
 import random
@@ -27,14 +27,14 @@ SEED = 1
 
 
 def _played(players: int, ticks: int) -> Folded:
-    fold, chance = Folded(app, seed=SEED, strict=False), random.Random(SEED)
+    fold, rng = Folded(app, seed=SEED, strict=False), random.Random(SEED)
     snakes: dict[int, int] = {}
     for _ in range(ticks):
         for secret in range(1, players + 1):
             if secret not in snakes or snakes[secret] not in fold.actor(Arena, KEY).snakes:
                 snakes[secret] = fold.ask(KEY, Join("player", secret)).snake
-            elif chance.random() < TURNS_PER_TICK:
-                fold.ask(KEY, Turn(snakes[secret], secret, chance.randrange(4)))
+            elif rng.random() < TURNS_PER_TICK:
+                fold.ask(KEY, Turn(snakes[secret], secret, rng.randrange(4)))
         fold.advance(ns=TICK_NS)
     return fold
 
@@ -58,16 +58,16 @@ def _measure(players: int, ticks: int) -> dict[str, float]:
 
 
 def run(ticks: int = 3_000) -> dict[str, Any]:
-    """The figures for arenas with few players, with many, and full ones."""
+    """Return the results for a small, a busy and a full arena."""
     ticks = max(1, ticks)
     return machine() | {"ticks": ticks, "arenas": [_measure(count, ticks) for count in PLAYERS]}
 
 
-def show(found: dict[str, Any]) -> None:
+def show(results: dict[str, Any]) -> None:
     """Print the table."""
     table = Table("players in an arena", "a tick, µs", "its commands, µs", "players on one core")
-    for arena in found["arenas"]:
-        table.add_row(*(f"{figure:,.0f}" for figure in arena.values()))
+    for arena in results["arenas"]:
+        table.add_row(*(f"{value:,.0f}" for value in arena.values()))
     stdout_console().print(table)
 
 

@@ -1,10 +1,9 @@
-"""What a replica costs while no client uses it: CPU time, wake-ups and memory of its processes.
+"""What an idle replica costs: CPU time, wakeups and memory of its processes.
 
     python -m leftfold.tools.benchmarks.idle [--seconds N] [--app APP] [--json]
 
-The CPU time is the kernel's, of all threads of all five processes, as a percentage of one core. The
-first seconds after a start do not count, since segments of the log are filled ahead then. No
-threshold decides.
+CPU time comes from the kernel and covers all threads of all five processes, as a percentage of one
+core. The first seconds after startup are excluded, because log segments are preallocated then.
 """
 
 import tempfile
@@ -33,8 +32,8 @@ def run(
     settle_s: Annotated[float, Flag(name="--settle")] = SETTLE_S,
 ) -> dict[str, Any]:
     """Start a replica, leave it alone, and take two readings."""
-    with tempfile.TemporaryDirectory(prefix="leftfold-bench-") as place:
-        child = Child(app, Path(place) / "replica")
+    with tempfile.TemporaryDirectory(prefix="leftfold-bench-") as scratch:
+        child = Child(app, Path(scratch) / "replica")
         child.start()
         try:
             _settle(child.directory, settle_s)
@@ -57,8 +56,7 @@ def run(
 
 
 def _settle(directory: Path, seconds: float) -> None:
-    """Wait until the work after a start is done, that is until no process does much for
-    `seconds`."""
+    """Wait for startup work to finish: until the processes stay mostly idle for `seconds`."""
     deadline_s = time.monotonic() + SETTLE_S_MAX
     while time.monotonic() < deadline_s:
         before = take_reading(directory)
@@ -68,22 +66,22 @@ def _settle(directory: Path, seconds: float) -> None:
             return
 
 
-def show(found: dict[str, Any]) -> None:
+def show(results: dict[str, Any]) -> None:
     """Print the table."""
     table = Table("process", "of one core", "wakes/s", "PSS")
-    for name, share in found["percent"].items():
-        wakes = found["wakes_per_s"].get(name)
+    for name, share in results["percent"].items():
+        wakes = results["wakes_per_s"].get(name)
         table.add_row(
             name,
             f"{share:.2f} %",
             "" if wakes is None else f"{wakes:.1f}",
-            f"{found['pss_bytes'][name] / 2**20:.1f} MiB",
+            f"{results['pss_bytes'][name] / 2**20:.1f} MiB",
         )
-    memory = sum(found["pss_bytes"].values()) / 2**20
-    table.add_row("all", f"{found['percent_of_a_core']:.2f} %", "", f"{memory:.1f} MiB")
+    memory = sum(results["pss_bytes"].values()) / 2**20
+    table.add_row("all", f"{results['percent_of_a_core']:.2f} %", "", f"{memory:.1f} MiB")
     console = Console()
     console.print(table)
-    console.print(f"over {found['seconds']} s")
+    console.print(f"over {results['seconds']} s")
 
 
 main = program(run, show)

@@ -1,13 +1,13 @@
-"""Bytes of memory for an account, an order, a cached key and a client, beside Redis.
+"""Bytes of memory per account, order, cached key and client, compared with Redis.
 
     python -m leftfold.tools.benchmarks.memory [--count N] [--json]
 
-Each figure is what a new process has grown by, in resident memory of its own, divided by the count.
-leftfold's is a machine that folds the commands, and keeps neither events nor replies. Redis is given
-the same data in the types that its users would choose.
+Each result is the growth of a new process's private resident memory, divided by the count. For
+leftfold, that process is a machine that applies the commands and retains neither events nor
+replies. Redis stores the same data in the types that its users would choose.
 
-Redis has no sessions, so a client is compared: an open connection that has sent a SET, which in a
-replica has a session too. connections.py has the bytes of a session alone.
+Redis has no sessions, so the comparison is per client: an open connection that has sent a SET,
+which in a replica includes a session. connections.py measures a session alone.
 """
 
 import multiprocessing
@@ -36,7 +36,7 @@ from .rivals.redis_server import LOOPBACK, Server, command, missing, synced_serv
 BATCH = 1_000
 CLIENT = "connected client"
 CLIENTS = 900
-"""Fewer than the files that a process may usually open."""
+"""Below the usual open-file limit."""
 
 
 @frozen
@@ -77,7 +77,7 @@ ITEMS = {
 
 
 def run(count: int = 1_000_000) -> dict[str, Any]:
-    """Bytes for each item; Redis's are None if it is not installed."""
+    """Bytes per item; None for Redis if it is not installed."""
     with ProcessPoolExecutor(
         1, multiprocessing.get_context("spawn"), max_tasks_per_child=1
     ) as pool:
@@ -104,7 +104,7 @@ def _redis(name: str, count: int) -> float | None:
     program = shutil.which("redis-server")
     if program is None:
         return None
-    with tempfile.TemporaryDirectory() as place, Server(program, Path(place)) as server:
+    with tempfile.TemporaryDirectory() as scratch, Server(program, Path(scratch)) as server:
         pid = server.info("server", "process_id")
         before = resident_bytes(pid)
         for first in range(0, count, BATCH):
@@ -117,8 +117,8 @@ def _redis(name: str, count: int) -> float | None:
 
 
 def _clients() -> dict[str, float | None]:
-    with tempfile.TemporaryDirectory(prefix="leftfold-bench-") as place:
-        child = Child(CACHE_APP, Path(place) / "cache", options=("--resp", "0"))
+    with tempfile.TemporaryDirectory(prefix="leftfold-bench-") as scratch:
+        child = Child(CACHE_APP, Path(scratch) / "cache", options=("--resp", "0"))
         child.start()
         try:
             status = read_status(child.directory)
@@ -128,7 +128,7 @@ def _clients() -> dict[str, float | None]:
             child.kill()
         if missing():
             return {"leftfold": ours, "redis": None}
-        server, port = synced_server(Path(place) / "redis")
+        server, port = synced_server(Path(scratch) / "redis")
         with server:
             return {
                 "leftfold": ours,
@@ -153,9 +153,9 @@ def _client_bytes(port: int, pids: list[str]) -> float:
         return (sum(map(resident_bytes, pids)) - before) / CLIENTS
 
 
-def show(found: dict[str, Any]) -> None:
+def show(results: dict[str, Any]) -> None:
     """Print a line for each item."""
-    for name, sizes in found.items():
+    for name, sizes in results.items():
         redis = "not installed" if sizes["redis"] is None else f"{sizes['redis']:.0f}"
         print(f"{name:24}{sizes['leftfold']:5.0f} bytes; Redis {redis}")
 

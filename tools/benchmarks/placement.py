@@ -1,12 +1,11 @@
-"""What each placement of the four processes costs and gives: every profile of `--placement` that
-this machine has the cores for.
+"""The costs and benefits of each `--placement` profile that this machine has enough cores for.
 
     python -m leftfold.tools.benchmarks.placement [--commands N] [--singles N] [--runs N] [--dir
     DIRECTORY] [--json]
 
-Measured are durable transfers one at a time, with their latency and the processor time that each
-process took for one, and then the highest rate. The profiles alternate within each run, so that a
-processor whose speed drifts favours none. No threshold decides.
+Measures the latency of durable transfers sent one at a time, with each process's CPU time per
+transfer, and then the peak throughput. The profiles alternate within each run, so that drift in CPU
+speed favors none of them.
 """
 
 import os
@@ -31,7 +30,7 @@ Figures = dict[str, float]
 ROWS = (
     ("one in flight, p50", "latency_p50_us", "µs"),
     ("one in flight, p99", "latency_p99_us", "µs"),
-    ("processor time of one", "cpu_us_per_single", "µs"),
+    ("CPU time per transfer", "cpu_us_per_single", "µs"),
     *((f"· {name}", f"{name}_cpu_us_per_single", "µs") for name in PROCESSES),
     ("pipelined", "transfers_per_s", "/s"),
 )
@@ -63,31 +62,31 @@ def measure(profile: str, place: Path, commands: int, singles: int) -> Figures:
 def run(
     commands: int = 300_000, singles: int = 3_000, runs: int = 3, place: Directory = None
 ) -> dict[str, Any]:
-    """By profile: the median of the runs for each figure, and the single values."""
+    """For each profile: the median of each metric, and the values of every run."""
     cores = len(os.sched_getaffinity(0))
     profiles = [name for name in PROFILES if name != DEDICATED or cores >= len(PROCESSES)]
     measured: dict[str, dict[str, list[float]]] = {name: {} for name in profiles}
     for _ in range(runs):
         for name in profiles:
             with tempfile.TemporaryDirectory(prefix="leftfold-bench-", dir=place) as directory:
-                for figure, value in measure(name, Path(directory), commands, singles).items():
-                    measured[name].setdefault(figure, []).append(value)
+                for metric, value in measure(name, Path(directory), commands, singles).items():
+                    measured[name].setdefault(metric, []).append(value)
     medians = {
-        name: {figure: statistics.median(values) for figure, values in figures.items()}
-        for name, figures in measured.items()
+        name: {metric: statistics.median(values) for metric, values in results.items()}
+        for name, results in measured.items()
     }
     return {"cores": cores, "runs": runs, "medians": medians, "values": measured}
 
 
-def show(found: dict[str, Any]) -> None:
+def show(results: dict[str, Any]) -> None:
     """Print the table."""
-    table = Table("", *found["medians"])
-    for name, figure, unit in ROWS:
-        values = (figures[figure] for figures in found["medians"].values())
+    table = Table("", *results["medians"])
+    for name, metric, unit in ROWS:
+        values = (medians[metric] for medians in results["medians"].values())
         table.add_row(name, *(f"{value:,.0f} {unit}" for value in values))
     console = Console()
     console.print(table)
-    console.print(f"medians of {found['runs']} runs on {found['cores']} cores")
+    console.print(f"medians of {results['runs']} runs on {results['cores']} cores")
 
 
 main = program(run, show)

@@ -1,4 +1,4 @@
-"""What recording the replica's own figures costs: CPU time per command with it and without it.
+"""The overhead of a replica's metrics: CPU time per command with and without recording.
 
     python -m leftfold.tools.benchmarks.recording [--pairs N] [--commands N] [--json]
 
@@ -7,16 +7,16 @@ each of them, alternating (on, off, off, on, …): transfers pipelined, then one
 time of a replica's four processes is divided by the commands, and each pair gives the ratio of the
 two replicas.
 
-CPU time depends on what else the machine does and on how fast it happens to run. So the periods are
-shorter than the machine's changes of speed, and both replicas meet the same ones. Pairs that were
-disturbed on one side only would decide a mean: so the greatest and the least fifth of the ratios
-are left out, and the interval is a bootstrap of that mean over the pairs. How a process happens to
-be laid out in memory makes some percent as well, so there are new replicas after every few pairs.
-The verdict says whether the whole interval is within the limit.
+CPU time depends on the machine's other work and on its momentary speed. The periods are therefore
+shorter than those fluctuations, so both replicas see the same conditions. Pairs that were disturbed
+on one side only would dominate a mean, so the top and bottom fifths of the ratios are trimmed, and
+the confidence interval is a bootstrap of that trimmed mean. Memory layout also accounts for a few
+percent, so the replicas are replaced every few pairs. The verdict says whether the whole interval
+is within the limit.
 
-A command alone costs mostly what the kernel does to wake five processes, and that varies by more
-than recording costs. So its cost is also computed from its parts (measure/recording_cost.py), as an
-upper bound.
+The cost of a single command is mostly the kernel waking five processes, and that varies by more
+than the overhead. For that load an upper bound is also computed from the parts
+(measure/recording_cost.py).
 """
 
 import os
@@ -45,12 +45,10 @@ RESAMPLES = 10_000
 CONFIDENCE = 0.95
 SEED = 20
 PAIRS_EACH = 5
-"""Pairs measured with the same two replicas; then new ones are started, with another layout in
-memory.
-"""
+"""Pairs measured on the same two replicas, before new ones bring a new memory layout."""
 LOADS = ("pipelined", "one_at_a_time")
 TRIMMED = 0.2
-"""The share of the ratios that is left out at each end."""
+"""The fraction of the ratios that is trimmed at each end."""
 SLICES = 20
 """Periods of load for each replica of a pair."""
 LIMIT = 0.05
@@ -100,8 +98,8 @@ def pair(
 
 
 def _some_pairs(place: Path, wanted: range, commands: int) -> list[tuple[Figures, Figures]]:
-    """Several pairs of the same two replicas."""
-    found: list[tuple[Figures, Figures]] = []
+    """Measure several pairs on the same two replicas."""
+    results: list[tuple[Figures, Figures]] = []
     children: dict[bool, Child] = {}
     place.mkdir()
     try:
@@ -111,11 +109,11 @@ def _some_pairs(place: Path, wanted: range, commands: int) -> list[tuple[Figures
             )
         for number in wanted:
             order = (True, False) if number % 2 else (False, True)
-            found.append(pair(children, commands, order))
+            results.append(pair(children, commands, order))
     finally:
         for child in children.values():
             child.kill()
-    return found
+    return results
 
 
 def _cpu_ns(directory: Path) -> int:
@@ -125,21 +123,21 @@ def _cpu_ns(directory: Path) -> int:
 
 def run(pairs: int = 40, commands: int = 60_000, directory: Directory = None) -> dict[str, Any]:
     """Measure all pairs and summarize them."""
-    found: list[tuple[Figures, Figures]] = []
+    results: list[tuple[Figures, Figures]] = []
     with (
-        tempfile.TemporaryDirectory(prefix="leftfold-bench-", dir=directory) as place,
+        tempfile.TemporaryDirectory(prefix="leftfold-bench-", dir=directory) as scratch,
         progress("with and without", pairs, "pairs") as done,
     ):
         for first in range(0, pairs, PAIRS_EACH):
             wanted = range(first, min(pairs, first + PAIRS_EACH))
-            found += _some_pairs(Path(place) / str(first), wanted, commands)
-            done(len(found))
+            results += _some_pairs(Path(scratch) / str(first), wanted, commands)
+            done(len(results))
     return {
         "pairs": pairs,
         "commands": commands,
         "machine": f"{platform.machine()}, {os.cpu_count()} cores, Python {platform.python_version()}",
         "load_average": round(os.getloadavg()[0], 1),
-        **{name: summary(name, found) for name in LOADS},
+        **{name: summary(name, results) for name in LOADS},
         "from_its_parts": from_its_parts(pairs, commands, directory),
     }
 
@@ -147,19 +145,19 @@ def run(pairs: int = 40, commands: int = 60_000, directory: Directory = None) ->
 def from_its_parts(pairs: int, commands: int, directory: Path | None) -> dict[str, Any]:
     """The upper bound for commands one at a time."""
     costs_ns = cost_of_a_figure_ns(pairs)
-    with tempfile.TemporaryDirectory(prefix="leftfold-bench-", dir=directory) as place:
-        child = started(Path(place) / "on", recording=True)
+    with tempfile.TemporaryDirectory(prefix="leftfold-bench-", dir=directory) as scratch:
+        child = started(Path(scratch) / "on", recording=True)
         try:
-            figures, spent_ns = figures_of_a_command(child, LOOPBACK, max(100, commands // 50))
+            samples, spent_ns = figures_of_a_command(child, LOOPBACK, max(100, commands // 50))
         finally:
             child.kill()
 
     def share(cost_ns: float) -> float:
-        return figures * cost_ns / (spent_ns - figures * cost_ns)
+        return samples * cost_ns / (spent_ns - samples * cost_ns)
 
     low, high = (share(cost_ns) for cost_ns in interval(costs_ns))
     return {
-        "figures": round(figures, 1),
+        "figures": round(samples, 1),
         "figure_ns": round(trimmed_mean(costs_ns), 1),
         "on_us": round(spent_ns / 1e3, 3),
         "overhead": round(share(trimmed_mean(costs_ns)), 4),
@@ -188,15 +186,15 @@ def summary(name: str, pairs: list[tuple[Figures, Figures]]) -> dict[str, Any]:
 
 
 def interval(values: list[float]) -> tuple[float, float]:
-    """Where the trimmed mean lies with CONFIDENCE, by resampling."""
-    chance = random.Random(SEED)
-    means = sorted(trimmed_mean(chance.choices(values, k=len(values))) for _ in range(RESAMPLES))
+    """The bootstrap confidence interval of the trimmed mean."""
+    rng = random.Random(SEED)
+    means = sorted(trimmed_mean(rng.choices(values, k=len(values))) for _ in range(RESAMPLES))
     beyond = int(RESAMPLES * (1 - CONFIDENCE) / 2)
     return means[beyond], means[-1 - beyond]
 
 
 def trimmed_mean(values: list[float]) -> float:
-    """The mean without the greatest and the least fifth."""
+    """The mean without the top and bottom fifths."""
     cut = int(len(values) * TRIMMED)
     return statistics.fmean(sorted(values)[cut : len(values) - cut])
 
@@ -208,7 +206,7 @@ def verdict(low: float, high: float) -> str:
     return f"more than {LIMIT:.0%}" if low > LIMIT else "not decided"
 
 
-def show(found: dict[str, Any]) -> None:
+def show(results: dict[str, Any]) -> None:
     """Print the table."""
     table = Table(
         "load",
@@ -217,19 +215,19 @@ def show(found: dict[str, Any]) -> None:
         "overhead",
         "95 %",
         "verdict",
-        title=f"{found['pairs']} pairs, {found['machine']}",
+        title=f"{results['pairs']} pairs, {results['machine']}",
     )
     for name in LOADS:
-        one = found[name]
+        result = results[name]
         table.add_row(
             name.replace("_", " "),
-            f"{one['on_us']:.2f} µs",
-            f"{one['off_us']:.2f} µs",
-            f"{one['overhead']:+.1%}",
-            f"{one['low']:+.1%} to {one['high']:+.1%}",
-            one["verdict"],
+            f"{result['on_us']:.2f} µs",
+            f"{result['off_us']:.2f} µs",
+            f"{result['overhead']:+.1%}",
+            f"{result['low']:+.1%} to {result['high']:+.1%}",
+            result["verdict"],
         )
-    parts = found["from_its_parts"]
+    parts = results["from_its_parts"]
     table.add_row(
         "one at a time, at most",
         f"{parts['on_us']:.2f} µs",

@@ -1,9 +1,9 @@
-"""Records in a dict and in a Table: a command, a walk over all, a snapshot, and memory.
+"""Records in a dict and in a Table: a command, a full scan, a snapshot, and memory.
 
     python -m leftfold.tools.benchmarks.records [--count N] [--runs N] [--json]
 
-Two machines hold the same accounts, records of four fields, and fold the same transfers in turns. Times
-are processor time, medians of the runs. No threshold decides.
+Two machines hold the same accounts, records of four fields, and take turns applying the same
+transfers. Times are CPU time, medians of the runs.
 """
 
 import gc
@@ -86,7 +86,7 @@ class Bench:
         return took_s
 
     def transfer(self, among: int) -> float:
-        """One of many transfers between random pairs of the first accounts."""
+        """The mean time of a transfer between random pairs of the first `among` accounts."""
         draw = random.Random(self.requests).randrange
         commands = (
             Transfer(account(draw(among)), account(draw(among)), 1) for _ in range(ENTRY_COMMANDS)
@@ -96,7 +96,7 @@ class Bench:
     def walk(self) -> float:
         """Read a field of each record."""
         bank = self.fold.actor(self.fold.app.actor_types[1].cls, "b")
-        return _timed(lambda: sum(one.cents for one in bank.accounts.values()))
+        return _timed(lambda: sum(record.cents for record in bank.accounts.values()))
 
     def snapshot(self) -> float:
         """Encode and check the state."""
@@ -110,33 +110,33 @@ def _timed(work: Callable[[], object]) -> float:
 
 
 def run(count: int = 1_000_000, runs: int = 7) -> dict[str, Any]:
-    """Each figure, for both."""
+    """Return each metric for both containers."""
     benches = {kind.__name__: Bench(Folded(_app(kind), strict=False)) for kind in (dict, Table)}
-    found: dict[str, dict[str, float]] = {"record_bytes": {}}
+    results: dict[str, dict[str, float]] = {"record_bytes": {}}
     for name, bench in benches.items():
         before = resident_bytes("self")
         for first in range(0, count, ENTRY_COMMANDS):
             numbers = range(first, min(count, first + ENTRY_COMMANDS))
-            bench.apply(Deposit(account(one), opening_cents(one)) for one in numbers)
-        found["record_bytes"][name] = (resident_bytes("self") - before) / count
-    figures: dict[str, Callable[[Bench], float]] = {
+            bench.apply(Deposit(account(number), opening_cents(number)) for number in numbers)
+        results["record_bytes"][name] = (resident_bytes("self") - before) / count
+    metrics: dict[str, Callable[[Bench], float]] = {
         "transfer_us": lambda bench: 1e6 * bench.transfer(count),
         "hot_transfer_us": lambda bench: 1e6 * bench.transfer(min(count, HOT_ACCOUNTS)),
         "walk_s": Bench.walk,
         "snapshot_s": Bench.snapshot,
     }
-    for figure, measure in figures.items():
+    for metric, measure in metrics.items():
         pairs = [list(map(measure, benches.values())) for _ in range(runs)]
-        found[figure] = dict(zip(benches, map(median, zip(*pairs, strict=True)), strict=True))
+        results[metric] = dict(zip(benches, map(median, zip(*pairs, strict=True)), strict=True))
     assert len({bench.fold.machine.state_digest() for bench in benches.values()}) == 1
-    return found
+    return results
 
 
-def show(found: dict[str, Any]) -> None:
-    """Print a line for each figure."""
+def show(results: dict[str, Any]) -> None:
+    """Print a line for each metric."""
     print(f"{'':16}{'dict':>8}{'Table':>8}")
-    for figure, both in found.items():
-        print(f"{figure:16}{both['dict']:8.3g}{both['Table']:8.3g}")
+    for metric, both in results.items():
+        print(f"{metric:16}{both['dict']:8.3g}{both['Table']:8.3g}")
 
 
 main = program(run, show)

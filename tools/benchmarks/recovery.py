@@ -1,12 +1,11 @@
-"""How long clients wait when a process of the replica is killed: from kill -9 to the first answer,
-with a long log.
+"""Recovery time with a long log: from kill -9 of a replica's process to the first reply.
 
     python -m leftfold.tools.benchmarks.recovery [--commands N]
 
 One replica of the ledger gets N commands (a million by default). Then each of the five processes is
-killed in turn, and a client repeats a command until it is answered. When the supervisor is killed,
-another one is started at once, as a service manager would. No threshold decides. If
-LEFTFOLD_FIGURES names a directory, the figures are also written to recovery.json there.
+killed in turn, and a client retries a command until it is answered. A killed supervisor is
+restarted at once, as a service manager would do. If LEFTFOLD_FIGURES names a directory, the results
+are also written to recovery.json there.
 """
 
 import contextlib
@@ -83,8 +82,7 @@ def fill(port: int, session: bytes, count: int) -> None:
 
 
 def first_answer(port: int, session: bytes, number: int) -> float:
-    """Send this command again and again until it is answered; the time of the answer
-    (monotonic)."""
+    """Retry this command until it is answered; return the monotonic time of the reply."""
     while True:
         try:
             with connection(port) as (opened, decoder):
@@ -130,18 +128,18 @@ def measure(directory: Path, commands: int) -> dict[str, float]:
 
 def run(commands: Annotated[int, Flag("how long the log is")] = 1_000_000) -> dict[str, Any]:
     """Seconds from each process's death to the first answer."""
-    with tempfile.TemporaryDirectory() as place:
-        found = {"commands": commands, "seconds": measure(Path(place) / "replica", commands)}
+    with tempfile.TemporaryDirectory() as scratch:
+        results = {"commands": commands, "seconds": measure(Path(scratch) / "replica", commands)}
     if folder := os.environ.get("LEFTFOLD_FIGURES"):
-        Path(folder, "recovery.json").write_text(json.dumps(found, indent=2) + "\n")
-    return found
+        Path(folder, "recovery.json").write_text(json.dumps(results, indent=2) + "\n")
+    return results
 
 
-def show(found: dict[str, Any]) -> None:
+def show(results: dict[str, Any]) -> None:
     """Print the table."""
-    title = f"{found['commands']:,} commands in the log"
+    title = f"{results['commands']:,} commands in the log"
     table = Table("killed", "to the first answer", title=title)
-    for victim, duration in found["seconds"].items():
+    for victim, duration in results["seconds"].items():
         table.add_row(victim, f"{duration:.2f} s")
     Console().print(table)
 

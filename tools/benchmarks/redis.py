@@ -1,20 +1,20 @@
-"""One replica beside a Redis that syncs before each answer, on one disk in one run.
+"""One replica compared with a Redis that syncs before each reply, on one disk in one run.
 
     python -m leftfold.tools.benchmarks.redis [--commands N] [--singles N] [--runs N] [--clients N]
     [--dir DIR] [--json]
 
-Three servers run and are measured in turns: Redis with `appendfsync always`, a replica of the
-ledger, and a replica of the cache that takes Redis clients. Each run begins with another one.
+Three servers are measured in rotation: Redis with `appendfsync always`, a replica of the ledger,
+and a replica of the cache that serves Redis clients. Each run starts with a different one.
 
 pipelined   commands per second: redis-benchmark's INCR with 128 in flight on each connection, for
-            Redis and the cache; for the ledger transfers in frames that were encoded before
-each one    clients with one command in flight each, played by redis-benchmark: Redis and the cache
-python      the same, played by one Python program, which speaks leftfold's frames as well: all
+            Redis and the cache; for the ledger, transfers in pre-encoded frames
+each one    clients with one command in flight each, run by redis-benchmark: Redis and the cache
+python      the same, run by one Python program, which also speaks leftfold's protocol: all
             three
 client      the rate of one BlockingClient with ask_many
 
-Each part takes seconds: when the load changes, the replica places its processes anew, which takes
-some tenths of one. Ratios are those of one run; their median is shown. No threshold decides.
+Each part runs for seconds, because the replica needs a few tenths of a second to reassign its
+processes to cores when the load changes. Ratios are taken within a run, and their median is shown.
 Clients and servers share the machine's cores.
 """
 
@@ -58,9 +58,7 @@ RATIOS = {
     "python_cache_p50_by_redis": ("cache_python_p50_us", "redis_python_p50_us"),
     "python_cache_p99_by_redis": ("cache_python_p99_us", "redis_python_p99_us"),
 }
-"""Which figure is divided by which. Above 1 leftfold has more, which is good for rates and bad for
-times.
-"""
+"""The numerator and denominator of each ratio. Above 1 is good for rates and bad for times."""
 
 
 @frozen
@@ -83,7 +81,7 @@ class Ports:
 
 @contextlib.contextmanager
 def servers(place: Path) -> Generator[Ports]:
-    """All three servers, until the end of the block."""
+    """Run all three servers for the duration of the block."""
     server, redis_port = synced_server(place / REDIS)
     ledger = Child(LEDGER_APP, place / LEDGER)
     cache = Child(CACHE_APP, place / CACHE, options=("--resp", "0"))
@@ -97,7 +95,7 @@ def servers(place: Path) -> Generator[Ports]:
 
 
 def of_redis(ports: Ports, sizes: Sizes) -> Figures:
-    """Redis, by redis-benchmark and by our own clients."""
+    """Measure Redis with redis-benchmark and with our own clients."""
     return _of_resp(REDIS, ports.redis, sizes)
 
 
@@ -155,23 +153,23 @@ def _of_resp(name: str, port: int, sizes: Sizes) -> Figures:
 
 
 def run(sizes: Sizes, runs: int = 5, directory: Directory = None) -> dict[str, Any]:
-    """All figures of all runs. Raises OperatorError if Redis is not installed."""
-    if sentence := missing():
-        raise OperatorError(f"{sentence}.")
+    """Return the results of all runs. Raises OperatorError if Redis is not installed."""
+    if reason := missing():
+        raise OperatorError(f"{reason}.")
     parts: list[Callable[[Ports, Sizes], Figures]] = [of_redis, of_ledger, of_cache]
     measured: dict[str, list[float]] = {}
     with tempfile.TemporaryDirectory(prefix="leftfold-bench-", dir=directory) as name:
         place = Path(name)
         with servers(place) as ports, progress("beside Redis", runs * len(parts), "parts") as done:
             for at in range(runs):
-                found = sync_alone(place)
+                results = sync_alone(place)
                 for number in range(len(parts)):
-                    found |= parts[(at + number) % len(parts)](ports, sizes)
+                    results |= parts[(at + number) % len(parts)](ports, sizes)
                     done(at * len(parts) + number + 1)
-                found |= {
-                    name: found[over] / found[under] for name, (over, under) in RATIOS.items()
+                results |= {
+                    name: results[over] / results[under] for name, (over, under) in RATIOS.items()
                 }
-                for name, value in found.items():
+                for name, value in results.items():
                     measured.setdefault(name, []).append(value)
     return {
         "machine": machine(),
@@ -184,19 +182,19 @@ def run(sizes: Sizes, runs: int = 5, directory: Directory = None) -> dict[str, A
     }
 
 
-def show(found: dict[str, Any]) -> None:
+def show(results: dict[str, Any]) -> None:
     """Print the table."""
-    machine = found["machine"]
+    machine = results["machine"]
     console = Console()
     console.print(
-        f"{found['commands']:,} pipelined, {found['singles']:,} one at a time of {found['clients']} "
+        f"{results['commands']:,} pipelined, {results['singles']:,} one at a time of {results['clients']} "
         f"clients; {machine['cores']} cores, Linux {machine['kernel']}, load average "
-        f"{found['load_average']}"
+        f"{results['load_average']}"
     )
-    table = Table("figure", "median", "runs")
-    for name, values in found["runs"].items():
+    table = Table("metric", "median", "runs")
+    for name, values in results["runs"].items():
         shown = _times if name in RATIOS else _whole
-        table.add_row(name, shown(found["median"][name]), " ".join(map(shown, values)))
+        table.add_row(name, shown(results["median"][name]), " ".join(map(shown, values)))
     console.print(table)
 
 

@@ -1,15 +1,13 @@
-"""One replica: durable transfers per second, the latency of one, the replay at a start, and real
-orders.
+"""One replica: durable throughput, single-command latency, replay at startup, and real orders.
 
     python -m leftfold.tools.benchmarks.replica [--commands N] [--runs N] [--file PITCH] [--json]
 
-Each run starts a new replica in a directory of its own (`--dir`: on which disk). Clients and
-replica share the cores. What fdatasync alone takes is measured in the same run. Figures are medians
-of the runs; no threshold decides.
+Each run starts a new replica in its own directory (`--dir` chooses the disk). Clients and replica
+share the cores. A bare fdatasync is timed in the same run. Results are medians.
 
-`replayed_per_s` is the rate between the first entry and the last. `restarted_per_s` takes the whole
-start with the log, less a start of the same replica while it was empty: so it includes finding the
-end of the log and checking every byte.
+`replayed_per_s` is the rate between the first entry and the last. `restarted_per_s` covers the
+whole startup minus that of the same replica when empty, so it includes finding the end of the log
+and verifying every byte.
 """
 
 import asyncio
@@ -43,9 +41,7 @@ Figures = dict[str, float]
 
 
 def ledger(place: Path, commands: int) -> Figures:
-    """Transfers pipelined and one at a time; then the Python client; then a start with the same
-    log.
-    """
+    """Measure pipelined and single transfers, the Python client, and a restart on that log."""
     child = Child(LEDGER_APP, place / "ledger")
     empty_s = _start(child)
     try:
@@ -98,9 +94,7 @@ def exchange(place: Path, file: Path) -> Figures:
 
 
 def sync_alone(place: Path) -> Figures:
-    """What the disk alone costs: write 4 KiB and fdatasync, in a file that was filled with zeros
-    before.
-    """
+    """The cost of the disk alone: a 4 KiB write and an fdatasync, in a zero-filled file."""
     took_ns: list[int] = []
     block = bytes(SYNC_BYTES)
     with (place / "sync").open("w+b", buffering=0) as file:
@@ -124,7 +118,7 @@ def run(
     file: Annotated[Path | None, Flag("a PITCH file of real orders")] = None,
     place: Directory = None,
 ) -> dict[str, Any]:
-    """All figures: the median of the runs for each, and the single values."""
+    """Return the median of each metric, and the values of every run."""
     measured: dict[str, list[float]] = {}
     for _ in range(runs):
         with tempfile.TemporaryDirectory(dir=place) as directory:
@@ -147,7 +141,7 @@ def run(
 
 
 def _start(child: Child) -> float:
-    """Start the replica; the seconds until it serves."""
+    """Start the replica; return the seconds until it is ready."""
     started_s = time.perf_counter()
     child.start()
     return time.perf_counter() - started_s
@@ -170,14 +164,14 @@ def python_client(port: int, commands: int) -> float:
         return commands / (time.perf_counter() - started_s)
 
 
-def show(found: dict[str, Any]) -> None:
+def show(results: dict[str, Any]) -> None:
     """Print the table."""
     table = Table(
-        "figure", "median", "runs", title=f"{found['commands']} transfers, {found['machine']}"
+        "metric", "median", "runs", title=f"{results['commands']} transfers, {results['machine']}"
     )
-    for name, values in found["runs"].items():
+    for name, values in results["runs"].items():
         table.add_row(
-            name, f"{found['median'][name]:,.1f}", " ".join(f"{value:,.1f}" for value in values)
+            name, f"{results['median'][name]:,.1f}", " ".join(f"{value:,.1f}" for value in values)
         )
     Console().print(table)
 

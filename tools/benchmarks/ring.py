@@ -1,17 +1,16 @@
-"""How fast a ring carries messages from one Python process to another, beside other Python queues.
+"""A ring's throughput between two Python processes, compared with other Python queues.
 
     python -m leftfold.tools.benchmarks.ring [--messages N] [--native-messages N] [--runs N]
     [--json]
 
-Each system sends the same 32-byte messages, made before the clock starts; the receiver reads one
-field of every message and the sum is checked. The clock runs at the receiver, from the word "go" to
-the last message. The systems are measured one after the other within a run, so that a slow moment
-of the machine strikes all; the figure of a system is the median of its runs.
+Each system sends the same 32-byte messages, built before the clock starts; the receiver reads one
+field of every message and checks the sum. The receiver times from the start signal to the last
+message. The systems alternate within a run, so that a slow spell of the machine affects them all;
+each result is the median of the runs.
 
-A queue is measured in two ways, since they answer two questions. *Joined*: 256 messages are one
-bytes object, exactly what the ring is given; that compares the transports. *Objects*: each message
-is put as an object of its own, as queues are mostly used; then pickling each of them is most of
-what is measured.
+A queue is measured in two ways. *Joined*: 256 messages form one bytes object, exactly what the ring
+gets, which compares the transports. *Objects*: each message is a separate object, as in typical use
+of a queue, which mostly measures pickle.
 
 In the same runs: C processes through a ring, and the Disruptor between Java threads
 (tools/benchmarks/rivals/ring_native.py). Latency is measured by
@@ -82,12 +81,12 @@ def messages_of(count: int) -> list[bytes]:
 
 
 def check(total: int, count: int) -> None:
-    """Say at once that a figure would be worth nothing."""
-    assert total == count * (count + 1) // 2, "messages were lost or doubled"
+    """Fail if messages were lost or duplicated, which would invalidate the result."""
+    assert total == count * (count + 1) // 2, "messages were lost or duplicated"
 
 
 class RingPlace:
-    """A segment with a ring and two bells, under a name of its own."""
+    """A uniquely named segment with a ring and two doorbells."""
 
     def __init__(self) -> None:
         self.name = f"/leftfold-bench-{os.getpid()}"
@@ -97,14 +96,14 @@ class RingPlace:
             create_semaphore(f"{self.name}-{who}")
 
     def remove(self) -> None:
-        """Remove every name."""
+        """Unlink the segment and its semaphores."""
         self.segment.unlink()
         for who in ("p", "c"):
             unlink_semaphore(f"{self.name}-{who}")
 
 
 def bells(segment: Segment, name: str) -> tuple[Waiter, Waiter]:
-    """Open the producer's bell and the consumer's."""
+    """Open the producer's and the consumer's doorbells."""
     producer = Waiter(segment.memory[:DOORBELL_BYTES], f"{name}-p")
     return producer, Waiter(segment.memory[DOORBELL_BYTES:RING_OFFSET], f"{name}-c")
 
@@ -151,7 +150,7 @@ def measure_ring(count: int) -> float:
 
 
 def send_in_batches(queue: Any, count: int, ready: Event, go: Event) -> None:
-    """Run the sender's process of a queue that is given what the ring is given."""
+    """Run the sender's process of a queue that gets the same batches as the ring."""
     messages = messages_of(count)
     ready.set()
     go.wait()
@@ -188,7 +187,7 @@ def send_through_iceoryx(place: tuple[str, Event], count: int, ready: Event, go:
 
 
 def measure_iceoryx(count: int) -> float:
-    """Return messages per second through iceoryx2, which is given what the ring is given."""
+    """Return messages per second through iceoryx2, which gets the same batches as the ring."""
     name, done = f"leftfold-bench-{os.getpid()}", SPAWN.Event()
     service = iceoryx.open_service(name, CAPACITY // RUN_BYTES)
     runs = iceoryx.payloads(service.subscriber_builder().create())
@@ -273,18 +272,18 @@ def faster_fifo() -> Any:
 
 
 def systems() -> dict[str, tuple[Callable[[int], float], int]]:
-    """Return how to measure each system, and which part of the messages it is given."""
-    found: dict[str, tuple[Callable[[int], float], int]] = {RING: (measure_ring, 1)}
+    """Return each system's measuring function, and the divisor of its message count."""
+    available: dict[str, tuple[Callable[[int], float], int]] = {RING: (measure_ring, 1)}
     if find_spec(ICEORYX):
-        found[ICEORYX] = (measure_iceoryx, 1)
+        available[ICEORYX] = (measure_iceoryx, 1)
     if find_spec("faster_fifo"):
-        found[JOINED] = (lambda count: measure_in_batches(faster_fifo(), count), 1)
-    found[STANDARD_JOINED] = (lambda count: measure_in_batches(SPAWN.Queue(), count), 1)
+        available[JOINED] = (lambda count: measure_in_batches(faster_fifo(), count), 1)
+    available[STANDARD_JOINED] = (lambda count: measure_in_batches(SPAWN.Queue(), count), 1)
     if find_spec("faster_fifo"):
-        found[MANY] = (lambda count: measure_many(faster_fifo(), count), 5)
-        found[ONE] = (lambda count: measure_one_by_one(faster_fifo(), count), 20)
-    found[STANDARD] = (lambda count: measure_one_by_one(SPAWN.Queue(), count), 20)
-    return found
+        available[MANY] = (lambda count: measure_many(faster_fifo(), count), 5)
+        available[ONE] = (lambda count: measure_one_by_one(faster_fifo(), count), 20)
+    available[STANDARD] = (lambda count: measure_one_by_one(SPAWN.Queue(), count), 20)
+    return available
 
 
 def run(
@@ -296,7 +295,7 @@ def run(
 ) -> dict[str, Any]:
     """Measure every system `runs` times: messages per second, and how much faster the ring is.
 
-    The slower systems get a fifth or a twentieth of the messages, so that a run ends.
+    The slower systems get a fifth or a twentieth of the messages, to keep a run short.
     """
     rates: dict[str, list[float]] = {}
     native: dict[str, list[float]] = {}
@@ -304,11 +303,11 @@ def run(
     for at in range(runs):
         for name, (measure_system, part) in systems().items():
             rates.setdefault(name, []).append(measure_system(max(BATCH, messages // part)))
-        found, missing = ring_native.measure(native_messages)
-        for name, rate in found.items():
+        samples, missing = ring_native.measure(native_messages)
+        for name, rate in samples.items():
             native.setdefault(name, []).append(rate)
         done(at + 1)
-    medians = {name: statistics.median(found) for name, found in rates.items()}
+    medians = {name: statistics.median(samples) for name, samples in rates.items()}
     return {
         "message_bytes": MESSAGE.size,
         "batch": BATCH,
@@ -326,18 +325,20 @@ def run(
             "message_bytes": 8,
             "batch": ring_native.BATCH,
             "messages": native_messages,
-            "messages_per_s": {name: statistics.median(found) for name, found in native.items()},
+            "messages_per_s": {
+                name: statistics.median(samples) for name, samples in native.items()
+            },
             "messages_per_s_runs": native,
             "absent": missing,
         },
     }
 
 
-def show(found: dict[str, Any]) -> None:
-    """Print the figures as tables."""
+def show(results: dict[str, Any]) -> None:
+    """Print the results as tables."""
     table = Table("Python to Python", "sent as", "messages/s", "the ring is faster by")
-    for name, rate in found["messages_per_s"].items():
-        ratio = found["ring_is_faster_by"].get(name)
+    for name, rate in results["messages_per_s"].items():
+        ratio = results["ring_is_faster_by"].get(name)
         faster = "" if ratio is None else f"{ratio:.1f} times"
         is_same_work = SENT_AS[name] == SENT_AS[RING]
         table.add_row(
@@ -345,9 +346,9 @@ def show(found: dict[str, Any]) -> None:
         )
     console = stdout_console()
     console.print(table)
-    for name in found["absent"]:
+    for name in results["absent"]:
         console.print(f"not measured: {name} is not installed: pip install {name}")
-    native = found["native"]
+    native = results["native"]
     table = Table(f"8 bytes in batches of {native['batch']}", "messages/s")
     for name, rate in native["messages_per_s"].items():
         table.add_row(name, f"{rate:,.0f}")

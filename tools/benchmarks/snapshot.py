@@ -1,4 +1,4 @@
-"""What a snapshot costs: time and size, beside pickle and Redis; and what a fork for it copies.
+"""A snapshot's time and size, compared with pickle and Redis, and what its fork copies.
 
     python -m leftfold.tools.benchmarks.snapshot [--accounts N] [--runs N] [--fork] [--json]
 
@@ -6,12 +6,12 @@ The state is N accounts (a million by default), once in one ledger and once as a
 same state is pickled (protocol 5) and, where `redis-server` is installed, put into a Redis, as one
 hash or as a key each.
 
-With `--fork` each state is also written by a forked child, with and without `gc.freeze`; and
-commands run in batches without a snapshot, beside a forked child, and with slices of the state
-encoded between them (measure/snapshot_pauses.py).
+With `--fork`, a forked child also writes each state, with and without `gc.freeze`. Batches of
+commands then run without a snapshot, alongside a forked child, and interleaved with slices of
+encoding (measure/snapshot_pauses.py).
 
-Times are medians of the runs, with the shortest beside them, in a process that has the state
-already; garbage collection is off. No threshold decides.
+Times are the median and minimum of the runs, in a process that already holds the state, with
+garbage collection off.
 """
 
 import gc
@@ -69,35 +69,35 @@ def machine_of(shape: str, count: int) -> Machine:
 def commands_of(shape: str, count: int) -> Callable[[Random], Keyed]:
     """A deposit into a random account."""
 
-    def deposit(chance: Random) -> Keyed:
-        name = f"account {chance.randrange(count)}"
+    def deposit(rng: Random) -> Keyed:
+        name = f"account {rng.randrange(count)}"
         return (b"ledger", Deposit(name, 1)) if shape == SHAPES[0] else (name.encode(), PayIn(1))
 
     return deposit
 
 
 def measure(shape: str, count: int) -> Figures:
-    """Every figure of one shape, once."""
+    """Measure one shape once."""
     machine = machine_of(shape, count)
     encode_s, _ = timed(lambda: list(machine.snapshot(verify=False)))
     verified_s, chunks = timed(lambda: list(machine.snapshot(verify=True)))
-    found: Figures = {
+    results: Figures = {
         "encode_s": encode_s,
         "encode_and_verify_s": verified_s,
         "content_bytes": sum(map(len, chunks)),
     }
     for level in LEVELS:
         compress_s, size = timed(lambda level=level: file_bytes(chunks, level))
-        found[f"zstd_{level}_s"] = compress_s
-        found[f"zstd_{level}_bytes"] = size
-    found["restore_s"], restored = timed(lambda: Machine.restore(ledger, None, SEED, chunks))
+        results[f"zstd_{level}_s"] = compress_s
+        results[f"zstd_{level}_bytes"] = size
+    results["restore_s"], restored = timed(lambda: Machine.restore(ledger, None, SEED, chunks))
     assert restored.state_digest() == machine.state_digest()
     del restored
     actors = machine.state.actors
-    found["pickle_s"], pickled = timed(lambda: pickle.dumps(actors, 5))
-    found["pickle_bytes"] = len(pickled)
-    found["unpickle_s"], _ = timed(lambda: pickle.loads(pickled))
-    return found
+    results["pickle_s"], pickled = timed(lambda: pickle.dumps(actors, 5))
+    results["pickle_bytes"] = len(pickled)
+    results["unpickle_s"], _ = timed(lambda: pickle.loads(pickled))
+    return results
 
 
 def timed(call: Callable[[], Any]) -> tuple[float, Any]:
@@ -106,8 +106,8 @@ def timed(call: Callable[[], Any]) -> tuple[float, Any]:
     gc.disable()
     try:
         started_s = time.perf_counter()
-        found = call()
-        return time.perf_counter() - started_s, found
+        result = call()
+        return time.perf_counter() - started_s, result
     finally:
         gc.enable()
 
@@ -126,34 +126,34 @@ def run(
     runs: int = 3,
     with_forks: Annotated[bool, Flag("measure forked children as well", "--fork")] = False,
 ) -> dict[str, Any]:
-    """All figures, by shape."""
+    """Return all results, by shape."""
     shapes: dict[str, Any] = {}
     redis = "measured"
     for shape in SHAPES:
         measured: dict[str, list[float]] = {}
         for _ in range(runs):
-            figures = measure(shape, count)
+            results = measure(shape, count)
             try:
                 dump = measure_bgsave(balances(count), shape == SHAPES[0])
                 redis = f"version {dump.version}"
-                figures["bgsave_s"] = dump.save_s
-                figures["bgsave_bytes"] = dump.dump_bytes
-                figures["redis_load_s"] = dump.load_s
+                results["bgsave_s"] = dump.save_s
+                results["bgsave_bytes"] = dump.dump_bytes
+                results["redis_load_s"] = dump.load_s
             except RedisAbsent as absent:
                 redis = str(absent)
-            for name, value in figures.items():
+            for name, value in results.items():
                 measured.setdefault(name, []).append(value)
         medians = {name: statistics.median(values) for name, values in measured.items()}
         forks: list[dict[str, Any]] = []
         if with_forks:
             for frozen in (True, False):
-                found = measure_fork(lambda shape=shape: machine_of(shape, count), frozen)
-                forks.append(asdict(found))
+                fork = measure_fork(lambda shape=shape: machine_of(shape, count), frozen)
+                forks.append(asdict(fork))
         stalls: dict[str, list[dict[str, Any]]] = {kind: [] for kind in KINDS}
         for _ in range(runs if with_forks else 0):
             build = partial(machine_of, shape, count)
-            for one in measure_pauses(build, commands_of(shape, count), BATCHES):
-                stalls[one.kind].append(asdict(one))
+            for pause in measure_pauses(build, commands_of(shape, count), BATCHES):
+                stalls[pause.kind].append(asdict(pause))
         shapes[shape] = {"median": medians, "runs": measured, "forks": forks, "stalls": stalls}
     return {
         "machine": machine(),
@@ -163,19 +163,19 @@ def run(
     }
 
 
-def show(found: dict[str, Any]) -> None:
+def show(results: dict[str, Any]) -> None:
     """Print the tables."""
     console = Console()
-    machine = found["machine"]
+    machine = results["machine"]
     title = (
-        f"{found['accounts']:,} accounts; {machine['cores']} cores, Linux {machine['kernel']}, "
-        f"Python {machine['python']}; Redis: {found['redis']}"
+        f"{results['accounts']:,} accounts; {machine['cores']} cores, Linux {machine['kernel']}, "
+        f"Python {machine['python']}; Redis: {results['redis']}"
     )
     console.print(title)
     table = Table(
-        "figure", *(f"{shape}: {what}" for shape in SHAPES for what in ("median", "least"))
+        "metric", *(f"{shape}: {what}" for shape in SHAPES for what in ("median", "least"))
     )
-    shapes = found["shapes"]
+    shapes = results["shapes"]
     for name in shapes[SHAPES[0]]["median"]:
         cells: list[str] = []
         for shape in SHAPES:

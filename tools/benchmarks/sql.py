@@ -1,4 +1,4 @@
-"""How long `leftfold sql` takes over many actors, from the start of the command to its answer.
+"""How long `leftfold sql` takes over many actors, from launch to result.
 
     python -m leftfold.tools.benchmarks.sql [--actors N] [--runs N] [--json]
 
@@ -31,10 +31,10 @@ STATEMENTS = (
 
 
 def run(actors: int = 1_000_000, runs: int = 3) -> dict[str, Any]:
-    """Seconds for each statement, of each run."""
-    with tempfile.TemporaryDirectory(prefix="leftfold-bench-") as place:
-        # A snapshot on the way would let the replica drop the start of its log.
-        child = Child(LEDGER_APP, Path(place) / "ledger", options=("--snapshot-log-mib", "65536"))
+    """The seconds that each statement took in each run."""
+    with tempfile.TemporaryDirectory(prefix="leftfold-bench-") as scratch:
+        # A snapshot during the load would let the replica drop the start of its log.
+        child = Child(LEDGER_APP, Path(scratch) / "ledger", options=("--snapshot-log-mib", "65536"))
         child.start()
         try:
             with BlockingClient("127.0.0.1", child.port) as client:
@@ -59,10 +59,10 @@ def _time(directory: Path, statement: str, cents: int) -> float:
     return took_s
 
 
-def show(found: dict[str, Any]) -> None:
+def show(results: dict[str, Any]) -> None:
     """Print the table."""
-    table = Table(f"{found['actors']:,} actors", "median", "runs")
-    for statement, runs in found["seconds"].items():
+    table = Table(f"{results['actors']:,} actors", "median", "runs")
+    for statement, runs in results["seconds"].items():
         listed = " ".join(f"{seconds:.1f}" for seconds in runs)
         table.add_row(statement, f"{statistics.median(runs):.1f} s", listed)
     stdout_console().print(table)

@@ -1,9 +1,9 @@
-"""Commands a second of threads that share a blocking client, and of threads that have one each.
+"""Commands per second from threads that share a blocking client, or have one each.
 
     python -m leftfold.tools.benchmarks.threads [--threads N] [--commands N] [--runs N] [--json]
 
-Each thread waits for its reply before it sends the next command. Both ways take turns at one
-replica. No threshold decides.
+Each thread waits for its reply before it sends the next command. The two variants alternate on one
+replica.
 """
 
 import tempfile
@@ -22,7 +22,7 @@ from .replica import LEDGER_APP
 
 
 def measure(port: int, clients: int, threads: int, commands: int) -> float:
-    """Commands a second, if each thread sends so many."""
+    """Commands per second when each thread sends `commands` of them."""
     with ExitStack() as stack, ThreadPoolExecutor(threads) as pool:
         opened = [stack.enter_context(BlockingClient("127.0.0.1", port)) for _ in range(clients)]
 
@@ -38,8 +38,8 @@ def measure(port: int, clients: int, threads: int, commands: int) -> float:
 def run(threads: int = 8, commands: int = 500, runs: int = 5) -> dict[str, Any]:
     """The rates of each run."""
     rates: dict[str, list[float]] = {"shared": [], "own": []}
-    with tempfile.TemporaryDirectory(prefix="leftfold-bench-") as place:
-        child = Child(LEDGER_APP, Path(place) / "ledger")
+    with tempfile.TemporaryDirectory(prefix="leftfold-bench-") as scratch:
+        child = Child(LEDGER_APP, Path(scratch) / "ledger")
         child.start()
         try:
             for _ in range(runs):
@@ -50,11 +50,11 @@ def run(threads: int = 8, commands: int = 500, runs: int = 5) -> dict[str, Any]:
     return {"machine": machine(), "threads": threads, **rates}
 
 
-def show(found: dict[str, Any]) -> None:
+def show(results: dict[str, Any]) -> None:
     """Print the medians."""
     print(
-        f"{found['threads']} threads: {median(found['shared']):,.0f} commands a second with one "
-        f"client, {median(found['own']):,.0f} with one each"
+        f"{results['threads']} threads: {median(results['shared']):,.0f} commands a second with one "
+        f"client, {median(results['own']):,.0f} with one each"
     )
 
 

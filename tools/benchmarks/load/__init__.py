@@ -1,10 +1,9 @@
-"""Load on a server: commands that are encoded before the clock starts, sent over many connections
-by one process.
+"""Load generators: one process sends pre-encoded commands over many connections.
 
-connection.py    what is sent on one connection, and how far it was sent
+connection.py    one connection's commands, and how many have been sent
 frames_load.py   transfers in leftfold's frames     resp_load.py   INCR in Redis's protocol
 closed_loop.py   each connection sends its next command when the last was answered
-open_loop.py     commands are due at a given rate, whatever is answered
+open_loop.py     commands are due at a given rate, regardless of replies
 click_players.js players in Node.js                 click_room.py  the app that they play
 bank_client.py   calls through leftfold's clients   bank_app.py    the app that it calls
 bank_plain_app.py  the same app with plain methods

@@ -1,9 +1,8 @@
-"""A closed loop: each connection has one command in flight, and sends the next when it is answered.
-How long does each take?
+"""Closed-loop latency: each connection sends its next command once the previous one is answered.
 
-One Python process plays all clients, so its own time is in the figures, the same for every server
-that is measured. As with redis-benchmark, a server that stalls gets fewer commands meanwhile, which
-hides the stall. open_loop.py sends at a fixed rate.
+One Python process runs all clients, so the results include its own time, equally for every server.
+As with redis-benchmark, a stalled server is sent fewer commands, which hides the stall (coordinated
+omission). open_loop.py sends at a fixed rate.
 """
 
 import gc
@@ -70,6 +69,6 @@ def run_closed_loop(
 
 
 def _send(connection: FramesConnection | RespConnection, number: int) -> None:
-    # One command never fills a socket that has answered everything.
+    # A single command never fills the buffer of a socket with nothing in flight.
     if not connection.send_upto(number):
         raise OperatorError("The socket does not take one command.")

@@ -1,8 +1,6 @@
-"""What a load sends on one connection: commands of one size, encoded before the clock starts, and
-how far they were sent.
+"""One connection of a load generator: pre-encoded commands of equal size, and the send offset.
 
-The replies are read by the two kinds of connections that extend this one: frames_load.py in
-leftfold's frames, resp_load.py in Redis's protocol.
+Two subclasses read the replies: frames_load.py in leftfold's protocol, resp_load.py in Redis's.
 """
 
 import socket
@@ -13,7 +11,7 @@ STALLED_S = 30.0
 
 
 def connect_socket(host: str, port: int) -> socket.socket:
-    """A connection that sends at once whatever it is given."""
+    """Connect with Nagle's algorithm disabled."""
     link = socket.create_connection((host, port), STALLED_S)
     link.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     return link
@@ -32,9 +30,7 @@ class LoadConnection:
     sent_bytes: int = field(default=0, init=False)
 
     def send_upto(self, number: int) -> bool:
-        """Send all commands up to this one that were not sent yet; True if the socket took all of
-        them.
-        """
+        """Send the unsent commands up to this one; return whether the socket accepted them all."""
         upto = number * self.frame_bytes
         if upto <= self.sent_bytes:
             return True

@@ -1,9 +1,9 @@
 """Load on a replica of leftfold.actors.ledger: transfers per second, and the latency of one.
 
-The frames are encoded before the clock starts and the replies are counted in C, so that the load
-takes little of the cores that it shares with the replica. The accounts are those of one ledger, or
-an actor each. Sessions are closed at the end. Figures are returned as plain dicts; callers print
-and compare them. open_loop.py sends the same transfers at a fixed rate.
+The frames are encoded before the clock starts and the replies are counted in C, so the generator
+uses little of the cores that it shares with the replica. The accounts live in one ledger, or in an
+actor each. Sessions are closed at the end. Results are plain dicts, for callers to print and
+compare. open_loop.py sends the same transfers at a fixed rate.
 """
 
 import secrets
@@ -39,16 +39,16 @@ class Shape:
     name: str
     opening: Callable[[int], Call]
     transfer: Callable[[int, int], Call]
-    """From the account with the first number to the one with the second."""
+    """Takes the numbers of the source and target accounts."""
 
 
 def opening_cents(number: int) -> int:
-    """The first deposit into an account: different amounts, all of one length."""
+    """The first deposit into an account: amounts vary, but encode to the same length."""
     return OPENING_CENTS + number * 7_919 % 1_000_003
 
 
 def account(number: int) -> str:
-    """The name of an account; all names have one length."""
+    """The name of an account; all names have the same length."""
     return f"account{number:06}"
 
 
@@ -72,11 +72,13 @@ def prepare(
 
 
 def send_all(host: str, port: int, calls: list[Call], sessions: int) -> float:
-    """Send commands of one length, all of which have to succeed; the rate of replies."""
-    found = _closed_loop(host, port, sessions, lambda one: calls[one.index :: sessions], WINDOW)
-    if found["failures"] or found["refused"]:
-        raise OperatorError(f"The ledger refused commands: {found}.")
-    return found["per_second"]
+    """Send equally long commands, which must all succeed; return the replies per second."""
+    result = _closed_loop(
+        host, port, sessions, lambda connection: calls[connection.index :: sessions], WINDOW
+    )
+    if result["failures"] or result["refused"]:
+        raise OperatorError(f"The ledger refused commands: {result}.")
+    return result["per_second"]
 
 
 def throughput(
@@ -96,18 +98,18 @@ def throughput(
     if not prepared:
         prepare(host, port, accounts, shape)
     each = commands // sessions
-    found = _closed_loop(
+    result = _closed_loop(
         host,
         port,
         sessions,
         lambda connection: transfers(shape, connection.index, each, accounts),
         window,
     )
-    return {"commands": each * sessions, "sessions": sessions, "window": window} | found
+    return {"commands": each * sessions, "sessions": sessions, "window": window} | result
 
 
 def transfers(shape: Shape, offset: int, count: int, accounts: int) -> Iterable[Call]:
-    """Transfers between neighbours, spread over all accounts."""
+    """Transfers between neighbors, spread over all accounts."""
     for number in range(1, count + 1):
         source = (number * SCATTER + offset) % accounts
         yield shape.transfer(source, (source + 1) % accounts)
@@ -117,14 +119,14 @@ def _closed_loop(
     host: str,
     port: int,
     sessions: int,
-    made: "Callable[[FramesConnection], Iterable[Call]]",
+    calls_for: "Callable[[FramesConnection], Iterable[Call]]",
     window: int,
 ) -> dict[str, Any]:
     """Send everything, with up to `window` commands of each session in flight."""
     connections, replies = connect_frames(host, port, sessions)
     try:
         for connection in connections:
-            connection.load(made(connection), min(window, connection.window))
+            connection.load(calls_for(connection), min(window, connection.window))
         started_ns = time.perf_counter_ns()
         _drive(connections, replies)
         elapsed_s = (time.perf_counter_ns() - started_ns) / 1e9
@@ -149,12 +151,12 @@ class Replies:
 
     def __attrs_post_init__(self) -> None:
         self.highest = ffi.new("uint64_t[]", self.sessions)
-        given = {"highest": self.highest, "sessions": self.sessions}
-        self.tally = ffi.new("struct wire_tally *", given)
+        fields = {"highest": self.highest, "sessions": self.sessions}
+        self.tally = ffi.new("struct wire_tally *", fields)
 
 
 def connect_frames(host: str, port: int, sessions: int) -> "tuple[list[FramesConnection], Replies]":
-    """This many connections, and the counts of their replies."""
+    """Open one connection per session; also return their reply counter."""
     prefix = secrets.token_bytes(8)
     names = [prefix + number.to_bytes(8, "little") for number in range(sessions)]
     return [
@@ -171,7 +173,7 @@ def latency(
     accounts: int = ACCOUNTS,
     prepared: bool = False,
 ) -> dict[str, Any]:
-    """Send transfers one at a time; the time from the send to the reply, in microseconds."""
+    """Send transfers one at a time; return round-trip times in microseconds."""
     if not prepared:
         prepare(host, port, accounts)
     session = secrets.token_bytes(16)
@@ -238,18 +240,18 @@ class FramesConnection(LoadConnection):
             data = self.link.recv(65536)
             if not data:
                 raise OperatorError("The replica closed the connection.")
-            found = self.decoder.receive(data)
-            if found:
-                return found[0]
+            received = self.decoder.receive(data)
+            if received:
+                return received[0]
 
     def load(self, made: Iterable[Call], window: int) -> None:
-        """Encode all commands. Each claims that `window` are unanswered, which is never too few."""
+        """Encode all commands. Each reports `window` unanswered commands, a safe upper bound."""
         self.window = window
         encoded = [
             frames.command(
-                one.message_id, self.session, number, min(number, window), one.key, one.body
+                call.message_id, self.session, number, min(number, window), call.key, call.body
             )
-            for number, one in enumerate(made, 1)
+            for number, call in enumerate(made, 1)
         ]
         self.count = len(encoded)
         self.frame_bytes = len(encoded[0])
@@ -260,11 +262,11 @@ class FramesConnection(LoadConnection):
         self.received = ffi.from_buffer("uint8_t[]", buffer, require_writable=True)
 
     def send(self, replied: int) -> bool:
-        """Send what the window allows; True if the socket took all of it."""
+        """Send what the window allows; return whether the socket accepted it all."""
         return self.send_upto(min(self.count, replied + self.window))
 
     def receive(self, replies: Replies) -> None:
-        """Count the replies that have come."""
+        """Count the replies that have arrived."""
         assert self.received is not None
         got = self.link.recv_into(self.view[self.kept_bytes :])
         if not got:

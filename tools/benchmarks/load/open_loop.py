@@ -1,10 +1,9 @@
-"""An open loop: commands are due at a fixed rate, whatever is answered. How long does every reply
-take?
+"""Open-loop latency: commands are due at a fixed rate, regardless of replies.
 
-Every millisecond, or less often at a low rate, a burst is due on each connection. A reply's latency
-counts from the moment when its command was due, not from when it could be sent: if the replica
-stalls, all commands that pile up meanwhile are late as well, and the figures show it. The frames
-are encoded beforehand, and latencies are computed after the last reply.
+Every millisecond, or less often at a low rate, a burst is due on each connection. Latency is
+measured from when a command was due, not from when it could be sent, which avoids coordinated
+omission: if the replica stalls, all the commands that pile up count as late. The frames are
+pre-encoded, and latencies are computed after the last reply.
 """
 
 import gc
@@ -26,7 +25,7 @@ CONNECTIONS = 4
 
 @frozen
 class Latencies:
-    """The result of one run, in units for people."""
+    """The result of one run, in human-readable units."""
 
     commands: int
     per_second: float
@@ -40,7 +39,7 @@ class Latencies:
 
 @frozen
 class Schedule:
-    """When how many commands are due: a burst on each connection at every interval."""
+    """When commands are due: one burst per connection at every interval."""
 
     connections: int
     burst: int
@@ -81,7 +80,7 @@ class OpenLoop:
     def connect(
         cls, host: str, port: int, shape: Shape, accounts: int, per_second: float, seconds: int
     ) -> "OpenLoop":
-        """Connect, and encode transfers for so many seconds at this rate."""
+        """Connect, and encode enough transfers for `seconds` at this rate."""
         schedule = Schedule.of(per_second, seconds)
         connections, replies = connect_frames(host, port, schedule.connections)
         for connection in connections:
@@ -106,10 +105,10 @@ class OpenLoop:
         gc.collect()
         gc.disable()
         try:
-            heard = self._run()
+            arrivals = self._run()
         finally:
             gc.enable()
-        self._compute_latencies(heard)
+        self._compute_latencies(arrivals)
         tally = self.replies.tally
         if tally.failures or tally.refused:
             raise OperatorError(f"{tally.failures} failed and {tally.refused} were refused.")
@@ -121,15 +120,15 @@ class OpenLoop:
             connection.close()
 
     def _run(self) -> "list[tuple[int, int, int]]":
-        """(when, which connection, up to which request it has its replies), from the start on."""
-        heard: list[tuple[int, int, int]] = []
+        """Return (time since the start, connection, last request answered) for each read."""
+        arrivals: list[tuple[int, int, int]] = []
         links = [connection.link for connection in self.connections]
         by_link = {connection.link: connection for connection in self.connections}
         left = len(self.connections)
         highest = self.replies.highest
         burst, interval_ns = self.schedule.burst, self.schedule.interval_ns
         began_ns = time.monotonic_ns()
-        heard_ns = began_ns
+        last_reply_ns = began_ns
         while left:
             now_ns = time.monotonic_ns()
             due = (now_ns - began_ns) // interval_ns + 1
@@ -151,18 +150,18 @@ class OpenLoop:
                 connection.receive(self.replies)
                 replied = highest[connection.index]
                 if replied > before:
-                    heard.append((now_ns - began_ns, connection.index, replied))
-                    self.stall_ns = max(self.stall_ns, now_ns - heard_ns)
-                    heard_ns = now_ns
+                    arrivals.append((now_ns - began_ns, connection.index, replied))
+                    self.stall_ns = max(self.stall_ns, now_ns - last_reply_ns)
+                    last_reply_ns = now_ns
                     left -= replied == connection.count
-            if now_ns - heard_ns > STALLED_S * 1e9:
+            if now_ns - last_reply_ns > STALLED_S * 1e9:
                 raise OperatorError(f"No reply for {STALLED_S:.0f} s.")
-        return heard
+        return arrivals
 
-    def _compute_latencies(self, heard: "list[tuple[int, int, int]]") -> None:
+    def _compute_latencies(self, arrivals: "list[tuple[int, int, int]]") -> None:
         done = [0] * len(self.connections)
         burst, interval_ns = self.schedule.burst, self.schedule.interval_ns
-        for at_ns, connection, replied in heard:
+        for at_ns, connection, replied in arrivals:
             for number in range(done[connection], replied):
                 self.took_ns.append(at_ns - number // burst * interval_ns)
             done[connection] = replied

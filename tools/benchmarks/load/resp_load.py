@@ -1,5 +1,4 @@
-"""Load in Redis's protocol, on a Redis or on a replica that takes Redis clients: INCR of one key,
-encoded before the clock starts.
+"""Pre-encoded INCRs of one key, for Redis or for a replica that serves Redis clients.
 
 A RespConnection has the methods of frames_load.FramesConnection, so open_loop.py and closed_loop.py
 drive either. Each INCR is answered by one line; any other answer counts as a failure.
@@ -24,7 +23,7 @@ class RespConnection(LoadConnection):
 
     @classmethod
     def connect(cls, host: str, port: int, index: int) -> "RespConnection":
-        """Connect; the protocol needs no greeting."""
+        """Connect; the protocol has no handshake."""
         return cls(connect_socket(host, port), index, WINDOW)
 
     def load(self, count: int, window: int) -> None:
@@ -33,7 +32,7 @@ class RespConnection(LoadConnection):
         self.commands = memoryview(INCR * count)
 
     def receive(self, replies: Replies) -> None:
-        """Count the replies that have come."""
+        """Count the replies that have arrived."""
         got = self.link.recv_into(self.buffer)
         if not got:
             raise OperatorError("The server closed the connection under load.")
@@ -48,6 +47,6 @@ class RespConnection(LoadConnection):
 
 
 def connect_resp(host: str, port: int, count: int) -> tuple[list[RespConnection], Replies]:
-    """This many connections, and the counts of their replies."""
+    """Open `count` connections; also return their reply counter."""
     connections = [RespConnection.connect(host, port, at) for at in range(count)]
     return connections, Replies(count)

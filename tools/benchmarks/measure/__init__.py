@@ -4,7 +4,7 @@ report.py           a benchmark's options and output
 memory_use.py       the memory of a replica's processes
 ring_latency.py     how long one message takes through a ring or a queue
 fork_cost.py        what a fork for a snapshot copies
-snapshot_pauses.py  for how long a snapshot stops the thread that serves
+snapshot_pauses.py  how long a snapshot pauses the serving thread
 slow_disk.py, .c    makes the syncs of servers take longer
-recording_cost.py   what recording one figure costs
+recording_cost.py   what recording one sample costs
 """

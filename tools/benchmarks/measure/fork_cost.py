@@ -1,10 +1,9 @@
 """What a fork for a snapshot copies, and how long it takes.
 
-A forked child shares its parent's pages until one of them writes to a page. CPython writes to every
-object that it looks at, since the reference count is in the object. Here a child writes a machine's
-snapshot to /dev/null, verified and compressed as the real one, while the parent only waits. The
-child reads its own memory from smaps_rollup all the time; the parent does at the start and at the
-end.
+A forked child shares its parent's pages until either writes to one. CPython writes to every object
+that it reads, since the reference count is in the object. Here a child writes a machine's snapshot
+to /dev/null, verified and compressed like a real one, while the parent waits. The child samples its
+own memory from smaps_rollup throughout; the parent does so at the start and the end.
 """
 
 import gc
@@ -29,23 +28,23 @@ class Fork:
     """The result of one fork, in seconds and bytes."""
 
     frozen: bool
-    # The call of fork in the parent, which serves nobody meanwhile.
+    # The parent's fork call, during which it serves no requests.
     fork_s: float
     child_s: float
     file_bytes: int
-    # Of the parent before; of both when the child had most.
+    # The parent's before the fork, and both processes' at the child's peak.
     parent_pss: int
     parent_pss_after: int
     child_pss: int
-    # What the child alone has: pages it copied, and pages it filled.
+    # The child's private memory: pages it copied or allocated.
     child_private: int
 
 
 def measure_fork(build: Callable[[], Machine], frozen: bool) -> Fork:
     """Build a machine in a process of its own, and fork it there.
 
-    `frozen`: the parent freezes its objects and the child does not collect, as in logic. Otherwise
-    both are left as Python has them.
+    `frozen`: the parent calls gc.freeze and the child disables collection, as in the logic process.
+    Otherwise both keep Python's defaults.
     """
     return Fork(**run_in_fork(lambda: asdict(_forked(build(), frozen))))
 
@@ -66,7 +65,7 @@ def _forked(machine: Machine, frozen: bool) -> Fork:
             if frozen:
                 gc.disable()
             os.write(writing, f"{json.dumps(write_all(machine))}\n".encode())
-            os.read(done_reading, 1)  # Until the parent has looked at its own pages.
+            os.read(done_reading, 1)  # Until the parent has measured its own pages.
             status = 0
         finally:
             os._exit(status)
@@ -81,11 +80,9 @@ def _forked(machine: Machine, frozen: bool) -> Fork:
 
 
 def write_all(machine: Machine) -> dict[str, float]:
-    """Write a snapshot to /dev/null; return how long it took and how much memory this process has
-    for itself.
-    """
+    """Write a snapshot to /dev/null; return its duration and this process's peak memory."""
     started_s = time.perf_counter()
-    looking_s = 0.0
+    sampling_s = 0.0
     encoder = Encoder(HEADER)
     pss = private = file_bytes = 0
     with open("/dev/null", "wb") as sink:
@@ -97,9 +94,9 @@ def write_all(machine: Machine) -> dict[str, float]:
                 now = memory()
                 pss = max(pss, now["Pss"])
                 private = max(private, now["Private_Dirty"] + now["Private_Clean"])
-                looking_s += time.perf_counter() - before_s
+                sampling_s += time.perf_counter() - before_s
         file_bytes += sink.write(encoder.end())
-    child_s = time.perf_counter() - started_s - looking_s
+    child_s = time.perf_counter() - started_s - sampling_s
     now = memory()
     return {
         "child_s": child_s,
@@ -111,19 +108,17 @@ def write_all(machine: Machine) -> dict[str, float]:
 
 def memory() -> dict[str, int]:
     """The memory of this process by kind, in bytes, as the kernel counts it."""
-    found: dict[str, int] = {}
+    sizes: dict[str, int] = {}
     with open("/proc/self/smaps_rollup") as lines:
         next(lines)
         for line in lines:
             name, value, *_ = line.replace(":", "").split()
-            found[name] = int(value) * 1024
-    return found
+            sizes[name] = int(value) * 1024
+    return sizes
 
 
 def run_in_fork(measure: Callable[[], dict[str, Any]]) -> dict[str, Any]:
-    """Run `measure` in a fork of this process, so that what it allocates, freezes and copies stays
-    there; its result.
-    """
+    """Return the result of `measure`, run in a fork so that it leaves this process's heap alone."""
     reading, writing = os.pipe()
     pid = os.fork()
     if not pid:
@@ -136,7 +131,7 @@ def run_in_fork(measure: Callable[[], dict[str, Any]]) -> dict[str, Any]:
             os._exit(status)
     os.close(writing)
     with open(reading, "rb") as answer:
-        found = answer.read()
+        output = answer.read()
     _, status = os.waitpid(pid, 0)
     assert status == 0, "the measured process failed"
-    return json.loads(found)
+    return json.loads(output)

@@ -1,8 +1,7 @@
-"""How much memory the processes of a replica take together.
+"""The total memory of a replica's processes.
 
-It is the sum of their PSS: a page that several processes share counts once, so a forked child
-counts with what it has copied. The kernel walks over all page tables for it, so it should be read
-some times a second and not more often.
+This is the sum of their PSS: a shared page counts once, so a forked child adds only what it has
+copied. The kernel walks all page tables to compute it, so read it at most a few times a second.
 """
 
 from pathlib import Path
@@ -35,5 +34,5 @@ def footprint(directory: Path) -> int:
 
 
 def resident_bytes(process: str) -> int:
-    """The resident memory that is no file, of the process with this id or of `self`."""
+    """The anonymous resident memory of the process with this id, or of `self`."""
     return 1024 * int(Path(f"/proc/{process}/status").read_text().split("RssAnon:")[1].split()[0])

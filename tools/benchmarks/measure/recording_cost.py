@@ -1,12 +1,11 @@
-"""What recording costs, computed from its parts: the number of figures that a command records,
-times the cost of one.
+"""The overhead of metrics, computed as the samples recorded per command times the cost of one.
 
-The cost of one is measured in a single process, where nothing else changes: messages go through a
-ring whose ends record, and through one whose ends do not, in alternating pairs. Such a message
-reads the clock three times and records four figures, so one figure with its reading of the clock
-costs at most a third of the difference. The number of figures is the count of all histograms of a
-replica that serves commands one at a time, when batches share nothing. Its CPU time for a command
-is what the product is compared with.
+The cost of a sample is measured in a single process, where nothing else varies: messages pass
+through a ring that records and one that does not, in alternating pairs. A recorded message reads
+the clock three times and records four samples, so one sample with its clock read costs at most a
+third of the difference. The number of samples is the total count of a replica's histograms while it
+serves commands one at a time, so that batching amortizes nothing. The product is compared with that
+replica's CPU time per command.
 """
 
 import tempfile
@@ -22,24 +21,24 @@ from ..load import frames_load as load
 CAPACITY = 1 << 16
 SLOT = (24).to_bytes(4, "little") + (7).to_bytes(4, "little") + bytes(16)
 LOOKS_AT_THE_CLOCK = 3
-"""For a message through a ring that records: when it is written, found and released."""
+"""Clock reads per recorded message: when it is written, received and released."""
 ROLE = "cost"
 
 
 def cost_of_a_figure_ns(pairs: int, runs: int = 20_000) -> list[float]:
-    """The upper bound of the CPU time for one figure, in ns: one value for each pair."""
-    found: list[float] = []
-    with tempfile.TemporaryDirectory(prefix="leftfold-bench-") as place:
-        path = Path(place) / "counters"
+    """An upper bound on the CPU time per sample, in ns: one value for each pair."""
+    costs_ns: list[float] = []
+    with tempfile.TemporaryDirectory(prefix="leftfold-bench-") as scratch:
+        path = Path(scratch) / "counters"
         Counters.create(path, {ROLE: Schema(histograms=CONSUMER_FIGURES)})
         counters = Counters.attach(path, ROLE)
         ends = {recording: _ends(counters if recording else None) for recording in (True, False)}
         for pair in range(pairs):
             order = (True, False) if pair % 2 else (False, True)
             took = {recording: _timed(*ends[recording], runs) for recording in order}
-            found.append((took[True] - took[False]) / runs / LOOKS_AT_THE_CLOCK)
+            costs_ns.append((took[True] - took[False]) / runs / LOOKS_AT_THE_CLOCK)
         assert counters.histograms["service_ns"].snapshot().count == pairs * runs
-    return found
+    return costs_ns
 
 
 def _ends(counters: Counters | None) -> tuple[Producer, Consumer]:
@@ -61,16 +60,14 @@ def _timed(producer: Producer, consumer: Consumer, runs: int) -> int:
 
 
 def figures_of_a_command(child: Child, host: str, commands: int) -> tuple[float, float]:
-    """(figures recorded for a command, CPU time for it in ns) of a replica that serves commands one
-    at a time.
-    """
+    """Return the samples recorded and the CPU time in ns per command, sent one at a time."""
     before = take_reading(child.directory)
     load.latency(host, child.port, commands=commands, warm_up=0)
     window = Window(before, take_reading(child.directory))
     recorded = sum(
-        window.histogram(name, figure).count
+        window.histogram(name, metric).count
         for name in PROCESSES
-        for figure in window.after.roles[name].histograms
+        for metric in window.after.roles[name].histograms
     )
     spent_ns = sum(window.after.cpu_ns[name] - before.cpu_ns[name] for name in PROCESSES)
     return recorded / commands, spent_ns / commands

@@ -60,7 +60,7 @@ def command_line(docstring: str | None) -> argparse.ArgumentParser:
 def _add_flags(
     parser: argparse.ArgumentParser, function: Callable[..., Any]
 ) -> Callable[[argparse.Namespace], Any]:
-    """Add the function's flags. Returns what calls the function with their parsed values."""
+    """Add the function's flags. Returns a callable that calls it with their parsed values."""
     nested: dict[str, Callable[[argparse.Namespace], Any]] = {}
     plain: list[str] = []
     for name, parameter in inspect.signature(function).parameters.items():
@@ -80,7 +80,7 @@ def _add_flag(parser: argparse.ArgumentParser, parameter: inspect.Parameter) -> 
     if get_origin(kind) is Annotated:
         kind, flag = get_args(kind)
     name = flag.name or f"--{parameter.name.replace('_', '-')}"
-    # An absent flag is left out of the call, so the default is the signature's alone.
+    # An absent flag is omitted from the call, so only the signature defines the default.
     how: dict[str, Any] = {"dest": parameter.name, "default": argparse.SUPPRESS}
     if kind is bool:
         how["action"] = "store_true"
@@ -94,7 +94,7 @@ def _add_flag(parser: argparse.ArgumentParser, parameter: inspect.Parameter) -> 
 
 
 def machine() -> dict[str, Any]:
-    """The machine that the figures are from."""
+    """Describe the machine that the results come from."""
     return {
         "cores": os.cpu_count(),
         "kernel": platform.release(),
@@ -104,7 +104,7 @@ def machine() -> dict[str, Any]:
 
 
 def print_report(found: dict[str, Any], show: Show, *, as_json: bool) -> None:
-    """Print the figures, by `show` or as JSON."""
+    """Print the results with `show`, or as JSON."""
     if as_json:
         print(json.dumps(found))
     else:

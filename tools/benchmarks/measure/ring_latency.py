@@ -1,9 +1,9 @@
-"""How long a message takes from one Python process to another, at a rate that nothing slows down.
+"""The latency of a message between two Python processes, at a fixed rate.
 
-Every message is due at a moment of its own, which it carries. Its latency counts from that moment
-and not from when it could be sent, so a queue that stalls shows it fully. The sender spins until a
-message is due; the receiver sleeps as its queue lets it. The first messages are a warm-up and do
-not count.
+Each message carries the time at which it is due. Latency is measured from then, not from when it
+could be sent, so a stalled queue shows in full. The sender spins until a message is due; the
+receiver blocks in whatever way its queue provides. The first messages are a warm-up and are
+discarded.
 """
 
 import time
@@ -31,7 +31,7 @@ from ..ring import (
 
 WARM_UP = 200
 START_NS = 20_000_000
-"""Between "go" and the first message."""
+"""The delay between the start signal and the first message."""
 
 
 def systems() -> list[str]:

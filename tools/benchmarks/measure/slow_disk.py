@@ -14,12 +14,12 @@ import os, sys
 if "LD_PRELOAD" not in os.environ:
     os.execve(sys.executable, sys.orig_argv, {{**os.environ, "LD_PRELOAD": {library!r}}})
 """
-"""A replica's processes do not inherit LD_PRELOAD, so their Python starts again with it."""
+"""A replica's processes do not inherit LD_PRELOAD, so their Python re-executes with it."""
 
 
 @contextlib.contextmanager
 def slower_syncs(delay_ms: float, place: Path) -> Generator[None]:
-    """In programs that are started within the block, fdatasync takes so much longer."""
+    """Add `delay_ms` to each fdatasync of the programs that are started within the block."""
     if not delay_ms:
         yield
         return
