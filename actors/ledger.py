@@ -6,17 +6,15 @@
 within the same log entry, before any other command, and if it fails, the whole command changes
 nothing.
 
-Both guarantee that no balance is negative and that a transfer keeps the total. Amounts are whole
-cents. The first deposit opens an account. Who may move whose money is for the application to
-decide.
+Both guarantee that no balance is negative and that a transfer preserves the total. Amounts are
+whole cents. The first deposit opens an account. Authorization is left to the application.
 """
 
 import attrs
 
 from leftfold import App, Command, Context, Rejected, Table, actor, handler, message, query
 
-# The most that one payment may move, and one account hold. The sum of a million accounts fits into
-# 64 bits.
+# The limit for one payment and for one balance. The sum of a million accounts fits into 64 bits.
 CENTS_MAX = 10**12
 ACCOUNTS_MAX = 1_000_000
 NAME_BYTES_MAX = 64
@@ -24,14 +22,14 @@ NAME_BYTES_MAX = 64
 
 @message(id=210)
 class Balance:
-    """What an account holds."""
+    """An account's balance."""
 
     cents: int
 
 
 @message(id=211)
 class Transferred:
-    """What both accounts hold after a transfer."""
+    """Both balances after a transfer."""
 
     source_cents: int
     target_cents: int
@@ -39,7 +37,7 @@ class Transferred:
 
 @message(id=212)
 class Total:
-    """What all accounts of a ledger hold together."""
+    """The sum of a ledger's balances."""
 
     cents: int
     accounts: int
@@ -47,7 +45,7 @@ class Total:
 
 @message(id=200)
 class Deposit(Command[Balance]):
-    """Bring money into the ledger."""
+    """Deposit money into the ledger."""
 
     account: str
     cents: int
@@ -55,7 +53,7 @@ class Deposit(Command[Balance]):
 
 @message(id=201)
 class Withdraw(Command[Balance]):
-    """Take money out of the ledger."""
+    """Withdraw money from the ledger."""
 
     account: str
     cents: int
@@ -72,14 +70,14 @@ class Transfer(Command[Transferred]):
 
 @message(id=203)
 class BalanceOf(Command[Balance]):
-    """What an account holds."""
+    """Ask for an account's balance."""
 
     account: str
 
 
 @message(id=204)
 class TotalOf(Command[Total]):
-    """What all accounts hold together."""
+    """Ask for the sum of all balances."""
 
 
 @actor(id=2, key=str)
@@ -160,7 +158,7 @@ class Ledger:
         return Total(sum(self.accounts.values()), len(self.accounts))
 
     def check_new(self, account: str) -> int:
-        """The first balance of a new account, or the reason why it cannot be opened, raised."""
+        """Return a new account's opening balance, or raise Rejected if it cannot be opened."""
         if not 0 < len(account.encode()) <= NAME_BYTES_MAX:
             raise Rejected(f"the name of an account has 1 to {NAME_BYTES_MAX} bytes")
         if len(self.accounts) >= ACCOUNTS_MAX:
@@ -172,8 +170,8 @@ class Ledger:
 class Pay(Command[Balance]):
     """Move money from this account to the one with the key `target`.
 
-    The reply is the balance that is left here. If the target would hold too much, it sends the
-    money back in the same log entry, and this account emits `Returned`.
+    The reply is this account's remaining balance. If the target would exceed its limit, it sends
+    the money back in the same log entry, and this account emits `Returned`.
     """
 
     target: str
@@ -182,14 +180,14 @@ class Pay(Command[Balance]):
 
 @message(id=231)
 class PayIn(Command[Balance]):
-    """Bring money in from outside."""
+    """Deposit money from outside the ledger."""
 
     cents: int
 
 
 @message(id=232)
 class PayOut(Command[Balance]):
-    """Take money to the outside."""
+    """Withdraw money from the ledger."""
 
     cents: int
 
@@ -209,7 +207,7 @@ class Credit(Command[None]):
 
 @message(id=241)
 class GiveBack(Command[None]):
-    """Sent back by a target that would hold too much."""
+    """Sent back by a target that would exceed its limit."""
 
     target: str
     cents: int
@@ -224,7 +222,7 @@ class Changed:
 
 @message(id=243)
 class Returned:
-    """A payment came back, because the target would have held too much."""
+    """A payment came back, because the target would have exceeded its limit."""
 
     target: str
     cents: int
@@ -280,7 +278,7 @@ class Account:
 
     @handler(internal=True)
     def give_back(self, command: GiveBack, context: Context) -> None:
-        """Take back what this same command has debited, so it always fits."""
+        """Refund what this same command debited, which therefore always fits."""
         assert self.cents + command.cents <= CENTS_MAX
         self.change(command.cents, context)
         context.emit(Returned(command.target, command.cents))
@@ -305,12 +303,12 @@ def check_amount(cents: int) -> None:
 
 
 def bad_amount() -> Rejected:
-    """The refusal of an amount that is out of range."""
+    """The rejection for an amount that is out of range."""
     return Rejected(f"the amount must be 1 to {CENTS_MAX} cents")
 
 
 def too_full() -> Rejected:
-    """The refusal of a payment after which an account would hold too much."""
+    """The rejection for a payment that would put an account over its limit."""
     return Rejected(f"an account holds at most {CENTS_MAX} cents")
 
 

@@ -1,11 +1,10 @@
-"""Seats of a show, which are held for a while and then bought: `leftfold run
-leftfold.actors.tickets:app`.
+"""Ticket sales with seat holds that expire: `leftfold run leftfold.actors.tickets:app`.
 
-A buyer holds a free seat, and then buys it or releases it. A timer frees the seat when the hold has
-lasted too long, even if nobody asks. The time is that of the log, so every replica frees the same
-seat at the same command.
+A buyer holds a free seat, and then buys it or releases it. A timer frees the seat when the hold
+expires, even if no command arrives. Expiry uses log time, so every replica frees the same seat at
+the same command.
 
-A seat has at most one holder, and stays sold. Payment is for the application to add.
+A seat has at most one holder, and a sale is final. Payment is left to the application.
 """
 
 import attrs
@@ -55,14 +54,14 @@ class Released:
 
 @message(id=314)
 class Free:
-    """The free seats, ascending."""
+    """The free seats, in ascending order."""
 
     seats: list[int]
 
 
 @message(id=300)
 class Open(Command[Opened]):
-    """Put a show on sale, which can be done once. `hold_ns`: how long a hold lasts."""
+    """Put a show on sale, once only. `hold_ns` is how long a hold lasts."""
 
     seats: int
     hold_ns: int
@@ -99,7 +98,7 @@ class FreeSeats(Command[Free]):
 
 @message(id=305)
 class HoldExpired:
-    """What the timer of a hold delivers."""
+    """The message of a hold's timer."""
 
     seat: int
     hold: int
@@ -124,7 +123,7 @@ class SeatBought:
 
 @message(id=322)
 class SeatFreed:
-    """A hold has ended without a sale. `expired`: because its time was over."""
+    """A hold has ended without a sale. `expired` is true if it timed out."""
 
     seat: int
     buyer: str
@@ -136,8 +135,7 @@ class Taken:
     """A seat that is not free."""
 
     buyer: str
-    # The number of this hold. A timer names the hold that it ends, so an earlier one cannot end
-    # this one.
+    # The number of this hold. Each timer names its hold, so a stale timer cannot end this one.
     hold: int
     timer: int
     until_ns: int
@@ -204,7 +202,7 @@ class Show:
 
     @on_timer
     def expire(self, timer: HoldExpired, context: Context) -> None:
-        """End a hold whose time is over, unless the seat was sold or released before."""
+        """End an expired hold, unless the seat has been sold or released."""
         found = self.taken.get(timer.seat)
         if found is not None and not found.bought and found.hold == timer.hold:
             self.free(timer.seat, found, context, expired=True)
@@ -221,7 +219,7 @@ class Show:
     def held_by(self, seat: int, buyer: str, context: Context) -> Taken:
         """The hold that this buyer has on this seat.
 
-        Log time decides, and not the timer, which fires a little later.
+        Expiry goes by log time, not by the timer, which fires slightly later.
         """
         found = self.taken.get(seat)
         if found is None or found.bought or found.buyer != buyer:

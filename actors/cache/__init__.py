@@ -1,4 +1,4 @@
-"""A cache that speaks Redis's commands: `leftfold run leftfold.actors.cache:app --resp 6379`.
+"""A Redis-compatible cache: `leftfold run leftfold.actors.cache:app --resp 6379`.
 
 commands.py      the table of all commands              keyspace.py      one database: keys, values, expiry
 strings.py numbers.py bits.py hashes.py keys.py scans.py   the commands
@@ -9,20 +9,19 @@ dumps.py         DUMP and RESTORE                       diagnostics.py   MEMORY 
 plain_sets.c     SET without options                    dict_keys.c      the steps of SCAN
 tables.py        a database with its values in a Table
 
-One `Cache` actor holds 16 databases. What a client sends together becomes one command of the log,
-`Execute`, with several Redis commands; its reply is all their replies, as bytes. If all of them
-only read, it is the query `Read`. So the cost of a session, a log entry and a reply is paid once
-for many Redis commands, and an INCR takes 0.6 µs of Python. The price: all of them are answered
-when the slowest is done. A transaction is `EXEC n`, followed by its n commands; `EXEC n watch` is
-carried out only if nobody has changed what the client watches.
+One `Cache` actor holds 16 databases. The Redis commands that a client pipelines become one command
+in the log, `Execute`, whose reply is all their replies as bytes. If all of them only read, they
+become the query `Read`. This amortizes the cost of a session, a log entry and a reply over many
+Redis commands, but none is answered until the slowest is done. A transaction is `EXEC n`, followed
+by its n commands; `EXEC n watch` executes only if the watched keys are unchanged.
 
-A request that is too large for one command of the log comes in several, `Piece`. An answer has a
-limit too. When it is nearly reached, the actor stops, and says in `Replies.done` how many commands
-it has done; the gateway sends the others again. A transaction is never divided. Of a longer reply
-the answer has the first part, and the gateway asks for the others with `More`.
+A request that is too large for one log command arrives as several `Piece`s. Replies are limited
+too: near the limit, the actor stops and reports in `Replies.done` how many commands it executed,
+and the gateway resends the others. A transaction is never split. An overlong reply carries its
+first part, and the gateway fetches the rest with `More`.
 
-Time is the log's, in queries the gateway's, which is later while nothing is written. A key that has
-expired is gone for every command; a timer frees its memory.
+Commands use log time. Queries use the gateway's time, which runs ahead while nothing is written. An
+expired key is invisible to every command; a timer frees its memory.
 """
 
 from typing import cast
@@ -45,17 +44,18 @@ from .transactions import Watch, end_watch
 
 MS_NS = 1_000_000
 ENOUGH_BYTES = 8 << 10
-"""Once there are so many bytes of replies, no further command is begun."""
+"""No further command is started once the replies reach this size."""
 SETS_MAX = ENOUGH_BYTES // len(resp.OK)
 ANSWER_BYTES_MAX = 56 << 10
-"""More does not go into one answer."""
+"""The limit for one answer."""
 COLLECT_MAX = 1_000
 COLLECT_PAUSE_MS = 20
-"""The least time between two collections, so that keys which expire one after the other do not cost
-a log entry each."""
+"""The minimum time between collections, so that keys that expire in quick succession do not cost a
+log entry each.
+"""
 UPLOADS_BYTES_MAX = 256 << 20
 UPLOAD_MS = 60_000
-"""A request whose next piece does not come for so long is forgotten, once there is another one."""
+"""An upload that is idle this long is dropped when another one starts."""
 
 INTERRUPTED = resp.error(b"the request arrived in part only, and was not carried out")
 TOO_MANY_UPLOADS = resp.error(b"too many large requests are under way: try again")
@@ -67,13 +67,13 @@ class Replies:
 
     done: int
     resp: bytes
-    # What `More` names to get more bytes of them; 0: these are all.
+    # The number that `More` uses to fetch the remaining bytes; 0 if there are none.
     rest: int = 0
 
 
 @message(id=300)
 class Execute(Command[Replies]):
-    """Redis commands, each a list of its words. No other client's command comes between them."""
+    """Redis commands, each a list of words. They run with no other client's command in between."""
 
     commands: list[list[bytes]]
     database: int = 0
@@ -113,12 +113,14 @@ class More(Command[Replies]):
 
 @message(id=303)
 class Collect:
-    """What the timer delivers: keys have expired."""
+    """The timer's message: keys have expired."""
 
 
 @state
 class OtherDatabases:
-    """Those with the numbers 1 to 15. Each has a field, so that snapshots can divide its keys."""
+    """Databases 1 to 15. Each has its own field, so that snapshots can split its keys into
+    chunks.
+    """
 
     database_1: tables.Keyspace = Factory(tables.Keyspace)
     database_2: tables.Keyspace = Factory(tables.Keyspace)
@@ -139,7 +141,7 @@ class OtherDatabases:
 
 @state
 class Upload:
-    """What has come of a large request."""
+    """The pieces of a large request that have arrived so far."""
 
     pieces: list[bytes] = Factory(list[bytes])
     size: int = 0
@@ -160,16 +162,16 @@ class Cache:
     # The next collection comes after this time, which is usually that of the last one.
     collected_ms: int = 0
     others: OtherDatabases = Factory(OtherDatabases)
-    # The greatest number of a database that was used.
+    # The highest database number that has been used.
     highest: int = 0
     watches: dict[int, Watch] = Factory(dict[int, Watch])
-    # The texts of scripts by their SHA-1.
+    # Script sources by SHA-1.
     scripts: dict[bytes, bytes] = Factory(dict[bytes, bytes])
     uploads: dict[int, Upload] = Factory(dict[int, Upload])
 
     @handler
     def execute(self, command: Execute, context: Context) -> Replies:
-        """Do the commands."""
+        """Execute the commands."""
         replies = self.run(command.commands, context.time_ns, context, command.database)
         if self.keyspace.queue or self.highest:
             self.set_timer(context)
@@ -177,7 +179,7 @@ class Cache:
 
     @handler
     def take_piece(self, command: Piece, context: Context) -> Replies:
-        """Keep a piece of a request, or do the commands if it is the last."""
+        """Store a piece of a request, or execute the commands if it is the last."""
         now_ms = context.time_ns // MS_NS
         upload = self.uploads.pop(command.upload, None)
         if not command.at:
@@ -206,7 +208,7 @@ class Cache:
 
     @query
     def read(self, query: Read, context: Context) -> Replies:
-        """Do commands that only read."""
+        """Execute read-only commands."""
         time_ns = query.time_ns
         if time_ns < context.time_ns:  # noqa: PLR1730 - max() would add a tenth to each GET
             time_ns = context.time_ns
@@ -236,7 +238,7 @@ class Cache:
         *,
         reads: bool = False,
     ) -> Replies:
-        """Do as many of the commands as the limit on replies allows."""
+        """Execute as many of the commands as the reply size limit allows."""
         now_ms = time_ns // MS_NS
         if not 0 <= database < DATABASES:
             return Replies(len(commands), resp.BAD_INDEX * len(commands))
@@ -286,7 +288,7 @@ class Cache:
         return Replies(done, *RESTS.begin(replies, size, now_ms, number))
 
     def database(self, number: int, *, reads: bool = False) -> Keyspace:
-        """The database with this number, which exists."""
+        """The database with this number, which must be valid."""
         if not number:
             return self.keyspace
         if number > self.highest and not reads:
@@ -294,11 +296,11 @@ class Cache:
         return getattr(self.others, f"database_{number}")
 
     def databases(self) -> list[Keyspace]:
-        """All that were used."""
+        """The databases up to the highest one used."""
         return [self.database(number) for number in range(self.highest + 1)]
 
     def collect_after(self, time_ms: int, context: Context | None) -> None:
-        """Free no expired keys up to this time."""
+        """Postpone freeing expired keys until after this time."""
         self.collected_ms = time_ms
         if self.timer_ms and context is not None:
             context.cancel_timer(self.timer)
@@ -314,7 +316,7 @@ class Cache:
         if self.timer_ms and self.timer_ms <= due_ms:
             return
         if due_ms * MS_NS >= 1 << 63:
-            return  # Later than log time can ever be.
+            return  # Beyond the range of log time.
         if self.timer_ms:
             context.cancel_timer(self.timer)
         self.timer = context.set_timer(Collect(), at_ns=due_ms * MS_NS)
@@ -322,7 +324,7 @@ class Cache:
 
 
 def run(space: Keyspace, commands: list[list[bytes]], now_ms: int, *, reads: bool) -> Replies:
-    """Do the commands on a database that is no actor's."""
+    """Execute the commands on a database that belongs to no actor."""
     return Cache(cast(tables.Keyspace, space)).run(commands, now_ms * MS_NS, reads=reads)
 
 

@@ -1,5 +1,6 @@
-"""The cache's commands on the bits of strings, as Redis 7.0 answers them. Bit 0 is the highest bit of
-the first byte."""
+"""The cache's bit commands, compatible with Redis 7.0. Bit 0 is the highest bit of the
+first byte.
+"""
 
 from collections.abc import Iterator
 
@@ -60,8 +61,9 @@ def setbit(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
 
 
 def _bit_range(options: list[bytes], length: int) -> tuple[int, int] | bytes | None:
-    """The bits that [start [end [BYTE | BIT]]] names: the first and the one behind the last; None if
-    there are none, or the error."""
+    """The half-open bit range for [start [end [BYTE | BIT]]]; None if it is empty; or an error
+    reply.
+    """
     if len(options) > 3:
         return resp.SYNTAX
     start = parse_integer(options[0]) if options else 0
@@ -120,7 +122,7 @@ def bitpos(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
     sought = number if bit else ~number & ((1 << size) - 1)
     if sought:
         return resp.integer(end - sought.bit_length())
-    # Behind a string are zeros, unless the client has named an end.
+    # A string counts as padded with zeros, unless the client has given an end.
     return resp.integer(8 * len(text) if not bit and len(arguments) < 5 else -1)
 
 
@@ -170,7 +172,7 @@ class Operation:
     overflow: bytes
 
     def fit(self, number: int) -> int | None:
-        """The number as this type holds it; None: it does not fit, and shall fail."""
+        """The number in this type's range; None if it overflows and the policy is FAIL."""
         low, high = (
             (-1 << self.bits - 1, 1 << self.bits - 1) if self.signed else (0, 1 << self.bits)
         )

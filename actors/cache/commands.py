@@ -1,4 +1,4 @@
-"""The table of the cache's commands, and what carries one of them out."""
+"""The cache's command table and dispatcher."""
 
 from collections.abc import Callable
 
@@ -19,14 +19,14 @@ class Entry:
     """One Redis command."""
 
     function: Function | None
-    # The number of its words, with its name. Negative: the least number.
+    # The number of words, including the name. A negative value is a minimum.
     arity: int
     reads: bool = False
     # Takes the place of `function` where a command needs more than its database.
     wide: WideFunction | None = None
 
     def takes(self, words: int) -> bool:
-        """Whether it may have so many words."""
+        """Whether the command accepts this many words."""
         return words == self.arity if self.arity > 0 else words >= -self.arity
 
 
@@ -143,7 +143,7 @@ COMMANDS: dict[bytes, Entry] = {
     b"SELECT": Entry(None, 2, True, databases.select),
 }
 
-# Finds nearly every command in one step, by its name in capitals and its least number of words.
+# Finds nearly every command in one lookup, by upper-case name and minimum number of words.
 EXACT: dict[tuple[bytes, int], Function] = {
     (name, abs(entry.arity)): entry.function
     for name, entry in COMMANDS.items()
@@ -156,7 +156,7 @@ NOT_HERE = b"-ERR only a read can be asked as one\r\n"
 
 
 def carry_out(execution: Execution, arguments: list[bytes]) -> resp.Reply:
-    """The reply to one command, however it is written."""
+    """Execute one command in any spelling, and return its reply."""
     name = arguments[0].upper() if arguments else b""
     entry = COMMANDS.get(name)
     if entry is None and name == b"INFO" and execution.reads:

@@ -1,8 +1,7 @@
-"""MEMORY and DEBUG: how large a key is, whether it equals one elsewhere, and a pause in the freeing
-of expired keys.
+"""MEMORY and DEBUG: a key's size, its digest, and pausing active expiry.
 
-All replicas must answer alike, whichever Python they run. So a size is computed from lengths, and is
-never asked of the interpreter.
+Replies must be deterministic across Python versions, so sizes are computed from lengths and never
+taken from the interpreter.
 """
 
 from collections.abc import Iterator
@@ -15,12 +14,12 @@ from .keyspace import Keyspace, Value, parse_integer, text_of
 from .long_replies import in_steps, slow_reply
 
 PAIR_BYTES = 112
-"""What a key and its value take beside their own bytes: two objects, and a place in a dict."""
+"""The overhead of a key and its value: two objects and a dict entry."""
 HASH_BYTES = 152
 DEADLINE_BYTES = 136
 SAMPLES = 5
 HOLD_MS = 3_600_000
-"""The longest pause in the freeing of expired keys: no restart ends one that somebody forgot."""
+"""The longest pause of active expiry, since a restart would not end a forgotten one."""
 
 
 def _unknown(arguments: list[bytes], offered: bytes) -> bytes:
@@ -31,7 +30,7 @@ def _unknown(arguments: list[bytes], offered: bytes) -> bytes:
 
 
 def memory(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
-    """MEMORY USAGE key [SAMPLES count]: a hash is judged by so many of its fields; 0: by all."""
+    """MEMORY USAGE key [SAMPLES count]: a hash is estimated from `count` fields; 0 means all."""
     if arguments[1].upper() != b"USAGE" or len(arguments) < 3:
         return _unknown(arguments, b"MEMORY USAGE key, or INFO memory")
     key, *options = arguments[2:]
@@ -60,7 +59,7 @@ def debug(execution: Execution, arguments: list[bytes]) -> resp.Reply:
     space, now_ms = execution.space, execution.now_ms
     if about == b"DIGEST-VALUE":
         values = {key: space.values[key] for key in words if space.has(key, now_ms)}
-        # Copies, since others may change a hash before its turn has come.
+        # Copies, since other commands may change a hash before it is digested.
         hashes = {key: value.copy() for key, value in values.items() if isinstance(value, dict)}
         values |= hashes
         parts = _digests([(values.get(key), key in space.deadlines) for key in words])
@@ -81,7 +80,7 @@ def _mixed(digest: int, text: bytes) -> int:
 
 
 def _digests(values: list[tuple[Value | None, bool]]) -> Iterator[bytes]:
-    """The digests that Redis has for these values, each with whether it expires."""
+    """Redis's digests of these values, each given with whether it expires."""
     yield b"*%d\r\n" % len(values)
     for number, (value, expires) in enumerate(values):
         if number:

@@ -1,15 +1,15 @@
-/* dict_keys: the keys of a dict or a Table from any place on, without a walk to that place.
+/* dict_keys: the keys of a dict or a Table from any position, without iterating up to it.
  *
- * A dict keeps its keys in the order of their creation. PyDict_Next, which is part of the stable ABI, begins at any
- * place of that order; a place may be empty, since its key was removed. When the dict packs its keys, they move to
- * earlier places and stay in order. So who goes from the last place to the first misses no key that stays.
- * The same holds for the records of a Table.
+ * A dict keeps its keys in insertion order. PyDict_Next, which is part of the stable ABI, can start
+ * at any position in that order; a position is empty if its key was removed. When the dict is
+ * compacted, its keys move to earlier positions and keep their order. So a scan from the last
+ * position to the first misses no key that stays. The same holds for the records of a Table.
  */
 #include "message_codec.h"
 
 enum { WIDTH_MAX = 1 << 20 };
 
-/* A place behind all keys. */
+/* A position after all keys. */
 static Py_ssize_t end_of(PyObject *dict)
 {
     PyObject *key, *value;
@@ -39,8 +39,8 @@ static PyObject *table_keys_before(const struct hash_table *table, Py_ssize_t en
     return found ? Py_BuildValue("Nn", found, end > table->first ? end : 0) : NULL;
 }
 
-/* (dict, end, count): the keys at the places before `end`, about `count` of them, and the place where they begin; -1
- * for `end` means behind the last. */
+/* (dict, end, count): about `count` keys at the positions before `end`, and the position of the
+ * first; -1 for `end` means after the last key. */
 PyObject *keys_before(PyObject *module, PyObject *arguments)
 {
     (void)module;

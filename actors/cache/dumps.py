@@ -1,9 +1,9 @@
 """DUMP and RESTORE: one value in Redis's own format, so that keys can move between Redis and the cache.
 
-A dump is a byte for the type, the value, two bytes for the version of the format, and a checksum of
-eight. DUMP writes the plainest form, which every Redis reads. RESTORE also reads what Redis writes to
-save room: numbers, compressed strings (LZF), and small hashes as a ziplist (up to Redis 6) or a
-listpack. It checks every length, and changes nothing if the dump is not whole.
+A dump is a type byte, the value, a two-byte format version and an eight-byte checksum. DUMP writes
+the plainest form, which every Redis reads. RESTORE also reads Redis's compact encodings: integers,
+LZF-compressed strings, and small hashes as a ziplist (up to Redis 6) or a listpack. It checks every
+length, and changes nothing if the dump is damaged.
 """
 
 from collections.abc import Iterable, Iterator
@@ -21,10 +21,12 @@ STRING, HASH, ZIPLIST_HASH, LISTPACK_HASH = 0, 4, 13, 16
 VERSION = 6
 VERSION_MAX = 12
 POLYNOMIAL = 0x95AC9329AC4BC9B5
-"""Of the checksum, CRC-64/Jones, with its lowest bit first."""
+"""The checksum's polynomial: CRC-64/Jones, reflected."""
 UNPACKED_BYTES_MAX = 16 << 20
 LIST_ITEMS_MAX = 1 << 16
-"""Of a ziplist or a listpack: a few compressed bytes could hold millions, and stop all others."""
+"""For a ziplist or a listpack: a few compressed bytes could hold millions, and block all
+clients.
+"""
 END = 0xFF
 ZIPLIST_INTEGER_BYTES = {0xFE: 1, 0xC0: 2, 0xF0: 3, 0xD0: 4, 0xE0: 8}
 LISTPACK_INTEGER_BYTES = {0xF1: 2, 0xF2: 3, 0xF3: 4, 0xF4: 8}
@@ -49,7 +51,7 @@ def _remainders() -> list[int]:
 
 
 def checksum(data: bytes, so_far: int = 0) -> int:
-    """The checksum of these bytes, behind others that had the checksum `so_far`."""
+    """The checksum of these bytes, continuing from the checksum `so_far`."""
     remainders = _remainders()
     for byte in data:
         so_far = remainders[so_far & 0xFF ^ byte] ^ so_far >> 8
@@ -63,9 +65,9 @@ def dump(space: Keyspace, arguments: list[bytes], now_ms: int) -> resp.Reply:
         return resp.NIL
     if not isinstance(value, dict):
         return slow_reply(_dumped(bytes([STRING]), [text_of(value)]), 1, len(text_of(value)))
-    # A copy, since others may change the hash before the client has all of it.
+    # A copy, since other commands may change the hash while the reply is being sent.
     texts = chain.from_iterable(value.copy().items())
-    # A hash with more fields is too long for a script anyway, and to count would hold others up.
+    # A hash with more fields is too long for a script anyway, and counting would block others.
     size = sum(
         map(len, chain(islice(value, REPLY_ITEMS_MAX), islice(value.values(), REPLY_ITEMS_MAX)))
     )
@@ -182,7 +184,7 @@ def _require(holds: bool) -> None:
 
 @define
 class _Reader:
-    """Takes the parts of a dump, one after the other."""
+    """Reads the parts of a dump in order."""
 
     data: bytes
     at: int = 0
@@ -201,7 +203,7 @@ class _Reader:
         return self.take(1)[0]
 
     def numeral(self, count: int) -> bytes:
-        """An integer of so many bytes, in digits."""
+        """An integer of `count` bytes, as decimal digits."""
         return b"%d" % int.from_bytes(self.take(count), "little", signed=True)
 
     def length(self, first: int) -> int:
@@ -225,7 +227,7 @@ class _Reader:
 
 
 def _unpacked(reader: _Reader, size: int) -> bytes:
-    """LZF: runs of plain bytes, and references to what came before."""
+    """LZF: literal runs and back-references."""
     text = bytearray()
     while len(text) < size:
         count, low = divmod(reader.byte(), 32)
@@ -235,7 +237,7 @@ def _unpacked(reader: _Reader, size: int) -> bytes:
         count += 2 + (reader.byte() if count == 7 else 0)
         start = len(text) - (low << 8 | reader.byte()) - 1
         _require(start >= 0)
-        # A reference may reach into what it adds, and so repeats itself.
+        # A back-reference may overlap its own output, which then repeats.
         earlier = text[start : start + count]
         text += (earlier * (count // len(earlier) + 1))[:count]
     _require(len(text) == size and reader.has_ended)
@@ -243,7 +245,7 @@ def _unpacked(reader: _Reader, size: int) -> bytes:
 
 
 def _ziplist(reader: _Reader) -> Iterator[bytes]:
-    reader.take(10)  # Its size, the place of its last item, and their number.
+    reader.take(10)  # Its size, the offset of its last item, and the item count.
     while (size_before := reader.byte()) != END:
         reader.take(4 if size_before == 0xFE else 0)
         first = reader.byte()
@@ -273,7 +275,7 @@ def _listpack(reader: _Reader) -> Iterator[bytes]:
         else:
             _require(first in LISTPACK_INTEGER_BYTES)
             yield reader.numeral(LISTPACK_INTEGER_BYTES[first])
-        # Each item ends with its own size, for those who read backwards.
+        # Each item ends with its own size, for reading backward.
         size = reader.at - start
         reader.take(sum(size >= least for least in (0, 128, 16_383, 2_097_151)))
     _require(reader.has_ended)

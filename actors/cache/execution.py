@@ -1,7 +1,8 @@
-"""What a command needs besides its database: the other databases, the client's watch, chance.
+"""What a command needs besides its database: the other databases, watches and randomness.
 
-Most commands take a Keyspace, their words and the time, and stand in strings.py, numbers.py, bits.py,
-hashes.py and keys.py. Those here and in scans.py, transactions.py and scripts.py take an `Execution`.
+Most commands take a Keyspace, their words and the time; they are in strings.py, numbers.py,
+bits.py, hashes.py and keys.py. Those here and in scans.py, transactions.py and scripts.py take an
+`Execution`.
 """
 
 from random import Random
@@ -22,22 +23,22 @@ DATABASES = 16
 
 @define(eq=False)
 class Execution:
-    """The commands that one message brings, while they are carried out."""
+    """The context in which one message's commands execute."""
 
     cache: "Cache"
     database: int
     space: Keyspace
     now_ms: int
     reads: bool
-    """It is a query: nothing may change, and one replica alone answers."""
+    """True in a query: nothing may change, and only one replica answers."""
     context: Context | None
     seed: int
-    """Where a query takes its chance from: the time."""
+    """The seed of a query's random numbers: the time."""
     random: Random | None = None
 
     @property
     def rng(self) -> Random:
-        """Random numbers. A command's are the same on every replica."""
+        """Random numbers, which are deterministic in a command."""
         if self.context is not None and not self.reads:
             return self.context.rng
         if self.random is None:
@@ -66,7 +67,7 @@ def select(execution: Execution, arguments: list[bytes]) -> bytes:
 
 
 def flushall(execution: Execution, arguments: list[bytes]) -> bytes:
-    """FLUSHALL [ASYNC | SYNC], FLUSHDB of the present database."""
+    """FLUSHALL [ASYNC | SYNC], and FLUSHDB for the current database."""
     modes = (b"ASYNC", b"SYNC")
     if len(arguments) > 2 or (len(arguments) == 2 and arguments[1].upper() not in modes):
         return resp.SYNTAX
@@ -148,7 +149,7 @@ def swapdb(execution: Execution, arguments: list[bytes]) -> bytes:
 
 
 def info(execution: Execution, arguments: list[bytes]) -> bytes:
-    """What INFO says of the databases: the gateway adds the rest (resp_status.c)."""
+    """INFO's lines about the databases; the gateway adds the rest (resp_status.c)."""
     lines: list[bytes] = []
     expired = 0
     for number, space in enumerate(execution.cache.databases()):

@@ -1,5 +1,4 @@
-"""Redis's patterns: `*`, `?`, `[abc]`, `[^a-z]`, and a backslash before a character that stands for
-itself.
+"""Redis's glob patterns: `*`, `?`, `[abc]`, `[^a-z]`, and backslash escapes.
 
 A pattern comes from a client, so matching must not take exponential time: it takes at most as many
 steps as the length of the pattern times that of the text.
@@ -10,7 +9,7 @@ from collections.abc import Callable
 from functools import lru_cache
 
 Token = bytes | None
-"""The characters that fit, as a table of 256 flags; None is `*`."""
+"""The matching characters, as a table of 256 flags; None is `*`."""
 
 ANY = b"\1" * 256
 
@@ -20,7 +19,7 @@ COMPILED_BYTES_MAX = 256
 
 
 def matcher(pattern: bytes) -> Callable[[bytes], object]:
-    """Whether a text matches."""
+    """Return a function that tests whether a string matches the pattern."""
     if len(pattern) <= COMPILED_BYTES_MAX:
         return _compiled(pattern)
     tokens = _tokens(pattern)
@@ -29,8 +28,9 @@ def matcher(pattern: bytes) -> Callable[[bytes], object]:
 
 @lru_cache(256)
 def _compiled(pattern: bytes) -> Callable[[bytes], object]:
-    """As a regular expression. What stands between two stars is looked for once, from the left, and the
-    group around it forbids to try again further on."""
+    """Compile to a regular expression. Each part between two stars takes its leftmost match, in an
+    atomic group that prevents backtracking.
+    """
     parts = [b""]
     for token in _tokens(pattern):
         if token is None:
@@ -96,7 +96,7 @@ def _class(pattern: bytes, at: int) -> tuple[bytes, int]:
 
 
 def _matches(tokens: list[Token], text: bytes) -> bool:
-    """Match from the left. At a mismatch, let the last `*` stand for one character more."""
+    """Match from the left. On a mismatch, let the last `*` consume one more character."""
     token = at = 0
     star = -1
     star_at = 0

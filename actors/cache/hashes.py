@@ -1,5 +1,6 @@
-"""The cache's commands on hashes, as Redis 7.0 answers them; see strings.py. A hash without fields
-does not exist."""
+"""The cache's hash commands, compatible with Redis 7.0; see strings.py. An empty hash does not
+exist.
+"""
 
 from collections.abc import Iterator, Sequence
 
@@ -77,7 +78,7 @@ def hgetall(space: Keyspace, arguments: list[bytes], now_ms: int) -> resp.Reply:
     if fields is None:
         return resp.WRONG_TYPE
     if len(fields) > resp.ITEMS_MAX:
-        # A copy, since others may change the hash before the client has all of it.
+        # A copy, since other commands may change the hash while the reply is being sent.
         parts = _pairs([*fields], [*fields.values()])
         return resp.LongReply(parts, 2 * len(fields) * resp.ITEM_BYTES)
     return resp.array([text for pair in fields.items() for text in pair])

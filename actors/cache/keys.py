@@ -1,4 +1,4 @@
-"""The cache's commands on keys of any type, as Redis 7.0 answers them; see strings.py."""
+"""The cache's commands on keys of any type, compatible with Redis 7.0; see strings.py."""
 
 from . import replies as resp
 from .keyspace import INT64_MAX, INT64_MIN, Keyspace, parse_integer
@@ -27,7 +27,7 @@ def type_(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
     return b"+hash\r\n" if isinstance(value, dict) else b"+string\r\n"
 
 
-# Milliseconds in one of the unit, and whether it counts from now.
+# Milliseconds per unit, and whether the time is relative to now.
 EXPIRIES = {
     b"EXPIRE": (1000, True),
     b"PEXPIRE": (1, True),
@@ -70,7 +70,7 @@ def expire(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
 
 
 def _may_expire(conditions: set[bytes], current_ms: int | None, deadline_ms: int) -> bool:
-    """A key without a deadline counts as one that is infinitely far."""
+    """A key without a deadline is treated as expiring infinitely late."""
     if b"NX" in conditions:
         return current_ms is None
     if b"XX" in conditions and current_ms is None:
@@ -101,7 +101,7 @@ def _left_ms(space: Keyspace, key: bytes, now_ms: int) -> int:
 
 
 def expiretime(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
-    """EXPIRETIME, PEXPIRETIME key: when it expires, since 1970."""
+    """EXPIRETIME, PEXPIRETIME key: the expiry as Unix time."""
     if space.find(arguments[1], now_ms) is None:
         return resp.integer(-2)
     deadline_ms = space.deadlines.get(arguments[1], -1)
@@ -121,7 +121,7 @@ def persist(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
 
 
 def dbsize(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
-    """DBSIZE: with those that have expired and were not removed yet, as in Redis."""
+    """DBSIZE: includes expired keys that have not been removed yet, as in Redis."""
     return resp.integer(len(space.values))
 
 
@@ -148,7 +148,7 @@ def rename(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
 
 SHORT_BYTES = 44
 SHARED = (1 << 31) - 1
-"""The count of references with which Redis marks small numbers, of which it has one object each."""
+"""The reference count with which Redis marks its shared small integers."""
 HELP = (
     b"OBJECT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
     b"ENCODING <key>",
@@ -161,8 +161,9 @@ HELP = (
 
 
 def object_(space: Keyspace, arguments: list[bytes], now_ms: int) -> resp.Reply:
-    """OBJECT ENCODING | REFCOUNT | IDLETIME key: there are no such things here, and this is what Redis
-    would usually answer."""
+    """OBJECT ENCODING | REFCOUNT | IDLETIME key: these do not exist here, so reply as Redis usually
+    would.
+    """
     about = arguments[1].upper()
     if about == b"HELP" and len(arguments) == 2:
         return resp.array(HELP)

@@ -1,12 +1,12 @@
 """The keys of one database: strings, integers and hashes, and the log times at which they expire.
 
-What INCR made is kept as an integer and reads back as the same bytes, since only a numeral in its
-usual form becomes one. A key is gone as soon as log time has passed its deadline, even if it still
-takes memory: a read ignores it, a write removes it first, and `collect` removes those that nobody
-uses. Keys stay in the order of their creation.
+INCR's result is stored as an integer, and reads back as the same bytes because only canonical
+numerals are converted. A key is gone as soon as log time passes its deadline, even if it still
+takes memory: a read ignores it, a write removes it first, and `collect` removes the ones that
+nobody touches. Keys stay in order of creation.
 
-Whoever changes or removes a key says so by `touch` while there are watched keys, so that EXEC
-learns of it (transactions.py).
+While any key is watched, code that changes or removes a key must call `touch`, so that EXEC notices
+(transactions.py).
 """
 
 from heapq import heapify, heappop, heappush
@@ -23,8 +23,9 @@ VALUE_BYTES_MAX = 1 << 20
 INT64_MIN, INT64_MAX = -(1 << 63), (1 << 63) - 1
 SLACK = 64
 LOOKUPS = [0, 0]
-"""How many reads of keys this process has answered with a value, and how many without one. They are no
-state: INFO tells them, and they begin anew with the process."""
+"""This process's keyspace hits and misses, for INFO. They are not replicated state, and reset when
+the process restarts.
+"""
 
 
 @state
@@ -34,9 +35,9 @@ class Keyspace:
     values: dict[bytes, Value] = Factory(dict[bytes, Value])
     # Milliseconds of log time after which the key is gone.
     deadlines: dict[bytes, int] = Factory(dict[bytes, int])
-    # A heap of (deadline, key). An item that differs from `deadlines` is out of date.
+    # A heap of (deadline, key). An item that differs from `deadlines` is stale.
     queue: list[tuple[int, bytes]] = Factory(list[tuple[int, bytes]])
-    # The clients that watch a key, and to which nobody has changed it since.
+    # For each key, the clients that watch it and have seen no change since.
     watched: dict[bytes, list[int]] = Factory(dict[bytes, list[int]])
     # How many keys have expired so far.
     expired: int = 0
@@ -51,7 +52,7 @@ class Keyspace:
         return value
 
     def has(self, key: bytes, now_ms: int) -> bool:
-        """Whether a key is there; a walk over all keys asks so, and counts none."""
+        """Whether a key exists, without counting a hit or a miss; for scans."""
         return key in self.values and self.deadlines.get(key, now_ms) >= now_ms
 
     def take(self, key: bytes, now_ms: int) -> Value | None:
@@ -63,11 +64,11 @@ class Keyspace:
         return self.values.get(key)
 
     def has_room(self, keys: int = 1) -> bool:
-        """Whether so many keys may be added."""
+        """Whether this many keys may be added."""
         return len(self.values) + keys <= KEYS_MAX
 
     def touch(self, key: bytes) -> None:
-        """The key changes: the transactions of those that watch it will not be carried out."""
+        """Mark the key as changed, which aborts the transactions that watch it."""
         self.watched.pop(key, None)
 
     def put(self, key: bytes, value: Value) -> None:
@@ -94,7 +95,7 @@ class Keyspace:
             self.touch(key)
 
     def next_deadline_ms(self) -> int | None:
-        """When the next key expires. Items that are out of date are dropped on the way."""
+        """When the next key expires. Drops stale items on the way."""
         queue, deadlines = self.queue, self.deadlines
         while queue:
             deadline, key = queue[0]
@@ -104,7 +105,7 @@ class Keyspace:
         return None
 
     def collect(self, now_ms: int, count_max: int) -> None:
-        """Remove up to so many keys that have expired."""
+        """Remove up to `count_max` expired keys."""
         for _ in range(count_max):
             deadline = self.next_deadline_ms()
             if deadline is None or deadline >= now_ms:
@@ -124,7 +125,7 @@ class Keyspace:
 
 
 def parse_integer(text: bytes | int) -> int | None:
-    """The signed 64-bit integer that Redis reads in this text; None if it reads none."""
+    """Parse a signed 64-bit integer as Redis does; None if it is not one."""
     if type(text) is int:
         return text
     assert isinstance(text, bytes)

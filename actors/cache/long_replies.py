@@ -1,11 +1,11 @@
 """Replies that do not fit into one answer: the gateway fetches them part by part, with queries.
 
-They are no part of the actor's state. Each replica that carries out the command keeps the rest of
-its reply for a while, and the gateway of the leader fetches it there. When the replica restarts, its
-gateway and with it the client's connection are gone too.
+They are not part of the actor's state. Each replica that executes the command keeps the rest of its
+reply for a while, and the leader's gateway fetches it from its own replica. If that replica
+restarts, its gateway and the client's connection are gone too.
 
-The first part is in the command's own answer, so it is made at once, on all replicas alike. Those
-behind it are made when they are fetched; between two of them others are served.
+The first part is in the command's own reply, so it is built at once and is deterministic. Later
+parts are built when they are fetched, and other clients are served in between.
 """
 
 from collections.abc import Iterable, Iterator
@@ -20,15 +20,15 @@ PART_BYTES = 48 << 10
 KEPT_BYTES_MAX = 512 << 20
 KEPT_MAX = 4_096
 KEPT_MS = 60_000
-"""A rest that nobody has fetched from for so long is dropped."""
+"""A remainder that has not been fetched from for this long is dropped."""
 QUERIES = 1 << 62
-"""The number of the first query's rest; those of commands are below."""
+"""Queries' remainders are numbered from here; those of commands are below."""
 STEP_BYTES = 64 << 10
-"""After work on so many bytes others go first. It is more than an answer holds."""
+"""Yield to other clients after processing this many bytes, which is more than an answer holds."""
 
 
 def in_steps(texts: Iterable[bytes]) -> Iterator[list[bytes]]:
-    """These texts, as many at a time as make one step of work."""
+    """Split these strings into batches of one step's work each."""
     some: list[bytes] = []
     size = 0
     for text in texts:
@@ -42,7 +42,7 @@ def in_steps(texts: Iterable[bytes]) -> Iterator[list[bytes]]:
 
 
 def slow_reply(parts: Iterator[bytes], items: int, text_bytes: int = 0) -> Reply:
-    """The reply that `parts` makes of so many items. What follows its first pause is made later."""
+    """Build a reply from `parts`. Everything after its first pause is built later."""
     made: list[bytes] = []
     for part in parts:
         made.append(part)
@@ -53,7 +53,7 @@ def slow_reply(parts: Iterator[bytes], items: int, text_bytes: int = 0) -> Reply
 
 @define(eq=False)
 class Rest:
-    """What is still to be sent of some replies."""
+    """The unsent remainder of some replies."""
 
     replies: Iterator[Reply]
     size: int
@@ -91,16 +91,16 @@ class Rest:
 
 @define(eq=False)
 class Rests:
-    """The rests that this process keeps, the oldest first."""
+    """The remainders that this process keeps, oldest first."""
 
     by_number: dict[int, Rest] = field(factory=dict[int, Rest])
     size: int = 0
     queries: int = QUERIES
 
     def begin(self, replies: list[Reply], size: int, now_ms: int, number: int) -> tuple[bytes, int]:
-        """The first part of these replies, and the number of the rest; 0: that was all.
+        """The first part of these replies, and the remainder's number, or 0 if there is none.
 
-        Number 0 is for a query, and is replaced by one of its own.
+        A query passes the number 0, and is assigned a new one.
         """
         rest = Rest(iter(replies), size, now_ms)
         part = rest.take()
@@ -130,7 +130,7 @@ class Rests:
         return part, number
 
     def drop(self, now_ms: int) -> None:
-        """Make room: drop what is old, and the oldest if there is too much."""
+        """Make room: drop expired remainders, and the oldest ones while over the limits."""
         while self.by_number:
             number, oldest = next(iter(self.by_number.items()))
             is_old = not 0 <= now_ms - oldest.used_ms <= KEPT_MS

@@ -1,8 +1,8 @@
-"""Runs Lua scripts as Redis does, by a real Lua 5.1 (the package `lupa`, an optional extra).
+"""Runs Lua scripts as Redis does, in a real Lua 5.1 (the package `lupa`, an optional extra).
 
-A script must end alike on every replica. So each run has a Lua state of its own, and what differs
-between machines is not there: clock, files, addresses, chance. It has limits on memory, steps and
-work (lua_limits.py). Coroutines are not there either, since they escape these limits.
+A script must be deterministic. So each run gets a fresh Lua state, with no access to the real
+clock, files, addresses or randomness. Memory, steps and work are limited (lua_limits.py).
+Coroutines are unavailable, since they would escape these limits.
 """
 
 from collections.abc import Callable
@@ -348,7 +348,7 @@ def new_state() -> Any:
 
 @cache
 def compiled(source: bytes, name: bytes) -> bytes:
-    """To compile the prelude takes longer than most scripts."""
+    """Cached, because compiling the prelude takes longer than most scripts run."""
     found = new_state().execute(b"return string.dump(loadstring(...), true)", source, name)
     assert isinstance(found, bytes)
     return found
@@ -363,8 +363,9 @@ def run(
     now_ms: int,
     cost: Callable[..., int] = lambda *_: 0,
 ) -> bytes:
-    """The script's reply. `call` carries out a command, and returns its reply; `cost` gives the
-    work that it will take."""
+    """Return the script's reply. `call` executes a command and returns its reply; `cost` estimates
+    a command's work.
+    """
     if lua51 is None:
         return MISSING
     lua = new_state()

@@ -1,11 +1,11 @@
-"""Limits a Lua script by the work that it does, in the same way on every replica.
+"""Limits the work that a Lua script does, deterministically.
 
 Counting the steps of Lua's virtual machine is not enough: one step may copy megabytes, or match a
 pattern for years. So a script also has a budget of work, whose unit is about one copied byte:
 
     library functions and commands   are charged by the sizes of their arguments and results
     patterns                         are first matched in Lua, which can be stopped, and only then in C
-    `..`, `<` and `>`                are charged by sampling the lengths of the strings at hand
+    `..`, `<` and `>`                are charged by sampling the lengths of the strings in scope
 
 The steps of the code here count as work, and not as the script's steps.
 """

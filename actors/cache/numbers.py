@@ -1,4 +1,4 @@
-"""The cache's commands that count: on integers, and on decimal fractions, which are exact here."""
+"""The cache's counter commands, for integers and for decimals, which are exact here."""
 
 import re
 from decimal import ROUND_HALF_EVEN, Context, Decimal
@@ -52,7 +52,7 @@ def _add(space: Keyspace, key: bytes, amount: int, now_ms: int) -> bytes:
 
 
 def _number(space: Keyspace, value: Value | None) -> int | bytes:
-    """What INCR starts from; or the error."""
+    """The number that INCR starts from, or an error reply."""
     if value is None:
         return 0 if space.has_room() else resp.FULL
     if isinstance(value, dict):
@@ -65,13 +65,13 @@ FLOAT = re.compile(rb"[+-]?(?:\d+\.?\d*|\.\d+)(?:[eE][+-]?\d{1,5})?", re.ASCII)
 INFINITE = re.compile(rb"[+-]?inf(?:inity)?", re.IGNORECASE)
 FLOAT_BYTES_MAX = 256
 EXPONENT_MAX = 4_932
-"""Redis counts in numbers of 80 bits, which reach so far."""
+"""The range of the 80-bit floats that Redis uses."""
 DIGITS = Context(prec=40, rounding=ROUND_HALF_EVEN, Emax=99_999, Emin=-99_999, traps=[])
 SMALLEST = Decimal(1).scaleb(-17)
 
 
 def parse_float(text: bytes | int) -> Decimal | None:
-    """The number in this text; None if it is none."""
+    """Parse a number; None if it is not one."""
     if type(text) is int:
         return Decimal(text)
     assert isinstance(text, bytes)

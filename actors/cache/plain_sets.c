@@ -1,7 +1,7 @@
-/* Carries out `SET key value`, the command that caches get most, as strings.py does.
+/* Executes `SET key value`, a cache's most common write, as strings.py does.
  *
- * It stops before the first command that needs more than an assignment: another one, one with options, a value that is
- * too long, a key that has a deadline. Python goes on from there.
+ * It stops before the first command that needs more than an assignment: another command, options, a
+ * value that is too long, or a key that has a deadline. Python continues from there.
  */
 #include "table.h"
 

@@ -1,7 +1,7 @@
-"""RESP2 replies as bytes, with Redis's own texts for what goes wrong.
+"""RESP2 replies as bytes, with Redis's own error messages.
 
-A reply of many items is a `LongReply`: its bytes are made when the client takes them, a part at a
-time (long_replies.py).
+A reply with many items is a `LongReply`: its bytes are built part by part, as the client reads them
+(long_replies.py).
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -43,14 +43,14 @@ QUOTED_BYTES_MAX = 128
 ITEMS_MAX = 1_000
 """An array of more items is a LongReply."""
 ITEM_BYTES = 64
-"""What an item of a LongReply counts for."""
+"""The assumed size of an item in a LongReply."""
 
 Item = bytes | int | None
 
 
 @define(eq=False)
 class LongReply:
-    """A reply whose bytes `parts` makes. An empty part is a pause, in which others are served."""
+    """A reply that `parts` generates. An empty part is a pause, in which others are served."""
 
     parts: Iterator[bytes]
     size: int
@@ -92,7 +92,7 @@ def _parts(items: Sequence[Item]) -> Iterator[bytes]:
 
 
 def wrong_arity(name: bytes) -> bytes:
-    """The command has another number of arguments."""
+    """The error for a wrong number of arguments."""
     return error(b"wrong number of arguments for '%b' command" % name.lower()[:QUOTED_BYTES_MAX])
 
 

@@ -1,12 +1,12 @@
-"""SCAN, HSCAN, KEYS and what else walks over keys: none of them keeps the others waiting.
+"""SCAN, HSCAN, KEYS and the other commands that iterate over keys without blocking other clients.
 
-A cursor is a place in the order of creation, and goes from the newest key back to the oldest. New keys
-come behind it, and when the dict packs its keys, those that were not seen yet do not pass it. So a key
-that is there all the time is seen at least once, whatever happens meanwhile.
+A cursor is a position in insertion order, and moves from the newest key back to the oldest. New
+keys are added in the part already scanned, and compacting the dict never moves an unseen key past
+the cursor. So a key that exists throughout the scan is returned at least once.
 
-The places differ between replicas, so a cursor also names the dict that it is for; with another one
-the scan begins anew. A command in the log must be answered alike everywhere, so a scan within a
-transaction or a script returns all keys at once.
+Positions differ between replicas, so a cursor also identifies its dict; on another dict the scan
+restarts. A command in the log must be deterministic, so a scan within a transaction or a script
+returns all keys at once.
 """
 
 from collections.abc import Iterator, Mapping
@@ -21,11 +21,11 @@ from .keyspace import Keyspace, Value, parse_integer
 
 SCAN_COUNT = 10
 SCAN_COUNT_MAX = 10_000
-"""One SCAN must not keep all other commands waiting."""
+"""One SCAN must not block all other commands."""
 KEYS_STEP = 5_000
-"""After so many keys KEYS lets others go first."""
+"""KEYS yields to other clients after this many keys."""
 DRAWN_MAX = 100_000
-"""Random keys are drawn from so many at most: a dict has no quick way to the others."""
+"""Random keys are drawn from at most this many, since a dict has no fast random access."""
 
 PLACE_BITS = 38
 MARK_BITS = 24
@@ -168,7 +168,7 @@ def randomkey(execution: Execution, arguments: list[bytes]) -> bytes:
 
 
 def hrandfield(execution: Execution, arguments: list[bytes]) -> resp.Reply:
-    """HRANDFIELD key [count [WITHVALUES]]: with a negative count a field may come more than once."""
+    """HRANDFIELD key [count [WITHVALUES]]: a negative count allows repeated fields."""
     fields = execution.space.find(arguments[1], execution.now_ms)
     if fields is not None and not isinstance(fields, dict):
         return resp.WRONG_TYPE

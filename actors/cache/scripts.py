@@ -1,5 +1,6 @@
-"""EVAL, EVALSHA and SCRIPT. The text of each script is kept by its SHA-1, the newest thousand of them;
-who asks for an older one is told so, and clients then send it again. lua.py runs them."""
+"""EVAL, EVALSHA and SCRIPT. The newest thousand scripts are stored by SHA-1; a client that asks for
+an older one gets NOSCRIPT and resends it. lua.py runs them.
+"""
 
 from collections.abc import Callable, Sized
 from hashlib import sha1

@@ -1,8 +1,8 @@
-"""The cache's commands on strings, as Redis 7.0 answers them. Those that count are in numbers.py,
-those on single bits in bits.py.
+"""The cache's string commands, compatible with Redis 7.0. Counters are in numbers.py, and bit
+operations in bits.py.
 
 Each function takes the keyspace, the words of the command and the log time in milliseconds, and
-returns the reply. The number of words was checked before.
+returns the reply. The caller has checked the arity.
 """
 
 from attrs import define
@@ -99,12 +99,12 @@ def _options(arguments: list[bytes]) -> Options | None:
     return options
 
 
-# Milliseconds in one of the unit, and whether it counts from now.
+# Milliseconds per unit, and whether the time is relative to now.
 UNITS = {b"EX": (1000, True), b"PX": (1, True), b"EXAT": (1000, False), b"PXAT": (1, False)}
 
 
 def deadline_of(amount: bytes, unit: bytes, now_ms: int, command: bytes) -> int | bytes:
-    """The deadline that SET and its kin ask for; or the error."""
+    """The deadline that SET and related commands ask for, or an error reply."""
     value = parse_integer(amount)
     if value is None:
         return resp.NOT_INTEGER
@@ -116,7 +116,7 @@ def deadline_of(amount: bytes, unit: bytes, now_ms: int, command: bytes) -> int 
 
 
 def _put(space: Keyspace, key: bytes, value: bytes, now_ms: int) -> bytes:
-    """The key is this string from now on, and does not expire."""
+    """Set the key to this string, with no expiry."""
     if len(value) > VALUE_BYTES_MAX:
         return resp.TOO_LONG
     if key not in space.values and not space.has_room():
@@ -241,8 +241,9 @@ def getex(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
 
 
 def getrange(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
-    """GETRANGE, SUBSTR key start end: both ends belong to the range, and negative ones count from the
-    end."""
+    """GETRANGE, SUBSTR key start end: both ends are inclusive, and negative ones count from the
+    end.
+    """
     start, end = parse_integer(arguments[2]), parse_integer(arguments[3])
     if start is None or end is None:
         return resp.NOT_INTEGER
@@ -255,7 +256,7 @@ def getrange(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
 
 
 def range_of(start: int, end: int, length: int) -> tuple[int, int] | None:
-    """First place and the one behind the last; None if the range is empty."""
+    """The range as a half-open interval; None if it is empty."""
     if start < 0 and end < 0 and start > end:
         return None
     start = max(0, start + length) if start < 0 else start
@@ -264,7 +265,7 @@ def range_of(start: int, end: int, length: int) -> tuple[int, int] | None:
 
 
 def setrange(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
-    """SETRANGE key offset value: what lies between becomes zero bytes."""
+    """SETRANGE key offset value: a gap is filled with zero bytes."""
     _, key, written, piece = arguments
     offset = parse_integer(written)
     if offset is None:
@@ -287,7 +288,7 @@ def setrange(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
 
 
 STEPS_MAX = 4_000_000
-"""LCS takes as many steps as the one length times the other, on the thread that serves everybody."""
+"""LCS takes the product of both lengths in steps, on the thread that serves every client."""
 
 
 def lcs(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
@@ -339,7 +340,7 @@ def lcs(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
 
 
 def _lengths(one: bytes, other: bytes) -> list[list[int]]:
-    """The length of the longest common subsequence of each beginning of the one and the other."""
+    """The length of the longest common subsequence for each pair of prefixes."""
     rows = [[0] * (len(other) + 1)]
     for byte in one:
         above, row = rows[-1], [0]
@@ -350,7 +351,7 @@ def _lengths(one: bytes, other: bytes) -> list[list[int]]:
 
 
 def _runs(one: bytes, other: bytes, lengths: list[list[int]]) -> list[tuple[int, int, int]]:
-    """The runs that both have in common, from the last: where in each of them, and how long."""
+    """The common runs, last first: the offset in each string, and the length."""
     runs: list[tuple[int, int, int]] = []
     i, j = len(one), len(other)
     while i and j:

@@ -1,7 +1,7 @@
-"""A database as `Cache` keeps it: its values are in a Table.
+"""A database as `Cache` stores it, with its values in a Table.
 
-The class of keyspace.py has a dict, since applications may put it into messages. Schemas and
-snapshots show no difference between the two, so this one has the same name, and all fields in order.
+The class in keyspace.py uses a dict, since applications may put it into messages. Schemas and
+snapshots must not distinguish the two, so this one has the same name and the same field order.
 """
 # pyright: reportIncompatibleVariableOverride=false
 

@@ -1,10 +1,10 @@
-"""WATCH, UNWATCH, and whether EXEC may carry out its transaction.
+"""WATCH, UNWATCH, and whether EXEC may execute its transaction.
 
-Each change of a key removes those that watch it from `Keyspace.watched`. So a transaction may go on if
-its client is still there under every key that it watches. The gateway gives each watch a number of its
-own, and sends it with WATCH and EXEC. A client that disconnects tells nobody: its watch is forgotten
-after an hour, or when there are too many. If a watch was forgotten, EXEC answers as if a key had
-changed, and the client tries again.
+Changing a key removes its watchers from `Keyspace.watched`. So a transaction may proceed if its
+client is still listed under every key that it watches. The gateway gives each watch a unique
+number, and sends it with WATCH and EXEC. A disconnect is not reported: the watch is dropped after
+an hour, or when there are too many. For a dropped watch, EXEC replies as if a key had changed, and
+the client retries.
 """
 
 from typing import TYPE_CHECKING
@@ -80,7 +80,7 @@ def _is_intact(cache: "Cache", number: int, found: Watch, now_ms: int) -> bool:
 
 
 def end_watch(cache: "Cache", number: int, now_ms: int) -> bool:
-    """Forget a watch. Returns whether all its keys are as they were."""
+    """Remove a watch. Returns whether all its keys are unchanged."""
     found = cache.watches.pop(number, None)
     if found is None:
         return False

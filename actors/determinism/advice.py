@@ -1,7 +1,7 @@
 """The sources of nondeterminism, and what a handler should use in place of each.
 
-Both checks give this advice. handler_calls.py puts it into replies, so it is replicated state: a
-change of its wording is a new rule (protocol/rules.py).
+Both checks give this advice. handler_calls.py puts it into replies, so it is replicated state:
+changing its wording requires a new rule (protocol/rules.py).
 """
 
 from typing import NamedTuple

@@ -1,11 +1,13 @@
-/* Hands some calls that a handler makes to Python (handler_calls.py), which refuses them or computes their result.
+/* Diverts some calls of a handler to Python (handler_calls.py), which refuses them or computes their result.
  *
- * A built-in function is intercepted in its PyMethodDef, and `**` in the slot of `float`. So the objects stay the same,
- * and it does not matter under which name a module has imported them, or when. Outside of handlers, and in other
- * threads, the call goes straight on to the original. A handler that makes no such call pays for setting `running`.
+ * A built-in function is intercepted in its PyMethodDef, and `**` in the slot of `float`. The
+ * objects keep their identity, so it does not matter when or under which name a module imported
+ * them. Outside of handlers, and in other threads, the call goes straight to the original. A
+ * handler that makes no such call only pays for setting `running`.
  *
- * The stable ABI can read these places and cannot write them. So this file relies on how two of CPython's objects
- * begin, and compares what it finds there with what the ABI says, before it writes.
+ * The stable ABI can read these fields but not write them. So this file relies on the leading
+ * layout of two of CPython's objects, and checks what it finds there against the ABI before it
+ * writes.
  */
 #include "handler_calls.h"
 #include "type_object.h"
@@ -29,7 +31,7 @@ static __thread struct running_handler running;
 
 struct handler_thread begin_handlers(void)
 {
-    /* What finalizers of others' garbage do is not a handler's doing. */
+    /* Finalizers of unrelated garbage must not be attributed to a handler. */
     return (struct handler_thread){.running = &running, .was_collecting = PyGC_Disable()};
 }
 
@@ -60,7 +62,7 @@ PyObject *end_refused(PyObject *new_result)
     return NULL;
 }
 
-/* Call Python, with nothing intercepted meanwhile. Takes the reference; NULL: an exception is set. */
+/* Call Python with interception off. Steals the reference; returns NULL with an exception set. */
 static PyObject *call_plainly(PyObject *function, PyObject *new_arguments, PyObject *named)
 {
     if (!new_arguments)
@@ -121,7 +123,8 @@ __attribute__((noinline)) static PyObject *call_fast(struct intercepted *functio
     return CAST(fast_function, function->original.ml_meth)(self, arguments, count);
 }
 
-/* A C function is not told as which one it was called. So each of `functions` has entry points of its own. */
+/* A C function cannot tell which method it was called as, so each of `functions` has its own entry
+ * points. */
 #define TEN(X, n) X(n##0) X(n##1) X(n##2) X(n##3) X(n##4) X(n##5) X(n##6) X(n##7) X(n##8) X(n##9)
 #define HUNDRED(X) TEN(X, ) TEN(X, 1) TEN(X, 2) TEN(X, 3) TEN(X, 4) TEN(X, 5) TEN(X, 6) TEN(X, 7) TEN(X, 8) TEN(X, 9)
 #define DEFINE(n)                                                                                                      \
@@ -166,7 +169,8 @@ static struct intercepted *find(const PyMethodDef *definition)
     return NULL;
 }
 
-/* A function's hash follows from the address of its code, and must stay: sets such as os.supports_fd hold functions. */
+/* A function's hash derives from its code's address and must not change: sets such as
+ * os.supports_fd hold functions. */
 static Py_hash_t hash_as_before(PyObject *object)
 {
     struct function_object *function = (struct function_object *)object;
@@ -220,7 +224,7 @@ static PyObject *power(PyObject *base, PyObject *exponent, PyObject *modulus)
     double x = PyFloat_AsDouble(base), y = PyFloat_AsDouble(exponent);
     if (PyErr_Occurred())
         return NULL;
-    /* The most frequent powers are operations that all processors round alike. */
+    /* The most common powers are operations that all CPUs round identically. */
     if (y == 2)
         return PyFloat_FromDouble(x * x);
     if (y == 0.5 && x > 0)

@@ -4,8 +4,8 @@
 
 /* The handler that runs in a thread. */
 struct running_handler {
-    int mode;          /* 0: none does, or nothing of it is intercepted */
-    PyObject *refusal; /* the first one, which counts even if the handler catches it */
+    int mode;          /* 0: no handler is running, or nothing is intercepted */
+    PyObject *refusal; /* the first one, which applies even if the handler catches it */
 };
 
 /* A thread between begin_handlers and end_handlers. */
@@ -16,12 +16,14 @@ struct handler_thread {
 
 /* The bits of a mode: which calls of a handler are intercepted. */
 enum { PORTABLE_FLOATS = 1, CHECKED_CALLS = 2, TRACKED_WRITES = 4, SORTED_SETS = 16 };
-/* As PyObject_Vectorcall: a new reference, or NULL with what it raised or was refused. */
+/* Like PyObject_Vectorcall: a new reference, or NULL with the handler's exception or the
+ * refusal. */
 PyObject *call_in_mode(int mode, PyObject *call, PyObject *const *arguments, size_t count, PyObject *names);
 /* The members of a set or a frozenset, as a new list; sorted if any app declares a set. */
 PyObject *sorted_members(PyObject *set);
 int add_handler_calls(PyObject *module);
-/* The parts of call_in_mode, for many calls in a row. No garbage is collected from begin to end. */
+/* The parts of call_in_mode, for many calls in a row. Garbage collection is off from begin to
+ * end. */
 struct handler_thread begin_handlers(void);
 void end_handlers(struct handler_thread *thread);
 PyObject *end_refused(PyObject *new_result);

@@ -1,17 +1,17 @@
-"""Fails a command whose handler reaches the clock, random numbers, threads, I/O or the environment,
-through whatever modules; and has its floats computed by portable_math.py. handler_calls.c and an
-audit hook bring these calls here.
+"""Fails a command whose handler reaches the clock, randomness, threads, I/O or the environment,
+through any module, and routes its float functions to portable_math.py. handler_calls.c and an audit
+hook divert those calls here.
 
-The verdict is replicated state, so a change of the lists here is a new rule (rules.py). It must not
-depend on what a process has done before, or on who watches it. So these may do anything: imports,
-logging, debuggers, signal handlers and finalizers. And libraries and functions with a cache may
-read, which they do at their first use only.
+The verdict is replicated state, so changing the lists here requires a new rule (rules.py). It must
+not depend on a process's history, or on who is observing it. Imports, logging, debuggers, signal
+handlers and finalizers are therefore exempt. Libraries and caching functions may read, since they
+do so only on first use.
 
-The text of the failure has no file and no line, because replicas of one build may differ in comments
-and in the names of files. Each machine keeps the line beside its state (`RefusedCall.line`).
+The failure message has no file or line, because replicas of one build may differ in comments and
+file names. Each machine keeps the line outside its state (`RefusedCall.line`).
 
-It finds mistakes and is no sandbox: it does not see what compiled libraries do, or globals that
-change. The comparison of the replicas finds those.
+The check finds mistakes; it is not a sandbox. It does not see what compiled libraries do, or
+mutated globals. Comparing the replicas finds those.
 """
 
 import _random
@@ -52,7 +52,7 @@ FUNCTIONS: tuple[tuple[object, str, Source], ...] = (
 )
 """Built-in functions that raise no audit event."""
 PURE_WITH = {"localtime": 1, "gmtime": 1, "ctime": 1, "asctime": 1, "strftime": 2, "seed": 1}
-"""With so many arguments, these depend on nothing else. All replicas have the same time zone."""
+"""These are pure when given this many arguments. All replicas have the same time zone."""
 EVENTS = (
     ("Thread.start", THREADS),
     ("open os.listdir os.scandir", READING),
@@ -70,19 +70,19 @@ FLOAT_FUNCTIONS = (
 )
 
 EXEMPT = frozenset({
-    # They report, as each replica is configured, and give nothing back.
+    # They only report, as each replica is configured, and return nothing.
     "logging", "warnings", "_py_warnings", "traceback", "linecache", "structlog", "loguru", "rich",
     "sentry_sdk", "opentelemetry", "prometheus_client",
-    # They load tables at their first use.
+    # They load tables on first use.
     "zoneinfo", "encodings", "_strptime", "gettext", "mimetypes", "sysconfig", "platform",
     # Debuggers, and finalizers.
     "bdb", "pdb", "pydevd", "_pydevd_bundle", "_pydevd_sys_monitoring", "coverage", "weakref",
 })  # fmt: skip
-"""The packages that may do anything within a handler."""
+"""The packages that are exempt from the check."""
 ASKED_ONCE = frozenset({("tempfile", "_gettempdir"), ("uuid", "getnode")})
-"""Functions that may do anything too: the process keeps their first result."""
+"""Functions that are also exempt, because the process caches their first result."""
 DOING_IO = frozenset({"tempfile", "subprocess", "urllib"})
-"""What these packages call first differs between their first use and later ones: all counts as I/O."""
+"""These packages make different calls on first use than later, so all of them count as I/O."""
 MACHINE = __name__.removesuffix("determinism.handler_calls") + "machine."
 """The package whose frames are below a handler's."""
 
@@ -91,7 +91,7 @@ _application_packages: set[str] = set()
 
 
 def install(app: App) -> None:
-    """Get ready for this App's handlers. Outside of handlers all calls do what they did."""
+    """Prepare for this App's handlers. Calls outside of handlers are unaffected."""
     modules = (actor.cls.__module__ for actor in app.actor_types.values())
     _application_packages.update(module.partition(".")[0] for module in modules)
     _intercept_functions()
@@ -99,8 +99,8 @@ def install(app: App) -> None:
 
 
 def _intercept_functions() -> None:
-    """Those that a test has replaced at present are left for the next machine."""
-    # time-machine writes to the same places, and puts back what it found there when it ends.
+    """Functions that a test has currently patched are left for the next machine."""
+    # time-machine patches the same slots, and restores their old contents when it stops.
     travel = getattr(sys.modules.get("time_machine"), "escape_hatch", None)
     is_travelling = travel is not None and travel.is_travelling()
     for owner, names, source in FUNCTIONS:
@@ -170,13 +170,13 @@ def _audited(source: Source, event: str, details: tuple[Any, ...]) -> None:
         return
     zones = getattr(sys.modules.get("zoneinfo"), "TZPATH", ())
     if event == "open" and str(details[0]).startswith(zones):
-        return  # ZoneInfo opens it from C, so no frame tells.
+        return  # ZoneInfo opens it from C, so no frame shows it.
     is_writing = event == "open" and details[2] & (os.O_WRONLY | os.O_RDWR)
     _check(OUTSIDE if is_writing else source, event)
 
 
 def _check(source: Source, call: str) -> None:
-    """Fail the running handler, unless whoever makes this call may do so."""
+    """Fail the running handler, unless the caller is exempt."""
     frames: list[FrameType] = []
     for frame in _frames():
         if _package(frame) in EXEMPT or _is_import(frame) or frame.f_code.co_name == "__del__":
@@ -187,7 +187,7 @@ def _check(source: Source, call: str) -> None:
             source = OUTSIDE
         frames.append(frame)
     if call == "seed()" and any(_package(frame) == "copy" for frame in frames):
-        return  # The copy of a generator gets its state next.
+        return  # A copied generator has its state set right afterwards.
     written = [frame for frame in frames if _package(frame) not in sys.stdlib_module_names]
     if source.may_be_cached and (_is_library(written) or any(map(_may_keep, written))):
         return
@@ -229,16 +229,18 @@ def _is_import(frame: FrameType) -> bool:
 
 
 def _is_library(frames: list[FrameType]) -> bool:
-    """Whether the first frame is of an installed package, and not of that of the handler, which is
-    installed on one replica and comes from the log on another."""
+    """Whether the first frame belongs to an installed package other than the handler's own, which
+    may be installed on one replica and loaded from the log on another.
+    """
     if not frames or "-packages/" not in frames[0].f_code.co_filename:
         return False
     return _package(frames[0]) not in _application_packages
 
 
 def _may_keep(frame: FrameType) -> bool:
-    """Whether this function has a place outside of the state to keep what it reads. Then a query
-    may have read it on one replica, and only the others would refuse."""
+    """Whether this function can cache what it reads outside of the state. If so, a query may have
+    filled the cache on one replica, and only the others would refuse.
+    """
     code, names = frame.f_code, frame.f_globals
     first = code.co_varnames[0] if code.co_argcount else ""
     return (
@@ -250,7 +252,7 @@ def _may_keep(frame: FrameType) -> bool:
 
 
 def _names(code: CodeType) -> Iterator[str]:
-    """Also those of its comprehensions, which have code of their own before Python 3.12."""
+    """Includes the names in comprehensions, which have their own code before Python 3.12."""
     yield from code.co_names
     for constant in code.co_consts:
         if isinstance(constant, CodeType):
@@ -258,9 +260,10 @@ def _names(code: CodeType) -> Iterator[str]:
 
 
 def _is_bystander(frame: FrameType) -> bool:
-    """Whether this is a signal handler or a trace function, which are given the frame that they
-    interrupt; or a method of what `print` writes to."""
+    """Whether this is a signal handler or a trace function, which receive the frame that they
+    interrupt, or a method of the stream that `print` writes to.
+    """
     code, values = frame.f_code, frame.f_locals
-    given = [values.get(name, code) for name in code.co_varnames[: code.co_argcount]]
-    is_output = any(one is sys.stdout or one is sys.stderr for one in given[:1])
-    return is_output or any(one is frame.f_back for one in given)
+    arguments = [values.get(name, code) for name in code.co_varnames[: code.co_argcount]]
+    is_output = any(value is sys.stdout or value is sys.stderr for value in arguments[:1])
+    return is_output or any(value is frame.f_back for value in arguments)

@@ -1,13 +1,12 @@
-"""Refuses handlers whose code asks for something that differs between replicas, or at each replay:
-the clock, random numbers, the environment, files, other processes, addresses, and globals that
-handlers change. The text names line and remedy.
+"""Refuses handlers whose code is nondeterministic: it uses the clock, randomness, the environment,
+files, other processes or addresses, or assigns to globals. The error names the line and a remedy.
 
-It reads the code of handlers and timers' methods, and of the functions of the same module and the
-methods of the same class that they name. It does not see what libraries do, nor values that are
-passed on: handler_calls.py finds those when they are called. Queries may ask the clock,
-because one replica answers them and nothing stays of it.
+The check reads the bytecode of handlers and timer methods, and of the functions of the same module
+and the methods of the same class that they refer to. It does not see what libraries do, or values
+that are passed around: handler_calls.py catches those at call time. Queries may read the clock,
+because one replica answers them and they leave no state.
 
-Code that comes from a log has run already, and is not refused (rules.py).
+Code that is loaded from a log has already run, and is not refused (rules.py).
 """
 
 import builtins
@@ -60,7 +59,7 @@ UNKNOWN = object()
 
 @attrs.frozen
 class Unloaded:
-    """What a handler imports from a module that nobody has imported yet."""
+    """A name that a handler imports from a module that is not loaded yet."""
 
     module: str
     name: str = ""
@@ -81,14 +80,15 @@ def unchecked() -> Generator[None]:
 
 
 def check_method(cls: type, function: Callable[..., object], where: str) -> None:
-    """Refuse a method that asks for something that differs. `where` is for the text."""
+    """Refuse a method that is nondeterministic. `where` is for the error message."""
     if Definitions.are_checked and isinstance(function, FunctionType):
         _check_function(cls, function, where, set())
 
 
 def check_factories(cls: type) -> None:
-    """The same for the factories of the fields' defaults, which run when a handler makes a part, or
-    a command its actor."""
+    """The same for default factories, which run when a handler creates a nested state object or a
+    command creates its actor.
+    """
     for field in attrs.fields(cls) if Definitions.are_checked else ():
         factory = getattr(field.default, "factory", None)
         where = f"{cls.__qualname__}.{field.name}"
@@ -100,7 +100,7 @@ def check_factories(cls: type) -> None:
 
 
 def _check_function(cls: type, function: FunctionType, where: str, seen: set[CodeType]) -> None:
-    """Check a function, and those of its module and of the class that it names."""
+    """Check a function, and the functions of its module and class that it refers to."""
     names = vars(builtins) | function.__globals__
     for name, cell in zip(function.__code__.co_freevars, function.__closure__ or (), strict=True):
         names[name] = UNKNOWN
@@ -120,7 +120,7 @@ def _check_function(cls: type, function: FunctionType, where: str, seen: set[Cod
             raise DefinitionError(
                 f"{place} changes the global {name}, which starts anew with each process: {STATE}"
             )
-        # To read the steps takes much longer than to look at the names.
+        # Disassembling is much slower than checking the names.
         if not any(
             name in REFUSED or callable(vars(cls).get(name)) or _is_worth_reading(names.get(name))
             for name in (*code.co_names, *code.co_freevars)
@@ -138,7 +138,7 @@ def _check_function(cls: type, function: FunctionType, where: str, seen: set[Cod
 
 def _assigned_globals(code: CodeType) -> Iterator[tuple[str, int | None]]:
     """The globals that the code assigns to, each with its line."""
-    if STORE_GLOBAL not in code.co_code[::2]:  # To read the steps takes much longer.
+    if STORE_GLOBAL not in code.co_code[::2]:  # Disassembling is much slower.
         return
     for step in dis.get_instructions(code):
         if step.opname == "STORE_GLOBAL":
@@ -149,73 +149,73 @@ def _sentence(where: str, name: str, remedy: str) -> str:
     return f"{where} uses {name}, which differs on each replica and at each replay: {remedy}"
 
 
-def _is_worth_reading(found: object) -> bool:
-    """Whether this global may give something that handlers may not use."""
-    if isinstance(found, ModuleType):
-        return found.__name__ in ("datetime", "urllib", *REFUSED)
-    is_function = isinstance(found, FunctionType)
-    return is_function or _is_calendar(found) or _refused(found) is not None
+def _is_worth_reading(value: object) -> bool:
+    """Whether this global may lead to something that handlers may not use."""
+    if isinstance(value, ModuleType):
+        return value.__name__ in ("datetime", "urllib", *REFUSED)
+    is_function = isinstance(value, FunctionType)
+    return is_function or _is_calendar(value) or _refused(value) is not None
 
 
-def _is_calendar(found: object) -> bool:
+def _is_calendar(value: object) -> bool:
     """Whether this is the class `datetime` or `date`."""
-    return isinstance(found, type) and found.__module__ == "datetime"
+    return isinstance(value, type) and value.__module__ == "datetime"
 
 
 def _named(
     code: CodeType, names: dict[str, Any], local: dict[str, Any], cls: type
 ) -> Iterator[tuple[object, int | None]]:
-    """The objects that the code names, each with its line: `a`, `a.b` and `a.b.c`."""
-    found: Any = UNKNOWN
+    """The objects that the code refers to, each with its line: `a`, `a.b` and `a.b.c`."""
+    value: Any = UNKNOWN
     for step in dis.get_instructions(code):
         operation = step.opname
         # Python 3.13 has operations for two variables at once.
         both = cast(tuple[str, ...], step.argval if type(step.argval) is tuple else (step.argval,))
         name = both[-1] if both else ""  # The constant () is a tuple too.
         if operation in ("LOAD_ATTR", "LOAD_METHOD", "IMPORT_FROM"):
-            if found is cls:
-                found = vars(cls).get(name, UNKNOWN)
-                found = getattr(found, "__func__", found)  # Of a static method.
-            elif isinstance(found, Unloaded):
-                found = Unloaded(found.module, name)
-            elif isinstance(found, ModuleType) or _is_calendar(found):
-                found = getattr(found, name, UNKNOWN)
+            if value is cls:
+                value = vars(cls).get(name, UNKNOWN)
+                value = getattr(value, "__func__", value)  # Of a static method.
+            elif isinstance(value, Unloaded):
+                value = Unloaded(value.module, name)
+            elif isinstance(value, ModuleType) or _is_calendar(value):
+                value = getattr(value, name, UNKNOWN)
             else:
-                found = UNKNOWN
+                value = UNKNOWN
         elif operation in ("LOAD_GLOBAL", "LOAD_NAME", "LOAD_DEREF"):
-            found = names.get(name, UNKNOWN)
+            value = names.get(name, UNKNOWN)
         elif operation == "IMPORT_NAME":
-            found = sys.modules.get(name, Unloaded(name))
+            value = sys.modules.get(name, Unloaded(name))
         elif operation.startswith("STORE_FAST"):
-            local[both[0]] = found
-            found = local.get(name, UNKNOWN) if "LOAD" in operation else UNKNOWN
+            local[both[0]] = value
+            value = local.get(name, UNKNOWN) if "LOAD" in operation else UNKNOWN
         elif operation.startswith("LOAD_FAST"):
-            found = local.get(name, UNKNOWN)
+            value = local.get(name, UNKNOWN)
         else:
-            found = UNKNOWN
-        if found is not UNKNOWN:
-            yield found, step.positions.lineno if step.positions else None
+            value = UNKNOWN
+        if value is not UNKNOWN:
+            yield value, step.positions.lineno if step.positions else None
 
 
-def _refused(found: object) -> tuple[str, str] | None:
+def _refused(value: object) -> tuple[str, str] | None:
     """The name and the remedy, if handlers may not use this object."""
-    if isinstance(found, BuiltinMethodType) and _is_calendar(found.__self__):
-        is_clock = found.__name__ in ("now", "utcnow", "today")
-        return (f"datetime.{found.__name__}", CLOCK.remedy) if is_clock else None
-    if isinstance(found, Unloaded):
-        remedy = REFUSED.get(found.module, {}).get(found.name)
-        return (f"{found.module}.{found.name}", remedy) if remedy else None
-    if found is None or found is UNKNOWN or isinstance(found, ModuleType):
+    if isinstance(value, BuiltinMethodType) and _is_calendar(value.__self__):
+        is_clock = value.__name__ in ("now", "utcnow", "today")
+        return (f"datetime.{value.__name__}", CLOCK.remedy) if is_clock else None
+    if isinstance(value, Unloaded):
+        remedy = REFUSED.get(value.module, {}).get(value.name)
+        return (f"{value.module}.{value.name}", remedy) if remedy else None
+    if value is None or value is UNKNOWN or isinstance(value, ModuleType):
         return None
-    if found is id:
+    if value is id:
         return "id", "compare objects with `is`, and name them by a field"
-    if isinstance(found, Iterator):
-        kind = type(cast(object, found)).__name__
+    if isinstance(value, Iterator):
+        kind = type(cast(object, value)).__name__
         return f"a global {kind}", f"{STATE}, such as the next number"
     for module_name, remedies in REFUSED.items():
         module = sys.modules.get(module_name)
         for name, remedy in remedies.items() if module is not None else ():
-            if getattr(module, name, UNKNOWN) is found:
+            if getattr(module, name, UNKNOWN) is value:
                 return f"{module_name}.{name}".removeprefix("builtins."), remedy
     return None
 
@@ -225,8 +225,9 @@ CONSTANT = (int, float, str, bytes, bool, tuple, frozenset)
 
 
 def suspicion(function: Callable[..., object]) -> str:
-    """Where to look if a method came to different results on the replicas: the first line that
-    depends on more than the command, the actor and the context, or else its own first line."""
+    """Where to look if a method's results diverged between replicas: the first line that depends on
+    more than the command, the actor and the context, or else the method's first line.
+    """
     code, names = getattr(function, "__code__", None), getattr(function, "__globals__", {})
     if code is None:
         return "its code is not known"
@@ -240,7 +241,7 @@ def suspicion(function: Callable[..., object]) -> str:
 
 
 def _dependencies(code: CodeType, names: dict[str, Any]) -> Iterator[tuple[int, str, bool]]:
-    """(line, what it does, whether that may change at all) for what a method depends on."""
+    """Yield (line, description, whether it is mutable) for each dependency of a method."""
     line = code.co_firstlineno
     for step in dis.get_instructions(code):
         line = (step.positions.lineno if step.positions else None) or line

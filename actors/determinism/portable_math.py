@@ -1,11 +1,11 @@
-"""The functions of `math` whose last bit depends on the processor and the C library, computed in
-integers. Handlers get these in their place (handler_calls.py).
+"""Integer implementations of the `math` functions whose last bit depends on the CPU and the C
+library. Handlers get these instead (handler_calls.py).
 
-A number is held as an integer, in units of 2 ** -bits, with so many bits that the result is the
-nearest float unless it lies almost exactly between two. Then too it is the same everywhere. The
-results are replicated state: a change of any step here is a new rule (rules.py).
+Numbers are fixed-point, in units of 2 ** -bits, with enough bits that the result is the nearest
+float unless it lies almost exactly between two. Even then it is deterministic. The results are
+replicated state: changing any step here requires a new rule (rules.py).
 
-Errors, and results for zeros, infinities and NaN, are left to `math`: the C standard fixes them.
+Errors, and results for zeros, infinities and NaN, are left to `math`: the C standard defines them.
 """
 
 import math
@@ -25,29 +25,31 @@ STIRLING = (
 
 
 def call(original: Callable[..., float], arguments: tuple[Any, ...]) -> float:
-    """What this function of `math` gives for the arguments, on every machine."""
-    name, found = original.__name__, original(*arguments)
+    """The portable result of this `math` function for the arguments."""
+    name, result = original.__name__, original(*arguments)
     if name == "log" and len(arguments) == 2:
         return call(original, arguments[:1]) / call(original, arguments[1:])
-    if not math.isfinite(found) or (not found and name != "lgamma"):
-        return found
+    if not math.isfinite(result) or (not result and name != "lgamma"):
+        return result
     if name in ("log", "log2", "log10") and isinstance(arguments[0], int):  # It may be of any size.
         return FUNCTIONS[name](*arguments)
     numbers = [*map(float, arguments)]
-    return FUNCTIONS[name](*numbers) if all(numbers) and all(map(math.isfinite, numbers)) else found
+    return (
+        FUNCTIONS[name](*numbers) if all(numbers) and all(map(math.isfinite, numbers)) else result
+    )
 
 
-# In integers
+# Fixed-point arithmetic
 
 
 def _bits(x: float) -> int:
-    """How many bits it takes where the result is as small as the argument."""
+    """The precision needed when the result is as small as the argument."""
     return BITS + max(0, -math.frexp(x)[1])
 
 
 def _fixed(x: float, bits: int) -> int:
-    over, under = x.as_integer_ratio()
-    return (over << bits) // under
+    numerator, denominator = x.as_integer_ratio()
+    return (numerator << bits) // denominator
 
 
 def _float(number: int, bits: int) -> float:
@@ -91,7 +93,7 @@ def _log(number: int, scale: int, bits: int) -> int:
 
 
 def _log_of(x: float, bits: int = BITS + 53) -> int:
-    """The default has bits enough for the floats next to 1."""
+    """The default precision is enough for the floats next to 1."""
     over, under = x.as_integer_ratio()
     return _log(over, under.bit_length() - 1, bits)
 
@@ -126,7 +128,7 @@ def _sin(x: int, bits: int) -> int:
 
 
 def _sin_of(x: float, quarters: int) -> tuple[int, int]:
-    """sin(x + quarters * pi / 2) and its bits. A float may be as near as 2 ** -61 to a zero."""
+    """sin(x + quarters * pi / 2) and its bits. A float may be within 2 ** -61 of a zero."""
     bits = BITS + 61 + abs(math.frexp(x)[1])
     return _sin(_fixed(x, bits) + quarters * _pi(bits) // 2, bits), bits
 
@@ -152,8 +154,8 @@ def _erf(x: float, bits: int) -> int:
         total, count = total + term, count + 2
         term = (2 * term * square >> bits) // count
     factor, scale = _exp(-square, bits)
-    found = (2 * total * factor << bits >> scale) // math.isqrt(_pi(bits) << bits)
-    return -found if x < 0 else found
+    result = (2 * total * factor << bits >> scale) // math.isqrt(_pi(bits) << bits)
+    return -result if x < 0 else result
 
 
 def _log_gamma(x: int, bits: int) -> int:
@@ -173,7 +175,7 @@ def _log_gamma(x: int, bits: int) -> int:
     return total - _log(product, bits, bits)
 
 
-# Of finite floats other than 0, whose result is finite
+# Functions of finite, nonzero floats with a finite result
 
 
 def _pow(x: float, y: float) -> float:
@@ -182,8 +184,8 @@ def _pow(x: float, y: float) -> float:
         return over ** int(abs(y)) / under ** int(abs(y))
     bits = BITS + max(0, math.frexp(y)[1])
     over, under = y.as_integer_ratio()
-    found = _float(*_exp(_log_of(abs(x), bits) * over // under, bits))
-    return -found if x < 0 and y % 2 else found
+    result = _float(*_exp(_log_of(abs(x), bits) * over // under, bits))
+    return -result if x < 0 and y % 2 else result
 
 
 def _expm1(x: float) -> float:
@@ -243,8 +245,8 @@ def _erfc(x: float) -> float:
 
 def _gamma(x: float) -> float:
     bits = _bits(x) + 61
-    found = _float(*_exp(_log_gamma(_fixed(x, bits), bits), bits))
-    return -found if x < 0 and math.floor(x) % 2 else found
+    result = _float(*_exp(_log_gamma(_fixed(x, bits), bits), bits))
+    return -result if x < 0 and math.floor(x) % 2 else result
 
 
 def _lgamma(x: float) -> float:

@@ -22,9 +22,9 @@ from ..errors import ContextMisuse
 KEY_BYTES = 32
 FLOAT_BITS = 53
 WRAPPERS_MAX = 4
-"""How many decorators and descriptors may be around a function that is still found."""
+"""How many decorators and descriptors the search unwraps to find a function."""
 REFERENTS_MAX = 256
-"""An object that refers to more is data, and is not searched for functions."""
+"""An object with more referents is treated as data, and is not searched for functions."""
 OWN = __name__.partition(".")[0]
 
 
@@ -91,20 +91,22 @@ def uses_secure_rng(actors: Iterable[type]) -> bool:
         return top in packages or "-packages/" not in file
 
     while waiting:
-        found = waiting.pop()
-        if id(found) in seen or not isinstance(found, ModuleType | type | FunctionType):
+        candidate = waiting.pop()
+        if id(candidate) in seen or not isinstance(candidate, ModuleType | type | FunctionType):
             continue
-        seen.add(id(found))
-        name = found.__name__ if isinstance(found, ModuleType) else str(found.__module__)
+        seen.add(id(candidate))
+        name = (
+            candidate.__name__ if isinstance(candidate, ModuleType) else str(candidate.__module__)
+        )
         if not is_own(name):
             continue
         waiting.append(sys.modules.get(name))
-        if isinstance(found, FunctionType):
-            if _mentions(found.__code__):
+        if isinstance(candidate, FunctionType):
+            if _mentions(candidate.__code__):
                 return True
-            inside = [*(found.__closure__ or ()), *vars(found).values()]
+            inside = [*(candidate.__closure__ or ()), *vars(candidate).values()]
         else:
-            inside = list(vars(found).values())
+            inside = list(vars(candidate).values())
         waiting += (one for value in inside for one in _unwrapped(value, WRAPPERS_MAX))
     return False
 

@@ -2,17 +2,16 @@
 leftfold.actors.exchange:app`.
 
 order_book.py   the book itself: price-time priority, without messages and events
-tables.py       the same with Tables, as the actor keeps it
+tables.py       the same with Tables, as the actor stores it
 
-Orders trade by price, then by time of arrival, at the price of the order that was in the book.
-Prices and quantities are integers; clients decide what one unit is worth. A client chooses the id
-of an order. It must not be in the book, and may be used again once its order has left.
+Orders match by price, then by time of arrival, at the resting order's price. Prices and quantities
+are integers; clients decide what one unit is worth. The client chooses an order's id, which must
+not be in the book and may be reused once its order has left.
 
-Events come in the order in which things happened: a `Traded` for each fill, then a `LevelChanged`
-for each price level that changed. A subscriber that begins with a `Depth` and applies them has the
-current book.
+Events come in order: a `Traded` for each fill, then a `LevelChanged` for each price level that
+changed. A subscriber that starts from a `Depth` and applies them has the current book.
 
-Who owns an order, whether he can pay, and when the market is open are for the application to add.
+Order ownership, credit checks and trading hours are left to the application.
 """
 
 import attrs
@@ -25,8 +24,8 @@ from .order_book import PRICE_MAX, Book, Fill, Level, Side
 QUANTITY_MAX = 10**12
 # With QUANTITY_MAX, the quantity of a level fits into 64 bits.
 ORDERS_MAX = 1_000_000
-# A command may have 10,000 outputs, and each fill may need two. An order that would trade with more
-# orders than this trades with so many, and the rest of it is cancelled.
+# A command may have 10,000 outputs, and each fill may need two. An order stops after this many
+# fills, and its remainder is canceled.
 FILLS_MAX = 4_000
 DEPTH_MAX = 500
 
@@ -56,7 +55,7 @@ class Reduced:
 
 @message(id=113)
 class Depth:
-    """The best levels of both sides, best first, each (price, quantity, orders)."""
+    """The best levels of both sides, best first, as (price, quantity, orders)."""
 
     buys: list[tuple[int, int, int]]
     sells: list[tuple[int, int, int]]
@@ -117,11 +116,11 @@ class Reduce(Command[Reduced]):
 
 @message(id=105)
 class Replace(Command[Placed]):
-    """Give a resting order another price and open quantity.
+    """Change a resting order's price and open quantity.
 
-    With the same price and no more quantity it keeps its place in the queue. Otherwise it is
-    cancelled and placed again with the same id: it may trade, and what is left queues behind the
-    others.
+    It keeps its place in the queue if the price is the same and the quantity does not increase.
+    Otherwise it is canceled and placed again with the same id: it may trade, and its remainder
+    joins the back of the queue.
     """
 
     order_id: int
@@ -131,7 +130,7 @@ class Replace(Command[Placed]):
 
 @message(id=106)
 class DepthOf(Command[Depth]):
-    """The best levels, at most 500 a side."""
+    """The best levels, at most 500 per side."""
 
     levels: int = 10
 
@@ -156,7 +155,7 @@ class Traded:
 
 @message(id=121)
 class LevelChanged:
-    """What one price level holds now. Quantity 0: it is gone."""
+    """A price level's new totals. Quantity 0 means that it is gone."""
 
     side: Side
     price: int
@@ -172,7 +171,7 @@ class OrderBook:
 
     @handler
     def limit(self, command: Limit, context: Context) -> Placed:
-        """Trade what can trade, and leave the rest in the book."""
+        """Match the order, and leave the remainder in the book."""
         quantity = command.quantity
         price = command.price
         order_id = command.order_id
@@ -182,7 +181,7 @@ class OrderBook:
 
     @handler
     def immediate_or_cancel(self, command: ImmediateOrCancel, context: Context) -> Placed:
-        """Trade what can trade, and cancel the rest."""
+        """Match the order, and cancel the remainder."""
         check_order(self.book, command.order_id, command.price, command.quantity)
         rank = command.price if command.side == "buy" else -command.price
         traded = trade(self.book, command.order_id, rank, command.quantity, context)
@@ -222,7 +221,7 @@ class OrderBook:
 
     @handler
     def replace(self, command: Replace, context: Context) -> Placed:
-        """Change the order where it is if no other order loses by it; otherwise place it again."""
+        """Amend the order in place if that disadvantages no other order; otherwise requeue it."""
         book, order_id = self.book, command.order_id
         old = book.ranks.get(order_id)
         if old is None:
@@ -273,8 +272,7 @@ def check_order(book: Book, order_id: int, price: int, quantity: int) -> None:
 
 
 def place(book: Book, order_id: int, rank: int, quantity: int, context: Context) -> Placed:
-    """Trade what can trade, and leave the rest in the book, or cancel it if FILLS_MAX was
-    reached."""
+    """Match the order; leave the remainder in the book, or cancel it if FILLS_MAX was reached."""
     traded = 0
     if book.crosses(rank):
         traded = trade(book, order_id, rank, quantity, context)
@@ -299,7 +297,7 @@ def trade(book: Book, order_id: int, rank: int, quantity: int, context: Context)
 
 
 def emit_taken(book: Book, rank: int, fills: list[Fill], context: Context) -> None:
-    """Emit what each level that was traded with holds now. Fills of one level follow each other."""
+    """Emit the new totals of each level that traded. The fills of one level are consecutive."""
     told = 0
     for _, price, _ in fills:
         if price != told:

@@ -2,12 +2,12 @@
 and events.
 
 Each side keeps its price levels by *rank*: the price for a buy, minus the price for a sell. The
-higher rank is the better one on both sides, so one code serves both, and an order of rank r trades
+higher rank is better on both sides, so the same code serves both, and an order of rank r trades
 with the opposite level of rank s if r + s >= 0. The orders of a level are a dict in order of
-arrival, so to cancel one costs the same wherever it stands.
+arrival, so canceling one costs the same wherever it is in the queue.
 
-All of it is state in a snapshot, and comes back in the same order with the same priorities. The
-caller checks the arguments, and refuses an order.
+The whole book survives a snapshot, with the same order and priorities. The caller validates the
+arguments and rejects bad orders.
 """
 
 from bisect import bisect_left, insort
@@ -19,13 +19,13 @@ from leftfold import state
 
 Side = Literal["buy", "sell"]
 
-# A price is 1 to this, so a buy at the maximum and a sell at 1 trade with every level.
+# Prices range from 1 to this, so a buy at the maximum and a sell at 1 cross every level.
 PRICE_MAX = 10**15
-# A dict finds its first item by walking over what was deleted in front of it. So the orders of a
-# level are copied into a new dict once this many were deleted, and more than are left.
+# A dict finds its first item by skipping the deleted entries before it. So a level's orders are
+# copied into a new dict once the deletions exceed both this number and the remaining orders.
 DEAD_MIN = 32
 
-# The id of the order that was in the book, its price, and the quantity.
+# The resting order's id, its price, and the quantity filled.
 Fill = tuple[int, int, int]
 
 
@@ -33,7 +33,7 @@ Fill = tuple[int, int, int]
 class Level:
     """The orders at one price."""
 
-    # The sum of what is open.
+    # The total open quantity.
     quantity: int = 0
     # Open quantity by order id, in order of arrival.
     orders: dict[int, int] = attrs.field(factory=dict[int, int])
@@ -76,7 +76,7 @@ class Book:
         return self.buys if rank > 0 else self.sells
 
     def quantity(self, order_id: int) -> int:
-        """What is open of a resting order."""
+        """The open quantity of a resting order."""
         rank = self.ranks[order_id]
         return self.half(rank).levels[rank].orders[order_id]
 
@@ -94,7 +94,7 @@ class Book:
         return level
 
     def reduce(self, order_id: int, quantity: int) -> Level:
-        """Take this much off a resting order, which keeps its place; all of it removes the order.
+        """Reduce a resting order, which keeps its place; reducing it to zero removes it.
 
         An emptied level has left the book and is returned with quantity 0.
         """
@@ -115,7 +115,7 @@ class Book:
         return level
 
     def remove(self, order_id: int) -> tuple[Level, int]:
-        """Take a resting order out of the book. Returns its level and what was open."""
+        """Remove a resting order. Returns its level and its open quantity."""
         rank = self.ranks.pop(order_id)
         half = self.buys if rank > 0 else self.sells
         level = half.levels[rank]
@@ -134,9 +134,9 @@ class Book:
         return bool(opposite) and opposite[-1] + rank >= 0
 
     def take(self, rank: int, quantity: int, fills_max: int) -> list[Fill]:
-        """Trade an arriving order with the opposite side: best price first, then first come.
+        """Match an incoming order against the opposite side, in price-time priority.
 
-        Stops at `fills_max` fills, although more could be taken.
+        Stops after `fills_max` fills, even if more would match.
         """
         half = self.sells if rank > 0 else self.buys
         fills: list[Fill] = []
@@ -150,7 +150,7 @@ class Book:
     def take_level(
         self, half: Half, rank: int, quantity: int, fills: list[Fill], fills_max: int
     ) -> int:
-        """Trade with one level; returns the quantity that is left of the arriving order."""
+        """Match against one level; return the incoming order's remaining quantity."""
         level = half.levels[rank]
         orders = level.orders
         price = abs(rank)
@@ -188,7 +188,7 @@ def remove_level(half: Half, rank: int) -> None:
 
 
 def bury(level: Level, dead: int) -> None:
-    """Note deleted orders, and rewrite the level's dict when they outnumber the living."""
+    """Count deleted orders, and rebuild the level's dict once they outnumber the open ones."""
     level.dead += dead
     if level.dead > DEAD_MIN and level.dead > len(level.orders):
         level.orders = dict(level.orders.items())

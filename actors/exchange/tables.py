@@ -1,7 +1,7 @@
-"""The book as `OrderBook` keeps it: orders by id and price levels are in Tables.
+"""The book as `OrderBook` stores it, with orders by id and price levels in Tables.
 
-The classes of order_book.py have dicts, since applications may put them into messages. Schemas and
-snapshots show no difference between the two, so these have the same names, and all fields in order.
+The classes in order_book.py use dicts, since applications may put them into messages. Schemas and
+snapshots must not distinguish the two, so these have the same names and the same field order.
 """
 # pyright: reportIncompatibleVariableOverride=false
 

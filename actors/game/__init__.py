@@ -1,12 +1,12 @@
-"""Snakes: a game that many play at once in their browsers.
+"""Snakes: a multiplayer browser game.
 
     leftfold run leftfold.actors.game:app --web 8080      and open http://127.0.0.1:8080
 
-One actor is one arena. Its timer moves all snakes ten times a second, as long as somebody plays. All of it
-is in the log: after a crash, or with new rules, everybody goes on where he was.
+Each arena is one actor. Its timer moves all snakes ten times a second while anyone is playing.
+Everything is in the log, so after a crash or an upgrade, players resume where they were.
 
-An arena is a dict of cells. Each tick emits the cells that have changed, so a page looks at the arena once
-and paints what follows. A player is known by a secret number that his page has chosen.
+An arena is a dict of cells. Each tick emits the cells that changed, so a page loads the arena once
+and then paints the changes. A player is identified by a secret number that their page chooses.
 """
 
 from random import Random
@@ -27,16 +27,18 @@ from leftfold import (
 )
 
 WIDTH, HEIGHT = 72, 44
-"""The right edge leads to the left one, and the lower one to the upper."""
+"""The arena wraps around at its edges."""
 TICK_NS = 100_000_000
 FOOD, HEAD = 1, 1 << 16
-"""What a cell holds: food, the number of a snake, or that and HEAD; 0 is an empty one."""
+"""A cell holds FOOD, a snake's number, or that number plus HEAD; 0 means empty."""
 SNAKES_MAX = 200
 WILD = 4
-"""Snakes that steer themselves, as long as somebody plays."""
+"""The number of computer-controlled snakes while anyone is playing."""
 DOTS = 30
 IDLE_TICKS = 300
-"""A player who has not turned for so long has left. An arena without players goes on for so long."""
+"""A player who has not turned for this many ticks has left. An empty arena runs this much
+longer.
+"""
 
 
 @message(id=1)
@@ -48,7 +50,7 @@ class Joined:
 
 @message(id=2)
 class Join(Command[Joined]):
-    """Begin, or go on with the snake that this secret has."""
+    """Start playing, or resume the snake that belongs to this secret."""
 
     name: str
     secret: int
@@ -56,7 +58,7 @@ class Join(Command[Joined]):
 
 @message(id=3)
 class Turn(Command[None]):
-    """0: to the right, 1: down, 2: to the left, 3: up."""
+    """0: right, 1: down, 2: left, 3: up."""
 
     snake: int
     secret: int
@@ -65,7 +67,7 @@ class Turn(Command[None]):
 
 @message(id=4)
 class World:
-    """The cells that are not empty, with what they hold."""
+    """The occupied cells and their contents."""
 
     width: int
     height: int
@@ -86,12 +88,12 @@ class Players:
 
 @message(id=7)
 class PlayersOf(Command[Players]):
-    """Who plays."""
+    """Who is playing."""
 
 
 @message(id=8)
 class Painted:
-    """The cells that have changed in a tick, each with what it holds."""
+    """The cells that changed in a tick, with their new contents."""
 
     cells: dict[int, int]
 
@@ -122,11 +124,11 @@ class Arena:
     snakes: dict[int, Snake] = attrs.field(factory=dict[int, Snake])
     last_number: int = FOOD
     deserted: int = 0
-    """Ticks since the last player has lost or left."""
+    """Ticks since the last player died or left."""
 
     @handler
     def join(self, command: Join, context: Context) -> Joined:
-        """Put a new snake into an empty place."""
+        """Put a new snake on an empty cell."""
         for number, snake in self.snakes.items():
             if snake.secret == command.secret:
                 return Joined(number)
@@ -140,18 +142,18 @@ class Arena:
 
     @handler
     def turn(self, command: Turn, context: Context) -> None:
-        """Turn at the next ticks, one after the other."""
+        """Queue a turn; each tick takes one."""
         snake = self.snakes.get(command.snake)
         if snake is None or snake.secret != command.secret:
             raise Rejected("this snake is not yours")
         snake.idle = 0
         before = snake.turns[-1] if snake.turns else snake.heading
-        if (before + command.heading) % 2 and len(snake.turns) < 3:  # Neither on nor back.
+        if (before + command.heading) % 2 and len(snake.turns) < 3:  # A right angle only.
             snake.turns.append(command.heading % 4)
 
     @on_timer
     def tick(self, timer: Tick, context: Context) -> None:
-        """Move everybody by one cell."""
+        """Move every snake by one cell."""
         rng, painted = context.rng, dict[int, int]()
         for snake in self.snakes.values():
             snake.idle += 1
@@ -193,7 +195,7 @@ class Arena:
 
     @query
     def players(self, query: PlayersOf) -> Players:
-        """Who plays."""
+        """Who is playing."""
         found = [(number, one.name, len(one.body)) for number, one in self.snakes.items()]
         return Players(sorted(found, key=lambda player: -player[2]))
 
@@ -205,7 +207,7 @@ class Arena:
         return self.last_number
 
     def _populate(self, rng: Random, painted: dict[int, int]) -> None:
-        """Keep food and wild snakes there, and nothing at all once the players have gone."""
+        """Replenish food and wild snakes, or clear the arena once the players have gone."""
         wild = [number for number, snake in self.snakes.items() if not snake.secret]
         self.deserted = self.deserted + 1 if len(wild) == len(self.snakes) else 0
         if self.deserted > IDLE_TICKS:
@@ -220,7 +222,7 @@ class Arena:
             painted[cell] = self.cells[cell] = FOOD
 
     def _steer(self, snake: Snake, rng: Random) -> None:
-        """Turn now and then, and away from what is in the way."""
+        """Turn occasionally, and avoid obstacles."""
         headings = [snake.heading, (snake.heading + 1) % 4, (snake.heading + 3) % 4]
         if rng.random() < 0.1:
             headings.reverse()

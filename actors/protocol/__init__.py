@@ -2,9 +2,9 @@
 
 slot_layout.py       the bytes of commands, replies and events; slot_layout.h for C
 system_requests.py   what workers, exporters and importers ask of the machine
-web_requests.py      what web servers ask of it
-build_record.py      which build of the app is active from an entry on
-rules.py             which of leftfold's behaviors are active from an entry on
+web_requests.py      what web servers ask of the machine
+build_record.py      which build of the app is active as of an entry
+rules.py             which of leftfold's behaviors are active as of an entry
 failure.py           the codes and the text of failures
 plain_text.py        shows untrusted strings safely
 """

@@ -1,12 +1,12 @@
 """The ids of actor types and messages that have a name in place of a number.
 
-The wire has 16 bits for an id, and hashes of that size collide. So the log assigns them: its table of
-names and ids is replicated state, and grows at each entry that activates a build with new names. An id
-is never taken back, so a client may keep what it has learned of a cluster for as long as it likes.
-Ids are private to one log. Whatever leaves it, such as a post or an export, has the name.
+An id has 16 bits on the wire, and hashes of that size collide, so the log assigns the ids. Its
+table of names and ids is replicated state, and grows at each entry that activates a build with new
+names. An id is never reassigned, so a client may cache a cluster's ids indefinitely. Ids are
+private to one log: anything that leaves it, such as a post or an export, carries the name.
 
-A new name gets the first free id from its hash on. So logs with different histories rarely differ,
-and an `App` has ids of its own for use without a log.
+A new name gets the first free id at or after its hash. Logs with different histories therefore
+rarely differ, and an `App` has its own ids for use without a log.
 """
 
 from collections.abc import Iterable, Mapping
@@ -17,14 +17,14 @@ from ..errors import DefinitionError
 
 FIRST_ASSIGNED, LAST_ASSIGNED = 1 << 15, (1 << 16) - 1
 ACTOR = "@"
-"""The names of actor types begin with this. They have a series of ids of their own."""
+"""The prefix of actor type names. Actor types have their own id space."""
 
 
 class Claim(NamedTuple):
     """What one class of an app asks of the table."""
 
     names: tuple[str, ...]
-    """The current name, and then the former ones; none if the class has a number alone."""
+    """The current name, then the former ones; empty if the class has only a number."""
     id: int | None
     is_actor: bool
     shown: str
@@ -33,8 +33,9 @@ class Claim(NamedTuple):
 def assign(
     table: Mapping[str, int], claims: Iterable[Claim], retired: Iterable[Claim] = ()
 ) -> dict[str, int]:
-    """The table, with an id for each name. `retired`: those of the build before, whose numbers may
-    still be in use. Raises DefinitionError if a number is another name's."""
+    """Return the table with an id for each name. `retired` are the previous build's claims, whose
+    numbers may still be in use. Raises DefinitionError if a number belongs to another name.
+    """
     table, claims = dict(table), sorted(claims, key=lambda claim: (claim.id is None, claim.names))
     named = {(name.startswith(ACTOR), id): name for name, id in table.items()}
     taken = {*named, *((one.is_actor, one.id) for one in (*claims, *retired))}
@@ -65,7 +66,7 @@ def _check_number(
     if id != claim.id:
         raise DefinitionError(f"{claim.shown} has the id {id} in this log: remove `id={claim.id}`")
     if not claim.names and id is not None and id < FIRST_ASSIGNED:
-        return  # The app chose this number itself. It is going back to a class that it had converted.
+        return  # The app chose this number, and is reverting a class that it had converted.
     if owner is not None and not any(table.get(name) == id for name in claim.names):
         raise DefinitionError(
             f"{claim.shown}: this log has given the id {id} to {owner.removeprefix(ACTOR)}; take one "

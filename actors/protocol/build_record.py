@@ -1,13 +1,12 @@
-"""The build record: which build of the application is in force from an entry of the log on.
+"""The build record: which build of the application is active as of a log entry.
 
-The body of a TERM_START or an UPGRADE entry is one, if it holds a zero byte:
+The body of a TERM_START or an UPGRADE entry is a build record if it contains a zero byte:
 
     the names of the build, UTF-8, one on each line │ u8 0 │ u16 rules │ the build's sources
 
-`rules` is the number of leftfold's own rules (rules.py) that apply from that entry on. The machine
-keeps the record, and has the sources turned into an App by whoever made the machine
-(runtime/logic/build_loader.py). An entry without a zero byte changes nothing: logs of c87f290 have
-the names alone.
+`rules` is the cluster version (rules.py) that takes effect at that entry. The machine stores the
+record, and its owner turns the sources into an App (runtime/logic/build_loader.py). An entry
+without a zero byte changes nothing: the first release logged only the names.
 """
 
 from struct import Struct
@@ -20,13 +19,13 @@ _RULES = Struct("<H")
 
 @frozen
 class BuildRecord:
-    """A build, as the log and the snapshots keep it."""
+    """A build, as stored in the log and in snapshots."""
 
     names: str
     """All names of the build, one on each line; see runtime/protocol/build_names.py."""
     rules: int
     sources: bytes = b""
-    """The application's sources, packed; empty if they cannot be kept."""
+    """The application's sources, packed; empty if they cannot be stored."""
 
     @classmethod
     def read(cls, body: bytes) -> "BuildRecord | None":
@@ -43,7 +42,7 @@ class BuildRecord:
 
     @property
     def name(self) -> str:
-        """The first of the names, which tells one build from another."""
+        """The first name, which identifies the build."""
         return self.names.partition("\n")[0]
 
     def is_called(self, name: str) -> bool:

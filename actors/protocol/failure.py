@@ -1,8 +1,6 @@
-"""Why a command, timer or query failed: a stable code, and a text that is the same on every
-replica.
+"""Why a command, timer or query failed: a stable code and a deterministic message.
 
-The text never holds a traceback, and memory addresses in it are removed, because both differ
-between processes.
+The message contains no traceback and no memory addresses, since both differ between processes.
 """
 
 import re
@@ -20,20 +18,20 @@ class Code(StrEnum):
     RAISED = "A101"  # the handler raised something other than Rejected
     REJECTED_LATE = "A102"  # Rejected after a send, an event or a timer
     REJECTED_INSIDE = "A103"  # Rejected by a timer's method or by the receiver of a send
-    WRONG_REPLY = "A104"  # the reply is of a class that the command does not promise
+    WRONG_REPLY = "A104"  # the reply is of a class that the command does not declare
     UNDECODABLE = "A105"  # a message it sent, or put into a timer, holds a wrong value
     REFUSED_CALL = "A110"  # the handler reached the clock, randomness, I/O or the like
     WRONG_VALUE = "A111"  # it left a value in the state that does not fit the declared type
     ORPHANED = "A112"  # a post has returned to an actor that was deleted
-    # Codes of quarantines alone:
+    # Codes that only quarantines use:
     LOST_STATE = "A106"  # the handler left a value that no snapshot can hold
-    DIFFERENT = "A107"  # it came to different results on the replicas; all have the leader's state
+    DIFFERENT = "A107"  # its results diverged between replicas; all have the leader's state
     DIFFERENT_STATES = "A108"  # the same, and each replica has its own state of the actor
     BEFORE_RULES = "A109"  # it was quarantined before the log had the rules of quarantines.py
 
 
 class WrongReply(TypeError):
-    """A handler returned something that its command does not promise."""
+    """A handler returned a type that its command does not declare."""
 
 
 class Undecodable(TypeError):
@@ -45,18 +43,20 @@ class WrongValue(TypeError):
 
 
 class RefusedCall(BaseException):
-    """A handler reached something that differs between replicas. It is no `Exception`, which a
-    library might catch to try again, for ever."""
+    """A handler made a nondeterministic call. This is not an `Exception`, which a library might
+    catch and retry forever.
+    """
 
     line = ""
-    """The call, with file and line. They may differ between replicas, so the text lacks them."""
+    """The call, with file and line. These may differ between replicas, so the message omits
+    them.
+    """
 
 
 def describe_error(error: BaseException) -> str:
-    """The error's type and text, shortened, without addresses."""
+    """The error's type and message, truncated, without addresses."""
     if isinstance(error, RecursionError):
-        # What it says depends on which call met the limit, and so on how deep the machine itself
-        # stands.
+        # Its message depends on which call hit the limit, and so on the machine's own stack depth.
         return type(error).__name__
     try:
         text = str(error)
@@ -69,11 +69,11 @@ def describe_error(error: BaseException) -> str:
 
 
 def encoded_text(text: object, bytes_max: int) -> bytes:
-    """A text for a reply: UTF-8, cut to so many bytes between two characters."""
-    found = str(text).encode("utf-8", "backslashreplace")
-    return found[:bytes_max].decode("utf-8", "ignore").encode()
+    """Encode a string for a reply: UTF-8, truncated to `bytes_max` at a character boundary."""
+    encoded = str(text).encode("utf-8", "backslashreplace")
+    return encoded[:bytes_max].decode("utf-8", "ignore").encode()
 
 
 def shortened(text: str) -> str:
-    """As much of a text as the state keeps of an error."""
+    """Truncate an error message to the length that the state stores."""
     return encoded_text(text, NOTE_BYTES_MAX).decode()

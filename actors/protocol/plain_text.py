@@ -1,8 +1,8 @@
-"""Shows text that a stranger chose, such as a key or an exception's message, as plain text.
+"""Escapes untrusted strings, such as keys and exception messages, for display.
 
-A terminal obeys control characters: they colour lines, delete them, or turn the order of letters
-round; and a newline lets one message look like two. So whatever Python does not print as it is, is
-shown as its escape, here as in `repr`.
+Terminals obey control characters, which can color lines, erase them or reverse the text direction,
+and a newline makes one message look like two. So every unprintable character is shown escaped, as
+in `repr`.
 """
 
 import re
@@ -11,17 +11,17 @@ SHOWN_MAX = 60
 _IN_JSON = re.compile(
     b"\x7f|\xc2[\x80-\x9f]|\xe2\x80[\x8b-\x8f\xa8-\xae]|\xe2\x81[\xa0-\xaf]|\xef\xbb\xbf"
 )
-"""What JSON allows in a string, and terminals obey: delete, C1, marks of direction and of lines."""
+"""Characters that JSON allows and terminals obey: DEL, C1, direction marks and line separators."""
 
 
 def one_line(text: object) -> str:
-    """A text within a sentence, or a whole line."""
-    found = str(text)
-    return found if found.isprintable() else "".join(map(_escaped, found))
+    """Escape a string for use within one line."""
+    string = str(text)
+    return string if string.isprintable() else "".join(map(_escaped, string))
 
 
 def shown(value: object) -> str:
-    """A value in a sentence, shortened."""
+    """A value's repr for a message, truncated."""
     try:
         text = repr(value)
     except Exception:  # noqa: BLE001 (the application's, or endless)
@@ -30,13 +30,13 @@ def shown(value: object) -> str:
 
 
 def several_lines(text: object) -> str:
-    """A text of our own, which may have several lines, and may quote a stranger."""
-    found = str(text)
-    return found if found.isprintable() else "\n".join(map(one_line, found.split("\n")))
+    """Escape our own message, which may span lines and quote untrusted input."""
+    string = str(text)
+    return string if string.isprintable() else "\n".join(map(one_line, string.split("\n")))
 
 
 def json_for_terminals(encoded: bytes) -> bytes:
-    """The same JSON, in which no character controls a terminal."""
+    """Equivalent JSON with all terminal control characters escaped."""
     return _IN_JSON.sub(_json_escape, encoded)
 
 
@@ -44,5 +44,5 @@ def _escaped(character: str) -> str:
     return character if character.isprintable() else repr(character)[1:-1]
 
 
-def _json_escape(found: re.Match[bytes]) -> bytes:
-    return b"\\u%04x" % ord(found[0].decode())
+def _json_escape(match: re.Match[bytes]) -> bytes:
+    return b"\\u%04x" % ord(match[0].decode())

@@ -1,8 +1,8 @@
 """Slots: the bytes of commands, replies and events, which clients, the log and the machine share.
 
-A slot begins with u32 length (with the header, without padding), u16 type, u16 tag. In rings and
-entries zeros pad it to 8 bytes. All integers are little-endian. Everybody imports the types,
-statuses, entry kinds and layouts from this file, so the numbers agree everywhere.
+A slot begins with u32 length (including the header, excluding padding), u16 type, u16 tag. In rings
+and entries it is zero-padded to a multiple of 8 bytes. All integers are little-endian. Types,
+statuses, entry kinds and layouts are all imported from this file, so the numbers agree everywhere.
 """
 
 from enum import IntEnum
@@ -77,7 +77,7 @@ class EntryKind(IntEnum):
 
 
 class Status(IntEnum):
-    """How a command or a query ended. From OK to QUARANTINED, it had reached its actor."""
+    """The outcome of a command or a query. OK to QUARANTINED mean that it reached its actor."""
 
     OK = 0
     REJECTED = 1
@@ -128,7 +128,7 @@ AUDIENCE_SHIFT: Final = 16
 # A QUERY has this in place of `unanswered`, plus the length of the caller, who follows the body.
 CALLER_FOLLOWS: Final = 1 << 31
 
-# PADDINGS[length & 7] is what fills a slot of that length up to 8 bytes.
+# PADDINGS[length & 7] pads a slot of that length to a multiple of 8 bytes.
 PADDINGS: Final = tuple(bytes(-length & 7) for length in range(8))
 
 assert COMMAND.size == 40 and REPLY.size == 48 and EVENT.size == 40
@@ -164,7 +164,7 @@ def parse_event(run: bytes, at: int = 0) -> RawEvent:
 
 
 def padded(slot: bytes) -> bytes:
-    """The slot with the zeros that bring it to a multiple of 8."""
+    """The slot, zero-padded to a multiple of 8 bytes."""
     return slot + PADDINGS[len(slot) & 7]
 
 

@@ -1,8 +1,8 @@
 """The requests of workers, exporters and importers, which the machine answers itself.
 
-They travel as ordinary commands and queries, so both clients can send them. Their message id is 0,
-which no application has, and the place of the version holds the number of the request, from 1 on.
-Their key is empty. machine/system.py carries them out.
+They travel as regular commands and queries, so both clients can send them. Their message id is 0,
+which no application uses, and the version field holds the request's number, starting at 1. Their
+key is empty. machine/system.py executes them.
 
 A request or a field that is new in a cluster version is marked with `since`. Under older versions the
 machine answers as the releases of that version do: it does not know the request, and ignores the field.
@@ -49,7 +49,7 @@ def added(*, since: int, default: Any) -> Any:
 def system_message(
     number: int = 0, *, since: int = 0, role: Role | None = None
 ) -> Callable[[C], C]:
-    """Make the class a request with this number, or a reply. A number is in logs for ever."""
+    """Make the class a request with this number, or a reply. Logs keep a number forever."""
 
     def decorate(cls: C) -> C:
         made: Any = message(id=1, version=number, oldest=number)(cls)
@@ -67,7 +67,7 @@ def system_message(
 
 @system_message()
 class Done:
-    """The reply to a request that may have come too late, which is no error."""
+    """The reply to a request that may have come too late, which is not an error."""
 
     changed: bool
 
@@ -115,7 +115,7 @@ class LeaseEffect(Command[Lease]):
 
 @system_message(3, role="worker")
 class FinishEffect(Command[Done]):
-    """Give an effect its result. The first one counts, whoever has the lease."""
+    """Give an effect its result. The first result wins, whoever holds the lease."""
 
     key: str
     outcome: Outcome
@@ -131,7 +131,7 @@ class FailEffect(Command[Done]):
     pause_ns: Count = added(since=6, default=0)
     """In place of the pause that the class declares."""
     permanent: bool = added(since=6, default=False)
-    """Let no further attempt begin."""
+    """Allow no further attempts."""
 
 
 @system_message(5)
@@ -143,7 +143,7 @@ class RetryEffect(Command[Done]):
 
 @system_message(6)
 class GiveUpEffect(Command[Done]):
-    """Let no further attempt begin."""
+    """Allow no further attempts."""
 
     key: str
 
@@ -234,7 +234,7 @@ class Events:
 
 @system_message(8, role="worker")
 class ReadEvents(Command[Events]):
-    """A query: the next events behind a position."""
+    """A query: the next events after a position."""
 
     after: Position
     private: bool = False
@@ -249,12 +249,12 @@ class HoldPosition:
 
 @system_message(9, role="worker")
 class KeepHold(Command[HoldPosition]):
-    """Make a hold, or move it."""
+    """Create a retention hold, or move it."""
 
     name: str
     position: Position
     accept_gap: bool
-    """If events behind the position are gone, hold those that are left."""
+    """If events after the position are gone, hold the remaining ones."""
     sink_end: SinkEnd | None
     bytes_max: Annotated[int, Meta(ge=1, le=HOLD_BYTES_MAX)]
     age_max_ns: Count
@@ -270,8 +270,9 @@ class ReleaseHold(Command[Done]):
 
 @system_message(11, role="worker")
 class ImportMessage(Command[Done]):
-    """Take a message of a stream, if `previous` is the last one that was taken. It holds a command,
-    or a post with the name of the cluster that it comes from, or the reason why it is neither."""
+    """Import a stream's message, if `previous` is the last one imported. It holds a command, or a
+    post with the name of its source cluster, or the reason why it is neither.
+    """
 
     source: str
     previous: StreamPosition
@@ -296,7 +297,7 @@ class ForgetSource(Command[Done]):
 class SourceState:
     source: Source
     schema_checksum: int
-    """Of the build in force."""
+    """Of the active build."""
     can_track: bool = False
     """Whether the cluster version is one that tracks dead letters."""
     tracking: Tracking | None = None
@@ -311,7 +312,7 @@ class ReadSource(Command[SourceState]):
 
 @system_message(15, role="worker")
 class NameCluster(Command[Done]):
-    """Say by which name others post to this cluster. Another name than before takes `rename`."""
+    """Set the name by which others post to this cluster. Changing it requires `rename`."""
 
     name: str
     rename: bool = False
@@ -357,7 +358,7 @@ class Overview:
     holds: dict[str, Hold]
     held_bytes: dict[str, int]
     sources: dict[str, Source]
-    """Each with the last of its dead letters alone."""
+    """Each with only its last dead letter."""
     floor: Position
     dead_letters: dict[str, int] = attrs.field(factory=dict[str, int])
     """By source, how many wait for a retry."""

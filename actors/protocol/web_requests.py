@@ -38,7 +38,7 @@ KEY_REUSED, NO_KEYS_LEFT = 422, 429
 
 @system_message(32, since=6, role="gateway")
 class RunOnce(Command[Outcome]):
-    """Run the command, unless the key has been used: then return what it was answered."""
+    """Run the command, or return the stored reply if the key has been used."""
 
     key: Digest
     fingerprint: Digest
@@ -67,7 +67,7 @@ class KeepPresent(Command[Done]):
     """These owners are connected: their grace period starts again."""
 
     owners: bytes
-    """One after the other."""
+    """Concatenated."""
     grace_ns: Grace
 
 
@@ -75,7 +75,7 @@ class KeepPresent(Command[Done]):
 
 
 def actor_hash(actor_type: int, key: bytes) -> int:
-    """Stands for an actor in `Tracked` and `Changes`. A collision only reruns a query in vain."""
+    """Identifies an actor in `Tracked` and `Changes`. A collision only reruns a query."""
     return crc32(key, actor_type)
 
 

@@ -1,11 +1,11 @@
-"""What an app may declare, its classes as plain values, and what a change of them would break.
+"""What an app may declare, its schema, and which changes to its classes are compatible.
 
 field_rules.py           the field types that messages and actors may have
 annotations.py           rewrites annotations into types that msgspec decodes
 default_values.py        gives each object its own copy of a default value
-routes.py                which method takes a message, and how keys become bytes
+routes.py                which method handles a message, and how keys are encoded
 resp_commands.py         the commands that an app offers to Redis clients
-schema.py                makes the schema
+schema.py                builds the schema
 compatibility.py         compares two schemas: messages, actors, versions
-field_compatibility.py   whether new fields read what old ones wrote
+field_compatibility.py   whether new fields can decode old data
 """

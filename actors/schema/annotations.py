@@ -23,7 +23,7 @@ from ..table import Table, dict_hint
 
 AWARE = msgspec.Meta(tz=True)
 DATETIME = (datetime,)
-"""In a tuple, since freezegun replaces the names in modules."""
+"""In a tuple, because freezegun patches module-level names."""
 ALIAS = getattr(typing, "TypeAliasType", ())
 GENERIC = "generic classes are not supported; write one class for each type"
 
@@ -38,7 +38,7 @@ class Contents:
 
 
 def prepare_annotations(root: type) -> None:
-    """Rewrite them. Raises NameError if a type is not defined yet; call it again later."""
+    """Rewrite the annotations. Raises NameError if a type is not defined yet; retry later."""
     fields: dict[type, dict[str, Contents]] = {}
     waiting = [root]
     while waiting:
@@ -46,8 +46,8 @@ def prepare_annotations(root: type) -> None:
         if cls not in fields:
             fields[cls] = _prepare(cls)
             waiting += (inner for field in fields[cls].values() for inner in field.classes)
-    every = [field for found in fields.values() for field in found.values()]
-    if any(field.has_set for field in every):
+    all_fields = [field for found in fields.values() for field in found.values()]
+    if any(field.has_set for field in all_fields):
         cast(Any, root).__holds_sets__ = True
         set_order.install()
     holders: dict[type, frozenset[str]] = {}
@@ -55,7 +55,7 @@ def prepare_annotations(root: type) -> None:
         found = {
             cls: frozenset(names)
             for cls, held in fields.items()
-            if (names := [name for name, one in held.items() if _reaches(one, holders)])
+            if (names := [name for name, contents in held.items() if _reaches(contents, holders)])
         }
         if found == holders:
             break
@@ -83,7 +83,7 @@ def _prepare(cls: type) -> dict[str, Contents]:
 
 
 def _annotations(cls: type) -> dict[str, Any]:
-    if sys.version_info >= (3, 14):  # They are made when somebody asks (PEP 649).
+    if sys.version_info >= (3, 14):  # Annotations are evaluated lazily (PEP 649).
         import annotationlib
 
         return annotationlib.get_annotations(cls)
@@ -100,7 +100,7 @@ def _evaluated(owner: type, name: str) -> Any:
 
 
 def _rewrite(hint: Any, where: str, contents: Contents, aliases: tuple[Any, ...]) -> Any:
-    """The same object if nothing in it changes. `aliases`: those that are being expanded."""
+    """Return the same object if nothing changes. `aliases` are those being expanded."""
     origin, arguments = get_origin(hint), get_args(hint)
     if isinstance(hint, ALIAS):
         if hint in aliases:

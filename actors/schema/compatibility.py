@@ -1,15 +1,15 @@
-"""What a change of the schema does to everything that was written before it.
+"""How a schema change affects the data that was written before it.
 
-`compare(old, new)` names every message and actor type whose old bytes the new classes would refuse,
-or read as something else (`breaks`). It also warns of what is lost or answered differently without
-being refused. Old bytes are in logs, snapshots, kept replies and events, and come from old clients.
+`compare(old, new)` names every message and actor type whose old bytes the new classes would reject
+or misread (`breaks`). It also warns about data that is dropped, or replies that change, without an
+error. Old bytes come from logs, snapshots, stored replies, retained events and old clients.
 
-Within one version, field_compatibility.py compares the fields. A field that is gone while a new one
-has its type counts as renamed, and is refused; one that is gone alone is only a warning. Between
-two versions there are upcasters. They are code, so all that can be checked is that they exist.
+Within one version, field_compatibility.py compares the fields. A removed field counts as renamed,
+and is refused, if a new field has its type; otherwise it is only a warning. Upcasters bridge two
+versions. They are code, so only their existence can be checked.
 
-A snapshot's header holds the schema under which it was written. So a class that would misread it is
-named before any actor is decoded.
+A snapshot's header holds the schema that it was written with, so a class that would misread it is
+reported before any actor is decoded.
 """
 
 from collections.abc import Collection, Iterator
@@ -29,14 +29,14 @@ class Incompatibility:
     # "message" or "actor"
     kind: str
     id: int
-    # Old bytes are refused or read as something else; otherwise it is a warning.
+    # True if old bytes are rejected or misread; False for a warning.
     breaks: bool
     sentence: str
 
 
 def compare(old: Schema, new: Schema) -> list[Incompatibility]:
     """All effects of the change from the old schema to the new one: actors first, by id."""
-    found: list[Incompatibility] = []
+    problems: list[Incompatibility] = []
     for kind, table, rules in (("actor", "actors", _actor), ("message", "messages", _message)):
         for id in sorted(old[table], key=int):
             was, now = old[table][id], new[table].get(id)
@@ -53,9 +53,9 @@ def compare(old: Schema, new: Schema) -> list[Incompatibility]:
                 sentence = f"{subject}: {fault.what}{remedy}."
                 if "boxed" in was:
                     sentence = sentence.replace(f"{was['name']}.value", "it")
-                found.append(Incompatibility(kind, int(id), fault.breaks, sentence))
-        found += _revived(old, new, kind, table)
-    return found
+                problems.append(Incompatibility(kind, int(id), fault.breaks, sentence))
+        problems += _revived(old, new, kind, table)
+    return problems
 
 
 def is_named(schema: Schema, kind: str, id: str) -> bool:
@@ -67,17 +67,17 @@ def is_named(schema: Schema, kind: str, id: str) -> bool:
 def of_stored(
     written: bytes, new: Schema, actors: Collection[int], messages: Collection[int]
 ) -> list[Incompatibility]:
-    """How code with the new schema would read these types, of which something is stored.
+    """The incompatibilities of the new schema with these types, which occur in stored data.
 
     It compares the types, not the values, because a value may decode and yet mean something else.
     """
     held = {"actor": actors, "message": messages}
-    found = compare(decode_schema(written), new)
-    return [one for one in found if one.id in held[one.kind]]
+    problems = compare(decode_schema(written), new)
+    return [problem for problem in problems if problem.id in held[problem.kind]]
 
 
 def _revived(old: Schema, new: Schema, kind: str, table: str) -> Iterator[Incompatibility]:
-    """Ids of classes that are gone, which another class has now."""
+    """Report the ids of removed classes that another class now uses."""
     for id, name in sorted(retired(old)[table].items(), key=lambda item: int(item[0])):
         now = new[table].get(id)
         if now is not None and now["name"] != name:
@@ -89,13 +89,13 @@ def _revived(old: Schema, new: Schema, kind: str, table: str) -> Iterator[Incomp
 
 
 def retired(schema: Schema) -> dict[str, dict[str, str]]:
-    """The ids of classes that are gone, with their names, as a kept schema lists them."""
+    """The ids and names of removed classes, as a saved schema lists them."""
     found = schema.get("retired", {})
     return {table: dict(found.get(table, {})) for table in ("messages", "actors")}
 
 
 def kept(old: Schema | None, new: Schema) -> Schema:
-    """The new schema as it is to be kept: it lists the ids of classes that are gone."""
+    """The new schema in the form to save, which lists the ids of removed classes."""
     if old is None:
         return new
     if "ids" in old:  # As in a log, a name keeps its id.
@@ -174,7 +174,7 @@ def _message_gone(was: Schema, taken: Schema | None) -> Fault:
 
 
 def _keep(was: Schema, remedy: str) -> str:
-    """The remedy for a message that is gone; another one if it was a plain method's."""
+    """The remedy for a removed message; a plain method's message gets a different one."""
     name: str = was["name"]
     if name != was["taken"]["method"]:
         return remedy
@@ -254,17 +254,17 @@ def _versions_and_fields(comparison: FieldComparison, was: Schema, now: Schema) 
 
 
 def decode_schema(text: bytes) -> Schema:
-    """A schema from its JSON; ValueError if it is none, or of a later format."""
-    found: Schema = {}
+    """Decode a schema from JSON. Raises ValueError if it is invalid or of a later format."""
+    schema: Schema = {}
     try:
-        found = msgspec.json.decode(text, type=Schema)
+        schema = msgspec.json.decode(text, type=Schema)
         # This reads every part of it.
-        is_whole = kept(found, found) == found and not compare(found, found)
+        is_valid = kept(schema, schema) == schema and not compare(schema, schema)
     except (KeyError, TypeError, ValueError, AttributeError, msgspec.MsgspecError):
-        is_whole = False
-    form = found.get("format")
+        is_valid = False
+    form = schema.get("format")
     if isinstance(form, int) and form > FORMAT:
         raise ValueError(f"it has format {form}, of a later leftfold; this one reads {FORMAT}")
-    if form != FORMAT or not is_whole:
+    if form != FORMAT or not is_valid:
         raise ValueError("it is not a schema, or was changed by hand")
-    return found
+    return schema

@@ -1,12 +1,12 @@
-"""Gives each object a default value of its own, for fields such as `things: dict[str, int] = {}`.
+"""Gives each object its own copy of a mutable default, as in `things: dict[str, int] = {}`.
 
-Python and attrs make one dict for such a field, when the class is made, and all objects would share
+Python and attrs create one dict for such a field when the class is defined, so all objects share
 it. `@actor`, `@state` and `@message` copy it for each object instead, as if the field had a factory.
 
-In a field for floats, a default such as `0` becomes `0.0`, which it would be after a snapshot.
+In a float field, a default such as `0` becomes `0.0`, as it would after a snapshot.
 
-Logs of older rules (rules.py) were folded with the defaults as they were written, and their answers follow from that.
-So a machine says which rules are in force, before it makes or reads any object.
+Logs of older cluster versions (rules.py) were applied with the shared defaults, and their replies
+depend on that. A machine therefore sets the active rules before it creates or decodes any object.
 """
 
 from copy import deepcopy
@@ -23,11 +23,11 @@ class DefaultValue:
     """The factory of one field."""
 
     rules = Rules(NEWEST)
-    """One thread runs all handlers of a process, one after the other."""
+    """A class variable is safe: one thread runs all handlers of a process."""
 
     def __init__(self, value: object) -> None:
         self._shared = value
-        # By older rules handlers change the shared one.
+        # Under older rules, handlers mutate the shared value.
         self.original = float(value) if isinstance(value, int) else deepcopy(value)
 
     def __call__(self) -> object:
@@ -39,7 +39,7 @@ class DefaultValue:
 def with_own_defaults(
     _: type, fields: "list[attrs.Attribute[Any]]"
 ) -> "list[attrs.Attribute[Any]]":
-    """The fields of a class that is being made: a default that can change becomes a factory."""
+    """Transform the fields of a new class: a mutable default becomes a factory."""
     return [
         field.evolve(default=attrs.Factory(DefaultValue(field.default)))
         if can_change(field.default) or _is_int_for_float(field)
@@ -53,7 +53,7 @@ def _is_int_for_float(field: "attrs.Attribute[Any]") -> bool:
 
 
 def can_change(value: object) -> bool:
-    """Whether a handler could change this value, or a part of it."""
+    """Whether this value, or anything inside it, is mutable."""
     if isinstance(value, tuple):
         return any(map(can_change, cast(tuple[object, ...], value)))
     return isinstance(value, list | dict | set | Table) or is_record(type(value))

@@ -1,14 +1,14 @@
 """Whether the fields of a class can read what the fields of an older one wrote.
 
-Both are given as the schema has them. A value can be read if msgspec decodes its bytes to an equal
-one: more members of an enum or a union, wider limits, a fixed tuple as tuple[T, ...], a literal as
-its type, int as Decimal, int within 53 bits as float, a set as a frozenset or a list. The classes of a
-union are matched by name, which is their tag. A new field needs a default. A field that is
-gone is skipped: its data is lost, which is a warning. But if a new field has its type, it was
-probably renamed, and that is a fault. All else is a fault too.
+Both classes are given in schema form. A value is readable if msgspec decodes its bytes to an equal
+value: more members of an enum or a union, wider limits, a fixed tuple as tuple[T, ...], a literal
+as its type, int as Decimal, int within 53 bits as float, a set as a frozenset or a list. The
+classes of a union are matched by name, which is their tag. A new field needs a default. A removed
+field is skipped, with a warning that its data is lost; but if a new field has its type, it was
+probably renamed, which is a fault. Any other change is a fault too.
 
-This cannot see what a validator or a hook refuses, what values mean, or the defaults of fields that
-old bytes lack. A changed pattern counts as narrower.
+The check cannot see what a validator or a hook rejects, what values mean, or the defaults of fields
+that old bytes lack. A changed pattern counts as narrower.
 """
 
 from collections.abc import Iterable, Iterator
@@ -23,7 +23,7 @@ from .schema import Type, split_type, text_of
 Schema = dict[str, Any]
 Limits = dict[str, Any]
 
-# Every integer up to here is a float of its own.
+# A float represents every integer up to this one exactly.
 FLOAT_EXACT_MAX = 1 << 53
 
 GROUPS = {
@@ -52,7 +52,7 @@ class Fault:
 
     what: str
     breaks: bool = True
-    # What to do, if it is not only to raise the version.
+    # What to do, if raising the version is not the only remedy.
     remedy: str = ""
 
 
@@ -101,7 +101,7 @@ class FieldComparison:
                 yield Fault(f"{path}{name} has {hook} now, which may refuse old values", False)
 
     def _may_be(self, gone: Schema, new: Schema) -> bool:
-        """Whether a new field has a type that could read what was written in one that is gone."""
+        """Whether a new field's type could decode the data of a removed field."""
         comparison = FieldComparison(self.old, self.new, set(self.seen))
         return not any(fault.breaks for fault in comparison.types(gone["type"], new["type"], ""))
 
@@ -119,7 +119,7 @@ class FieldComparison:
     # Types
 
     def types(self, old: Type, new: Type, where: str) -> Iterator[Fault]:
-        """What the new type cannot read of the old one, or reads as something else."""
+        """The values of the old type that the new type rejects or misreads."""
         olds, news = alternatives(self.old, old), alternatives(self.new, new)
         if len(olds) == len(news) == 1:
             yield from self._one(olds[0], news[0], where)
@@ -143,12 +143,12 @@ class FieldComparison:
         """The alternative that would read the bytes of this one."""
         groups = {group_of(self.new, other): other for other in news}
         group = group_of(self.old, one)
-        found = groups.get(group)
-        if found is None and group == "number":
-            found = groups.get("float", groups.get("text"))
-            if found is not None and split_type(found)[0] not in ("float", "Decimal"):
+        reader = groups.get(group)
+        if reader is None and group == "number":
+            reader = groups.get("float", groups.get("text"))
+            if reader is not None and split_type(reader)[0] not in ("float", "Decimal"):
                 return None
-        return found
+        return reader
 
     def _one(self, old: Type, new: Type, where: str) -> Iterator[Fault]:
         kind, inner, limits = split_type(old)
@@ -229,17 +229,17 @@ def _classes(types: list[Type]) -> dict[str, Type]:
 
 
 def alternatives(schema: Schema, type_: Type) -> list[Type]:
-    """The members of a union. A literal with numbers and texts counts as two."""
+    """The members of a union. A literal with both numbers and strings counts as two."""
     kind, inner, _ = split_type(type_)
     if kind == "union":
         return [each for one in inner for each in alternatives(schema, one)]
     if kind != "literal":
         return [type_]
-    found: list[Type] = ["None"] if None in inner else []
+    members: list[Type] = ["None"] if None in inner else []
     for cls in (int, str):
         if values := [value for value in inner if isinstance(value, cls)]:
-            found.append({"literal": values})
-    return found
+            members.append({"literal": values})
+    return members
 
 
 def group_of(schema: Schema, type_: Type) -> str:
@@ -258,7 +258,7 @@ def _among(value: Any, values: Iterable[Any]) -> bool:
 
 
 def _fits(value: Any, kind: str, limits: Limits) -> bool:
-    """Whether a value of a literal is one of this type."""
+    """Whether a literal value belongs to this type."""
     if kind == "int":
         own = {"ge": value, "le": value, "multiple_of": value}
         return type(value) is int and within(own, limits, kind)
@@ -268,8 +268,9 @@ def _fits(value: Any, kind: str, limits: Limits) -> bool:
 
 
 def within(old: Limits, new: Limits, kind: str, other: str = "") -> bool:
-    """Whether every value within the old limits is within the new ones. `other`: the new kind, if
-    it changed."""
+    """Whether the new limits allow every value that the old ones did. `other` is the new kind, if
+    it changed.
+    """
     step, others = int(kind == "int"), int((other or kind) == "int")
     return (
         _lower(old, step) >= _lower(new, others)

@@ -1,9 +1,9 @@
-"""Which fields messages and actors may have. Checked when the class is made.
+"""Which fields messages and actors may have; checked when the class is defined.
 
-msgspec encodes attrs classes and dataclasses, but loses some things: it drops private fields, skips
-converters, and reads a value of a subclass as one of its base. Such
-fields are refused here, with a remedy, before the first byte is written. If a class names types
-that are not defined yet, it is checked again when the App is made.
+msgspec encodes attrs classes and dataclasses, but not losslessly: it drops private fields, skips
+converters, and decodes an instance of a subclass as its base class. Such fields are refused here,
+with a remedy, before anything is written. A class with forward references is checked again when the
+App is created.
 """
 
 import dataclasses
@@ -58,7 +58,7 @@ ANY_REMEDY = (
 )
 SETS = (msgspec.inspect.SetType, msgspec.inspect.FrozenSetType)
 UNORDERED = (msgspec.inspect.FloatType, msgspec.inspect.DecimalType)
-"""NaN has no place in an order, and equal values such as 1.0 and 1.00 can be told apart."""
+"""NaN cannot be ordered, and equal values such as 1.0 and 1.00 are distinguishable."""
 
 
 def check_body(cls: type, kind: str) -> None:
@@ -82,7 +82,7 @@ def check_body(cls: type, kind: str) -> None:
 
 def _annotated(cls: type) -> Collection[str]:
     """The names that the class's own body annotates. Their types need not be defined yet."""
-    if sys.version_info >= (3, 14):  # They are made when somebody asks (PEP 649).
+    if sys.version_info >= (3, 14):  # Annotations are evaluated lazily (PEP 649).
         import annotationlib
 
         return annotationlib.get_annotations(cls, format=annotationlib.Format.FORWARDREF)
@@ -90,7 +90,7 @@ def _annotated(cls: type) -> Collection[str]:
 
 
 def check_fields(cls: type, owner: str) -> None:
-    """Refuse attrs fields that do not survive encoding. `owner` is for the text."""
+    """Refuse attrs fields that do not survive serialization. `owner` is for the error message."""
     if "_attrs_cached_hash" in getattr(cls, "__slots__", ()):
         raise DefinitionError(f"{owner}: cache_hash breaks a decoded object; remove it")
     if "__del__" in vars(cls):
@@ -113,7 +113,7 @@ def check_fields(cls: type, owner: str) -> None:
 
 
 def check_nothing_cached(cls: type) -> None:
-    """Refuse a cached property: a replica that was restored would compute it anew."""
+    """Refuse a cached property: a restored replica would recompute it."""
     for base in cls.__mro__:
         for name, value in vars(base).items():
             if isinstance(value, cached_property):
@@ -134,12 +134,12 @@ def _check_dataclass(cls: Any) -> None:
 
 
 def check_types(cls: type) -> bool:
-    """Check the types of all fields, and of the classes inside them; False: not all defined."""
+    """Check the types of all fields, recursively. Returns False if some are not defined yet."""
     seen: set[type] = set()
     try:
         prepare_annotations(cls)
-        found = msgspec.inspect.type_info(cls)
-        _check_type(found, cls.__qualname__, seen)
+        info = msgspec.inspect.type_info(cls)
+        _check_type(info, cls.__qualname__, seen)
     except NameError:
         return False
     except (DefinitionError, TypeError) as error:
@@ -157,7 +157,7 @@ def check_types(cls: type) -> bool:
 
 
 def _culprit(cls: type) -> str:
-    """The field whose type msgspec refuses; else the class."""
+    """The field whose type msgspec rejects, or else the class."""
     with suppress(NameError, TypeError):
         for name, hint in get_type_hints(cls, include_extras=True).items():
             try:
@@ -167,98 +167,99 @@ def _culprit(cls: type) -> str:
     return cls.__qualname__
 
 
-def _check_type(found: msgspec.inspect.Type, where: str, seen: set[type]) -> None:
-    if isinstance(expanded(found), SCALARS):
+def _check_type(info: msgspec.inspect.Type, where: str, seen: set[type]) -> None:
+    if isinstance(expanded(info), SCALARS):
         return
-    if isinstance(found, msgspec.inspect.DataclassType):
-        if found.cls in seen:
+    if isinstance(info, msgspec.inspect.DataclassType):
+        if info.cls in seen:
             return
-        seen.add(found.cls)
-        if get_origin(found.cls) and not attrs.has(found.cls):
+        seen.add(info.cls)
+        if get_origin(info.cls) and not attrs.has(info.cls):
             raise DefinitionError(f"{where}: {GENERIC}")
-        if attrs.has(found.cls):
-            check_fields(found.cls, found.cls.__qualname__)
+        if attrs.has(info.cls):
+            check_fields(info.cls, info.cls.__qualname__)
         else:
-            _check_dataclass(found.cls)
-        for field in found.fields:
+            _check_dataclass(info.cls)
+        for field in info.fields:
             if table_hint(field.type) and _makes_dict(field.default_factory):
                 raise DefinitionError(
-                    f"{found.cls.__qualname__}.{field.name}: the default is a dict; write `= Table()`"
+                    f"{info.cls.__qualname__}.{field.name}: the default is a dict; write `= Table()`"
                 )
-            _check_type(field.type, f"{found.cls.__qualname__}.{field.name}", seen)
+            _check_type(field.type, f"{info.cls.__qualname__}.{field.name}", seen)
         return
-    if isinstance(found, SETS):
-        _check_member(found.item_type, where, ())
-    if isinstance(found, msgspec.inspect.DictType) and not _is_key(found.key_type):
+    if isinstance(info, SETS):
+        _check_member(info.item_type, where, ())
+    if isinstance(info, msgspec.inspect.DictType) and not _is_key(info.key_type):
         raise DefinitionError(
             f"{where}: a key cannot be a union of classes, a dataclass or a set; use a tuple"
         )
-    if expanded(found) is not found:
-        found = expanded(found)
-        _check_plain_keys(found, where, set())
-    if hint := table_hint(found):
+    if expanded(info) is not info:
+        info = expanded(info)
+        _check_plain_keys(info, where, set())
+    if hint := table_hint(info):
         if len(get_args(hint)) != 2 or get_args(hint)[0] not in (str, bytes, int):
             raise DefinitionError(f"{where}: write Table[K, V], with str, bytes or int for K")
         if isinstance(get_args(hint)[1], str):
             raise DefinitionError(f'{where}: put the whole type in quotes, "Table[K, V]"')
         seen.add(Table)
-        found = msgspec.inspect.type_info(hint)
-    parts = list(_parts(found))
+        info = msgspec.inspect.type_info(hint)
+    parts = list(_parts(info))
     if not parts:
-        name = type(found).__name__
-        if isinstance(found, msgspec.inspect.CustomType):
-            name = getattr(get_origin(found.cls) or found.cls, "__name__", name)
+        name = type(info).__name__
+        if isinstance(info, msgspec.inspect.CustomType):
+            name = getattr(get_origin(info.cls) or info.cls, "__name__", name)
         remedy = REMEDIES.get(name, ANY_REMEDY)
         raise DefinitionError(f"{where}: {name.removesuffix('Type')} is refused: {remedy}")
     for part in parts:
         _check_type(part, where, seen)
 
 
-def _check_member(found: msgspec.inspect.Type, where: str, above: tuple[type, ...]) -> None:
-    """Refuse members of a set that have no order (codec/set_order.py), or could change."""
-    found = expanded(found)
-    if isinstance(found, msgspec.inspect.DataclassType):
-        cls = get_origin(found.cls) or found.cls
+def _check_member(info: msgspec.inspect.Type, where: str, ancestors: tuple[type, ...]) -> None:
+    """Refuse set members that are mutable or have no order (codec/set_order.py)."""
+    info = expanded(info)
+    if isinstance(info, msgspec.inspect.DataclassType):
+        cls = get_origin(info.cls) or info.cls
         if not is_frozen(cls) or cls.__eq__ is object.__eq__:
             raise DefinitionError(
                 f"{where}: the members of a set must be frozen and compare by value; make "
                 f"{cls.__qualname__} a @dataclass(frozen=True), or use a list"
             )
-        for field in () if cls in above else found.fields:
-            _check_member(field.type, where, (*above, cls))
-    elif isinstance(found, (*UNORDERED, *SETS, msgspec.inspect.ListType, msgspec.inspect.DictType)):
-        name = type(found).__name__.removesuffix("Type")
+        for field in () if cls in ancestors else info.fields:
+            _check_member(field.type, where, (*ancestors, cls))
+    elif isinstance(info, (*UNORDERED, *SETS, msgspec.inspect.ListType, msgspec.inspect.DictType)):
+        name = type(info).__name__.removesuffix("Type")
         raise DefinitionError(
             f"{where}: sets are kept sorted, and a {name} has no reliable order; use a list, or "
             "members such as int, str, enums and tuples of them"
         )
     else:
-        for part in _parts(found):
-            _check_member(part, where, above)
+        for part in _parts(info):
+            _check_member(part, where, ancestors)
 
 
-def _is_key(found: msgspec.inspect.Type) -> bool:
-    """Upcasters and large integers need the state as plain values, where an object is no key. attrs
-    classes stay allowed, since released applications may have them."""
-    if isinstance(found, msgspec.inspect.DataclassType):
-        return attrs.has(found.cls)
-    is_plain = expanded(found) is found and not isinstance(found, SETS)
-    return is_plain and all(map(_is_key, _parts(found)))
+def _is_key(info: msgspec.inspect.Type) -> bool:
+    """Upcasters and large integers need the state as plain values, where an object cannot be a key.
+    attrs classes are still allowed, because existing applications may use them.
+    """
+    if isinstance(info, msgspec.inspect.DataclassType):
+        return attrs.has(info.cls)
+    is_plain = expanded(info) is info and not isinstance(info, SETS)
+    return is_plain and all(map(_is_key, _parts(info)))
 
 
-def _has_class(found: msgspec.inspect.Type) -> bool:
-    return isinstance(found, msgspec.inspect.DataclassType) or any(map(_has_class, _parts(found)))
+def _has_class(info: msgspec.inspect.Type) -> bool:
+    return isinstance(info, msgspec.inspect.DataclassType) or any(map(_has_class, _parts(info)))
 
 
-def _check_plain_keys(found: msgspec.inspect.Type, where: str, seen: set[type]) -> None:
+def _check_plain_keys(info: msgspec.inspect.Type, where: str, seen: set[type]) -> None:
     """The members of a union are first decoded without types, where an object cannot be a key."""
-    if isinstance(found, msgspec.inspect.DictType) and _has_class(found.key_type):
+    if isinstance(info, msgspec.inspect.DictType) and _has_class(info.key_type):
         raise DefinitionError(f"{where}: inside a union of classes, use a tuple as a dict's key")
-    if isinstance(found, msgspec.inspect.DataclassType) and found.cls not in seen:
-        seen.add(found.cls)
-        for field in found.fields:
-            _check_plain_keys(field.type, f"{found.cls.__qualname__}.{field.name}", seen)
-    for part in _parts(found):
+    if isinstance(info, msgspec.inspect.DataclassType) and info.cls not in seen:
+        seen.add(info.cls)
+        for field in info.fields:
+            _check_plain_keys(field.type, f"{info.cls.__qualname__}.{field.name}", seen)
+    for part in _parts(info):
         _check_plain_keys(part, where, seen)
 
 
@@ -268,14 +269,14 @@ def _makes_dict(factory: Any) -> bool:
     return dict in (factory, get_origin(factory))
 
 
-def _parts(found: msgspec.inspect.Type) -> Iterator[msgspec.inspect.Type]:
+def _parts(info: msgspec.inspect.Type) -> Iterator[msgspec.inspect.Type]:
     """The types inside a container type; nothing for a type that is refused."""
-    if isinstance(found, msgspec.inspect.UnionType):
-        yield from found.types
-    elif isinstance(found, (msgspec.inspect.ListType, msgspec.inspect.VarTupleType, *SETS)):
-        yield found.item_type
-    elif isinstance(found, msgspec.inspect.TupleType):
-        yield from found.item_types
-    elif isinstance(found, msgspec.inspect.DictType):
-        yield found.key_type
-        yield found.value_type
+    if isinstance(info, msgspec.inspect.UnionType):
+        yield from info.types
+    elif isinstance(info, (msgspec.inspect.ListType, msgspec.inspect.VarTupleType, *SETS)):
+        yield info.item_type
+    elif isinstance(info, msgspec.inspect.TupleType):
+        yield from info.item_types
+    elif isinstance(info, msgspec.inspect.DictType):
+        yield info.key_type
+        yield info.value_type

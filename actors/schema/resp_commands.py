@@ -1,13 +1,13 @@
-"""The commands that an App offers to clients that speak Redis's protocol.
+"""The commands that an App offers to Redis clients.
 
     app = App(actors=[OrderBook], resp={"ORDER.NEW": Place, "ORDER.DEPTH": DepthOf})
 
 `ORDER.NEW sym side price quantity` becomes the message Place("side", price, quantity) for the actor
-"sym". The first argument is the actor's key. The others are the message's fields, in their order;
-fields at the end that have defaults may be left out. All rules are checked when the App is made.
+"sym". The first argument is the actor's key. The others are the message's fields, in order;
+trailing fields with defaults are optional. All rules are checked when the App is created.
 
-The gateway reads the arguments of each request: an integer, a number, or 0 and 1 for a bool, with
-Redis's errors for anything else. Text is UTF-8.
+The gateway parses the arguments of each request: an integer, a number, or 0 and 1 for a bool, with
+Redis's errors for anything else. Strings are UTF-8.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -37,14 +37,14 @@ KINDS: dict[object, Value] = {
 
 @frozen
 class RespCommand:
-    """One command for clients that speak Redis's protocol."""
+    """One command for Redis clients."""
 
     name: str
     route: Route
     key: Value
-    # The names and kinds of the arguments behind the key, in order.
+    # The names and kinds of the arguments after the key, in order.
     fields: tuple[tuple[str, Value], ...]
-    # How many of them may not be left out.
+    # How many of them are required.
     required: int
 
     @property
@@ -56,7 +56,7 @@ class RespCommand:
 def resp_commands_of(
     messages: Mapping[str, type], route_for: Callable[[type], Route]
 ) -> dict[str, RespCommand]:
-    """The RESP commands of an App, by their names in capitals."""
+    """The RESP commands of an App, by upper-case name."""
     verbs: dict[str, RespCommand] = {}
     for written, message in messages.items():
         verb = _resp_command(written, message, route_for)
@@ -89,7 +89,7 @@ def _resp_command(written: str, message: type, route_for: Callable[[type], Route
         kind = _kind(hints[field.name])
         if kind is None or len(field.name.encode()) > FIELD_BYTES_MAX:
             if field.default is not attrs.NOTHING:
-                break  # This field and those behind it keep their defaults.
+                break  # This field and those after it keep their defaults.
             raise DefinitionError(
                 f"{where}: {message.__qualname__}.{field.name} cannot be one argument; "
                 "use str, bytes, int, float, bool or an Enum, or give it a default"

@@ -1,7 +1,7 @@
-"""Routes: which method of which actor type takes a message, and how keys and bodies become bytes.
+"""Routes: which method of which actor type handles a message, and how keys are encoded.
 
-The App (app.py) makes these from its classes. The schema, the RESP commands and the machine are
-given them, so none of them needs to know the App.
+The App (app.py) builds the routes from its classes and passes them to the schema, the RESP commands
+and the machine, so none of those depends on the App.
 """
 
 import sys
@@ -29,11 +29,11 @@ encode_body: Callable[[object], bytes] = integers.encode
 KEY_INT_BYTES = 8
 KEY_UUID_BYTES = 16
 NO_KEY = b""
-"""The key of a command or a query that is a function, and no method."""
+"""The key of a command or a query that is a function rather than a method."""
 
 
 def key_and_message(first: Any, second: Any) -> tuple[Key, Any]:
-    """The arguments of `ask`, `query` or `send`, of which a function's has no key."""
+    """Normalize the arguments of `ask`, `query` or `send`; a function's message has no key."""
     if second is not None:
         return first, second
     if not getattr(first, "__is_keyless__", False):
@@ -55,7 +55,7 @@ def encode_key(kind: type, key: Key) -> bytes:
 
 
 def decode_key(kind: type, encoded: bytes) -> Key:
-    """The key that these bytes stand for; ValueError if they stand for none."""
+    """Decode a key. Raises ValueError if the bytes are not a valid key of this kind."""
     if kind is str:
         return encoded.decode()
     if kind is int:
@@ -71,7 +71,7 @@ def decode_key(kind: type, encoded: bytes) -> Key:
 
 @attrs.frozen(eq=False)
 class ActorType:
-    """One actor class, and what is needed to keep its instances."""
+    """One actor class, and what is needed to store its instances."""
 
     id: int
     cls: type
@@ -91,7 +91,7 @@ class ActorType:
     )
 
     def decode_states(self, version: int, payload: bytes | memoryview) -> list[Any]:
-        """The actors in a msgpack array of states; an older version is lifted, a newer refused."""
+        """Decode a msgpack array of states. An older version is upcast, a newer one refused."""
         if version != self.versions.current:
             payload = self.versions.lift_bodies(version, bytes(payload))
         return self._decode_many(payload)  # type: ignore[arg-type]
@@ -103,13 +103,13 @@ class ActorType:
 
     @property
     def name(self) -> str:
-        """The class's name, for texts."""
+        """The class's name, for messages."""
         return self.cls.__qualname__
 
 
 @attrs.frozen(eq=False)
 class Route:
-    """The method that takes one message class."""
+    """The method that handles one message class."""
 
     message: type
     message_id: int
@@ -121,7 +121,7 @@ class Route:
     versions: Versions
 
     def decoder(self, version: int) -> Decode:
-        """Decodes what this version of the message wrote, lifted to the present one."""
+        """A decoder for this version of the message, which upcasts to the current version."""
         decode, versions = self.decode, self.versions
         if version == versions.current:
             return decode
@@ -129,8 +129,9 @@ class Route:
 
     @property
     def call(self) -> Callable[[Any, Any, Any], Any]:
-        """The function as (actor, message, context), whether or not it wants the context. The
-        message of a method that takes a result is the pair of both."""
+        """The function with the signature (actor, message, context), whether or not it declares a
+        context. For a method that takes a result, `message` is the pair of message and result.
+        """
         function = self.method.function
         if self.method.as_handler is not None:
             return self.method.as_handler(self.method)
@@ -175,7 +176,7 @@ def reply_types(message: type) -> tuple[type, ...]:
         for one in replies
         if one not in wrong and one is not NoneType and message_id(one) is None
     ]
-    # A client tells the replies apart by their ids, and takes any other id for the one with a name.
+    # Clients distinguish replies by id, and treat an unknown id as the one named reply.
     is_ambiguous = len(named) > 1 and not is_effect(message)
     if not wrong and not is_ambiguous:
         return replies
@@ -193,8 +194,9 @@ _decode_names = msgspec.msgpack.Decoder(dict[str, msgspec.Raw]).decode
 
 
 def known_fields_only(message: type, decode: Decode) -> Decode:
-    """`decode`, for commands of clients: it refuses a field that the class lacks, because whoever
-    sent it means something by it."""
+    """Wrap `decode` for clients' commands: refuse a field that the class lacks, since ignoring it
+    would drop something that the sender intended.
+    """
     names = frozenset(field.name for field in attrs.fields(message))
 
     def decode_known(body: bytes) -> Any:

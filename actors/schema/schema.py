@@ -1,4 +1,4 @@
-"""The schema: an App's classes as plain values, which can be kept in a file and compared.
+"""The schema: an App's classes as plain values, which can be saved to a file and compared.
 
     {"format": 1, "app": "bank",
      "messages": {"1": {"name": "Deposit", "version": 0, "oldest": 0, "fields": [...],
@@ -22,7 +22,7 @@ A type is a word ("int", "str"), or an object with one item: {"list": T}, {"dict
 {"union": [T, ...]}, {"literal": [...]}, {"class": name}, {"enum": name}. Limits are further items of
 the object: {"int": null, "ge": 0}. If a union has several classes, their values are tagged.
 
-The same classes have the same schema, wherever and in whatever order they are defined and listed.
+The schema does not depend on where, or in what order, the classes are defined and listed.
 """
 
 from collections.abc import Iterable, Mapping
@@ -40,7 +40,9 @@ from .routes import ActorType, Route
 
 FORMAT = 1
 WITH_TABLES = ("leftfold.actors.exchange.tables", "leftfold.actors.cache.tables")
-"""The classes of these modules differ from their bases by Tables alone, and are one with them here."""
+"""These modules' classes differ from their bases only in using Tables, so the schema
+equates them.
+"""
 
 Type = Any
 """A word or a dict, as described above."""
@@ -125,25 +127,25 @@ class Description:
 
     classes: dict[str, Any] = Factory(dict[str, Any])
     enums: dict[str, Any] = Factory(dict[str, Any])
-    # The names that were given out, by class.
+    # The names assigned so far, by class.
     _names: dict[object, str] = Factory(dict[object, str])
 
     def body(self, info: msgspec.inspect.Type) -> dict[str, Any]:
-        """The fields of a class, and what runs when one is made."""
+        """The fields of a class, and the hooks that run when an instance is created."""
         assert isinstance(info, msgspec.inspect.DataclassType)
         # The class itself, if this is a generic class with arguments.
         cls = cast(type, getattr(info.cls, "__origin__", info.cls))
         attributes = attrs.fields_dict(cls) if attrs.has(cls) else {}
         fields: list[dict[str, Any]] = []
         for field in info.fields:
-            found = {
+            entry = {
                 "name": field.name,
                 "type": self.type(field.type),
                 "default": not field.required,
             }
             if attributes and attributes[field.name].validator is not None:
-                found["validator"] = True
-            fields.append(found)
+                entry["validator"] = True
+            fields.append(entry)
         body: dict[str, Any] = {"fields": fields}
         if hooks := [
             hook for hook in (HOOKS if attrs.has(cls) else ("__post_init__",)) if hasattr(cls, hook)
@@ -202,18 +204,18 @@ class Description:
             self.classes[name] = self.body(info)
         return name
 
-    def _name(self, one: Any, name: str, taken: dict[str, Any]) -> tuple[str, bool]:
-        """The name of a class, with a number if another one has the same; and whether it is new."""
-        if getattr(one, "__module__", None) in WITH_TABLES:
-            one = one.__base__
-        found = self._names.get(one)
-        if found is not None:
-            return found, False
+    def _name(self, cls: Any, name: str, taken: dict[str, Any]) -> tuple[str, bool]:
+        """The class's name, numbered if another class has the same one, and whether it is new."""
+        if getattr(cls, "__module__", None) in WITH_TABLES:
+            cls = cls.__base__
+        known = self._names.get(cls)
+        if known is not None:
+            return known, False
         number, free = 2, name
         while free in taken:
             free = f"{name}~{number}"
             number += 1
-        self._names[one] = free
+        self._names[cls] = free
         return free, True
 
 
@@ -222,7 +224,7 @@ def _canonical(value: object) -> bytes:
 
 
 def split_type(type_: Type) -> tuple[str, Any, dict[str, Any]]:
-    """What kind of type it is, what it is made of, and its limits."""
+    """Split a type into its kind, its arguments and its limits."""
     if isinstance(type_, str):
         return type_, None, {}
     limits = {name: type_[name] for name in LIMITS if name in type_}
@@ -236,7 +238,7 @@ def reply_text(message: Mapping[str, Any]) -> str:
 
 
 def text_of(type_: Type) -> str:
-    """A type as Python writes it."""
+    """A type in Python's notation."""
     kind, inner, limits = split_type(type_)
     match kind:
         case "list" | "set" | "frozenset":
