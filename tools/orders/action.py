@@ -1,7 +1,7 @@
-"""One action of an order flow, which all readers of files and the generator produce, and the words
-for sides and actions in the files of other programs.
+"""One action of an order flow, as the file readers and the generator produce it, and the spellings
+of sides and actions in other programs' files.
 
-`time_ns` counts from midnight, or from 1970 where a file gives dates. Prices are whole numbers of
+`time_ns` counts from midnight, or from 1970 if the file has dates. Prices are integers in units of
 1/10,000, as in the exchange's own feed.
 """
 
@@ -20,7 +20,7 @@ SIDES: dict[str, Side] = {
     **dict.fromkeys(("sell", "s", "ask", "a", "offer", "sold", "seller", "2", "-1"), "sell"),
     **dict.fromkeys(("short", "sell short", "short sell", "sellshort", "ss"), "sell"),
 }
-"""1, 2 and -1 are those of FIX and of LOBSTER."""
+"""1, 2 and -1 are the codes of FIX and LOBSTER."""
 ACTIONS: dict[str, Kind] = {
     **dict.fromkeys(("add", "added", "a", "new", "n", "new order", "insert", "inserted"), "add"),
     **dict.fromkeys(("place", "placed", "submit", "submitted", "submission", "enter"), "add"),
@@ -30,7 +30,7 @@ ACTIONS: dict[str, Kind] = {
     **dict.fromkeys(("reduce", "reduced", "partial cancel", "partial cancellation"), "reduce"),
     **dict.fromkeys(("market", "market order", "mkt"), "market"),
 }
-"""Words with one meaning alone: a D deletes in one feed and is a new order in FIX."""
+"""Unambiguous words only: D means delete in one feed, and a new order in FIX."""
 ORDER_TYPES: dict[str, Kind] = {
     **dict.fromkeys(("limit", "lmt", "limit order", "2", ""), "add"),
     **dict.fromkeys(("market", "mkt", "market order", "1"), "market"),
@@ -38,10 +38,10 @@ ORDER_TYPES: dict[str, Kind] = {
 
 
 class Action(NamedTuple):
-    """One thing that somebody asked of the exchange. A day has millions: so it is a plain tuple.
+    """One request to the exchange. A day has millions, so it is a plain tuple.
 
-    `price` is 0 but for an add. A cancel's `quantity` is what it takes out of the book. The side of
-    a cancel or a reduce is that of its order.
+    `price` is 0 except in an add. A cancel's `quantity` is what it removes from the book. A cancel
+    or a reduce has the side of its order.
     """
 
     time_ns: int
@@ -54,7 +54,7 @@ class Action(NamedTuple):
 
 
 class FlowError(ValueError):
-    """A file of orders cannot be read; the text names the file, the line and the column."""
+    """An order file cannot be read; the message names the file, the line and the column."""
 
 
 def write_csv(actions: Iterable[Action]) -> Iterator[str]:

@@ -1,8 +1,7 @@
-"""What a cell of a table of orders says: a number, a time, a side or an action in its usual
-spellings.
+"""Parses the cells of an order table: numbers, times, sides and actions in their usual spellings.
 
-Each function takes the text and gives the value, or raises CellError with the reason. Where a text
-can mean two things, the reason names both and says what would settle it. Nothing is guessed.
+Each function takes a string and returns the value, or raises CellError with the reason. For an
+ambiguous string, the reason names both readings and how to resolve them. Nothing is guessed.
 """
 
 import hashlib
@@ -26,7 +25,7 @@ DateOrder = Literal["day first", "month first"]
 
 TIME_UNITS_NS = {"ns": 1, "us": 1_000, "ms": 1_000_000, "s": SECOND_NS, "excel": DAY_NS}
 EXCEL_1970 = 25_569
-"""The number that spreadsheets have for the first day of 1970."""
+"""The spreadsheet serial number of January 1, 1970."""
 PRICE_UNITS = {"e4": 1, "cents": 100, "usd": 10_000, "eur": 10_000, "gbp": 10_000, "chf": 10_000}
 """In 1/10,000 of the currency."""
 
@@ -36,7 +35,7 @@ GROUPED = {
     ",": re.compile(r"\d{1,3}(?:([ '.])\d{3})(?:\1\d{3})*(?:,\d*)?", re.ASCII),
 }
 AMBIGUOUS = re.compile(r"[-+]?[1-9]\d{0,2}[.,]\d{3}", re.ASCII)
-"""One sign with three digits behind it: 1.234 is 1234 in Berlin, and 1234/1000 in Boston."""
+"""One separator followed by three digits: 1.234 is 1234 in Berlin, and 1234/1000 in Boston."""
 CLOCK = re.compile(
     r"(\d{1,2}):(\d{2})(?::(\d{2})(?:[.,:](\d{1,9}))?)?(?: ?([ap])\.?m\.?)?",
     re.ASCII | re.IGNORECASE,
@@ -57,7 +56,7 @@ class CellError(ValueError):
 
 
 def shown(text: str) -> str:
-    """A cell for a message, cut if it is long."""
+    """A cell for a message, truncated if it is long."""
     return repr(text if len(text) <= SHOWN_CHARACTERS else f"{text[:SHOWN_CHARACTERS]}…")
 
 
@@ -67,10 +66,10 @@ def label(name: str) -> str:
 
 
 def clean(text: str) -> str:
-    """The text without what typing, pasting and spreadsheets leave around it.
+    """Strip the artifacts of typing, pasting and spreadsheets.
 
-    That is: no-break spaces, full-width letters and digits, typographic minus signs, and `="..."`
-    or a leading apostrophe, by which a spreadsheet is told that a number is text.
+    These are no-break spaces, full-width letters and digits, typographic minus signs, and the
+    `="..."` or leading apostrophe that marks a number as text in a spreadsheet.
     """
     text = unicodedata.normalize("NFKC", text).replace("\u2212", "-").replace("\u2019", "'")
     text = text.strip().removeprefix("'")
@@ -81,22 +80,22 @@ def clean(text: str) -> str:
 
 def side(text: str) -> Side:
     """Buy or sell."""
-    found = SIDES.get(clean(text).casefold())
-    if found is None:
+    value = SIDES.get(clean(text).casefold())
+    if value is None:
         raise CellError(f"buy or sell, not {shown(text)}")
-    return found
+    return value
 
 
 def action(text: str) -> Kind:
-    """What was asked of the exchange."""
-    found = ACTIONS.get(re.sub(r"[ _-]+", " ", clean(text)).casefold())
-    if found is None:
+    """Add, cancel, reduce or market."""
+    kind = ACTIONS.get(re.sub(r"[ _-]+", " ", clean(text)).casefold())
+    if kind is None:
         raise CellError(f"add, cancel, reduce or market, not {shown(text)}")
-    return found
+    return kind
 
 
 def decimal_sign(text: str) -> DecimalSign | None:
-    """Which decimal sign a number must have been written with; None if it does not tell."""
+    """The decimal separator that a number was written with; None if that is ambiguous."""
     bare = clean(text).strip(CURRENCIES)
     signs = [character for character in bare if character in ".,"]
     if not signs or AMBIGUOUS.fullmatch(bare) or not NUMBER.fullmatch(bare):
@@ -159,7 +158,7 @@ def price(text: str, sign: DecimalSign | None, unit: int) -> int:
 
 
 def order_id(text: str, sign: DecimalSign | None) -> int:
-    """The number of an order. An id with letters gets one of 63 bits from its digest."""
+    """The number of an order. An id with letters is hashed to 63 bits."""
     cleaned = clean(text)
     if not cleaned or not cleaned.isprintable():
         raise CellError(f"an id, not {shown(text) if text else 'nothing'}")
@@ -174,8 +173,8 @@ def time_ns(
 ) -> int:
     """A time, in nanoseconds since midnight, or since 1970 if it has a date.
 
-    `unit`: what 1 stands for, in nanoseconds. Without it, only times since 1970 tell their unit by
-    their size.
+    `unit` is the file's unit in nanoseconds. Without it, the unit can be inferred only for times
+    since 1970, from their magnitude.
     """
     cleaned = clean(text)
     if NUMBER.fullmatch(cleaned):
@@ -211,7 +210,7 @@ def _unit_by_size(value: Decimal, text: str, column: str) -> int:
 
 
 def with_numbers(text: str) -> str:
-    """The text with a date such as 31-Jan-24 or Jan 31, 2024 as 2024-01-31."""
+    """Rewrite a leading date such as 31-Jan-24 or Jan 31, 2024 as 2024-01-31."""
     if match := DAY_MONTH.match(text):
         day, month, year = match.groups()
     elif match := MONTH_DAY.match(text):
@@ -249,7 +248,7 @@ def days(text: str, order: DateOrder | None, column: str) -> int:
 
 
 def date_order(text: str) -> DateOrder | None:
-    """Whether a date such as 31/01/2024 begins with the day; None if it does not tell."""
+    """Whether a date such as 31/01/2024 begins with the day; None if that is ambiguous."""
     match = YEAR_LAST.match(clean(text))
     if match is None:
         return None

@@ -1,9 +1,9 @@
 """The distributions of an order flow: what `fit` measures, and what the generator draws from.
 
-A shape is a set of distributions taken one by one: when orders arrive, in which symbols, how large,
-how far behind the best price of their side, how long they stay. The relations between them are
-lost: bursts are as long as gaps drawn independently make them, one order is like another of its
-symbol, and the two sides of a quote do not move together, so that made spreads are mostly one tick.
+A shape is a set of independent distributions: when orders arrive, in which symbols, their size,
+their distance from the best price of their side, and their lifetime. Correlations are lost: bursts
+arise only from independently drawn gaps, all orders of a symbol are alike, and the two sides of a
+quote do not move together, so generated spreads are mostly one tick.
 REAL, at the end, was fitted to one session of an exchange.
 """
 
@@ -17,9 +17,9 @@ import attrs
 from ...actors.exchange.order_book import PRICE_MAX, Book, Half
 from .action import Action
 
-# Prices are in 1/10,000; the real orders lie on cents.
+# Prices are in 1/10,000; the real orders are priced in whole cents.
 TICK = 100
-# Where a distribution is sampled: closer together in the tail, which makes most of the mean.
+# Where a distribution is sampled: more densely in the tail, which dominates the mean.
 PROBABILITIES = (
     *(number / 20 for number in range(20)),
     *(0.97, 0.98, 0.99, 0.995, 0.998, 0.999, 1.0),
@@ -27,7 +27,7 @@ PROBABILITIES = (
 # Sizes that are rarer than the most frequent ones count as the nearest of those.
 SIZES_KEPT = 24
 
-# The values at PROBABILITIES, between which it is linear.
+# The values at PROBABILITIES, interpolated linearly in between.
 Quantiles = tuple[int, ...]
 
 
@@ -65,11 +65,11 @@ def quantiles(values: Iterable[int]) -> Quantiles:
     return tuple(ordered[round(probability * last)] for probability in PROBABILITIES)
 
 
-def quantile(found: Quantiles, probability: float) -> int:
+def quantile(values: Quantiles, probability: float) -> int:
     """The value at a probability in [0, 1)."""
-    place = bisect_right(PROBABILITIES, probability) - 1
-    low, high = PROBABILITIES[place], PROBABILITIES[place + 1]
-    start, end = found[place], found[place + 1]
+    index = bisect_right(PROBABILITIES, probability) - 1
+    low, high = PROBABILITIES[index], PROBABILITIES[index + 1]
+    start, end = values[index], values[index + 1]
     return start + int((end - start) * (probability - low) / (high - low))
 
 

@@ -1,7 +1,7 @@
 """The exchange of `leftfold demo --web`, with an actor that lets its page kill the leader.
 
-A handler touches nothing outside, so Cluster only emits an event. The demo follows it, and does what it
-says; it also tells the actor how the replicas are, for the page to see.
+A handler has no side effects, so Cluster only emits an event. The demo subscribes and acts on it;
+it also reports the replicas' status to the actor, for the page to show.
 """
 
 import attrs
@@ -31,7 +31,7 @@ class Replicas:
 
 @message(id=201)
 class ReplicasOf(Command[Replicas]):
-    """How the replicas are."""
+    """Ask for the replicas' status."""
 
 
 @message(id=202)
@@ -50,7 +50,7 @@ class Report(Command[None]):
 
 @message(id=204)
 class KillRequested:
-    """Somebody wants the leader of this term to die."""
+    """A request to kill the leader of this term."""
 
     term: int
 
@@ -66,18 +66,18 @@ class Cluster:
 
     @handler
     def kill_leader(self, command: KillLeader, context: Context) -> None:
-        """Ask the demo to do it. Several who press at once kill one leader."""
+        """Ask the demo to do it. Simultaneous requests kill only one leader."""
         context.emit(KillRequested(self.term))
 
     @handler
     def report(self, command: Report, context: Context) -> None:
-        """Take what the demo sees."""
+        """Record the demo's report."""
         self.killed += command.term > self.term > 0
         self.leader, self.term, self.running = command.leader, command.term, command.running
 
     @query
     def replicas(self, query: ReplicasOf) -> Replicas:
-        """How they are."""
+        """The replicas' status."""
         return Replicas(self.leader, self.term, self.running, self.killed)
 
 

@@ -1,7 +1,7 @@
-"""Orders that keep a book alive for people to look at and trade with: a price that wanders, and
-orders around it, of which some trade and the others are cancelled after a while.
+"""Keeps a book active for people to watch and trade with: a price on a random walk, and orders
+around it, some of which trade while the rest are eventually canceled.
 
-order_flow.py makes flows that are like a real exchange's; this one goes on for ever.
+order_flow.py generates realistic flows; this one runs forever.
 """
 
 import asyncio
@@ -14,11 +14,11 @@ from ...actors.exchange.order_book import Side
 from ...runtime.client import Client
 
 PRICE = 10_000
-"""Where the price begins, and to which it comes back in the end."""
+"""The initial price, and the mean that it reverts to."""
 ORDERS_PER_S = 40.0
 RESTING_MAX = 500
 DISTANCE = 28.0
-"""From the price, on average."""
+"""An order's mean distance from the price."""
 
 
 async def make_market(client: Client, symbol: str, rng: random.Random) -> None:

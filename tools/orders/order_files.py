@@ -1,6 +1,6 @@
-"""Files of orders: PITCH messages, or a table in text (CSV). Which of the two is seen in the file.
+"""Order files: PITCH messages or a CSV table. The format is detected from the content.
 
-A file is read line by line, as often as it is gone through, and can be larger than memory.
+A file is streamed again on each pass, so it can be larger than memory.
 """
 
 from collections.abc import Callable, Iterator
@@ -34,14 +34,14 @@ ADVANCE_EVERY = 1_000
 
 @attrs.define
 class OrderFile:
-    """A file of orders, which can be gone through many times."""
+    """An order file, which can be read any number of times."""
 
     path: Path
     notes: list[str] = attrs.field(factory=list[str], init=False)
-    """After the first reading: what the file has beside orders."""
+    """After the first pass: what the file contains besides orders."""
 
     def actions(self, advance: Callable[[int], None] | None = None) -> Iterator[Action]:
-        """The actions, in the order of the file. `advance` is told how many bytes are read."""
+        """The actions in file order. `advance` is called with the number of bytes read."""
         self.notes = []
         file = TextFile(self.path)
         lines = file.lines()

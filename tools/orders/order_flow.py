@@ -2,9 +2,9 @@
 
     for action in generate(seed=1, count=10_000): symbol, command = to_command(action)
 
-`read_pitch` and `read_csv` read files. `generate` makes a flow with the distributions of a real
-one, the same for the same seed on every machine. It keeps order books of its own, so that it
-cancels orders that exist, and its new orders never cross the spread: only its market orders trade.
+`read_pitch` and `read_csv` read files. `generate` produces a flow with the distributions of a real
+one, deterministically from a seed. It keeps its own order books, so it cancels only orders that
+exist, and its new orders never cross the spread: only its market orders trade.
 
     python -m leftfold.tools.orders.order_flow read FILE             # print a file's orders as CSV
     python -m leftfold.tools.orders.order_flow fit FILE              # print a file's distributions
@@ -85,14 +85,14 @@ class Listing:
     """One symbol that is traded."""
 
     symbol: str
-    # Where its first order goes, and the next when a side is empty.
+    # The price of its first order, and of the next one when the book is empty.
     price: int
     book: Book = attrs.field(factory=Book)
 
 
 @attrs.define
 class Planned:
-    """A later action on an order, which is carried out if the order is still there."""
+    """A scheduled action on an order, executed if the order is still in the book."""
 
     listing: Listing
     reduces: bool
@@ -100,7 +100,7 @@ class Planned:
 
 @attrs.define
 class Flow:
-    """A flow while it is generated."""
+    """The state of the generator."""
 
     shape: Shape
     market_share: float
@@ -190,8 +190,8 @@ class Flow:
     def plan(self, listing: Listing, action: Action) -> None:
         """Decide when a new order is cancelled, and whether it is reduced before that.
 
-        Of orders that were still open when the fitted flow ended, no lifetime is known. They get
-        one to ten times the length of that flow, so that the book does not grow for ever.
+        Orders that were still open when the fitted flow ended have no known lifetime. They get one
+        to ten times the length of that flow, so that the book does not grow forever.
         """
         if self.rng.random() < self.shape.cancel_share:
             lifetime_ns = self.draw(self.shape.lifetime_ns)
@@ -209,9 +209,9 @@ class Flow:
         """The size of an order."""
         return self.shape.sizes[self.weighted(self.size_sums)][0]
 
-    def draw(self, found: tuple[int, ...]) -> int:
+    def draw(self, quantiles: tuple[int, ...]) -> int:
         """A random value of a distribution."""
-        return quantile(found, self.rng.random())
+        return quantile(quantiles, self.rng.random())
 
     def weighted(self, sums: Sequence[int]) -> int:
         """A random index by weight. Only `random()` gives the same numbers on every version of
@@ -231,13 +231,13 @@ def main(arguments: Sequence[str] | None = None) -> int:
     making = subcommands.add_parser("generate", help="print a flow as CSV")
     making.add_argument("seed", type=int)
     making.add_argument("count", type=int)
-    chosen = parser.parse_args(arguments)
-    if chosen.subcommand == "generate":
-        sys.stdout.writelines(write_csv(generate(chosen.seed, chosen.count)))
+    options = parser.parse_args(arguments)
+    if options.subcommand == "generate":
+        sys.stdout.writelines(write_csv(generate(options.seed, options.count)))
         return 0
-    file = OrderFile(chosen.file)
+    file = OrderFile(options.file)
     try:
-        if chosen.subcommand == "read":
+        if options.subcommand == "read":
             sys.stdout.writelines(write_csv(file.actions()))
             print(*file.notes, sep="\n", end="\n" if file.notes else "", file=sys.stderr)
             return 0

@@ -1,8 +1,8 @@
-"""The orders that a command sends: a file or a generated flow, which can be gone through again.
+"""The orders that a command sends: a file or a generated flow, which can be repeated.
 
-All of it is read once before anything is sent, so a line that is wrong is named at once, and the
+The whole source is read once before anything is sent, so a bad line is reported at once and the
 number of orders is known. A short flow is then kept in memory; a long one is read or generated
-again each time, so its length is limited by nothing.
+again on each pass, so its length is unlimited.
 """
 
 from collections import Counter
@@ -28,15 +28,15 @@ Order = tuple[str, Command[Any]]
 
 @attrs.define
 class OrderSource:
-    """Orders that are the same each time they are gone through."""
+    """Orders that are the same on every pass."""
 
     name: str
     read: Callable[[], Iterator[Action]]
-    """Begins from the first order."""
+    """Returns an iterator that starts at the first order."""
     symbols: Counter[str] = attrs.field(factory=Counter[str], init=False)
     """How many orders each book gets."""
     notes: list[str] = attrs.field(factory=list[str], init=False)
-    """What a file has beside orders."""
+    """What the file contains besides orders."""
     count: int = attrs.field(default=0, init=False)
     _kept: list[Order] | None = attrs.field(factory=list[Order], init=False)
 
@@ -68,7 +68,7 @@ def generated_orders(seed: int, count: int) -> OrderSource:
 
 
 def orders_of_file(path: Path, most: int | None = None) -> OrderSource:
-    """The orders of a file, or the first of them."""
+    """The orders of a file, or only the first `most`."""
     file = OrderFile(path)
 
     def read(advance: Callable[[int], None] | None = None) -> Iterator[Action]:

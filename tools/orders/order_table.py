@@ -1,13 +1,13 @@
-"""Order flow from tables of text, as programs and spreadsheets save them.
+"""Order flow from CSV tables, as programs and spreadsheets save them.
 
-The first row that names the columns is the header; what stands above it is a title. Cells are
-separated as the header is: by commas, semicolons, tabs, bars or spaces. Columns come in any order,
-by the names that other programs give them, and there may be more. Rows without letters and digits,
-comments behind # and headers that come again are no orders.
+The first row that names the columns is the header; anything above it is a title. Cells use the
+header's separator: commas, semicolons, tabs, bars or spaces. Columns may come in any order, under
+the names that other programs use, and extra columns are allowed. Rows without letters or digits, #
+comments and repeated headers are skipped.
 
-How numbers, prices and dates are written is found in the first rows and holds for the whole file.
-What could mean two things there ends the reading, as does whatever cannot be read: with FlowError,
-which names the line and the column. No row is left out.
+The notation of numbers, prices and dates is detected in the first rows and applies to the whole
+file. Anything ambiguous or unreadable raises FlowError, which names the line and the column. No
+order is silently dropped.
 """
 
 import csv
@@ -23,11 +23,11 @@ from . import cell_values as cells
 from .action import ACTIONS, COLUMNS, ORDER_TYPES, SIDES, Action, FlowError, Kind
 
 SAMPLE_LINES = 2_000
-"""The lines in which the header is looked for and the way of writing is found."""
+"""How many lines are examined to find the header and the notation."""
 SEPARATORS = (",", ";", "\t", "|", " ")
 UNUSED_SHOWN = 12
 ROWS_IN_A_CELL = 50
-"""The most line breaks in one cell: text behind a stray quote is longer."""
+"""The most line breaks in one cell; more than this indicates a stray quote."""
 
 ALIASES: Final = {
     "time_ns": (
@@ -48,7 +48,7 @@ ALIASES: Final = {
     "price": "px limitprice orderprice",
     "quantity": "qty size shares volume vol orderqty orderquantity ordersize lots contracts",
 }
-"""Names as `plain_name` gives them. The column's own name comes before any of these."""
+"""Names as `plain_name` returns them. The column's own name takes precedence over these."""
 DATE_ORDERS: dict[str, cells.DateOrder] = {"dmy": "day first", "mdy": "month first"}
 
 COLUMNS_TEXT = (
@@ -79,7 +79,7 @@ FORM = "\n".join(
 
 
 def plain_name(name: str) -> str:
-    """A column's name without its case, spaces and signs, and without a unit in brackets."""
+    """A column's name without case, spaces, punctuation or a unit in brackets."""
     name = unicodedata.normalize("NFKC", name).casefold()
     return re.sub(r"[\W_]+", "", re.sub(r"[(\[].*", "", name))
 
@@ -102,7 +102,7 @@ class Columns:
 
     @classmethod
     def found(cls, names: list[str]) -> "Columns":
-        """The columns that a row of names has. What stands behind the last name is no cell."""
+        """The columns of a header row. Empty cells after the last name are ignored."""
         while names and not names[-1]:
             names = names[:-1]
         columns = cls(names)
@@ -118,7 +118,7 @@ class Columns:
                 place for place, name in enumerate(bare) if name in (column, *aliases.split())
             ]
             if column == "time_ns" and len(others) > 1:
-                # A date beside a time belongs to it.
+                # A date column next to a time column is part of that time.
                 others = [place for place in others if bare[place] != "date"]
             if own or others:
                 columns.places[column] = (own or others)[0]
@@ -176,8 +176,8 @@ class Rows:
     def quoted(self, number: int, line: str, lines: Iterator[tuple[int, str]]) -> list[str]:
         """The cells of a row with quotes.
 
-        A cell may have line breaks. But a line that is a row by itself is one: there, the quote
-        before it is a stray one, and would swallow orders.
+        A cell may contain line breaks. But a line that is a complete row is treated as one: the
+        quote before it is a stray, and would swallow orders.
         """
         taken = [line]
         while True:
@@ -200,7 +200,7 @@ class Rows:
         return len(self.split(line)) >= self.width
 
     def error(self, number: int, column: str, reason: str) -> FlowError:
-        """An error with its place."""
+        """An error that names the line and the column."""
         at = f", column {column}" if column else ""
         return FlowError(f"{self.name}, line {number}{at}: {reason}")
 
@@ -208,7 +208,7 @@ class Rows:
 def parse_csv(
     lines: Iterable[str], name: str = "input", note: Callable[[str], None] = lambda _: None
 ) -> Iterator[Action]:
-    """The actions in the lines of a table. `note` is told what was left out on purpose."""
+    """The actions in the lines of a table. `note` is told what was deliberately skipped."""
     numbered = iter(enumerate(lines, 1))
     sample = list(islice(numbered, SAMPLE_LINES))
     rows = Rows(name)
@@ -238,7 +238,7 @@ def parse_csv(
 
 
 def find_header(rows: Rows, sample: list[tuple[int, str]]) -> tuple[int, Columns]:
-    """The place of the header in the sample, and its columns; sets the separator."""
+    """The header's index in the sample, and its columns. Also sets the separator."""
     if not any(line.strip() for _, line in sample):
         raise FlowError(f"{rows.name} is empty.\n{FORM}")
     best, found, separator = 0, Columns([]), ","
@@ -265,7 +265,7 @@ def find_header(rows: Rows, sample: list[tuple[int, str]]) -> tuple[int, Columns
 
 
 def check_order(rows: Rows, number: int, actions: Sequence[Action]) -> None:
-    """Many programs list the newest order first, which would cancel orders before they come."""
+    """Refuse a file that lists the newest order first: its cancels would precede their orders."""
     steps = [later.time_ns - earlier.time_ns for earlier, later in pairwise(actions)]
     if sum(step < 0 for step in steps) > 1 and not any(step > 0 for step in steps):
         raise rows.error(number + 1, "", "the newest order comes first: sort the rows by time")
@@ -273,7 +273,7 @@ def check_order(rows: Rows, number: int, actions: Sequence[Action]) -> None:
 
 @attrs.define
 class RowReader:
-    """Makes an action of each row."""
+    """Converts each row to an action."""
 
     rows: Rows
     columns: Columns
@@ -282,14 +282,14 @@ class RowReader:
     time_unit_ns: int | None = None
     price_unit: int | None = None
     price_before: str = ""
-    """A price by which the unit was found."""
+    """The first nonzero price, which error messages quote."""
     symbols: dict[str, str] = attrs.field(factory=dict[str, str])
-    """Each symbol as the file writes it, and as it is."""
+    """The cleaned symbol for each spelling in the file."""
     capitals: dict[str, str] = attrs.field(factory=dict[str, str])
-    """Each symbol without its case, and as it is."""
+    """The cleaned symbol for each case-folded symbol."""
 
     def find_style(self, rows: list[tuple[int, list[str]]]) -> None:
-        """Find how numbers, prices and dates are written."""
+        """Detect the notation of numbers, prices and dates."""
         places = self.columns.places
         texts = {
             column: [row[place] for _, row in rows if len(row) > place and row[place]]
@@ -310,7 +310,7 @@ class RowReader:
             self.find_price_unit(texts["price"])
 
     def find_price_unit(self, texts: list[str]) -> None:
-        """A price with decimals is in the currency, and so are all others of the file then."""
+        """If any price has decimals, all prices in the file are in currency units."""
         fractions = [
             text for text in texts if "." in text or "," in text if self._fraction(text) != "none"
         ]
@@ -390,9 +390,9 @@ class RowReader:
         return found + cells.days(row[date], self.date_order, "date") * cells.DAY_NS
 
     def symbol(self, text: str) -> str:
-        """The symbol in a cell, the same for each way to write it."""
+        """The symbol in a cell, normalized."""
         symbol = cells.clean(text)
-        # Bytes that are no text were read as signs that are not printable.
+        # Undecodable bytes were read as unprintable characters.
         if not symbol or not symbol.isprintable() or "\ufffd" in symbol:
             raise cells.CellError(f"printable characters, not {cells.shown(text)}")
         known = self.capitals.setdefault(symbol.casefold(), symbol)

@@ -1,7 +1,7 @@
 """Order flow from Cboe's PITCH messages: the text form, one fixed-width line per message.
 
-`S`, milliseconds since midnight (8), the type, its fields. The S belongs to the session that the
-exchange sends messages in, and files without it are read too. These are all 12 types:
+A line is `S`, milliseconds since midnight (8 digits), the type, and its fields. The S belongs to
+the exchange's session protocol, and is optional. These are all 12 types:
 
     A  order id (12), side `B`/`S`, shares (6), symbol (6), price (6 whole, 4 decimals), display
     d  the same with a symbol of 8 characters
@@ -16,12 +16,12 @@ exchange sends messages in, and files without it are read too. These are all 12 
     P, r  a trade with a hidden order -> nothing, and counted: the book never saw the order
     B, H, I, J, R  breaks, trading status, auctions, retail interest -> nothing, and counted
 
-Ids are base 36 and become integers below 2**63; prices become integers of 1/10,000. Lines of
-several matching units are interleaved and a few milliseconds out of order; the order of the file is
-kept, and a time never goes back: it is raised to the latest one seen.
+Ids are base 36 and become integers below 2**63; prices become integers in 1/10,000. Lines of
+several matching units are interleaved and a few milliseconds out of order. The file's order is
+kept, and time never goes backward: it is raised to the latest one seen.
 
-A line that cannot be read ends the reading with FlowError, which names its place. In memory are the
-orders that are open, and nothing else.
+An unreadable line raises FlowError, which names its position. Only the open orders are held in
+memory.
 """
 
 import re
@@ -74,7 +74,7 @@ FIRST_LINE = re.compile(r"S?[0-9]{8}[A-Za-z]")
 
 @attrs.define
 class Counts:
-    """What was in a PITCH file, by what it said."""
+    """The number of messages of each kind in a PITCH file."""
 
     adds: int = 0
     cancels: int = 0
@@ -89,7 +89,7 @@ class Counts:
 
 @attrs.define
 class Open:
-    """A resting order as the reader follows it."""
+    """A resting order, as the reader tracks it."""
 
     symbol: str
     side: Side
@@ -182,7 +182,7 @@ def clear_symbol(symbol: str, now_ns: int, opened: OpenOrders) -> Iterator[Actio
 
 @attrs.frozen
 class Place:
-    """A line, to say what is wrong where."""
+    """A line of the file, for error messages."""
 
     name: str
     number: int
@@ -195,7 +195,7 @@ class Place:
 
 
 def explain(place: Place, line: str) -> FlowError:
-    """The first field that is not as its message has it."""
+    """The error for the first field that does not match its message's layout."""
     line = line.rstrip("\r\n")
     if line[:1] != "S":
         return place.error(1, "a line begins with S")
@@ -215,7 +215,7 @@ def explain(place: Place, line: str) -> FlowError:
 
 
 def refused_add(place: Place, match: re.Match[str], is_open: bool) -> FlowError:
-    """Why an order cannot be added. Its id may have been used before, by one that is gone."""
+    """Why an order cannot be added. Reusing the id of an order that is gone is allowed."""
     if is_open:
         return place.error(11, f"order id {match[2]} is already in the book")
     if not match[5].strip():

@@ -1,9 +1,9 @@
 """Send order flow to a replica as clients do: in sessions and pipelines, waiting for each reply.
 
 All orders of a symbol go through one session, so that they reach its book in the order of the flow.
-The orders are taken as they are sent, and none is kept.
-The latencies are those that the clients in this one process see, from the call to the reply,
-without the wait for a free place in the pipeline.
+Orders are read as they are sent, and none is kept.
+Latencies are those that the clients in this process see, from the call to the reply, excluding the
+wait for a free slot in the pipeline.
 """
 
 import asyncio
@@ -26,8 +26,9 @@ SESSIONS = 4
 PIPELINE = 32
 DEPTH_LEVELS = 500
 READ_AT_ONCE, READ_AHEAD = 64, 1000
-"""How many orders are taken from the flow at a time, and how many wait at most. Where all are for
-one session, the others wait for it."""
+"""How many orders are read from the flow at a time, and how many may be queued. If all of them are
+for one session, the other sessions wait.
+"""
 
 Address = tuple[str, int]
 
@@ -37,7 +38,7 @@ class SendResult:
     """The replies to a flow, and how long they took."""
 
     latencies_us: Counter[int] = field(factory=Counter[int])
-    """How many orders were answered in each number of microseconds."""
+    """A histogram: the number of orders by latency in microseconds."""
     orders: int = 0
     """How many orders were answered."""
     seconds: float = 0.0
@@ -135,8 +136,7 @@ class Flow:
 
 
 async def _drive(client: Client, flow: Flow, own: deque[Order], sent: SendResult) -> None:
-    """One place in a session's pipeline: send the next order as soon as the last one is
-    answered."""
+    """One slot of a session's pipeline: send the next order once the last is answered."""
     clock = time.perf_counter_ns
     while own or await flow.fill(own):
         symbol, command = own.popleft()
@@ -155,11 +155,11 @@ async def query_books(
     host: str, port: int, symbols: Sequence[str], others: tuple[Address, ...] = ()
 ) -> dict[str, Depth]:
     """Every order book, as a client sees it now."""
-    found: dict[str, Depth] = {}
+    books: dict[str, Depth] = {}
     async with Client(host, port, others) as client:
         for symbol in symbols:
-            found[symbol] = await client.query(symbol, DepthOf(DEPTH_LEVELS))
-    return found
+            books[symbol] = await client.query(symbol, DepthOf(DEPTH_LEVELS))
+    return books
 
 
 def books_digest(query_books: dict[str, Depth]) -> str:

@@ -1,11 +1,11 @@
 """The lines of a text file, however it was compressed and encoded.
 
-Both are recognized by the file's first bytes and not by its name: gzip, bzip2, xz, zstd and a zip
-with one file in it; UTF-8 with and without a byte-order mark, UTF-16 and UTF-32. Lines end as on
-Unix, Windows or an old Mac. Lines are read as they are asked for, and none is kept.
+Both are detected from the file's first bytes, not its name: gzip, bzip2, xz, zstd and a zip with
+one file in it; UTF-8 with or without a byte-order mark, UTF-16 and UTF-32. Unix, Windows and
+classic Mac line endings all work. Lines are read lazily, and none is kept.
 
-A byte that is no UTF-8 is read as a lone surrogate, which is not printable: whoever needs the text
-that it is in can refuse it, with its line.
+An invalid UTF-8 byte is read as a lone surrogate, which is not printable, so code that needs that
+text can reject it and name the line.
 """
 
 import bz2
@@ -59,7 +59,7 @@ class TextFile:
     _raw: IO[bytes] | None = attrs.field(default=None, init=False)
 
     def position(self) -> int:
-        """How many bytes of the file itself are read, compressed as they are."""
+        """How many bytes of the file have been read, before decompression."""
         return 0 if self._raw is None or self._raw.closed else self._raw.tell()
 
     def lines(self) -> Iterator[str]:
@@ -127,7 +127,7 @@ def _encoding(head: bytes) -> str:
     for mark, name in ENCODINGS:
         if head.startswith(mark):
             return name
-    # Text in UTF-16 without a mark: every other byte of what is ASCII is 0.
+    # UTF-16 without a byte-order mark: every other byte of ASCII text is 0.
     odd, even = head[1::2].count(0), head[::2].count(0)
     if odd + even <= len(head) // 4:
         return "utf-8-sig"

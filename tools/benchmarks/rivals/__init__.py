@@ -1,4 +1,4 @@
-"""Other systems, started here to be measured beside leftfold.
+"""The systems that leftfold is compared with, and the code that starts them.
 
 postgresql_bank.py  restate_bank.py  dbos_bank.py  one bank each; bank_interface.py is their interface
 etcd.py  pysyncobj.py             three nodes each

@@ -1,10 +1,10 @@
-"""Three etcd nodes on this machine, to be measured beside a cluster: Debian's packages with their
-defaults; puts over etcd's JSON gateway.
+"""Three local etcd nodes to compare with a cluster: Debian's packages with their defaults, and puts
+through etcd's JSON gateway.
 
 Each put is durable on two of three disks before it is answered. The gateway speaks HTTP/1.1 with
 keep-alive, and turns each request into one gRPC call inside the node. A connection has one put in
 flight: HTTP answers in order, and etcd's clients do not pipeline either. All sockets are on
-loopback, all files in the given directory, and the nodes end with the process that started them.
+loopback, all files are in the given directory, and the nodes exit with their parent process.
 """
 
 import base64
@@ -163,7 +163,7 @@ class Etcd:
                 link.close()
 
     def stop(self) -> None:
-        """End all three nodes."""
+        """Kill all three nodes."""
         for process in self.processes:
             if process.poll() is None:
                 process.kill()
@@ -172,8 +172,8 @@ class Etcd:
 
 def _whole(answer: bytes) -> bool:
     """Whether the answer is complete. Raises OperatorError if it is an error."""
-    head, found, rest = answer.partition(b"\r\n\r\n")
-    if not found:
+    head, separator, rest = answer.partition(b"\r\n\r\n")
+    if not separator:
         return False
     if not head.startswith(b"HTTP/1.1 200"):
         raise OperatorError(f"etcd refused a put: {answer!r}.")
@@ -189,8 +189,8 @@ def _ask(host: str, port: int, path: str, data: bytes) -> "dict[str, Any] | None
         read = answer.read()
         if answer.status != http.client.OK:
             return None
-        found: dict[str, Any] = json.loads(read)
-        return found
+        status: dict[str, Any] = json.loads(read)
+        return status
     except (OSError, http.client.HTTPException):
         return None
     finally:

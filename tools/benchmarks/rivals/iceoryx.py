@@ -1,8 +1,9 @@
 """iceoryx2's publish-subscribe between two Python processes, for the benchmark of the ring.
 
 A sample is a slice of bytes, which the subscriber reads in place. The publisher waits while the
-subscriber's buffer is full, so nothing is lost; the subscriber polls, which is iceoryx2's quickest way.
-One file in /dev/shm and the folder /tmp/iceoryx2 stay: all programs that use iceoryx2 share them.
+subscriber's buffer is full, so nothing is lost; the subscriber polls, which is iceoryx2's fastest
+mode. One file in /dev/shm and the folder /tmp/iceoryx2 are left behind, since all iceoryx2 programs
+share them.
 """
 
 import ctypes

@@ -7,7 +7,7 @@ from pathlib import Path
 
 
 def command(directory: Path, port: int) -> list[str] | None:
-    """Write its configuration; returns what starts it, or None if it is not installed."""
+    """Write its config file; return its command line, or None if it is not installed."""
     places = os.pathsep.join((str(Path(sys.executable).parent), os.environ.get("PATH", "")))
     program = shutil.which("nats-server", path=places)
     if program is None:

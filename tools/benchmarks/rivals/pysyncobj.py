@@ -1,10 +1,10 @@
-"""Three processes of PySyncObj on this machine, to be measured beside a cluster: a ledger in a
-dict, with transfers as replicated calls.
+"""Three local PySyncObj processes to compare with a cluster: a ledger in a list, with transfers as
+replicated calls.
 
-The client is inside of the leader's process, which spares PySyncObj the way of a command from a
-client: each answer sends the next command in its callback. PySyncObj syncs no disk, with a journal
-or without. As a program, with a node's settings as JSON, this file is one node; the one that leads
-prints its figures as one JSON line.
+The client runs inside the leader's process, which saves PySyncObj a network hop: each reply's
+callback sends the next command. PySyncObj never syncs to disk, with or without a journal. Run as a
+program with its settings as JSON, this file is one node; the leader prints its results as one JSON
+line.
 """
 
 import contextlib
@@ -41,8 +41,8 @@ def is_installed() -> bool:
 def measure(
     directory: Path, *, commands: int, window: int, batched: bool, journal: bool
 ) -> list[int]:
-    """Have the leader apply this many transfers, up to `window` in flight. In ns: the time of each,
-    then the time of all.
+    """Have the leader apply this many transfers, with up to `window` in flight. Returns each
+    latency in ns, followed by the total time.
     """
     hosts = [f"127.0.0.{number + 2}" for number in range(NODES)]
     addresses = [f"{host}:{free_ports(host, 1)[0]}" for host in hosts]
@@ -50,7 +50,7 @@ def measure(
     processes: list[subprocess.Popen[bytes]] = []
     try:
         for number in range(NODES):
-            place = {
+            settings = {
                 "parent": os.getpid(),
                 "addresses": [*addresses[number:], *addresses[:number]],
                 "journal": str(directory / f"journal-{number}") if journal else None,
@@ -66,7 +66,7 @@ def measure(
                             "-P",
                             "-m",
                             "leftfold.tools.benchmarks.rivals.pysyncobj",
-                            json.dumps(place),
+                            json.dumps(settings),
                         ],
                         stdin=subprocess.DEVNULL,
                         stdout=subprocess.PIPE,
@@ -95,13 +95,13 @@ def _first_line(processes: list[subprocess.Popen[bytes]]) -> list[int]:
         line: bytes = ready[0][0].data.stdout.readline()
     if not line:
         raise OperatorError("A node of PySyncObj ended before it had measured anything.")
-    found: list[int] = json.loads(line)
-    return found
+    times_ns: list[int] = json.loads(line)
+    return times_ns
 
 
 @define(eq=False)
 class LeaderClient:
-    """The client inside of the leader's process."""
+    """The client inside the leader's process."""
 
     node: Any
     commands: int
@@ -125,7 +125,7 @@ class LeaderClient:
             self.node.transfer(source, (source + 1) % ACCOUNTS, 1, callback=answered)
 
 
-def _node(place: dict[str, Any]) -> Any:
+def _node(settings: dict[str, Any]) -> Any:
     pysyncobj: Any = importlib.import_module("pysyncobj")
 
     class SyncLedger(pysyncobj.SyncObj):
@@ -143,17 +143,17 @@ def _node(place: dict[str, Any]) -> Any:
             return balances[source], balances[target]
 
     conf = pysyncobj.SyncObjConf(
-        autoTick=False, appendEntriesUseBatch=place["batched"], journalFile=place["journal"]
+        autoTick=False, appendEntriesUseBatch=settings["batched"], journalFile=settings["journal"]
     )
-    own, *others = place["addresses"]
+    own, *others = settings["addresses"]
     return SyncLedger(own, others, conf)
 
 
 def main() -> None:
     """One node, until it is killed."""
-    place: dict[str, Any] = json.loads(sys.argv[1])
-    die_with_parent(place["parent"])
-    node = _node(place)
+    settings: dict[str, Any] = json.loads(sys.argv[1])
+    die_with_parent(settings["parent"])
+    node = _node(settings)
 
     def leads() -> bool:
         linked = all(node.isNodeConnected(other) for other in node.otherNodes)
@@ -161,11 +161,11 @@ def main() -> None:
 
     while not leads():
         node.doTick(TICK_S)
-    client = LeaderClient(node, place["commands"])
+    client = LeaderClient(node, settings["commands"])
     began_ns = time.perf_counter_ns()
-    for _ in range(place["window"]):
+    for _ in range(settings["window"]):
         client.ask()
-    while len(client.took_ns) < place["commands"] and not client.failure:
+    while len(client.took_ns) < settings["commands"] and not client.failure:
         node.doTick(TICK_S)
     elapsed_ns = time.perf_counter_ns() - began_ns
     if client.failure:

@@ -1,8 +1,7 @@
-"""Redis's BGSAVE of a set of accounts, measured on a server that is started for it and stopped
-afterwards.
+"""Measures Redis's BGSAVE of a set of accounts, on a temporary server.
 
-The server listens on a Unix socket in its own directory and nowhere else. Compared are the time
-until the dump is complete, the dump's size, and the time that a new server reports for loading it.
+The server listens only on a Unix socket in its own directory. The results are the time until the
+dump is complete, its size, and the load time that a new server reports.
 """
 
 import re

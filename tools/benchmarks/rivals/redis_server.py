@@ -1,9 +1,9 @@
-"""A Redis server to be measured beside a replica, and redis-benchmark.
+"""A Redis server to compare with a replica, and redis-benchmark.
 
-The server keeps its files in the given directory, and ends with the block or with this process,
-whatever happens to it. We talk to it over a Unix socket; it listens on a port of loopback only if
-one is given. redis-benchmark is a closed loop: so many clients with so many commands in flight
-each. It measures a replica that takes Redis clients as well.
+The server keeps its files in the given directory, and exits with the block or with this process,
+however that ends. It is controlled over a Unix socket, and listens on a loopback port only if one
+is given. redis-benchmark is a closed loop, with a fixed number of clients and of commands in
+flight. It also measures a replica that serves Redis clients.
 """
 
 import csv
@@ -32,7 +32,7 @@ measured.
 
 @frozen
 class Benchmark:
-    """The figures of redis-benchmark."""
+    """The results of redis-benchmark."""
 
     per_second: float
     p50_us: float
@@ -41,14 +41,14 @@ class Benchmark:
 
 
 def missing() -> str | None:
-    """What has to be installed, as a sentence; None if nothing is missing."""
+    """A message that says what to install; None if nothing is missing."""
     if shutil.which("redis-server") and shutil.which("redis-benchmark"):
         return None
     return "redis-server and redis-benchmark are not installed: apt install redis-server"
 
 
 def synced_server(place: Path, *, logs: bool = True) -> "tuple[Server, int]":
-    """A server that syncs before it answers, or has no log at all; not started yet, and its port."""
+    """An unstarted server that syncs before it replies, or has no log, and its port."""
     program = shutil.which("redis-server")
     assert program is not None
     [port] = free_ports(LOOPBACK, 1)
@@ -60,7 +60,7 @@ def synced_server(place: Path, *, logs: bool = True) -> "tuple[Server, int]":
 def benchmark(
     port: int, *, clients: int, pipeline: int, requests: int, test: str = "INCR", keys: int = 0
 ) -> Benchmark:
-    """Run redis-benchmark, with so many random keys or with one. Raises OperatorError if it fails."""
+    """Run redis-benchmark on `keys` random keys, or on one. Raises OperatorError if it fails."""
     program = shutil.which("redis-benchmark")
     assert program is not None
     numbers = (
@@ -82,18 +82,18 @@ def benchmark(
     rows = [row for row in csv.DictReader(done.stdout.splitlines()) if row.get("test") == test]
     if done.returncode or len(rows) != 1:
         raise OperatorError(f"redis-benchmark failed: {(done.stderr or done.stdout).strip()}")
-    found = {name: float(value) for name, value in rows[0].items() if name != "test"}
+    row_values = {name: float(value) for name, value in rows[0].items() if name != "test"}
     return Benchmark(
-        found["rps"],
-        found["p50_latency_ms"] * 1e3,
-        found["p99_latency_ms"] * 1e3,
-        found["max_latency_ms"] * 1e3,
+        row_values["rps"],
+        row_values["p50_latency_ms"] * 1e3,
+        row_values["p99_latency_ms"] * 1e3,
+        row_values["max_latency_ms"] * 1e3,
     )
 
 
 @define(eq=False)
 class Server:
-    """A server that runs while the block does."""
+    """A server that runs for the duration of a `with` block."""
 
     program: str
     place: Path
@@ -147,7 +147,7 @@ class Server:
         self._socket.sendall(data)
 
     def ask(self, *words: bytes) -> bytes:
-        """The answer to a command: a line, or a text."""
+        """The reply to a command: a line, or a bulk string."""
         self._socket.sendall(command(words))
         line = self.line()
         if not line.startswith(b"$"):
@@ -177,7 +177,7 @@ class Server:
 
 
 def command(words: Iterable[bytes]) -> bytes:
-    """A command as Redis reads it."""
+    """Encode a command in Redis's protocol."""
     parts = list(words)
     body = b"".join(b"$%d\r\n%s\r\n" % (len(part), part) for part in parts)
     return b"*%d\r\n" % len(parts) + body

@@ -1,10 +1,10 @@
-"""How fast a ring carries messages of 8 bytes between two C processes, beside the Disruptor between
-two Java threads.
+"""A ring's throughput for 8-byte messages between two C processes, compared with the Disruptor
+between two Java threads.
 
-ring_native.c and DisruptorOneToOne.java do the same: batches of one size, numbers that are added up
-and checked, waiting by spinning and yielding. Both are compiled when they are measured. If
-something is missing for one, the reason is given as a sentence, and the other is measured all the
-same. A slot of the ring has 8 bytes more than the message, its header.
+ring_native.c and DisruptorOneToOne.java do the same work: equal batches, numbers that are summed
+and checked, and waiting by spinning and yielding. Both are compiled on demand. If one lacks a
+prerequisite, the reason is reported and the other is still measured. A ring slot adds an 8-byte
+header to the message.
 """
 
 import shutil
@@ -20,7 +20,7 @@ DISRUPTOR = "Disruptor, one to one, Java"
 BATCH = 1024
 PASSES = 5
 SETTLED = 2
-"""The first passes do not count: memory is new, and Java has not compiled yet."""
+"""The first passes are discarded: memory is cold, and Java's JIT has not run yet."""
 JARS = (
     Path("/usr/share/java/disruptor.jar"),
     Path("/usr/share/maven-repo/com/lmax/disruptor/debian/disruptor-debian.jar"),
@@ -30,12 +30,12 @@ MAIN_CLASS = "DisruptorOneToOne"
 
 
 class Absent(Exception):
-    """Something is not installed here; the text says what."""
+    """Something is not installed; the message says what."""
 
 
 def measure(messages: int, batch: int = BATCH) -> tuple[dict[str, float], dict[str, str]]:
-    """Messages per second of each, the median of the later passes; and for each that was not
-    measured, why.
+    """Return each system's messages per second (the median of the later passes), and the reason for
+    each system that was not measured.
     """
     rates: dict[str, float] = {}
     absent: dict[str, str] = {}
