@@ -30,4 +30,4 @@ def test_each_profile_that_fits_this_machine_is_measured(
         assert 0 < figures["latency_p50_us"] <= figures["latency_p99_us"]
         assert figures["transfers_per_s"] > 0
     bench_placement.show(found)
-    assert "processor time" in capsys.readouterr().out
+    assert "CPU time per transfer" in capsys.readouterr().out
