@@ -1,17 +1,15 @@
-"""For how long a snapshot stops the thread that serves: batches of commands without a snapshot,
-beside a forked child, and with slices.
+"""How long a snapshot pauses the serving thread: batches of commands without a snapshot, alongside
+a forked child, and interleaved with slices.
 
-The two candidates run on the same state and the same commands. *Fork* is what logic does: one call,
-and then pages that are copied when either process writes to them. *Slices* is a sketch that exists
-only here, and is better than a real one could be: before each batch some items are encoded, and an
-actor that the batch is about to change is encoded before that, out of its turn. If that actor has a
-large dict, the dict is copied, since its items change one by one and nothing reports which. Slices
-leave out what the child does as well: every record decoded, encoded again and compared, compressed
-and written.
+Both candidates run on the same state and commands. *Fork* is what logic does: one call, then
+copy-on-write. *Slices* is a prototype that exists only here, and is cheaper than a real one could
+be: some items are encoded before each batch, and an actor that the batch is about to change is
+encoded early. If that actor has a large dict, the dict is copied, since nothing reports which of
+its items change. Slices also skip the child's other work: decoding, re-encoding and comparing every
+record, compressing it and writing it.
 
-A batch's time begins with the work for the snapshot that precedes it. Each kind runs in a process
-of its own that makes the state first, with garbage collection off and all objects frozen, as in
-logic.
+A batch's time includes the snapshot work that precedes it. Each kind runs in its own process, which
+builds the state first, with garbage collection off and all objects frozen, as in logic.
 """
 
 import gc
@@ -61,19 +59,18 @@ class Pauses:
     cpu_p50_s: float
     cpu_p999_s: float
     cpu_max_s: float
-    """The same by the thread's own time, page faults included: what no other process can disturb.
-    """
+    """The same in thread CPU time, page faults included, which no other process can disturb."""
     cpu_begin_s: float
     """Beginning the snapshot: the fork, or what slices need before the first."""
     cpu_snapshot_s: float
-    """The thread's own work for the snapshot, all of it."""
+    """The thread's total CPU time for the snapshot."""
     cpu_slice_max_s: float
     took_s: float
     """The duration of the snapshot."""
     commands_per_s: float
     more_bytes: int
-    """Memory at the end of it that was not there before it, in both processes together; without
-    one, what the run itself took.
+    """Memory growth during the snapshot, in both processes together; without a snapshot, the
+    growth of the run itself.
     """
 
 
@@ -117,13 +114,13 @@ def opening() -> bytes:
 
 def batches_of(app: App, commands: Callable[[Random], Keyed], count: int) -> Iterator[Batch]:
     """The entries that follow it."""
-    chance, request = Random(SEED), 0
+    rng, request = Random(SEED), 0
     for _ in range(count):
         slots: list[bytes] = []
         actors: list[tuple[int, bytes]] = []
         for _ in range(BATCH_COMMANDS):
             request += 1
-            key, message = commands(chance)
+            key, message = commands(rng)
             id, body = app.encode(message)
             slots.append(padded(pack_command(id, SESSION, request, min(request, 64), key, body)))
             actors.append((app.route_for(type(message)).actor.id, key))
@@ -245,10 +242,10 @@ class Forked:
     def is_over(self) -> bool:
         """Whether the child has reported its result."""
         try:
-            said = os.read(self._done, 65_536)
+            output = os.read(self._done, 65_536)
         except BlockingIOError:
             return False
-        self._child_bytes = json.loads(said)["child_private"]
+        self._child_bytes = json.loads(output)["child_private"]
         return True
 
     def finish(self) -> None:
@@ -269,9 +266,9 @@ class Sliced:
     machine: Machine
     _slices: Iterator[int] = field(factory=lambda: iter(()), init=False)
     _done: dict[int, set[bytes]] = field(factory=dict[int, set[bytes]], init=False)
-    """By type, the actors that are encoded, or did not exist at the begin."""
+    """By type, the actors that are encoded, or did not exist at the start."""
     _early: dict[int, dict[bytes, Kept]] = field(factory=dict[int, dict[bytes, Kept]], init=False)
-    """Actors encoded out of their turn: their bytes, or copies of their large containers."""
+    """Actors encoded early: their bytes, or copies of their large containers."""
     _stored: dict[int, ActorCodec] = field(factory=dict[int, ActorCodec], init=False)
     _over: bool = field(default=False, init=False)
 
