@@ -4,15 +4,36 @@ import asyncio
 
 import pytest
 import tally
-from plain_bank import Account, Paid, richest
+from plain_bank import Account, Paid, app, richest
 from replica import replica
 
-from leftfold import Actor, BlockingClient, Client, Rejected, UnknownMessage, command
+from leftfold import Actor, BlockingClient, Client, Folded, Rejected, UnknownMessage, command
 
 
 class Stranger(Actor[str]):
     @command
     def greet(self) -> None: ...
+
+
+def test_the_same_calls_work_in_memory_and_through_both_clients(tmp_path):
+    def pay_bob(client):
+        alice = client.at(Account, "alice")
+        assert alice.deposit(100) == 100
+        alice.transfer("bob", 30)
+        with pytest.raises(Rejected, match="insufficient funds"):
+            alice.transfer("bob", 71)
+        assert (alice.balance(), client.at(Account, "bob").balance()) == (70, 30)
+
+    async def deposit(address):
+        async with Client.connect(address) as client:
+            return await client.ask("alice", Account.deposit(100))
+
+    pay_bob(Folded(app))
+    with replica(tmp_path, "plain_bank:app") as running:
+        address = f"127.0.0.1:{running.port}"
+        with BlockingClient.connect(address) as client:
+            pay_bob(client)
+        assert asyncio.run(deposit(address)) == 170
 
 
 def test_the_blocking_client_asks_for_ids_and_survives_a_kill(tmp_path):
