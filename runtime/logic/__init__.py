@@ -1,7 +1,7 @@
 """The logic process: runs the application's actors, one command after another, without I/O.
 
-process.py            the turn: committed entries in, replies and events out; begin here
-entry_io.[ch], .py    takes an ordinary entry and passes on its outputs, in C
+process.py            the main loop: committed entries in, replies and events out; begin here
+entry_io.[ch], .py    the fast path: takes an entry and passes on its outputs
 load_app.py           finds the application that `module:attribute` names
 app_build.py          which version of the application's code this is
 code_hash.py          the hash of that code, which names the build
@@ -13,7 +13,7 @@ archive_finder.py     imports a build's modules from the log, in a directory of 
 import_effects.py     keeps the side effects of that import away from the running build
 build_loader.py       loads the application of a build that the log names
 build_check.py        whether this build may replay entries of one whose sources are missing
-replay_digests.py     whether a replay puts out what clients were answered
+replay_digests.py     whether a replay produces the replies that clients got
 replay_output.py      keeps a replay from repeating what handlers have logged
 query_guard.py        interrupts a query that takes too long, and refuses one that has crashed
 replay_check.py       whether this code can read the commands that an older build wrote

@@ -1,10 +1,10 @@
 """The build of an app: the names by which logs and replicas identify its code.
 
 Two replicas may work together, and a log may be replayed, if the code is the same; a hash of the
-code tells whether it is (code_hash.py). Releases up to c87f290 use another name (first_build.py),
-which identifies the code to such replicas and in their logs.
+code decides that (code_hash.py). Releases up to c87f290 use another name (first_build.py), which
+identifies the code to such replicas and in their logs.
 
-The names are in the log, in each TERM_START, and in the header of each snapshot. At a start,
+The names are in the log, in each TERM_START, and in the header of each snapshot. On startup,
 entries of another build that no snapshot covers are replayed with that build's sources, which the
 log keeps (build_loader.py). In a log without them they are refused, unless the operator accepts
 them (build_check.py).
@@ -22,7 +22,8 @@ from .load_app import settings_of
 
 
 def build_of(app: App, module: str | None = None) -> Build:
-    """The build of an app. `module` is the module of the `App` object, if its code counts too."""
+    """The build of an app. `module` is the module of the `App` object, if its code is part of the
+    build."""
     build = _named(app, module)
     return build.with_entropy() if app.needs_entropy else build
 

@@ -1,7 +1,8 @@
 """Imports the modules of a build from its archive (source_archive.py).
 
 A build that may use files is written to a real directory, so that `__file__`, importlib.resources
-and pkgutil find its data files as they were. Files that the log does not keep are links to today's.
+and pkgutil find its data files as they were. Files that the log does not keep are links to the
+current ones.
 """
 
 import decimal
@@ -40,7 +41,7 @@ class ArchiveFinder(MetaPathFinder, InspectLoader):
     """The build's own directory, if it has one."""
     imported: set[str] = field(factory=set[str], init=False)
     context: decimal.Context = field(factory=lambda: DecimalContext().make(), init=False)
-    """The context of `decimal` in which the modules are imported, and then run."""
+    """The `decimal` context in which the modules are imported and run."""
     django: DjangoState = field(factory=DjangoState, init=False)
 
     @property
@@ -111,7 +112,7 @@ class ArchiveFinder(MetaPathFinder, InspectLoader):
         return spec
 
     def _refuse_later_module(self, name: str) -> None:
-        """A module beside the offered application may be new there: this build had none."""
+        """A module next to the offered application may be new, and so absent from this build."""
         top = name.partition(".")[0]
         if top == OWN or top in sys.stdlib_module_names:
             return

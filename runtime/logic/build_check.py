@@ -3,10 +3,10 @@ have.
 
 Another build may answer differently, and what clients were answered must stay true. So such entries
 are refused before a handler sees the first of them, unless the operator has accepted that. The
-build of an entry is what the TERM_START before it says (build_names.py); for the first ones behind
-a snapshot it is the snapshot's. Logs from before builds were recorded name none, and fit any build.
+build of an entry is named by the preceding TERM_START (build_names.py); for the first ones after a
+snapshot it is the snapshot's. Logs from before builds were recorded name none, and fit any build.
 
-Entries that run no code of the app (starts of terms, skips, memberships) fit any build too.
+Entries that run no code of the app (term starts, skips, membership changes) fit any build too.
 """
 
 from attrs import define, field
@@ -21,10 +21,10 @@ class BuildCheck:
 
     own: Build
     build: Build
-    """The build of the entry that is replayed now; without a name if it is not known."""
+    """The build of the entry being replayed; unnamed if it is unknown."""
     accept: bool
     warning: str = field(default="", init=False)
-    """A sentence that says what the operator has accepted."""
+    """A description of what the operator has accepted."""
 
     def open_term(self, build: Build) -> None:
         """Note that the following entries were written under this build."""
@@ -32,7 +32,7 @@ class BuildCheck:
 
     @property
     def fits(self) -> bool:
-        """Whether the entries that are read now were answered by this build."""
+        """Whether this build answered the entries being read."""
         return not self.build or self.build.is_same_as(self.own)
 
     def judge(self, index: int) -> str:

@@ -1,13 +1,13 @@
 """Loads the application of a build that the log names.
 
 Logic is started with one build of the application, which this replica *offers*; the log says which
-build is *in force*. Where these differ, the modules of the build in force are imported from the
-sources that the log keeps (source_archive.py).
+build is *active*. Where these differ, the modules of the active build are imported from the sources
+that the log keeps (source_archive.py).
 
-Both builds have modules of the same names. `sys.modules` holds those of one build at a time, the one
-that was loaded last, so that an `import` inside a handler finds its own build's modules. Each build
-has a context of `decimal` too, since modules set its precision and rounding while they are imported,
-and settings of its own. import_effects.py keeps the builds apart within libraries.
+Both builds have modules of the same names. `sys.modules` holds those of one build at a time, the
+one that was loaded last, so that an `import` inside a handler finds its own build's modules. Each
+build has its own `decimal` context too, since modules set its precision and rounding while they are
+imported, and settings of its own. import_effects.py keeps the builds apart within libraries.
 """
 
 import importlib
@@ -44,7 +44,7 @@ from .source_archive import BYTES_MAX, NAMES_BYTES, DecimalContext, SourceArchiv
 
 @define(eq=False)
 class BuildLoader:
-    """Gives the App of each build: the one that was loaded at the start, or one from the log."""
+    """Provides each build's App: the one loaded at startup, or one from the log."""
 
     app: App
     offered: BuildRecord
@@ -55,15 +55,15 @@ class BuildLoader:
     _modules: dict[str, ModuleType] = field(factory=dict[str, ModuleType], init=False)
     """The offered build's modules, while another build is loaded."""
     _context: Context = field(factory=getcontext, init=False)
-    """The offered build's context of `decimal`."""
+    """The offered build's `decimal` context."""
     _settings: AppSettings = field(factory=AppSettings, init=False)
     """The offered build's settings, while another build is loaded."""
     _finder: "ArchiveFinder | None" = field(default=None, init=False)
     """Finds the modules of the build that is loaded instead of the offered one."""
     _loaded: "ImportedBuild | None" = field(default=None, init=False)
     _last: "ImportedBuild | None" = field(default=None, init=False)
-    """The one before it. If the next build cannot take up the state, this one goes on: with the same
-    modules, since its handlers may import classes from them."""
+    """The previous finder. If the next build cannot read the state, this one continues with the
+    same modules, since its handlers may import classes from them."""
     _offered_modules: set[str] = field(factory=set[str], init=False)
     """The names of the modules that the offered build consists of."""
     unkept: str = field(default="", init=False)
@@ -79,7 +79,7 @@ class BuildLoader:
     """The recorded context with which the offered code runs."""
     _django: DjangoState = field(factory=DjangoState, init=False)
     _unkept_reads: list[Path] = field(factory=list[Path], init=False)
-    """The files that the last import has read, though the log does not keep them."""
+    """The files that the last import read, but that the log does not keep."""
 
     @classmethod
     def of(
@@ -134,14 +134,14 @@ class BuildLoader:
 
     @staticmethod
     def changes(record: BuildRecord) -> str:
-        """A sentence that names the libraries that have changed since this build first ran; empty if
+        """A message that names the libraries that have changed since this build first ran; empty if
         none has."""
         if not record.sources:
             return ""
         return changes_since(SourceArchive.unpack(record.sources).extras.libraries)
 
     def load(self, record: BuildRecord) -> App:
-        """The App of a build. Raises OperatorError if it cannot be had here."""
+        """The App of a build. Raises OperatorError if it cannot be loaded here."""
         build = Build.read(record.names)
         if record.rules > NEWEST:
             raise OperatorError(
@@ -173,7 +173,7 @@ class BuildLoader:
         return app
 
     def _use_recorded_context(self, record: BuildRecord) -> None:
-        """A library may have left the offered code another context than it first had."""
+        """A library may have changed the `decimal` context that the offered code first had."""
         if record.sources and Build.read(record.names).is_same_as(Build.read(self.offered.names)):
             recorded = SourceArchive.unpack(record.sources).extras.decimal
             if recorded is not None and recorded != self._decimal:
@@ -242,7 +242,7 @@ class BuildLoader:
             raise ImportError(f"its files cannot be written: {error}") from error
 
     def _enter(self, finder: "ArchiveFinder") -> None:
-        """Take the offered build's modules away, and let `import` ask this finder first."""
+        """Remove the offered build's modules, and make `import` ask this finder first."""
         archive = finder.archive
         self._modules = _take_away(
             {*self._offered_modules, *archive.modules, *archive.data_packages}
@@ -292,8 +292,8 @@ def _put_back(modules: dict[str, ModuleType]) -> None:
 
 
 def _resolve_annotations(app: App, names: Collection[str]) -> None:
-    """Replace text in annotations by the classes that it means, in all classes of these modules.
-    Whoever reads it later would look in `sys.modules`, where another build may be then."""
+    """Resolve the string annotations of all classes in these modules. Resolving them later would
+    look in `sys.modules`, which may hold another build by then."""
     # Functions may have made the classes that the App knows.
     found: list[object] = [actor.cls for actor in app.actor_types.values()]
     found += app.messages.values()

@@ -5,17 +5,17 @@ the app uses. These are the modules that define its classes, its own module, and
 they import from the same directory, at any depth, including `import` within functions and modules
 that were imported by computed names while the app was loaded.
 
-The hash does not depend on comments, docstrings, formatting, the names and places of files, the
-order of adjacent imports, leftfold's own code, or the version of Python. A module is identified by
-its place among the imports, and not by its name: the one that is needed first is number 1.
+The hash does not depend on comments, docstrings, formatting, file names and locations, the order of
+adjacent imports, leftfold's own code, or the version of Python. A module is identified by its place
+among the imports, and not by its name: the one that is needed first is number 1.
 
 The hash does not cover libraries outside of the app's directory, compiled modules, files that the
 code reads, and modules that it imports by computed names later. If these matter, give the App a
 build of its own, `App(build="2026-11-23.4")`. Only the libraries behind `context.schedule` count, by
 their versions, in apps that call it.
 
-Of an installed app (in site-packages) only its own package counts. Of the apps that come with
-leftfold the numbers in SHIPPED count instead of their code, so that the code may be rewritten.
+For an installed app (in site-packages), only its own package is hashed. Bundled apps are
+represented by their numbers in SHIPPED, so that their code can be rewritten.
 """
 
 import ast
@@ -54,7 +54,7 @@ SHIPPED = {
 change, even by a byte; 1 means that they are as in c87f290. With the first change the modules of
 c87f290 go into first_parts.json.xz: see first_release/rebuild.py."""
 LIBRARIES = {f"{OWN}.actors.cache": "lupa"}
-"""Libraries that decide answers of these apps. Their releases count too, and whether they are there."""
+"""Libraries that affect these apps' answers. Their presence and versions are hashed too."""
 INSTALLED = frozenset(("site-packages", "dist-packages"))
 UNSAID = frozenset(("ctx", "kind", "type_comment", "type_ignores"))
 """Fields of a syntax tree that do not affect what the code does, or that follow from others."""
@@ -97,7 +97,7 @@ def _shipped(name: str) -> str | None:
 
 
 def _number(shipped: str) -> str:
-    """What stands for the code of an app of SHIPPED."""
+    """The value that is hashed instead of a bundled app's code."""
     library = LIBRARIES.get(shipped)
     release = ""
     if library is not None:
@@ -175,7 +175,7 @@ class Code:
 
     sources: list[Source] = field(factory=list[Source], init=False)
     has_schedules: bool = field(default=False, init=False)
-    """Whether `words` has come across `context.schedule`."""
+    """Whether `words` has found `context.schedule`."""
     _numbers: dict[Path, int] = field(factory=dict[Path, int], init=False)
 
     def add_loaded(self, module: ModuleType) -> None:

@@ -18,7 +18,7 @@ from .digest_child import DigestChild
 from .recent_outputs import RecentOutputs
 
 NOBODY = EntryKind.QUARANTINE, QuarantineRecord().encode()
-"""Nothing can be said of this difference: compare anew from the next entry on."""
+"""The source of this difference is unknown: restart the comparison at the next entry."""
 
 Entry = tuple[EntryKind, bytes]
 HINTS_MAX = 3
@@ -27,7 +27,7 @@ HINTS_MAX = 3
 def entry_for(
     asked: AskCulprit, machine: Machine, recent: RecentOutputs, checked: DigestChild
 ) -> Entry:
-    """The entry that the leader has to put into the log."""
+    """The entry that the leader must propose."""
     if asked.difference == Difference.OF_STATE:
         return _in_table(asked, machine, checked)
     if asked.difference == Difference.UNKNOWN:
@@ -60,7 +60,7 @@ def _quarantine(asked: AskCulprit, route: Route | None, key: bytes) -> Entry:
 
 
 def _in_table(asked: AskCulprit, machine: Machine, checked: DigestChild) -> Entry:
-    """The entry for a difference in the states, at a place of the last table."""
+    """The entry for a state difference at a position in the last table."""
     table, group = checked.table, checked.group
     if table is None or group is None or checked.index != asked.index:
         return NOBODY
@@ -86,7 +86,7 @@ def _in_table(asked: AskCulprit, machine: Machine, checked: DigestChild) -> Entr
 
 
 def mending(index: int, actor_type: int, key: bytes, value: str) -> Entry:
-    """The entry that mends an actor with a value that no snapshot can hold, or quarantines it."""
+    """The entry that repairs or quarantines an actor with a value that no snapshot can hold."""
     why = Quarantine(index, 0, str(Code.LOST_STATE), "state", f"no snapshot can hold it: {value}")
     return EntryKind.QUARANTINE, QuarantineRecord(actor_type, key, why).encode()
 

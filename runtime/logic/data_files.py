@@ -6,7 +6,7 @@ A data file is one of these, if it lies with the app's modules:
     a file with one of SUFFIXES whose name is in a string in the app's code, or the name of its folder,
     or, beside a module in a package, its suffix alone, as in f"{country}.json"
 
-Whoever may read the log or a backup may read these files. So hidden files, and those whose names
+Anyone who can read the log or a backup can read these files. So hidden files, and those whose names
 suggest a secret, are never kept.
 """
 
@@ -67,12 +67,12 @@ class DataFiles:
     wanted: dict[str, Path]
     """The data files; those that are read at import come first."""
     beside: dict[str, Path]
-    """All other files in the app's packages. A build from the log sees today's."""
+    """All other files in the app's packages. A build from the log sees their current versions."""
 
 
 @contextmanager
 def files_read(substitute: Callable[[Path], Path | None] = lambda _: None) -> Generator[list[Path]]:
-    """The files that Python code opens for reading meanwhile. `substitute` may give another file to
+    """Record the files that Python code opens for reading. `substitute` may return another file to
     open instead."""
     found: list[Path] = []
     original, is_active = io.open, True
@@ -161,7 +161,7 @@ def _below(name: str, folder: Path) -> Iterator[tuple[str, Path]]:
 
 
 def _words(file: Path) -> Iterator[str]:
-    """What may be a file's name or suffix, or a folder's name, in the strings of a module."""
+    """The strings in a module that may be a file name, a suffix or a folder name."""
     try:
         with warnings.catch_warnings():
             warnings.simplefilter("ignore")

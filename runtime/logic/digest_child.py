@@ -1,8 +1,8 @@
 """Computes a digest of the whole state in a child process, while logic continues (forked_child.py).
 
 The child has no open files. It writes the digest into a piece of shared memory that only it writes
-(I1), and logic reads it when the child has ended. If the fork or the child fails, only one
-comparison of replicas is left out.
+(I1), and logic reads it when the child has ended. If the fork or the child fails, one comparison of
+replicas is skipped.
 
 Where the states of replicas differed, the child writes a table, by which they find the actor
 (actors/snapshot/comparison.py).
@@ -22,7 +22,7 @@ from ..protocol.digests import STATE_DIGEST_BYTES
 from .forked_child import EXIT_DONE, ForkedChild
 
 MEMORY_BYTES = 256 * 1024
-"""More than a table and the keys of its actors need."""
+"""Enough for a table and the keys of its actors."""
 _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder(tuple[bytes, list[tuple[int, int, bytes]], bool]).decode
 
@@ -34,7 +34,7 @@ class DigestChild:
     process: ForkedChild
     index: int = field(default=0, init=False)
     group: Group | None = field(default=None, init=False)
-    """The group of actors of which the last child has written a table, if it has."""
+    """The group of actors for which the last child wrote a table, if any."""
     table: Table | None = field(default=None, init=False)
     """That table, with `index`."""
     _answer: mmap.mmap = field(factory=lambda: mmap.mmap(-1, MEMORY_BYTES), init=False)

@@ -1,4 +1,5 @@
-"""Python's interface to the C that takes ordinary entries and passes on their outputs: see entry_io.h."""
+"""Python's interface to the C fast path that takes entries and passes on their outputs: see
+entry_io.h."""
 
 from collections.abc import Callable
 from typing import TYPE_CHECKING
@@ -16,7 +17,7 @@ if TYPE_CHECKING:
 
 COUNTERS = ("entries", "applied_index", "apply_used_bytes")
 PASSED_BYTES_MAX = 128 * 1024
-"""After so many bytes of entries and outputs, C returns to Python."""
+"""C returns to Python after this many bytes of entries and outputs."""
 
 
 @define(eq=False)
@@ -29,7 +30,7 @@ class EntryIO:
     counters: Counters
     run_bytes_max: int
     words: memoryview
-    """Those of running_command.py."""
+    """The words of running_command.py."""
     has_peers: bool
     acknowledged: memoryview
     """The word of acknowledged.py."""
@@ -62,7 +63,7 @@ class EntryIO:
                 setattr(io, name, ffi.cast("uint64_t *", word))
 
     def take(self) -> bool:
-        """Take the next entry if it is an ordinary one. The machine must then apply it."""
+        """Take the next entry if the fast path can handle it. The machine must then apply it."""
         return bool(lib.entry_io_take(self.io))
 
     def let_wait(self, doorbell: Waiter, spin_ns: int, park_ns: int) -> None:
@@ -71,7 +72,8 @@ class EntryIO:
         self.io.spin_ns, self.io.park_ns = spin_ns, park_ns
 
     def finish(self, machine: Machine, write: Callable[[Producer, bytes | bytearray], None]) -> int:
-        """After the machine's loop: write what found no space. Returns the bytes that passed."""
+        """After the machine's loop, write the outputs that did not fit. Returns the bytes
+        processed."""
         io = self.io
         rest, io.bell = io.rest, ffi.NULL
         if rest == lib.ENTRY_IO_EGRESS:

@@ -1,8 +1,8 @@
 """Tells operators which handlers fail, and how many timers and results are parked.
 
 A broken handler may fail thousands of times a second (I10). So logic reports at most once a second,
-and sends a handler's traceback at most once a minute. The counts are exact. They begin with each
-start of the logic process, and leave out what it replays. `replica.json` holds the last report.
+and sends a handler's traceback at most once a minute. The counts are exact. They restart with the
+logic process, and exclude replayed entries. `replica.json` holds the last report.
 """
 
 from collections import Counter
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 REPORT_NS = 1_000_000_000
 TRACEBACK_NS = 60 * REPORT_NS
 NAMED_MAX = 5
-"""So many handlers are shown with their last failure, and so many tracebacks are sent at once."""
+"""The most handlers shown with their last failure, and the most tracebacks sent at once."""
 
 Facts = dict[str, Any]
 

@@ -1,4 +1,4 @@
-"""A fork of logic that works on the state as it was, while logic goes on.
+"""A fork of logic that works on the state as it was, while logic continues.
 
 It is the one exception to I2. It uses no ring, opens no file, and closes all descriptors except
 the standard ones and those that it is given. It dies with logic. Its own death costs nothing but
@@ -13,7 +13,8 @@ the other processes queued for the second core: at half of the highest load, cli
 about five times as long, and more of the shared memory is copied.
 
 If logic itself is idle, before a clean stop or in a quiet hour, the child does not pause. A timer
-interrupts its work between two bytecodes, so the code that does the work need not know of it.
+interrupts its work between two bytecodes, so the code that does the work need not be aware of the
+pauses.
 """
 
 import contextlib
@@ -38,7 +39,7 @@ WORK_S = 0.001
 PAUSE_SHARE = 4
 PAUSE_NS_MAX = 50_000_000
 IDLE_SHARE = 50
-"""Logic counts as idle if it computed for less than one part in so many of the time."""
+"""Logic counts as idle if it was busy for less than 1/N of the time."""
 
 
 @define(eq=False)
@@ -62,7 +63,7 @@ class ForkedChild:
         self.pid = pid
 
     def kill(self) -> None:
-        """End the child, and wait until `ended` has its status."""
+        """Kill the child, and wait until `ended` has its status."""
         assert self.pid
         os.kill(self.pid, signal.SIGKILL)
         os.waitid(os.P_PID, self.pid, os.WEXITED | os.WNOWAIT)
@@ -106,8 +107,8 @@ def _keep_only(descriptors: Collection[int]) -> None:
 
 
 def computed_ns(pid: int) -> int:
-    """The processor time of a process. The kernel derives the number of its clock from the process
-    id, as clock_getcpuclockid(3) does."""
+    """The CPU time of a process. The kernel derives the number of its clock from the process id, as
+    clock_getcpuclockid(3) does."""
     return time.clock_gettime_ns(~pid << 3 | 2)
 
 
@@ -118,10 +119,10 @@ class Throttle:
     logic: int
     """The process id of logic."""
     _resumed_ns: int = field(factory=time.process_time_ns, init=False)
-    """The processor time of this process at the end of the last pause."""
+    """This process's CPU time at the end of the last pause."""
     _looked_ns: int = field(factory=time.monotonic_ns, init=False)
     _seen_ns: int = field(init=False)
-    """The processor time of logic at the last look."""
+    """Logic's CPU time at the last check."""
 
     def __attrs_post_init__(self) -> None:
         self._seen_ns = computed_ns(self.logic)

@@ -34,7 +34,7 @@ _LOGGER_FIELDS = ("handlers", "filters", "level", "disabled", "propagate")
 
 @contextmanager
 def contained() -> Generator[None]:
-    """Surrounds the import of a module from the log. What it logs is dropped."""
+    """Wraps the import of a module from the log, and discards what it logs."""
     _share_metrics()
     root = logging.root
     loggers = [one for one in root.manager.loggerDict.values() if isinstance(one, logging.Logger)]
@@ -81,7 +81,7 @@ def _share_metrics() -> None:
 
 @frozen
 class DjangoState:
-    """What Django keeps of a project. The default is its state before any project."""
+    """Django's global state for a project. The default is its state before any is loaded."""
 
     variable: str | None = None
     settings: object = None
@@ -124,9 +124,9 @@ def _new_registry(before: dict[str, Any], own: Collection[str]) -> dict[str, Any
 
 
 def in_child(trial: Callable[[], str]) -> str:
-    """What `trial` returns in a silent copy of this process: why something cannot be imported, or
-    nothing. Also nothing if there is no result, for want of a process or of time: a fork may wait
-    forever for a lock of another thread."""
+    """Run `trial` in a silent fork, and return why something cannot be imported, or an empty
+    string. The result is also empty if the fork fails or times out: it may wait forever for another
+    thread's lock."""
     reading, writing = os.pipe()
     with open(reading, "rb", buffering=0) as pipe:
         try:

@@ -36,7 +36,7 @@ def versions_of(modules: Collection[str]) -> dict[str, str]:
 
 
 def changes_since(recorded: Mapping[str, str]) -> str:
-    """A sentence that names what is installed in another version now; empty if nothing is."""
+    """A message that names the libraries whose versions have changed; empty if none has."""
     now = {name: version for name, (version, _) in _installed().items()} | {PYTHON: _python()}
     changed = [
         f"{name} {version} is now {now.get(name, 'missing')}"

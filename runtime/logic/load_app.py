@@ -27,7 +27,7 @@ from .data_files import files_read
 
 EXAMPLE = "for example leftfold.actors.ledger:app"
 _settings: list[tuple[App, AppSettings]] = []
-"""Of the Apps that have asked for settings. A module is imported once, and so asks once."""
+"""For the Apps that have read settings. A module is imported once, so it reads them once."""
 
 
 def settings_of(app: App) -> AppSettings:
@@ -59,7 +59,7 @@ def load_app(
     settings: Mapping[str, str] | None = None,
     failure_hint: str = "",
 ) -> App:
-    """The App that `module:attribute` names; OperatorError where there is none. `failure_hint` is
+    """The App that `module:attribute` names; OperatorError if there is none. `failure_hint` is
     added to the error if the app's own code raises."""
     module_name, colon, attribute = name.partition(":")
     if not colon or not module_name or not attribute:
@@ -111,7 +111,7 @@ def load_function(name: str, option: str) -> Any:
 
 
 def load_module(name: str, directory: Path = Path("."), failure_hint: str = "") -> object:
-    """A module of the application; OperatorError where it cannot be imported."""
+    """A module of the application; OperatorError if it cannot be imported."""
     where = str(directory.resolve())
     if where not in sys.path:
         sys.path.insert(0, where)

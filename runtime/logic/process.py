@@ -7,7 +7,7 @@ space in the rings that it writes, and for nothing else (I12).
 
 Entries marked REPLAY change the state and the digest, but their outputs go nowhere: they were
 answered before the restart, and a client that got no answer asks again. Entries marked SILENT are
-answered by the leader; here they put out nothing, unless somebody has subscribed to this replica's
+answered by the leader; here they emit nothing, unless somebody has subscribed to this replica's
 events.
 
 Until the replica serves, the outputs are checked against the digests in the log (replay_digests.py).
@@ -16,7 +16,7 @@ While they differ, logic emits nothing, answers no query and takes no snapshot.
 The log says which build of the application applies the entries (build_loader.py). Consensus and the
 operator are told when that changes.
 
-TAKE_SNAPSHOT forks a child that writes the state as it is after that entry, while logic goes on
+TAKE_SNAPSHOT forks a child that writes the state as it is after that entry, while logic continues
 (snapshot_child.py). RESTORE replaces the state by the snapshot that the journal sends on
 `restore`; everything that follows waits for it.
 """
@@ -70,8 +70,8 @@ from .snapshot_child import EXIT_NOT_ENCODABLE, SnapshotChild
 
 APPLY_RUN_BYTES = 512 * 1024
 COLLECT_EVERY_BYTES = 1024 * 1024
-"""The collector looks at each new object once, sooner or later. Often, it pauses logic for at most
-a millisecond per 10,000 new objects."""
+"""The garbage collector scans each new object once in any case. Running it often keeps the pauses
+short: at most a millisecond per 10,000 new objects."""
 RESTORE_RUN_BYTES = 1024 * 1024
 REPORT_NS = 100_000_000
 PARK_NS = 100_000_000
@@ -86,7 +86,7 @@ class Logic:
     """The build that this replica was started with."""
     build_check: BuildCheck
     rebuild: Callable[[Iterable[bytes]], Machine]
-    """Makes a machine from the content of a snapshot."""
+    """Creates a machine from the content of a snapshot."""
     child: SnapshotChild
     digest_child: DigestChild
     running_command: RunningCommand
@@ -99,12 +99,12 @@ class Logic:
     counters: Counters
     report: Callable[[dict[str, Any]], None]
     first_record: Callable[[Build], BuildRecord | None] = lambda _: None
-    """Gives the code of a build that a release up to c87f290 has named, if this code differs from it
+    """Returns the code of a build that the first release has named, if this code differs from it
     only in leftfold's own apps."""
     has_peers: bool = True
     """Whether there may be other replicas, which compare digests."""
     spin_ns: int | None = None
-    """If it is set, `work` also waits for further ordinary entries, and spins for this long first."""
+    """If set, `work` also waits for further fast-path entries, and first spins for this long."""
     acknowledged: memoryview = field(factory=lambda: memoryview(bytearray(8)).cast("Q"))
     """The word of runtime/replica/acknowledged.py."""
     replay_digests: ReplayDigests = field(factory=ReplayDigests)
@@ -112,13 +112,13 @@ class Logic:
         default=Factory(lambda logic: QueryGuard(logic.running_command), takes_self=True)
     )
     on_replay: Callable[[bool], None] = lambda _: None
-    """Told before each entry that Python applies whether it is replayed."""
+    """Called before each entry that Python applies, with whether it is replayed."""
     on_build: Callable[[Machine], None] = lambda _: None
     """Called when another build has become active."""
     changes: Callable[[BuildRecord], str] = lambda _: ""
-    """Gives a sentence that names the libraries that have changed since a build first ran."""
+    """Returns a message that names the libraries that have changed since a build first ran."""
     verdict: ReplayVerdict = field(factory=ReplayVerdict, init=False)
-    """What consensus was told last about the replay."""
+    """The last verdict on the replay that was sent to consensus."""
     build_since: int = field(default=0, init=False)
     outputs: Outputs = field(factory=Outputs, init=False)
     digests: "array[int]" = field(factory=lambda: array("I"), init=False)
@@ -163,8 +163,8 @@ class Logic:
             self.failure_reports.look(self.machine)
             while self.machine.dropped_holds:
                 name, why = self.machine.dropped_holds.popitem()
-                said = f"The hold {name!r} is dropped, since {why}: its export may lose events."
-                self.report({"warning": said})
+                message = f"The hold {name!r} is dropped, since {why}: its export may lose events."
+                self.report({"warning": message})
             if self._entry_io.take():
                 self._apply_ordinary()
                 return 1
@@ -336,7 +336,7 @@ class Logic:
     def _build_changed(
         self, before: bytes, entry: slots.EntryHeader, body: memoryview, *, replayed: bool
     ) -> None:
-        """An entry may have put another build in force: tell consensus, and the operator."""
+        """Tell consensus and the operator if an entry has activated or refused a build."""
         machine = self.machine
         build, refused = machine.build, machine.refused_build
         if build is None or (machine.state.build == before and not refused):
@@ -355,9 +355,9 @@ class Logic:
             named = BuildRecord.read(bytes(body))
             if entry.kind == EntryKind.UPGRADE or (named and named.name == machine.refused_name):
                 why = f"{refused.removesuffix('.')}."
-                said = f"Build {machine.refused_name} of the app is not used: {why} Build {build.name} goes on."
-                self.report({"warning": said})
-            return  # Otherwise a new term began, and an earlier entry has told it.
+                message = f"Build {machine.refused_name} of the app is not used: {why} Build {build.name} goes on."
+                self.report({"warning": message})
+            return  # Otherwise a new term began, and an earlier entry has reported it.
         gc.freeze()  # All actors may be new objects, and live long.
         if former is not None and former.name != build.name:
             self.report(
@@ -398,7 +398,7 @@ class Logic:
         self._want(kind, body)
 
     def _want(self, kind: EntryKind, body: bytes) -> None:
-        """Have consensus put an entry into the log, if this replica leads."""
+        """Ask consensus to propose an entry, if this replica leads."""
         for part in pack_culprit(kind, body, self.applied.capacity // 8):
             self._write(self.applied, part)
 
@@ -435,8 +435,8 @@ class Logic:
         """Fork the child, or report at once why there will be no snapshot."""
         assert not self.verdict.is_wrong, "only a replica that serves takes snapshots"
         if self.child.pid:
-            # Consensus asks only when it is done with the last snapshot. On busy cores that one's
-            # child, which has a low priority, may not have come to its exit yet.
+            # Consensus asks only after the last snapshot is finished. On busy cores, that
+            # snapshot's low-priority child may not have exited yet.
             self.child.process.kill()
             self._collect_children()
         gc.freeze()  # Otherwise our next garbage collection would write to, and so copy, the memory shared with the child.
@@ -465,7 +465,7 @@ class Logic:
             self._write(self.applied, pack_state_digest(*digested))
 
     def _write_anew(self, actor_type: int, key: bytes, value: str) -> None:
-        """Have an actor that no snapshot can hold mended by an entry, for all replicas."""
+        """Propose an entry that repairs, on all replicas, an actor that no snapshot can hold."""
         if actor_type:
             kind, body = culprits.mending(self.machine.state.index, actor_type, key, value)
             self._want(kind, body)
@@ -479,7 +479,7 @@ class Logic:
         except ActorsError as refused:
             raise OperatorError(
                 f"This code cannot take up the snapshot of entry {index}: {refused}. Nothing was "
-                "changed: start the code that wrote it, or mend this one."
+                "changed: start the code that wrote it, or fix this one."
             ) from refused
         assert machine.state.index == index, f"{machine.state.index} was restored for {index}"
         if self.has_peers:  # Subscribers here did not get the events in between.
@@ -522,24 +522,24 @@ class Logic:
     # The collector
 
     def _end_replay(self) -> None:
-        """The replay is over. Its objects live long: keep the collector from looking at them again
-        and again."""
+        """The replay is over. Its objects are long-lived, so keep the garbage collector from
+        rescanning them."""
         self.replaying = False
         self.machine.dropped_holds.clear()
         self._check_way_back()
         withdrawn, build = self.machine.state.withdrawn_build, self.machine.build
         if build is not None and self.offered.is_called(withdrawn):
-            said = (
+            message = (
                 f"Build {withdrawn} of the app, with which this replica was started, was taken back: build {build.name} "
                 "stays in force until `leftfold upgrade --now`."
             )
-            self.report({"notice": said})
+            self.report({"notice": message})
         gc.collect()
         gc.freeze()
 
     def _check_way_back(self) -> None:
         """Tell consensus if the build before this one cannot be imported here any more. A library
-        may be gone, and to go back would end all replicas."""
+        may be gone, and rolling back would then stop all replicas."""
 
         def trial() -> str:
             try:

@@ -1,9 +1,9 @@
 """Tells operators which actors are quarantined: by which handler, at which entry, and why.
 
-Logic reports to the supervisor at most once a second, and names only the newest few, since a
-broken handler may quarantine thousands of actors a second (I10). The count is always exact, also
-in the metrics. While logic replays the log it reports nothing; at the end it reports all that
-there are, so each start says it again. `replica.json` holds the last report.
+Logic reports to the supervisor at most once a second, and names only the newest few, since a broken
+handler may quarantine thousands of actors a second (I10). The count is always exact, also in the
+metrics. While logic replays the log it reports nothing; afterwards it reports them all, so each
+start repeats the report. `replica.json` holds the last report.
 """
 
 from collections.abc import Callable, Iterator
@@ -67,7 +67,7 @@ class QuarantineReports:
 
 
 def sentences(told: dict[str, Any] | None, *, new: bool = False) -> Iterator[str]:
-    """A report as sentences, newest first; `new`: about the new ones only."""
+    """A report as messages, newest first. With `new`, only the new ones."""
     if told is None:
         return
     count = told["new"] if new else told["count"]

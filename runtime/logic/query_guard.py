@@ -40,7 +40,7 @@ class QueryInterrupted(KeyboardInterrupt):
 
 @define(eq=False)
 class QueryGuard:
-    """Stands between logic and `Machine.query`."""
+    """Wraps `Machine.query` for logic."""
 
     running: RunningCommand
     budget_ms: int = 0

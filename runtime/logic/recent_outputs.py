@@ -19,7 +19,7 @@ from ..protocol.digests import Source
 OUTPUTS_BYTES_MAX = 8 * 1024 * 1024
 RUN_OVERHEAD_BYTES = 192
 FIRED_MAX = 100_000
-"""The most timers of which it is kept that they fired."""
+"""The most fired timers that are remembered."""
 FROM_ACTORS = (
     Status.OK,
     Status.REJECTED,
@@ -31,7 +31,7 @@ FROM_ACTORS = (
 
 @define(eq=False)
 class RecentOutputs:
-    """See the head of this file."""
+    """The outputs and fired timers of the newest entries."""
 
     first: int = 1
     """The outputs of all entries from here on are kept."""
@@ -45,7 +45,7 @@ class RecentOutputs:
     """The timers that fired, in order, each with its entry."""
 
     def keep(self, index: int, run: bytes | bytearray) -> None:
-        """Keep the outputs of an entry; the run must not be changed any more."""
+        """Keep the outputs of an entry; the caller must not modify the run afterwards."""
         self.runs.append((index, run))
         self.kept_bytes += len(run) + RUN_OVERHEAD_BYTES
         while self.kept_bytes > OUTPUTS_BYTES_MAX:

@@ -4,9 +4,9 @@ log.
 A message whose class is gone, or whose fields no longer fit, is reported before the replica serves
 anybody. Otherwise the replay would answer it with an error that no client receives.
 
-Only entries that an operator has accepted are checked here (build_check.py). A
-command that no build could ever read looks the same. So the operator has two choices: start the old
-code, or skip the command for ever.
+Only entries that an operator has accepted are checked here (build_check.py). A command that no
+build could ever read looks the same. So the operator has two choices: start the old code, or skip
+the command permanently.
 """
 
 from collections.abc import Container
@@ -53,5 +53,5 @@ def check_readable(
 def _refuse(index: int, ordinal: int, what: str, build: Build) -> NoReturn:
     raise OperatorError(
         f"Command {index}.{ordinal} was written under build {build} and is {what}; or start the old code and stop it "
-        f"cleanly, which takes a snapshot; or leave it out for ever with --skip {index}.{ordinal}. Nothing was changed."
+        f"cleanly, which takes a snapshot; or skip it permanently with --skip {index}.{ordinal}. Nothing was changed."
     )

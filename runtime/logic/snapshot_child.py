@@ -1,4 +1,4 @@
-"""The child that writes a snapshot: a fork of logic, which goes on while the child encodes the
+"""The child that writes a snapshot: a fork of logic, which continues while the child encodes the
 state as it was.
 
     consensus ── TAKE_SNAPSHOT ──► logic ── fork ──► child: state → records → zstd → packets

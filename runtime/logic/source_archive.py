@@ -1,7 +1,7 @@
 """The sources of a build, as the log and the snapshots keep them: the text of every module that
 counts for the build's name (code_hash.py), where the App is, and its settings.
 
-A replica that was started with other code folds the entries of that build with them
+A replica that was started with other code replays the entries of that build with them
 (build_loader.py). Libraries and compiled modules are not kept.
 
 The packed archive is two zlib streams. The first is JSON, with the sources. The second is MessagePack,

@@ -1,10 +1,10 @@
-"""Reading the log and the snapshots of a replica, running or not, and folding them to any position.
+"""Reading the log and the snapshots of a replica, running or not, and replaying them to any position.
 
 log_reader.py        the log of a directory: its range and its entries
 open_files.py        files kept open, so that a running replica cannot remove them meanwhile
-start_point.py       the nearest snapshot from which a fold can begin
+start_point.py       the nearest snapshot from which a replay can begin
 fold.py              the machine at a position of the log
-builds.py            the code that folds it: the builds of the app that the log names
+builds.py            the code that replays it: the builds of the app that the log names
 refused_builds.py    which of those builds never became active
 log_position.py      INDEX and INDEX.ORDINAL as people write them
 moment.py            an index or a time, as `--from` and `--to` take it
@@ -12,7 +12,7 @@ decoding.py          commands as plain values        outputs.py   replies and ev
 condition.py         the expression of `replay --until`
 search.py            the first command after which it holds
 narrowing.py         checks a costly condition at intervals, and narrows down where it became true
-comparison.py        two folds side by side, each in a worker process
+comparison.py        two replays side by side, each in a worker process
 worker.py            starts a worker process with the replica's hash seed and the given sources
 fold_worker.py  digest_worker.py      the programs that such processes run
 state_difference.py  how two states of an actor differ

@@ -1,7 +1,7 @@
-"""Which commands two builds of an app answer differently.
+"""Finds the commands that two builds of an app answer differently.
 
-Both sides fold the same entries, each in a process of its own (fold_worker.py), and write a line for
-each command and each entry of timers that puts something out.
+Both sides replay the same entries, each in a process of its own (fold_worker.py), and write a line
+for each command and each timer entry that has outputs.
 """
 
 from collections.abc import Iterable, Iterator
@@ -16,7 +16,7 @@ from .outputs import command_text, output_text
 
 @frozen
 class Answer:
-    """A command and what it put out, both as JSON."""
+    """A command and its outputs, both as JSON."""
 
     place: tuple[int, int]
     command: bytes
@@ -25,9 +25,7 @@ class Answer:
 
 @frozen
 class Difference:
-    """One command and its answers by the old code and by the new; `old` is None where nobody knows
-    it.
-    """
+    """A command with its old and new answers; `old` is None if it is unknown."""
 
     index: int
     ordinal: int
@@ -36,14 +34,14 @@ class Difference:
     new: list[Line]
 
     def sentence(self) -> str:
-        """One line for a person."""
+        """A human-readable line."""
         was = "" if self.old is None else f"was {outputs_text(self.old)}, "
         command = command_text(self.command)
         return f"  {self.index}.{self.ordinal}  {command}: {was}would be {outputs_text(self.new)}"
 
 
 def outputs_text(outputs: list[Line]) -> str:
-    """All that a command put out, in a few words."""
+    """A short summary of a command's outputs."""
     return "; ".join(map(output_text, outputs)) or "nothing"
 
 

@@ -10,8 +10,8 @@ A backup is a directory, or the same files in a tar:
     backup.json                        this manifest
 
 The manifest names every file with its size and a crc32 of each 256 KiB, and holds a crc32 of
-itself. So whatever was cut off, changed or exchanged is found, by file and offset, without a look
-at the files' own formats.
+itself. Anything truncated, changed or swapped is therefore found, by file and offset, without
+parsing the files.
 """
 
 import json
@@ -45,7 +45,7 @@ class Member:
 
 @frozen(kw_only=True)
 class Manifest:
-    """What a backup says about itself."""
+    """A backup's description of itself."""
 
     app: str
     cluster_id: str
@@ -54,7 +54,7 @@ class Manifest:
     """The first index that it can be restored to."""
     last: int
     snapshot: int
-    """The index of the newest snapshot in it; 0: none, the log is whole."""
+    """The index of its newest snapshot, or 0 if it has none and holds the whole log."""
     created_ns: int
     members: tuple[Member, ...] = ()
 
@@ -116,7 +116,7 @@ class Blocks:
             yield piece
 
     def member(self, path: str) -> Member:
-        """What has passed through, as a file of a backup."""
+        """The manifest entry for the bytes that have passed through."""
         return Member(path, self.size, tuple(self.crcs))
 
 
@@ -151,7 +151,7 @@ def read_manifest(directory: Path, name: str) -> Manifest:
 
 
 def verify_member(path: Path, name: str, member: Member) -> None:
-    """Compare a file with what the manifest says of it. Raises OperatorError."""
+    """Compare a file with its manifest entry. Raises OperatorError."""
     try:
         with path.open("rb") as file:
             verify_bytes(file, name, member)

@@ -4,10 +4,10 @@ them this build answers differently.
 Where the log keeps the sources of that build, it applies them again, and there is nothing to accept.
 That concerns logs of older releases, and builds whose sources cannot be kept.
 
-The log holds commands and not their answers, so the old answers are known only by folding the same
-entries with the old code. Where its sources are at hand, both builds fold, and every answer is
-compared; a check of the build makes sure that these are the right sources. Where they are not, only
-the commands that this build refuses or fails can be listed, and the output says so.
+The log holds commands and not their answers, so the old answers are known only by replaying the
+same entries with the old code. Where its sources are at hand, both builds replay them, and every
+answer is compared; a check of the build makes sure that these are the right sources. Where they are
+not, only the commands that this build refuses or fails can be listed, and the output says so.
 """
 
 import sys
@@ -34,13 +34,13 @@ SHOWN_MAX = 40
 
 @frozen
 class ForeignEntries:
-    """Entries behind the newest snapshot that one other build wrote."""
+    """Entries after the newest snapshot, all written by one other build."""
 
     first: int
     last: int
     build: Build
     more: int
-    """How many entries of yet other builds follow; they are not compared."""
+    """How many entries from further builds follow; they are not compared."""
 
 
 def report_differences(
@@ -67,7 +67,7 @@ def report_differences(
 
 
 def other_build(history: History, app: App, own: Build) -> ForeignEntries | None:
-    """The first entries behind the newest snapshot that another build wrote and applied, and whose
+    """The first entries after the newest snapshot that another build wrote and applied, and whose
     sources the log does not have."""
     builds = Builds(app, in_force=named_builds(history, app))
     newest = max(history.snapshots, default=0)

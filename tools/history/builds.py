@@ -1,9 +1,9 @@
-"""The code that folds a log: for each entry the build of the app that was in force.
+"""Selects the code that replays a log: for each entry, the build that was active.
 
-The log names the build that applies its entries, and keeps its sources (actors/protocol/build_record.py). So
-an old entry is folded by the code of its time, whatever the current directory holds now. The app in
-the current directory folds what the log names no sources for, as in logs of older releases. An
-operator can also name one app that folds everything.
+The log names the build that applies its entries, and keeps its sources
+(actors/protocol/build_record.py). So an old entry is replayed by the code of its time, whatever the
+current directory holds now. The app in the current directory replays entries whose sources the log
+lacks, as in logs of older releases. An operator can also name one app that replays everything.
 
 The log also assigns the ids of plain actors and methods (actors/protocol/assigned_ids.py). An id never
 changes, so the newest snapshot's table holds for all entries before it, and later builds only add to it.
@@ -48,7 +48,7 @@ class Builds:
     missing: str = ""
     """Why the current directory does not have the app; empty if it does."""
     start: BuildRecord = NO_BUILD
-    """The build that folds the entries before the first one that the log names."""
+    """The build that replays the entries before the first one that the log names."""
     in_force: list[tuple[int, BuildRecord]] = field(factory=list[tuple[int, BuildRecord]])
     """The entry at which each build becomes active. Builds that could not read the state are listed
     too, until refused_builds.py removes them."""
@@ -58,12 +58,12 @@ class Builds:
 
     @property
     def app(self) -> App:
-        """The App with which a fold begins."""
+        """The App with which a replay begins."""
         return self.app_of(self.start)
 
     @property
     def load(self) -> LoadBuild | None:
-        """Gives a machine the App of each build; None if one app folds all entries."""
+        """Gives a machine the App of each build; None if one app replays all entries."""
         return None if self.loader is None else self.app_of
 
     @property
@@ -98,8 +98,8 @@ class Builds:
 
     def ids(self) -> dict[str, int]:
         """The log's table of ids at its end. It imports the builds since the newest snapshot, so
-        get an App that is to run handlers afterwards. It runs no handler, and therefore counts a
-        build among them that could not take up the state."""
+        get an App that is to run handlers afterwards. It runs no handler, so it also counts refused
+        builds that are still in `in_force`."""
         stored, table = self.stored_ids
         previous: list[Claim] = []
         records = [record for index, record in self.in_force if index > stored]
@@ -112,7 +112,7 @@ class Builds:
         return table
 
     def record_at(self, index: int) -> BuildRecord:
-        """The build that is in force at entry `index`."""
+        """The build that is active at entry `index`."""
         at = bisect_right(self.in_force, index, key=lambda known: known[0])
         return self.in_force[at - 1][1] if at else self.start
 
@@ -124,26 +124,26 @@ class Builds:
                 yield app
 
     def newest_first(self) -> Iterator[BuildRecord]:
-        """All builds that the log names, and the one with which a fold begins."""
+        """All builds that the log names, and the one with which a replay begins."""
         named = {record.names: record for _, record in reversed(self.in_force)}
         yield from (named | {self.start.names: self.start}).values()
 
     def tell(self, found: BuildRecord | None) -> None:
-        """Say on stderr if the code in the current directory is not this one, which folds the
-        log."""
+        """Warn on stderr if this build, which replays the log, is not the code in the current
+        directory."""
         if self.loader is None or found is None or self.missing:
             return
         here = Build.read(self.loader.offered.names)
         if here.is_same_as(Build.read(found.names)):
             return
         if found.sources:
-            said = f"folded by build {found.name} of the app, which was in force there; the code in this directory is build {here}."
+            message = f"folded by build {found.name} of the app, which was in force there; the code in this directory is build {here}."
         else:
-            said = (
+            message = (
                 f"folded by the code in this directory, build {here} of the app: build {found.name} was in force there, "
                 "and the log does not have its sources."
             )
-        print(f"leftfold: {said}", file=sys.stderr)
+        print(f"leftfold: {message}", file=sys.stderr)
 
     def app_of(self, record: BuildRecord) -> App:
         """The App of a build. Raises OperatorError if it cannot be imported."""
@@ -162,8 +162,8 @@ def builds_of(
     *,
     here: str | None = None,
 ) -> Builds:
-    """The code that folds this log: the app of this name, or the builds that the log names. `here`
-    is the app in `sources`, if the directory names another one.
+    """The code that replays this log: the app of this name, or the builds that the log names.
+    `here` is the app in `sources`, if the directory names another one.
 
     Raises OperatorError if neither the log nor the directory `sources` has the code.
     """
@@ -230,8 +230,8 @@ def _stored_ids(history: History) -> tuple[int, dict[str, int]]:
 def with_repeated_upgrades(
     directory: Path, skips: tuple[tuple[int, int], ...], *, is_alone: bool
 ) -> tuple[tuple[int, int], ...]:
-    """These skips, and for one that leaves out a change of the build, the later entries that name the
-    same build: each start and each new term before the replica was parked has written one.
+    """Extend the skips: if one skips a build change, also skip later entries that name that build.
+    Each start and each new term before the replica was parked wrote one.
 
     A member's uncommitted entries are left alone, since commands may take their places.
     """
@@ -253,15 +253,15 @@ def with_repeated_upgrades(
 
 
 def _before(history: History) -> tuple[Build, tuple[bytes, bytes, str]]:
-    """The build of the first entries that are kept, if it has a name, and what the snapshot before
-    them says about builds."""
+    """The build of the oldest retained entries, if it has a name, and the build records in the
+    snapshot before them."""
     nothing = b"", b"", ""
     for index, held in history.snapshots.items() if history.first > 1 else ():
         try:
             content = snapshot_content(held, history.identity, index)
             kind, _, payload = next(snapshot_format.split(content))
             build = Build.read(read_header(held.now).build)
-        except OperatorError:  # It is damaged, and whoever folds uses the next one.
+        except OperatorError:  # It is damaged; a replay uses the next one.
             continue
         is_build = kind == snapshot_format.Kind.BUILD
         return build, snapshot_format.decode_builds(payload)[:3] if is_build else nothing

@@ -1,5 +1,5 @@
-"""The two sides of a comparison: each is a log, an app and its sources, folded in a worker process
-of its own.
+"""The two sides of a comparison: each is a log, an app and its sources, replayed in its own worker
+process.
 """
 
 import os
@@ -33,11 +33,12 @@ class Side:
     app: str
     sources: Path
     is_from_log: bool = False
-    """Whether the builds that the log names fold it, and not the app in `sources`."""
+    """Whether to replay with the log's builds instead of the app in `sources`."""
 
     @contextmanager
     def trace(self, verb: str, *numbers: int | None) -> Generator["WorkerOutput"]:
-        """Start a worker for this side and give its output; the worker ends with the block."""
+        """Start a worker for this side and yield its output. The worker is stopped when the block
+        exits."""
         given = [str(number) for number in numbers if number is not None]
         directory = str(self.history.directory.resolve())
         with tempfile.TemporaryFile() as errors:
@@ -92,7 +93,7 @@ class WorkerOutput:
             raise OperatorError(f"{self.side.label} cannot be folded: {why}")
 
     def end(self) -> None:
-        """End the worker, whatever it is doing."""
+        """Stop the worker, whatever it is doing."""
         if self.process.stdout is not None:
             self.process.stdout.close()
         if not self._over:

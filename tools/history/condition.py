@@ -54,7 +54,7 @@ class ActorsAndMethods(Actors):
 
 @define
 class Condition:
-    """A compiled expression, and how its evaluations went."""
+    """A compiled expression, and the outcome of its evaluations."""
 
     text: str
     uses: frozenset[str]
@@ -69,7 +69,7 @@ class Condition:
     @classmethod
     def compile(cls, text: str, app: App, others: Iterable[App] = ()) -> "Condition":
         """Compile the text. Raises OperatorError if it is not an expression over the names of the
-        app, or of the `others` that fold parts of the log."""
+        app, or of the `others` that replay parts of the log."""
         try:
             tree = ast.parse(text.strip(), "--until", mode="eval")
         except (SyntaxError, ValueError) as error:

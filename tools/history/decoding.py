@@ -112,8 +112,8 @@ def actor_name(actor: ActorType) -> str:
 def describe(
     message_id: int, key: bytes, body: bytes, app: App | None, version: int | None = None
 ) -> Line:
-    """A command's message, as far as the app can decode it; one of an older version is shown as the
-    upcasters convert it.
+    """A command's message, as far as the app can decode it. An older version is shown after
+    upcasting.
     """
     raw: Line = {"message_id": message_id, "key": key.hex(), "body": body.hex()}
     inner = inner_command(message_id, version, body, {} if app is None else app.ids)

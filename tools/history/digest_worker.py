@@ -1,7 +1,7 @@
-"""Fold a replica's log, and print digests and counts as JSON, by which two folds can be compared.
+"""Replays a replica's log, and prints digests and counts as JSON, to compare two replays.
 
-The fold needs the replica's hash seed from the start of the interpreter, so it runs in a process of
-its own:
+The replay needs the replica's hash seed from the start of the interpreter, so it runs in a process
+of its own:
 
     python -P -m leftfold.tools.history.digest_worker DIRECTORY [INDEX]
 """
@@ -28,7 +28,7 @@ from .worker import command_for
 
 @frozen(kw_only=True)
 class LogDigest:
-    """Digests of a log, folded up to an index, and counts of what is left of it."""
+    """The digests and counts after replaying a log up to an index."""
 
     index: int
     state_digest: str
@@ -38,7 +38,7 @@ class LogDigest:
 
 
 def digest_log(directory: Path, index: int | None = None) -> LogDigest:
-    """Fold the log of a directory, up to an index or to its end, in a process of its own."""
+    """Replay a directory's log in a separate process, up to an index or to its end."""
     identity = open_history(directory).identity
     arguments = [*command_for("digest_worker"), str(directory)]
     ended = subprocess.run(
@@ -53,7 +53,7 @@ def digest_log(directory: Path, index: int | None = None) -> LogDigest:
 
 
 def main() -> int:
-    """Fold in this process, and print the result."""
+    """Replay in this process, and print the result."""
     directory = Path(sys.argv[1])
     try:
         print(json.dumps(_fold(directory, [int(index) for index in sys.argv[2:]])))
@@ -66,7 +66,7 @@ def main() -> int:
 def _fold(directory: Path, wanted: list[int]) -> dict[str, Any]:
     history = open_history(directory)
     builds = builds_of(history)
-    # The whole log, or what is left of it behind the oldest snapshot.
+    # The whole log, or what is left of it after the oldest snapshot.
     start = 0 if history.first == 1 else min(history.snapshots, default=0)
     machine = begin(history, builds.app, start, load=builds.load)
     last = wanted[0] if wanted else history.last

@@ -1,8 +1,9 @@
-"""Fold a replica's log in this process, to any position; no client is answered.
+"""Replays a replica's log in this process, to any position; no client is answered.
 
-The same code, seeds and environment give the same state (I7). So Python is started again where the
-environment differs in something that could change a fold: the hash seed, the time zone, the locale.
-`load` gives the code of each build that the log names (builds.py); without it, `app` folds all.
+The same code, seeds and environment give the same state (I7). Python is therefore restarted if the
+environment differs in a way that could affect a replay: the hash seed, the time zone, the locale.
+`load` gives the code of each build that the log names (builds.py); without it, `app` replays
+everything.
 """
 
 import os
@@ -27,7 +28,7 @@ Entry = tuple[EntryHeader, memoryview]
 
 
 def environment_of(identity: Identity) -> dict[str, str]:
-    """This process's environment, changed to what the replica's processes run with."""
+    """This process's environment, adjusted to match that of the replica's processes."""
     return os.environ | {
         "PYTHONHASHSEED": str(identity.hash_seed),
         "TZ": "UTC",
@@ -48,7 +49,7 @@ def restart_in_environment_of(identity: Identity) -> None:
 
 
 def check_index(history: History, index: int) -> None:
-    """Raises OperatorError where the state at this index cannot be had."""
+    """Raise OperatorError if the state at this index cannot be reconstructed."""
     earliest = history.earliest
     if earliest is None:
         raise OperatorError(_nothing_before(history))
@@ -61,7 +62,7 @@ def check_index(history: History, index: int) -> None:
 
 def _nothing_before(history: History) -> str:
     return (
-        f"The log begins at {history.first}, and there is no snapshot that it goes on from: the state "
+        f"The log begins at {history.first}, and there is no snapshot that it continues from: the state "
         "before it is lost, so nothing can be folded. Use another replica's directory, or a backup."
     )
 
@@ -74,10 +75,10 @@ def begin(
     watch: Watch | None = None,
     load: LoadBuild | None = None,
 ) -> Machine:
-    """A machine at `index`, or as shortly before it as possible.
+    """A machine at `index`, or as close before it as possible.
 
     It comes from the newest snapshot up to `index`, or is new, at the log's beginning. Raises
-    OperatorError where there is neither.
+    OperatorError if neither is available.
     """
     try:
         machine = restore_nearest(
@@ -86,7 +87,7 @@ def begin(
     except OperatorError as error:
         if history.first != 1:
             raise
-        print(f"leftfold: {error} Folding from the log's beginning.", file=sys.stderr)
+        print(f"leftfold: {error} Replaying from the log's beginning.", file=sys.stderr)
         machine = None
     if machine is None:
         return new_machine(history, app, position, watch, load)
@@ -102,7 +103,7 @@ def new_machine(
     watch: Watch | None = None,
     load: LoadBuild | None = None,
 ) -> Machine:
-    """A machine at the log's beginning. Raises OperatorError where the log does not begin at 1."""
+    """A machine at the log's beginning. Raises OperatorError if the log does not begin at 1."""
     if history.first != 1:
         raise OperatorError(_nothing_before(history))
     limits = Limits(**history.identity.limits)
@@ -130,7 +131,7 @@ def with_watch(
     load: LoadBuild | None,
     strict: bool = False,
 ) -> Machine:
-    """A machine that takes over the state of this one, and has another watch."""
+    """A machine that takes over this one's state, with another watch."""
     app, limits, seed, state = machine.app, machine.limits, machine.seed, machine.state
     found = Machine(app, limits, seed, strict=strict, state=state, watch=watch, load=load)
     for place in skips:
@@ -141,7 +142,7 @@ def with_watch(
 def entries_between(
     history: History, first: int, index: int, ordinal: int | None = None
 ) -> Iterator[Entry]:
-    """The entries from `first` up to a position; the last one is cut behind the ordinal."""
+    """The entries from `first` up to a position; the last one is cut after the ordinal."""
     for entry, body in history.entries(first, index):
         if entry.index == index and ordinal is not None and entry.kind == EntryKind.COMMANDS:
             yield entry, cut(body, ordinal)
@@ -150,7 +151,7 @@ def entries_between(
 
 
 def cut(body: memoryview, ordinal: int) -> memoryview:
-    """The slots of a body up to this ordinal, included."""
+    """The slots of a body, up to and including this ordinal."""
     end = 0
     for at, (_, _, slot) in enumerate(slots_of(body)):
         end += padded(len(slot))
@@ -187,7 +188,7 @@ def fold(
 
 
 def advance_to(machine: Machine, history: History, index: int, ordinal: int | None = None) -> None:
-    """Fold on to a position."""
+    """Continue the replay up to a position."""
     outputs = Outputs()
     began = machine.state.index
     with progress("folding", index - began, "entries") as advance:

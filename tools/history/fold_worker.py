@@ -1,4 +1,4 @@
-"""One side of a comparison: fold a log with an app, and write the result to stdout for
+"""One side of a comparison: replays a log with an app, and writes the result to stdout for
 comparison.py to read.
 
 python -P -m leftfold.tools.history.fold_worker outputs DIRECTORY APP SOURCES FIRST LAST
@@ -16,10 +16,10 @@ python -P -m leftfold.tools.history.fold_worker unchanged DIRECTORY APP SOURCES 
     a line for each entry that could have changed the build, but did not (refused_builds.py)
 python -P -m leftfold.tools.history.fold_worker kept DIRECTORY APP SOURCES FIRST LAST
 python -P -m leftfold.tools.history.fold_worker upgraded DIRECTORY APP SOURCES FIRST LAST
-    a JSON line about the build that folds: the one in force at LAST, or APP; its answers from the
+    a JSON line about the build that runs: the one active at LAST, or APP; its answers from the
     state before FIRST on; an empty line, and each actor as APP reads it (upgrade_check.py)
 
-APP folds all entries; without one (`-`) the builds that the log names do (builds.py).
+APP replays all entries; without one (`-`) the builds that the log names do (builds.py).
 """
 
 import struct
@@ -57,7 +57,7 @@ FROM_LOG = "-"
 
 
 def main() -> int:
-    """Write the result of one operation; if it fails, a sentence on stderr, and exit code 1."""
+    """Write the result of one operation. On failure, print the error and return 1."""
     operation, directory, name, sources, *rest = sys.argv[1:]
     try:
         history = open_history(Path(directory))
@@ -141,8 +141,8 @@ def answers(history: History, builds: Builds, first: int, last: int) -> Iterator
 def answers_of(
     machine: Machine, history: History, first: int, last: int, renamed: App | None = None
 ) -> Iterator[bytes]:
-    """The same, by a machine that is at the entry before `first`. Events and their actors get the
-    names that they have in `renamed`."""
+    """The same, for a machine at the entry before `first`. Events and their actors get the names
+    that they have in `renamed`."""
     for line, slots in _outputs_of(machine, history, first, last):
         if slots:
             shown = msgspec.json.encode([describe(slot, machine.app, renamed) for slot in slots])
@@ -153,7 +153,7 @@ def answers_of(
 def _outputs_of(
     machine: Machine, history: History, first: int, last: int
 ) -> Iterator[tuple[Line, list[memoryview]]]:
-    """Fold these entries; give each command with its output slots."""
+    """Replay these entries, and yield each command with its output slots."""
     outputs = Outputs()
     for entry, body in entries_between(history, first, last):
         apply(machine, entry, body, outputs)
@@ -170,7 +170,7 @@ def _outputs_of(
 def actors(
     history: History, builds: Builds, index: int, ordinal: int | None = None
 ) -> Iterator[bytes]:
-    """The state at a position: first its figures, then every actor, sorted by type and key."""
+    """The state at a position: first a summary, then every actor, sorted by type and key."""
     check_index(history, index)
     machine = fold(history, builds.app, index, ordinal, builds.load)
     state = machine.state
@@ -199,13 +199,13 @@ def actors_of(machine: Machine) -> Iterator[bytes]:
 
 
 def kept(history: History, builds: Builds, first: int, last: int) -> Iterator[bytes]:
-    """What the build that is in force at `last` answers from `first` on, and leaves behind."""
+    """The answers from `first` on, and the final state, of the build that is active at `last`."""
     before = _with_all_ids(history, builds, first)
     own = None
     with suppress(ActorsError):  # The other side reports it.
         own = builds.own.numbered(before.state.ids)
     for record in _in_force_first(before, history, builds, first, last):
-        try:  # The build in force may not take up the state of an older one.
+        try:  # The active build may be unable to read an older one's state.
             machine = _taken_up(before, history, builds.app_of(record))
             break
         except OperatorError:
@@ -221,7 +221,7 @@ def _with_all_ids(history: History, builds: Builds, first: int) -> Machine:
     later entries use."""
     table: dict[str, int] = {}
     named = builds.in_force[-1][0] if builds.in_force else 0
-    if named >= first and builds.own.ids:  # Only a fold tells which builds were refused.
+    if named >= first and builds.own.ids:  # Only a replay shows which builds were refused.
         table = _before(history, builds, named + 1).state.ids
     machine = _before(history, builds, first)
     machine.state.ids = table | machine.state.ids
@@ -231,8 +231,8 @@ def _with_all_ids(history: History, builds: Builds, first: int) -> Machine:
 def _in_force_first(
     before: Machine, history: History, builds: Builds, first: int, last: int
 ) -> Iterator[BuildRecord]:
-    """The builds that the log names, and before them the one in force at `last`. Only a fold tells
-    which one that is, since the log also names builds that could not take up the state."""
+    """The build that is active at `last`, then all builds that the log names. Only a replay can
+    identify the former, since the log also names builds that could not read the state."""
     machine = before
     if builds.load is not None and any(index >= first for index, _ in builds.in_force):
         machine = _before(history, builds, last + 1)
@@ -242,7 +242,8 @@ def _in_force_first(
 
 
 def upgraded(history: History, builds: Builds, first: int, last: int) -> Iterator[bytes]:
-    """What the app in `sources` answers and leaves behind if it goes on from entry `first`."""
+    """The answers and the final state of the app in `sources`, if it takes over at entry
+    `first`."""
     machine = _taken_up(_with_all_ids(history, builds, first), history, builds.own)
     in_force = builds.record_at(history.last)
     if in_force.sources and in_force.rules < NEWEST:
@@ -285,7 +286,8 @@ def _going_on(
 
 
 def _taken_up(machine: Machine, history: History, app: App) -> Machine:
-    """A machine of this app that goes on from the state of another one, whatever the log names."""
+    """A machine of this app that continues from another one's state, whichever build the log
+    names."""
     limits, seed, state = machine.limits, machine.seed, machine.state
     try:
         if app.written is not machine.app.written:

@@ -19,7 +19,7 @@ def parse_position(text: str) -> tuple[int, int | None]:
 
 
 def parse_command(text: str) -> tuple[int, int]:
-    """(index, ordinal) of one command; both have to be given."""
+    """(index, ordinal) of one command; both are required."""
     index, ordinal = parse_position(text)
     if ordinal is None:
         raise OperatorError(

@@ -33,11 +33,10 @@ from .start_point import open_snapshots
 
 READ_BYTES = 1024 * 1024
 BUILD_KINDS = (EntryKind.TERM_START, EntryKind.UPGRADE)
-"""The entries that may put a build of the app in force."""
+"""The entries that may activate a build."""
 SCANS_MAX = 3
-"""A running replica may be writing at the end of the log: what is still corrupt at the last scan
-is.
-"""
+"""A running replica may be writing at the end of the log, so corruption is reported only if the
+last scan still finds it."""
 
 
 @define
@@ -49,7 +48,7 @@ class History:
     log_index: LogIndex = field(factory=LogIndex, init=False)
     segments: dict[int, OpenFile] = field(factory=dict[int, OpenFile], init=False)
     snapshots: dict[int, OpenFile] = field(factory=dict[int, OpenFile], init=False)
-    """By index, oldest first; only those that the log goes on from without a gap."""
+    """By index, oldest first; only those from which the log continues without a gap."""
     headers: dict[int, SegmentHeader] = field(factory=dict[int, SegmentHeader], init=False)
     extents: dict[int, Extent] = field(factory=dict[int, Extent], init=False)
     build_indexes: set[int] = field(factory=set[int], init=False)
@@ -76,7 +75,7 @@ class History:
 
     @property
     def skips(self) -> list[tuple[int, int]]:
-        """The commands that an operator left out."""
+        """The commands that an operator skipped."""
         return [(index, ordinal) for _, index, ordinal in self.log_index.skips]
 
     def entries(self, first: int, last: int) -> Iterator[tuple[EntryHeader, memoryview]]:
@@ -85,7 +84,7 @@ class History:
             yield slots.unpack_entry(slot), slot[slots.ENTRY_HEADER_BYTES :]
 
     def build_entries(self) -> Iterator[tuple[EntryHeader, memoryview]]:
-        """(header, body) of the entries that may put a build of the app in force."""
+        """(header, body) of the entries that may activate a build."""
         for index in sorted(self.build_indexes):
             for entry, body in self.entries(index, index):
                 if entry.kind in BUILD_KINDS:
@@ -137,7 +136,7 @@ class History:
 
 
 def open_history(directory: Path) -> History:
-    """Read the log of a replica, running or not. Raises OperatorError where there is none."""
+    """Read the log of a replica, running or not. Raises OperatorError if there is none."""
     identity = load_identity(directory)
     snapshots = open_snapshots(directory)  # Before the segments: see start_point.py.
     history = read_history(directory, identity, open_segments(directory / "journal"))
@@ -148,7 +147,7 @@ def open_history(directory: Path) -> History:
 
 
 def read_history(directory: Path, identity: Identity, segments: dict[int, OpenFile]) -> History:
-    """Fold the records of the open segments."""
+    """Index the records of the open segments."""
     history = History(directory, identity)
     headers = history.headers
     for segment_id, held in segments.items():
@@ -156,7 +155,7 @@ def read_history(directory: Path, identity: Identity, segments: dict[int, OpenFi
         header = headers[segment_id] = read_header(
             held.path, block, segment_id, identity.cluster_id, identity.replica_id
         )
-        if header.anew:  # The log was given up, behind a snapshot that was received.
+        if header.anew:  # The log was discarded when a snapshot was received.
             for before in [one for one in headers if one < segment_id]:
                 del headers[before]
     history.segments = {segment_id: segments[segment_id] for segment_id in headers}
@@ -194,7 +193,7 @@ def _raise_descriptor_limit() -> None:
 
 
 def _fold_segment(history: History, header: SegmentHeader, sealed: int | None) -> None:
-    """Take the valid records of one segment into the index."""
+    """Add the valid records of one segment to the index."""
     held = history.segments[header.segment_id]
     folded = BLOCK_BYTES
     for attempt in range(SCANS_MAX):

@@ -1,7 +1,7 @@
 """A moment in the log as operators write it: the index of an entry, or a time.
 
-A time means the last entry that was written until then. It is in the time zone of this machine,
-unless the text names another. A time of day without a date is the last one that has passed.
+A time means the last entry written by then. It is in the time zone of this machine, unless the text
+names another. A time of day without a date means its most recent occurrence.
 """
 
 import re
@@ -59,7 +59,7 @@ def index_at(history: History, moment: int | datetime) -> int:
 
 
 def time_ns_of(history: History, index: int) -> int:
-    """The log time of an entry, which may be there as a snapshot alone."""
+    """The log time of an entry, which may survive only in a snapshot."""
     for entry, _ in history.entries(index, index):
         return entry.time_ns
     return read_header(history.snapshots[index].now).time_ns

@@ -33,7 +33,7 @@ def narrow(
     last: int,
     load: LoadBuild | None,
 ) -> tuple[int, int] | None:
-    """The entries (first, last) in which to look at every command; None if no check found it true."""
+    """The entries (first, last) in which to check every command; None if no check found it true."""
     first = max(first, (history.earliest or 0) + 1)
     size = 0
     for run in history.runs(first, last):

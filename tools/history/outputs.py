@@ -35,7 +35,7 @@ def by_ordinal(entry: EntryHeader, body: memoryview, egress: bytes) -> dict[int,
         if kind == SlotType.REPLY:
             found[next(ordinals)] = waiting
             waiting = []
-    assert not waiting, "an event without a reply behind it"
+    assert not waiting, "an event without a reply after it"
     return found
 
 

@@ -2,8 +2,8 @@
 
 The search watches the machine from inside an entry: the machine reports each command before it runs
 it, so at that moment all earlier commands are finished, and the expression sees their state.
-Commands that reach no handler (openings of sessions, requests that were sent again, refusals) are
-looked at too. So is every timer, as the command of its ordinal, without message or reply.
+Commands that reach no handler (session openings, retries, refusals) are checked too. So is every
+timer, as the command of its ordinal, without message or reply.
 """
 
 from collections.abc import Callable, Iterator
@@ -49,8 +49,8 @@ def find_first(
 ) -> Position:
     """The first command from `first` up to index.ordinal after which the condition holds.
 
-    Unless `exact`, a condition that scans the state is narrowed down first (narrowing.py). If it holds
-    at none of those checks, every command is looked at. Raises OperatorError if there is none.
+    Unless `exact`, a condition that scans the state is narrowed down first (narrowing.py). If it
+    holds at none of those checks, every command is checked. Raises OperatorError if there is none.
     """
     if condition.scans and not exact:
 
@@ -77,7 +77,7 @@ def _search(
     ordinal: int | None,
     load: LoadBuild | None,
 ) -> int:
-    """Look at every command until the search has found one. Returns the index that it began after."""
+    """Check every command until one matches. Returns the index after which the search began."""
     began = max(history.earliest or 0, search.first[0] - 1)
     start = fold(history, app, began, load=load)  # At full speed, which a watch would prevent.
     machine = with_watch(start, search.before, history.skips, load)
@@ -188,7 +188,7 @@ class Search:
         self._of_command = bool(self.condition.uses & (MESSAGE_NAMES | REPLY_NAMES))
 
     def use(self, machine: Machine) -> None:
-        """Take the names from this machine's app and state, which another build replaces."""
+        """Bind the names to this machine's app and state, which an upgrade replaces."""
         self.machine, self._state = machine, machine.state
         self.names = namespace(machine.app, machine.state)
         if self.is_broken is not None:
@@ -241,7 +241,7 @@ class Search:
             raise Found
 
     def _command_names(self, ordinal: int) -> dict[str, Any]:
-        """The names that the condition uses, of one command."""
+        """One command's values for the names that the condition uses."""
         kind, tag, slot = self.slots[ordinal]
         names: dict[str, Any] = {}
         if not self._of_command:

@@ -1,7 +1,7 @@
-"""Where a fold starts: the nearest snapshot up to a position, or the log's beginning.
+"""Where a replay starts: the nearest snapshot up to a position, or the log's beginning.
 
 The snapshots are opened before the segments, and both are kept open: so a running replica cannot
-remove a snapshot together with the log behind an older one. A damaged snapshot is named on stderr,
+remove a snapshot together with the log after an older one. A damaged snapshot is named on stderr,
 and the one before it is used.
 """
 

@@ -10,7 +10,7 @@ from .decoding import Line
 
 DIFFERENCES_MAX = 1_000
 ABSENT = "absent"
-"""The value where one side has none."""
+"""The placeholder for a value that one side lacks."""
 
 
 @frozen

@@ -1,9 +1,9 @@
 """What new code of an app would change, before it is rolled out.
 
-The last commands of a log are folded twice, by the build that is in force and by the new code; both
-take up the state before the first of them. Then the answers are compared, and the states, both as the
-new code reads them; a new field that keeps its default is no difference. Each side is folded in a
-process of its own.
+The last commands of a log are replayed twice, by the active build and by the new code, both from
+the state before the first of them. Then the answers are compared, and the states, both as the new
+code reads them; a new field that keeps its default is no difference. Each side runs in its own
+process.
 """
 
 from collections import deque
@@ -33,20 +33,20 @@ SHOWN_MAX = 1_000
 
 @define
 class UpgradeCheck:
-    """What was found."""
+    """The result of the check."""
 
     new: str
     """The name of the new build."""
     first: int
     last: int
     commands: int
-    """How many commands were folded by both sides."""
+    """How many commands both sides replayed."""
     in_force: str = ""
-    """The name of the build in force; empty if the log names none."""
+    """The name of the active build; empty if the log names none."""
     is_known: bool = False
-    """Whether the log has its sources. If not, the new code has folded for it."""
+    """Whether the log has its sources. If not, the new code replayed in its place."""
     rules: int = NEWEST
-    """The cluster version in force. The new code folds under this release's."""
+    """The active cluster version. The new code replays under this release's."""
     findings: list[Incompatibility] = field(factory=list[Incompatibility])
     """What the new classes would refuse or misread."""
     answers: int = 0
@@ -55,7 +55,7 @@ class UpgradeCheck:
     """The first of them."""
     state: StateDifferences = field(factory=StateDifferences)
     refused: str = ""
-    """Why the new code cannot go on from the present state; empty if it can."""
+    """Why the new code cannot continue from the current state; empty if it can."""
 
     @property
     def passes(self) -> bool:
@@ -97,8 +97,8 @@ def check_upgrade(history: History, name: str, sources: Path, last: int) -> Upgr
 
 
 def last_commands(history: History, count: int) -> tuple[int, int]:
-    """(index of the entry with which the last `count` commands begin, how many there are from it
-    on); only those that can be folded."""
+    """The index of the entry in which the last `count` replayable commands begin, and the number of
+    commands from there on."""
     counts: deque[tuple[int, int]] = deque()
     total = 0
     for entry, body in history.entries((history.earliest or 0) + 1, history.last):

@@ -1,4 +1,4 @@
-"""Start a part of a fold in a process of its own: two versions of one module cannot be imported
+"""Runs part of a replay in a separate process, since two versions of one module cannot be imported
 into one process.
 
 The process has the replica's hash seed, time zone and locale (I7), imports the app from the given
@@ -30,7 +30,7 @@ def command_for(module: str, folder: str = "history") -> list[str]:
 def start(
     module: str, identity: Identity, sources: Path, errors: int, *arguments: str
 ) -> "subprocess.Popen[bytes]":
-    """Start one of the modules beside this one as a program, in the directory of the sources.
+    """Start one of the modules in this folder as a program, in the directory of the sources.
 
     `errors` is a file descriptor, or subprocess.PIPE.
     """
