@@ -8,8 +8,7 @@ log       startup with N commands in the log and no snapshot, compared with the 
 snapshot  startup from a snapshot of all accounts plus a tail of commands, and when reading the
           snapshot and the log began (the processes start before that)
 service   an open loop at half of the peak load, without a snapshot and with one: client latency,
-          the memory (PSS) of all processes, the duration of the fork, and the longest log entry
-          while the accounts were created, which is when tables grow
+          the memory (PSS) of all processes, and the duration of the fork
 
 The last two are measured for one ledger with all accounts (`--shape ledger`) and for an actor per
 account (`--shape actors`). Every replica is new, in a temporary directory (`--dir` picks the disk),
@@ -51,7 +50,8 @@ READY_S_MAX = 1800.0
 SNAPSHOT_AFTER_S = 5.0
 POLL_S = 0.25
 FULL_LOAD = 400_000
-SHAPES = {"ledger": load.ONE_LEDGER, "actors": load.AN_ACTOR_EACH}
+SHAPES = (load.ONE_LEDGER, load.AN_ACTOR_EACH)
+SHAPE_NAMES = ("ledger", "actors")
 Results = dict[str, Any]
 
 
@@ -140,8 +140,6 @@ def in_service(parent: Path, shape: load.Shape, accounts: int, seconds: int) -> 
     directory = parent / "replica"
     with replica(directory) as child:
         load.prepare("127.0.0.1", child.port, accounts, shape)
-        creation = Counters.read(directory / "counters")["logic"].histograms["apply_ns"]
-        growth_ms = creation.max / 1e6
         full = load.throughput(
             "127.0.0.1",
             child.port,
@@ -150,7 +148,7 @@ def in_service(parent: Path, shape: load.Shape, accounts: int, seconds: int) -> 
             shape=shape,
             prepared=True,
         )
-        results: Results = {"full_load_per_s": full["per_second"], "growth_ms": growth_ms}
+        results: Results = {"full_load_per_s": full["per_second"]}
         for name, with_snapshot in (("without", False), ("with", True)):
             paced = OpenLoop.connect(
                 "127.0.0.1", child.port, shape, accounts, full["per_second"] / 2, seconds
@@ -225,7 +223,7 @@ def run(
     seconds: int = 60,
     wanted: Annotated[Sequence[str], Flag("only these", "--part", PARTS)] = PARTS,
     directory: Directory = None,
-    shapes: Annotated[Sequence[str], Flag("only these", "--shape", (*SHAPES,))] = (*SHAPES,),
+    shapes: Annotated[Sequence[str], Flag("only these", "--shape", SHAPE_NAMES)] = SHAPE_NAMES,
 ) -> Results:
     """Measure the selected parts."""
     results: Results = {
@@ -236,7 +234,7 @@ def run(
     parts: list[tuple[str, str, Callable[[Path], Results]]] = []
     if "log" in wanted:
         parts.append(("log", "", lambda parent: from_the_log(parent, commands)))
-    for shape in (SHAPES[name] for name in shapes):
+    for shape in (SHAPES[SHAPE_NAMES.index(name)] for name in shapes):
         if "snapshot" in wanted:
             parts.append(
                 (
@@ -285,7 +283,6 @@ def show(results: Results) -> None:
                 )
             table.add_row("p99.9 and PSS ratios", "", _ratios(result))
             table.add_row("fork_ms", "", f"{result['fork_ms']:,.2f}")
-            table.add_row("growth_ms", f"{result['growth_ms']:,.2f}", "")
             table.add_row("full load per s", f"{result['full_load_per_s']:,.0f}", "")
             console.print(table)
 

@@ -39,6 +39,7 @@ TITLES = {
     "containers_large": "the same with as many items as actors",
     "lookup": "query by an indexed value",
     "top_ten": "query for the top ten",
+    "growth": "slowest entry while the actors are created",
 }
 
 
@@ -59,10 +60,12 @@ class Driver:
         assert not fold.machine.failures.counts, "a command of the benchmark failed"
         return elapsed_ns / len(slots)
 
-    def apply_all(self, requests: Iterator[Request]) -> None:
-        """Apply any number of commands."""
+    def apply_all(self, requests: Iterator[Request]) -> float:
+        """Apply any number of commands; returns the nanoseconds of the slowest entry."""
+        slowest_ns = 0.0
         while batch := list(islice(requests, ENTRY_COMMANDS)):
-            self.apply(batch)
+            slowest_ns = max(slowest_ns, self.apply(batch) * len(batch))
+        return slowest_ns
 
     def _slot(self, key: bytes, command: object) -> bytes:
         id, body = self.fold.app.encode(command)
@@ -101,8 +104,10 @@ def measure_styles(commands: int, rng: Random) -> dict[str, float]:
 def measure_large(actors: int, commands: int, rng: Random) -> dict[str, float]:
     """Writes and lookups among many actors, and writes to large containers."""
     driver = Driver(plain.app)
-    for deposit in plain.Account.deposit, plain.Ranked.deposit:
+    growth_ns = max(
         driver.apply_all((str(key), deposit(rng.randrange(10**6))) for key in range(actors))
+        for deposit in (plain.Account.deposit, plain.Ranked.deposit)
+    )
     driver.apply([("small", plain.Holder.fill(SMALL)), ("large", plain.Holder.fill(actors))])
 
     def deposits(method: Callable[[int], object]) -> Callable[[], Request]:
@@ -124,7 +129,7 @@ def measure_large(actors: int, commands: int, rng: Random) -> dict[str, float]:
         for message in messages:
             driver.fold.query(message)
         results[name] = (time.thread_time_ns() - started_ns) / len(messages)
-    return results
+    return results | {"growth": growth_ns}
 
 
 def measure_lifetimes(count: int) -> list[int]:
