@@ -1,4 +1,4 @@
-/* A queue of slots in one piece of memory. Each slot has its length in its first word and is padded to 8 bytes, so
+/* A queue of slots in one buffer. Each slot has its length in its first word and is padded to 8 bytes, so
  * nothing else is stored.
  *
  *   bytes:  ........ [slot][slot][slot] ........
@@ -36,7 +36,7 @@ static inline size_t fifo_bytes(const struct fifo *fifo) { return fifo->end - fi
 /* The oldest slot; there must be one. */
 static inline const uint8_t *fifo_first(const struct fifo *fifo) { return fifo->bytes + fifo->start; }
 
-/* Go on in another piece of memory, which has room for what is there; 0: no memory, nothing changed. */
+/* Move to another buffer, which must fit the contents; 0: no memory, nothing changed. */
 static inline int fifo_move(struct fifo *fifo, size_t capacity)
 {
     size_t used = fifo_bytes(fifo);
@@ -74,7 +74,7 @@ static inline uint8_t *fifo_room(struct fifo *fifo, size_t size)
     return fifo->bytes + fifo->end;
 }
 
-/* What lies in the room now is one slot more. */
+/* Add the slot that was written to the reserved space. */
 static inline void fifo_grow(struct fifo *fifo, size_t size)
 {
     fifo->end += size;
@@ -89,7 +89,7 @@ static inline void fifo_drop_first(struct fifo *fifo)
         fifo->start = fifo->end = 0;
 }
 
-/* Keep no more memory than eight times what is there, unless it is little. Without memory for the smaller piece
+/* Shrink a large buffer that is less than an eighth full. If the smaller one cannot be allocated,
  * the larger one stays. */
 static inline void fifo_trim(struct fifo *fifo)
 {

@@ -3,7 +3,7 @@
 Each is kept as a timer of its actor, with message id 0 and a `PendingEffect` as its body. The timer's
 deadline is the next time at which something happens to it: a pause or a lease ends, or it is given
 up. So effects share with timers their limit, their place in snapshots, and their fate when an actor
-is quarantined. `EffectIndex` is no state: timers.py keeps it in step with the timers.
+is quarantined. `EffectIndex` is not state: timers.py keeps it in sync with the timers.
 """
 
 import re
@@ -91,7 +91,7 @@ class EffectIndex:
     """By key, of those that are ready."""
 
     def add(self, timer_id: int, body: bytes) -> None:
-        """A timer with this body is kept, or has this body now."""
+        """Record that a timer was added with this body, or changed to it."""
         effect = decode_effect(body)
         self.by_key[effect.key] = timer_id
         if effect.phase is not Phase.READY:
@@ -101,7 +101,7 @@ class EffectIndex:
             self.ready.setdefault(effect.message_id, {}).setdefault(host, {})[effect.key] = None
 
     def remove(self, body: bytes) -> None:
-        """The timer with this body is gone."""
+        """Record that the timer with this body was removed."""
         effect = decode_effect(body)
         self.by_key.pop(effect.key, None)
         self._remove_ready(effect)

@@ -18,12 +18,12 @@ UNITS_LOW = 300_000
 """Above this total a caller may hold no more than QUOTA_WHEN_LOW."""
 QUOTA_WHEN_LOW = 100
 EXPIRED_PER_STEP_MAX = 1_000
-"""So that no entry takes long. A receipt may therefore outlive its hour."""
+"""Bounds the work per entry. A receipt may therefore outlive its hour."""
 
 
 @frozen
 class Receipt:
-    """What a command was answered."""
+    """The reply to a command."""
 
     key: bytes
     fingerprint: bytes
@@ -36,7 +36,7 @@ class Receipt:
 
     @property
     def units(self) -> int:
-        """What it costs."""
+        """Its cost in quota units."""
         return 1 + len(self.body) // UNIT_BYTES
 
 
@@ -61,7 +61,7 @@ class Receipts:
         self._total += receipt.units
 
     def expire(self, clock_ns: int) -> None:
-        """Forget the receipts whose time is up."""
+        """Remove expired receipts."""
         for _ in range(min(len(self.by_key), EXPIRED_PER_STEP_MAX)):
             oldest = next(iter(self.by_key.values()))
             if oldest.expires_ns > clock_ns:

@@ -1,4 +1,4 @@
-/* The last events: EVENT slots, limited by number and by bytes; see retained_events.py.
+/* The most recent events: EVENT slots, limited by number and by bytes; see retained_events.py.
  *
  * Dropping an event raises the floor. `put_event` writes an event to the outputs and keeps it here in one step, for
  * actors/machine/execution.c and for Python.
@@ -156,7 +156,7 @@ static PyObject *events_all(PyObject *self, PyObject *unused)
     return fifo_list(&as_events(self)->kept);
 }
 
-/* Which events a subscriber is to have. */
+/* A subscriber's event filter. */
 struct wanted {
     unsigned int actor_type; /* 0: of any */
     const char *key;         /* of length 0: any */
@@ -188,7 +188,7 @@ static int is_behind(const uint8_t *slot, const struct position *position)
     return event.number > position->number;
 }
 
-/* The size of the kept events that are not behind the position. A hold may keep millions, so the marks are searched
+/* The size of the kept events up to the position. A hold may keep millions, so the marks are searched
  * first. */
 static size_t bytes_up_to(const struct retained_events *events, const struct position *position)
 {

@@ -1,14 +1,14 @@
-"""The last events, which are replicated state, for subscribers that come late.
+"""The most recent events, kept as replicated state for subscribers that connect late.
 
 An event has the position (index, ordinal, number); `number` counts from 1 within its command. A
-subscriber that comes back, to any replica, goes on behind the last event that it saw. The last
+subscriber that reconnects, to any replica, resumes after the last event that it saw. The last
 100,000 events are kept, up to 16 MiB (actors/limits.py). `floor` is the position of the newest
-event that is gone: who asks for events behind an earlier position is told that some are lost. The
+event that is gone: a client that resumes from an earlier position is told that some are lost. The
 gateway knows which connection gets a new event. A private one goes only to its audience, and to
 those who ask for all of them (private_events.py).
 
-While an exporter has a hold (streams.py), all events behind it are kept, and 16 MiB before it: from
-these a sink is filled again that has lost its end.
+While an exporter has a hold (streams.py), all events after it are kept, plus 16 MiB before it, to
+refill a sink that has lost its tail.
 """
 
 from .. import _native
@@ -29,12 +29,12 @@ EVENTS_LOST_TYPE = int(SlotType.EVENTS_LOST)
 
 ANSWER_BYTES_MAX = 256 * 1024
 """How many bytes of events one answer to SUBSCRIBE holds. If there are more, its tag is 1, and the
-subscriber asks again behind the last of them. So one that comes late cannot fill a ring or a
+subscriber asks again from the last of them. So a late subscriber cannot fill a ring or a
 connection's buffer."""
 
 
 def position_of(slot: bytes) -> Position:
-    """Where an EVENT slot stands in the stream."""
+    """The position of an EVENT slot in the stream."""
     _, _, _, index, ordinal, number, *_ = EVENT.unpack_from(slot)
     return index, ordinal, number
 
@@ -62,7 +62,7 @@ class RetainedEvents:
         self.kept.floor = position
 
     def keep(self, slot: bytes) -> None:
-        """Append an event and push out the oldest beyond the limits."""
+        """Append an event and evict the oldest beyond the limits."""
         self.kept.keep(slot)
 
     def all(self) -> list[bytes]:
@@ -70,7 +70,7 @@ class RetainedEvents:
         return self.kept.all()
 
     def read(self, after: Position, bytes_max: int, *, private: bool = True) -> bytes:
-        """The next events behind a position: as many as fit, and one at least if there is one."""
+        """The next events after a position: as many as fit, but at least one if there are any."""
         return self.kept.after(*after, 0, b"", bytes_max, None if private else SEPARATOR * 2)[0]
 
     def answer(self, slot: bytes, index: int) -> bytes:

@@ -173,7 +173,7 @@ static PyObject *sessions_caller(PyObject *self, void *unused)
     return PyUnicode_FromStringAndSize(current->caller, (Py_ssize_t)current->caller_bytes);
 }
 
-/* What the sessions take in memory, to the byte that was asked for. */
+/* The exact number of bytes allocated for the sessions. */
 static PyObject *sessions_memory(PyObject *self, void *unused)
 {
     (void)unused;

@@ -164,7 +164,7 @@ void sessions_remove(struct sessions *sessions, struct session *session)
     size_t at = place_of(sessions, session->id);
     while (sessions->places[at] != session)
         at = (at + 1) & mask;
-    /* Close the gap: move each following session into it that could not be found behind the gap. */
+    /* Close the gap: move each following session into it that the gap would make unreachable. */
     for (size_t next = (at + 1) & mask; sessions->places[next]; next = (next + 1) & mask) {
         size_t home = place_of(sessions, sessions->places[next]->id);
         if (((next - home) & mask) >= ((next - at) & mask)) {

@@ -18,7 +18,7 @@ struct session {
     uint64_t floor;      /* request: the client has the answers up to here */
     int64_t active_ns;   /* session clock */
     struct fifo replies; /* of floor + 1 ... last, as they were sent */
-    char *caller;        /* for whom it was opened, UTF-8; NULL: nobody said */
+    char *caller;        /* for whom it was opened, UTF-8; NULL: not specified */
     size_t caller_bytes;
     struct session *before, *after;  /* by opening */
     struct session *older, *younger; /* by activity */
@@ -34,7 +34,7 @@ struct sessions {
     const struct session *current; /* whose command is being applied; NULL: nobody's */
 };
 
-/* What becomes of a request. */
+/* The outcome of admitting a request. */
 enum verdict { VERDICT_APPLY, VERDICT_AGAIN, VERDICT_GAP, VERDICT_BAD, VERDICT_FORGOTTEN, VERDICT_WINDOW };
 
 struct session *sessions_find(const struct sessions *sessions, const uint8_t id[SESSION_ID_BYTES]);
@@ -42,13 +42,13 @@ struct session *sessions_find(const struct sessions *sessions, const uint8_t id[
 struct session *sessions_add(struct sessions *sessions, const uint8_t id[SESSION_ID_BYTES], int64_t active_ns);
 /* Note for whom a new session was opened; 0: no memory. */
 int session_set_caller(struct session *session, const char *caller, size_t bytes);
-/* The session that was silent for longest; NULL: there is none. */
+/* The session that has been idle longest; NULL: there is none. */
 struct session *sessions_oldest(struct sessions *sessions);
 void sessions_remove(struct sessions *sessions, struct session *session);
 void sessions_touch(struct sessions *sessions, struct session *session, int64_t clock_ns);
 void sessions_free(struct sessions *sessions);
 
-/* The clock at which a session has been silent for the timeout. */
+/* The clock at which a session times out. */
 int64_t session_expiry_ns(const struct session *session, int64_t timeout_ns);
 enum verdict session_admit(struct session *session, uint64_t request, uint32_t unanswered, uint64_t window,
                            uint64_t bytes_max);

@@ -2,11 +2,11 @@
 
 A client numbers its requests 1, 2, 3, ... without gaps, and says with each how many are unanswered.
 So `request - unanswered` is the floor: the client has the answers to all requests up to it. Replies
-above the floor are kept, and a request that comes again gets the same bytes again. A request that
+above the floor are kept, and a retried request gets the same bytes. A request that
 does not fit changes nothing, but replies that it confirms are dropped.
 
-Age is measured in log time without the jumps at the start of a term. So no session grows old
-through an election, or while the cluster is stopped. Old sessions are removed only at TIME entries
+Age is measured in log time without the jumps at the start of a term. So no session ages
+during an election or while the cluster is stopped. Old sessions are removed only at TIME entries
 and when a session is opened.
 
 The table is in C (sessions.h), because every command needs it; actors/machine/command_loop.c admits
@@ -60,7 +60,7 @@ class Sessions:
             yield found
 
     def find(self, id: bytes) -> Session | None:
-        """A look at a session."""
+        """A read-only view of a session."""
         found = self.table.find(id)
         return None if found is None else Session(*found)
 
@@ -74,7 +74,7 @@ class Sessions:
         self.table.close(id)
 
     def expire(self, clock_ns: int) -> None:
-        """Forget every session that was silent for the timeout."""
+        """Remove every session that has timed out."""
         self.table.expire(clock_ns)
 
     @property
@@ -91,5 +91,5 @@ class Sessions:
         replies: list[bytes],
         caller: bytes = b"",
     ) -> None:
-        """Add a session, in the order of opening. ValueError if it does not hold what it says."""
+        """Add a session, in the order of opening. ValueError if it is inconsistent."""
         self.table.restore(id, last, floor, active_ns, replies, caller)

@@ -1,6 +1,6 @@
 """The replicated state: what a snapshot holds and a digest covers, and nothing else.
 
-Only the machine changes it. It has a file of its own so that the context can read it, and the
+Only the machine changes it. It has its own file so that the context can read it, and the
 snapshot can write and rebuild it.
 """
 
@@ -43,19 +43,19 @@ class State:
     actors_count: int = 0
     index: int = 0
     time_ns: int = 0
-    # The sum of the jumps of log time at term starts; they age no session.
+    # The sum of the jumps of log time at term starts; they do not age sessions.
     jumps_ns: int = 0
     # CRC-32 chained over every output slot.
     digest: int = 0
-    # The records of the build in force and of the one before it (build_record.py); empty in logs
+    # The records of the active build and of the previous one (build_record.py); empty in logs
     # that hold none.
     build: bytes = b""
     previous_build: bytes = b""
-    # The name of the build that an operator took back. Only an UPGRADE entry brings it again.
+    # The name of the build that an operator rolled back. Only an UPGRADE entry reactivates it.
     withdrawn_build: str = ""
     # A context that a handler shows is part of its reply, so this is left out.
     streams: Streams = field(factory=Streams, repr=False)
-    # The name of the build that was in force before calls were checked (rules.py), if it stayed.
+    # The name of the build that was active before calls were checked (rules.py), if it stayed.
     unchecked_build: str = field(default="", repr=False)
     # The secret behind `context.secure_rng`; empty if the log holds no entropy.
     random_key: bytes = field(default=b"", repr=False, kw_only=True)

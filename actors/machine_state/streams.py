@@ -1,4 +1,4 @@
-"""What the cluster knows of streams: a hold for each exporter, a position for each importer.
+"""The replicated state of streams: a retention hold for each exporter, a position for each importer.
 
 A hold keeps the events that its exporter has not written yet, beyond those that are kept anyway. It
 has a limit in bytes and one in time, so that a forgotten exporter cannot fill memory and disk. A hold
@@ -21,18 +21,18 @@ RETRY_MARK = "#"
 
 @frozen
 class SinkEnd:
-    """The last event that a sink has got."""
+    """The last event that a sink has received."""
 
     position: Position
     time_ns: int
-    """It tells the event from one of another history at the same position; 0 if it is unknown."""
+    """Distinguishes the event from one in another history at the same position; 0 if it is unknown."""
     sequence: int = 0
     """The number that the sink gave it, if the sink numbers its messages."""
 
 
 @frozen
 class Hold:
-    """The events behind `position` are kept."""
+    """The events after `position` are kept."""
 
     start: Position
     """Where the export began. An empty sink is filled from there."""
@@ -42,13 +42,13 @@ class Hold:
     bytes_max: int = HOLD_BYTES
     age_max_ns: int = HOLD_AGE_NS
     renewed_ns: int = 0
-    """On the session clock, which stands still while the cluster does."""
+    """On the session clock, which stops while the cluster is down."""
     dropped: str = ""
 
 
 @frozen
 class DeadLetter:
-    """A message that was taken from a stream and not carried out."""
+    """A message that was read from a stream but not executed."""
 
     position: str
     """In the stream; if a retry has failed, RETRY_MARK and the number of what was retried."""
@@ -69,7 +69,7 @@ class Source:
     """Posts that had come before, by another stream."""
     set_aside: int = 0
     dead_letters: list[DeadLetter] = Factory(list[DeadLetter])
-    """The last of those that were set aside."""
+    """The most recent dead letters."""
 
 
 @define
@@ -77,7 +77,7 @@ class Tracking:
     """What is known of a source whose importer stores dead letters. They are numbered by `set_aside`."""
 
     series: int
-    """The log time at which this began. It tells these dead letters from those of another cluster, or
+    """The log time at which this began. It distinguishes these dead letters from those of another cluster, or
     of a source of the same name that was forgotten."""
     stored: int
     """Those up to this number are in the importer's file."""
@@ -107,7 +107,7 @@ class Streams:
         return None if self.tracking is UNSET else self.tracking.get(source)
 
     def set_tracking(self, source: str, tracking: Tracking | None) -> None:
-        """Begin or end the tracking of a source."""
+        """Start or stop tracking a source."""
         others = {} if self.tracking is UNSET else self.tracking
         others.pop(source, None)
         self.tracking = (others | {source: tracking} if tracking else others) or UNSET
@@ -118,7 +118,7 @@ class Streams:
         return hold in self.holds or len(self.holds) < HOLDS_MAX + reserve
 
     def protect(self, events: RetainedEvents) -> None:
-        """Have the events kept that a hold needs. Call it after each change of the holds."""
+        """Retain the events that the holds need. Call it whenever the holds change."""
         positions = [hold.position for hold in self.holds.values() if not hold.dropped]
         events.kept.hold(min(positions, default=None))
 

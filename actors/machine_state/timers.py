@@ -1,4 +1,4 @@
-"""Timers: messages that actors have put off. They are replicated and fire in the order (deadline,
+"""Timers: messages that actors have scheduled. They are replicated and fire in the order (deadline,
 id).
 
 Timers fire only in TIME entries. Logic reports the next deadline, and the leader writes such an
@@ -30,7 +30,7 @@ PARKED_RUNS_MAX = 100
 
 @frozen
 class Timer:
-    """A message that its actor gets at a time."""
+    """A message that is delivered to its actor at a set time."""
 
     id: int
     deadline_ns: int
@@ -129,7 +129,7 @@ class Timers:
         self.park(run, failure)
 
     def unpark(self, id: int) -> None:
-        """Let a parked timer be due again."""
+        """Make a parked timer due again."""
         self.restore(evolve(self.by_id[id], deadline_ns=self.parked.pop(id).deadline_ns))
 
     def cancel(self, id: int | str, actor_type: int, key: bytes) -> None:
@@ -183,11 +183,11 @@ class Timers:
         return ids
 
     def wake(self) -> None:
-        """Let the timers fire that waited for their actors."""
+        """Release the timers that were waiting for their actors."""
         self._rebuild()
 
     def take(self, id: int) -> Timer | None:
-        """Take out a timer; None if it was cancelled meanwhile."""
+        """Remove and return a timer; None if it was already cancelled."""
         timer = self.by_id.pop(id, None)
         if timer is not None and self._by_actor is not None:
             del self._by_actor[timer.actor_type, timer.key][id]

@@ -1,7 +1,7 @@
 """Wills: commands that run once, when the user who left them is no longer connected.
 
 Web servers report at intervals who is connected, and each report moves the owner's deadline.
-Deadlines are on the session clock, which stands still during an election and while the cluster is
+Deadlines are on the session clock, which pauses during an election and while the cluster is
 stopped, so neither counts as leaving.
 """
 
@@ -53,7 +53,7 @@ class Wills:
         return min(self._by_deadline, default=None)
 
     def add(self, owner: bytes, caller: str, command: EncodedCommand, deadline_ns: int) -> None:
-        """Add a will, in place of one with the same message and key. Raises Rejected."""
+        """Add a will, replacing any with the same message and key. Raises Rejected."""
         if len(command.key) + len(command.body) > WILL_BYTES_MAX:
             raise Rejected(f"a command for leaving has at most {WILL_BYTES_MAX} bytes with its key")
         others = self._others(owner, command)

@@ -4,10 +4,10 @@ actor_class.py   `Actor`, and how a subclass becomes an actor type; actor_base.c
 methods.py       `@command`, `@timer` and `@query`: the message class of each; method.c calls them
 mentions.py      finds the events and effects that an actor's code names
 unsent.py        refuses statements that build a message and drop it
-indexes.py       `index`, and the bytes by which values are ordered; index.c keeps them sorted
+indexes.py       `index`, and the order-preserving encoding of values; index.c keeps them sorted
 lookups.py       `all` and `find`
 proxy.py         what a client's `at` returns
 
 Each method gets a message class, so the machine, the clients and the tools see no second kind of
-actor. These classes have names in place of ids: see protocol/assigned_ids.py.
+actor. These classes have names instead of ids: see protocol/assigned_ids.py.
 """

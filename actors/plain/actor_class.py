@@ -2,7 +2,7 @@
 
 A subclass is an actor type from the moment it is defined. Its annotated attributes are its state, and
 each `@command`, `@query` and `@timer` gets a message class (methods.py). It is an attrs class with
-slots, as `@actor` makes one, so snapshots and versions are the same for both styles.
+slots, like an `@actor` class, so snapshots and versions are the same for both styles.
 """
 # The lookups are the context's, which keeps them out of its public names:
 # pyright: reportPrivateUsage=false
@@ -39,7 +39,7 @@ RESERVED = ("key", "context", "at", "exists", "all", "find")
 
 @dataclass_transform(eq_default=False, field_specifiers=(attrs.field,))
 class ActorClass(type):
-    """Makes the subclasses of `Actor`."""
+    """The metaclass of `Actor`."""
 
     def __new__(
         cls,
@@ -78,7 +78,7 @@ class ActorClass(type):
 
 
 def _check_no_hidden_state(cls: type) -> None:
-    """Snapshots and rollbacks cover the fields alone."""
+    """Snapshots and rollbacks cover only the fields."""
     check_nothing_cached(cls)
     for base in cls.__mro__:
         if not isinstance(base, ActorClass) and "__dict__" in vars(base):

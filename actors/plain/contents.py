@@ -24,7 +24,7 @@ from .mentions import messages_named_by
 from .unsent import check_messages_are_sent
 
 KEYLESS = "App"
-"""The name of the actor type that stands in where a function has no actor."""
+"""The name of the actor type that hosts functions, which have no actor."""
 
 
 class Contents:
@@ -76,7 +76,7 @@ def _is_function(thing: object) -> bool:
 
 
 def complete_declaration(cls: type) -> Declaration:
-    """That of an actor class, with the events and effects that the code of a plain one names."""
+    """An actor class's declaration, plus the events and effects that a plain actor's code names."""
     declared = declaration(cls)
     if not declared.names:
         return declared

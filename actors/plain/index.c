@@ -1,4 +1,4 @@
-/* The index of one field of an actor type: (value, key) of every actor, in order. It follows from the state alone.
+/* The index of one field of an actor type: (value, key) of every actor, in order. It is derived from the state.
  *
  * A write to the field costs nothing at once. Before a lookup and before a commit, the indexes catch up with the undo
  * log; their own changes go into that log too, so they roll back with everything else. indexes.py defines the bytes of

@@ -70,9 +70,9 @@ def _named_by_function(function: FunctionType) -> Iterator[object]:
     names = list(dict.fromkeys(_names(function.__code__)))
     values = [function.__globals__[name] for name in names if name in function.__globals__]
     for cell in function.__closure__ or ():
-        with suppress(ValueError):  # It gets its value later.
+        with suppress(ValueError):  # The cell is still empty.
             values.append(cell.cell_contents)
-    for value in values:  # It grows while it is walked, by what `module.name` may mean.
+    for value in values:  # The loop appends whatever `module.name` may refer to.
         if isinstance(value, ModuleType):
             inside = (vars(value)[name] for name in names if name in vars(value))
             values += [one for one in inside if not any(one is known for known in values)]

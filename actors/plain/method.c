@@ -41,7 +41,7 @@ static PyObject *call_method(PyObject *object, PyObject *const *arguments, size_
         return PyObject_Vectorcall(self->message, arguments, count, names);
     struct transaction *transaction = active_log ? active_transaction() : NULL;
     struct actors *actors = transaction ? actors_of(transaction, arguments[0]) : NULL;
-    if (!actors) /* an object of its own, in a unit test for example */
+    if (!actors) /* a standalone object, in a unit test for example */
         return PyObject_Vectorcall(self->function, arguments, count, names);
     if (!self->is_query && !check_in_state(transaction, actors, arguments[0]))
         return NULL;

@@ -1,4 +1,4 @@
-/* The C of plain actors; see __init__.py. */
+/* The C side of plain actors; see __init__.py. */
 #pragma once
 #include "transaction.h"
 

@@ -1,6 +1,6 @@
 /* Byte strings in sorted order: a B+ tree without inner keys of its own, in two levels.
  *
- * An entry is a value followed by an actor's key, both in an encoding whose bytes sort as they do. Its first 24 bytes lie
+ * An entry is a value followed by an actor's key, both in an encoding whose bytes sort as they do. Its first 24 bytes are
  * in the entry, so most comparisons read nothing else. Where the leaves are divided depends on the history, and cannot be
  * seen from outside. This file does not use Python.
  */
@@ -57,8 +57,8 @@ void step_forward(const struct sorted_entries *tree, struct place *place);
 /* 0: it was the first. */
 int step_back(const struct sorted_entries *tree, struct place *place);
 
-/* The tree takes the entry over. 0: no memory. */
+/* The tree takes ownership of the entry. 0: no memory. */
 int insert_entry(struct sorted_entries *tree, struct place place, struct entry entry);
-/* The caller takes it over. */
+/* The caller takes ownership. */
 struct entry remove_entry(struct sorted_entries *tree, struct place place);
 void clear_entries(struct sorted_entries *tree);

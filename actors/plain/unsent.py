@@ -16,7 +16,7 @@ from ..errors import DefinitionError
 
 
 def check_messages_are_sent(function: object, where: str) -> None:
-    """`where` is for the text."""
+    """`where` is used in the error message."""
     if isinstance(function, FunctionType):
         _check_code(function.__code__, function.__globals__, where)
 
@@ -25,7 +25,7 @@ def _check_code(code: CodeType, names: dict[str, Any], where: str) -> None:
     for constant in code.co_consts:
         if isinstance(constant, CodeType):
             _check_code(constant, names, where)
-    # To read the instructions takes much longer than to look at the names.
+    # Disassembling takes much longer than checking the names.
     if not any(_may_build_messages(names.get(name)) for name in code.co_names):
         return
     # A call begins in the source where the expression for its function does.

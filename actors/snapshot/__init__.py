@@ -4,9 +4,9 @@ format.py         the records of a snapshot
 writer.py         state to records          reader.py         records to state
 actor_codec.py    how the instances of one actor type are encoded
 large_fields.py   large dicts and lists, which are written piece by piece
-table_runs.py     the items of a Table, which C writes from where they lie
+table_runs.py     the items of a Table, which C encodes in place
 batching.py       how many actors are encoded at once
 depth.py          room for deeply nested states
 comparison.py     the digests by which replicas compare their states
-round_trip.py     whether a value comes back from its bytes as it was
+round_trip.py     whether a value survives serialization
 """

@@ -25,7 +25,7 @@ class ActorCodec:
         return self.actor.version
 
     def decode(self, version: int, payload: bytes | memoryview) -> list[Any]:
-        """Several states. Those of an older version are lifted to the present one."""
+        """Several states. Those of an older version are upcast to the current one."""
         return self.actor.decode_states(version, payload)
 
     @cached_property

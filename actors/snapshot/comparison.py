@@ -1,6 +1,6 @@
 """The digests by which replicas compare their states, and find the actor that differs.
 
-`digest` is that of the whole state but for what concerns no later command: replies and events that
+`digest` is that of the whole state except what affects no later command: replies and events that
 are kept for clients (they were compared when they went out), holds and sources (they follow from
 those), and quarantined actors.
 

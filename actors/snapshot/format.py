@@ -2,8 +2,8 @@
 
     u32 length of all of it │ u8 kind │ u32 CRC-32 of length, kind and payload │ payload
 
-    BUILD        a msgpack array: the records of the build in force and of the one before it
-                 (build_record.py), and the name of one that was taken back; then, if there is one,
+    BUILD        a msgpack array: the records of the active build and of the previous one
+                 (build_record.py), and the name of one that was rolled back; then, if there is one,
                  the name of the build whose calls are not checked, and the table of assigned ids.
                  Missing if the log has named no
                  build
@@ -231,7 +231,7 @@ def encode_header(header: Header) -> bytes:
 
 
 def decode_header(payload: bytes | memoryview) -> Header:
-    """The header in this payload; SnapshotRefused if its format is another."""
+    """The header in this payload; SnapshotRefused if it has another format."""
     (number,) = FORMAT_NUMBER.unpack_from(payload)
     if number != FORMAT:
         raise SnapshotRefused(
@@ -242,7 +242,7 @@ def decode_header(payload: bytes | memoryview) -> Header:
 
 
 def read_header(chunks: Iterable[bytes]) -> Header:
-    """The header alone; no more chunks are taken than it needs."""
+    """The header alone; it reads only the chunks that it needs."""
     for kind, _, payload in split(chunks):
         if kind == Kind.BUILD:
             continue
@@ -256,7 +256,7 @@ def read_header(chunks: Iterable[bytes]) -> Header:
 
 
 def split(chunks: Iterable[bytes]) -> Iterator[Record]:
-    """The records of a stream, each checked against its CRC. A record's views end with the next."""
+    """The records of a stream, each checked against its CRC. A record's views are valid until the next."""
     number = 0
     pieces: list[bytes] = []
     have, need = 0, RECORD.size

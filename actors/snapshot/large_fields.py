@@ -1,6 +1,6 @@
 """Large dicts and lists in an actor, which are written and read piece by piece.
 
-An actor may hold a million accounts in one dict. To encode it at once would take as much memory
+An actor may hold a million accounts in one dict. Encoding it at once would take as much memory
 again, and twice as much while it is verified. So a dict or list with more than `CUT_ITEMS` items is
 left empty in its actor's record, and its items follow in records of their own.
 
@@ -128,7 +128,7 @@ def encode_part(*run: list[Any]) -> Part:
 
 
 def append(container: Container, keys: list[Any], values: list[Any]) -> None:
-    """Add items behind those that are there. ValueError if a key is there already."""
+    """Append items. ValueError for a duplicate key."""
     before = len(container)
     if isinstance(container, Table):
         container.extend(keys, values)

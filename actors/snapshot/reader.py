@@ -1,9 +1,9 @@
 """Restores the state from the records of a snapshot, chunk by chunk.
 
-A record is dropped once its data is in the state. If the snapshot names the build that was in
-force, the App of that build reads it. The header is checked first: if the App lacks or misreads
+A record is dropped once its data is in the state. If the snapshot names the active
+build, that build's App reads it. The header is checked first: if the App lacks or misreads
 something, the snapshot is refused before any actor is read. Anything that is missing, changed, out
-of order or does not decode raises SnapshotRefused too. Actors of an older version are lifted to the
+of order or does not decode raises SnapshotRefused too. Actors of an older version are upcast to the
 App's version. Garbage collection is off meanwhile, because it would walk over a million new objects
 again and again.
 """
@@ -47,11 +47,11 @@ def read(
     warn: Warn | None = None,
     load: LoadBuild | None = None,
 ) -> tuple[App, State]:
-    """The state, and the App that reads it: that of the build in force if the snapshot names one
+    """The state, and the App that reads it: that of the active build if the snapshot names one
     and `load` is given, else `app`.
 
     SnapshotRefused if anything is missing, changed or unknown. Before any actor is read, `warn`
-    gets a sentence for each thing that is lost, or that this App reads in another way.
+    gets a message for everything that is lost or that this App reads differently.
     """
     collecting = gc.isenabled()
     gc.disable()
@@ -87,7 +87,7 @@ class Reader:
     load: LoadBuild | None = None
     # The versions of the messages in timers, by message id.
     _timer_versions: dict[int, int] = Factory(dict[int, int])
-    # How many actors were to come, by type.
+    # The expected number of actors, by type.
     _counts: dict[int, int] = Factory(dict[int, int])
     _types: dict[int, ActorCodec] = Factory(dict[int, ActorCodec])
     _older: Older | None = None
@@ -331,9 +331,9 @@ class Reader:
 
 
 def check_fits(app: App, header: Header) -> list[str]:
-    """Refuse a snapshot of which the App lacks or misreads something; the text names all of it.
+    """Refuse a snapshot that the App cannot read correctly; the message lists every problem.
 
-    What is returned are warnings: it can be read, and something is lost or may be refused.
+    Returns warnings if it is readable but something is lost or may be refused.
     """
     refusals = [
         *(_actor_refusal(app, id, held) for id, held in header.actor_types.items()),

@@ -1,10 +1,10 @@
-"""Checks whether values come back from their bytes exactly as they were.
+"""Checks whether values survive serialization unchanged.
 
 Equal bytes are not enough. A tuple in a list field, a defaultdict and a value of a subclass have
 the same bytes and come back as something else, and one mutable object in two places comes back as
 two. So live and decoded values are compared type by type, a column at a time, which costs no Python
 call for each value. A mutable object with more than one reference is remembered, in case it comes
-again. If something differs, `fault` finds the innermost value that does not come back.
+again. If something differs, `fault` finds the innermost value that changes.
 """
 
 from collections.abc import Iterator
@@ -138,7 +138,7 @@ def fault(declared: Any, value: Any, where: str) -> str | None:
 
 
 def shared(value: Any, where: str, seen: Places) -> str | None:
-    """A sentence on two places that hold one mutable object; None if there are none. `seen`: the
+    """A message about two places that hold one mutable object; None if there are none. `seen`: the
     places so far, by id."""
     if is_mutable(cast(type[Any], type(value))):
         first, _ = seen.setdefault(id(value), (where, value))
@@ -177,7 +177,7 @@ def _why(declared: Any, value: Any) -> str | None:
 
 
 def _parts(declared: Any, value: Any, *, with_hints: bool = True) -> Iterator[tuple[str, Any, Any]]:
-    """What a value is made of: the place of each part, the part, and what it is declared as."""
+    """The parts of a value, each with its path and declared type."""
     cls = class_of(value)
     if is_record(cls):
         try:

@@ -1,7 +1,7 @@
-"""Writes the items of a Table from where they lie (table/encoding.c).
+"""Encodes the items of a Table in place (table/encoding.c).
 
 The batches and their bytes are those of a dict with the same items. A batch that holds anything but
-plain values of the declared types becomes objects, and goes the way of a dict's.
+plain values of the declared types is converted to objects and handled like a dict's.
 """
 # pyright: reportPrivateUsage=false
 
@@ -20,7 +20,7 @@ from .batching import BYTES_MAX, P, cut
 
 @attrs.define(eq=False)
 class Run:
-    """Some items, encoded. They are known to come back as they are."""
+    """Some items, encoded. They are known to survive serialization."""
 
     count: int
     encoded_keys: bytes

@@ -78,7 +78,7 @@ def digest(app: App, state: State, seed: int) -> bytes:
 
 
 def header(app: App, state: State, seed: int) -> Header:
-    """What a snapshot says of the state before any actor."""
+    """The header, which precedes all actors."""
     return Writer(app, state, seed, False).header()
 
 
@@ -247,7 +247,7 @@ class Writer:
         return Actors(keys, states, cuts, encode_body(keys), payload)
 
     def _verify(self, stored: ActorCodec, found: Actors) -> None:
-        """Refuse a record that would not come back as it is."""
+        """Refuse a record that would not survive serialization."""
         try:
             decoded = stored.decode(stored.version, found.payload)
             same = (
@@ -326,7 +326,7 @@ class Writer:
     def _refusal(
         self, stored: ActorCodec, keys: list[bytes], states: list[Any], error: Exception | None
     ) -> StateNotEncodable:
-        """What to say of these actors, one of which would not come back."""
+        """The error for these actors, one of which would not survive serialization."""
         actor, place = stored.actor, None
         for key, instance in zip(keys, states, strict=True):
             found = trouble(actor, named(actor, key), instance)
@@ -358,12 +358,12 @@ class Writer:
 
 
 def named(actor: ActorType, key: bytes) -> str:
-    """An actor in a sentence."""
+    """How messages refer to an actor."""
     return f"{actor.name} {decode_key(actor.key, key)!r}"
 
 
 def trouble(actor: ActorType, name: str, instance: Any) -> str | None:
-    """What in this actor would not come back; None if all would."""
+    """What in this actor would not survive serialization, if anything."""
     try:
         return round_trip.fault(actor.cls, instance, name) or round_trip.shared(instance, name, {})
     except RecursionError:
@@ -371,7 +371,7 @@ def trouble(actor: ActorType, name: str, instance: Any) -> str | None:
 
 
 def comes_back(stored: ActorCodec, instance: Any) -> bool:
-    """Whether one actor comes back from its bytes as it is."""
+    """Whether one actor survives serialization."""
     try:
         with more_depth():
             payload = encode_body([instance])

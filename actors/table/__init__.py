@@ -2,7 +2,7 @@
 
     balances: Table[str, int] = Table()
 
-Keys of up to 23 bytes and integers of 63 bits lie in its own memory and are no objects; longer keys
+Keys of up to 23 bytes and integers of 63 bits are stored inline rather than as objects; longer keys
 and all other values work as well. A large Table also keeps records of plain fields in its own memory.
 While a handler runs, the machine has already fetched what the next commands name (machine/prefetch.c).
 In schemas and snapshots a Table is the dict with the same items, byte for byte, so a field may change
@@ -96,7 +96,7 @@ class Table(_native.Table, Generic[K, V], MutableMapping[K, V]):  # noqa: PYI059
             self.extend(given, given.values())
 
     def extend(self, keys: Iterable[K], values: Iterable[V]) -> None:
-        """As `update(zip(keys, values))`, and faster."""
+        """A faster `update(zip(keys, values))`."""
         self._extend(tuple(keys), tuple(values))
 
     def keys(self) -> TableKeys[K]:
@@ -133,7 +133,7 @@ class Table(_native.Table, Generic[K, V], MutableMapping[K, V]):  # noqa: PYI059
 
     @recursive_repr("{...}")
     def __repr__(self) -> str:
-        # That of a dict: it may be in the text of a failure, which is replicated.
+        # The same as a dict's: it may appear in a failure message, which is replicated.
         return repr(dict(self.items()))
 
 

@@ -1,6 +1,6 @@
-/* Writes a run of a table's keys and values for a snapshot, as two msgpack arrays, from where they lie.
+/* Writes a run of a table's keys and values for a snapshot, as two msgpack arrays, in place.
  *
- * It makes no objects and counts no references, so a forked child keeps sharing the pages with its parent. It writes
+ * It creates no objects and changes no reference counts, so a forked child keeps sharing the pages with its parent. It writes
  * only values of exactly the declared types that nobody else can change, so what it writes needs no round trip as
  * proof. A run with anything else is left to snapshot/writer.py.
  */

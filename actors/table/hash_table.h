@@ -1,6 +1,6 @@
-/* A hash table that keeps the order of insertion: dense records beside an index of 4 bytes a cell.
+/* A hash table that keeps the order of insertion: dense records plus an index of 4-byte cells.
  *
- * A record has 32 bytes and holds its key, so a lookup reads two cache lines, and both can be fetched ahead from the
+ * A record has 32 bytes and holds its key, so a lookup reads two cache lines, and both can be prefetched from the
  * hash alone. A cell holds the number of a record in its low bits and a part of the hash in the others, so records of
  * other keys are rarely read. A removed record leaves a hole until the table is rebuilt. Neither holes nor the hash's
  * secret can be seen from outside, so replicas need not agree on them. A table of zeros is empty and has no memory.
@@ -11,7 +11,7 @@
 #include <stdint.h>
 
 enum { KEY_INLINE_BYTES = 23, KEY_IS_LONG = 31, KEY_KIND_SHIFT = 5 };
-/* With fewer records than this a table stays in the processor's cache, and nothing is fetched ahead. */
+/* With fewer records than this a table stays in the CPU cache, and nothing is prefetched. */
 enum { TABLE_LARGE = 16384 };
 
 union stored_key {
@@ -41,10 +41,10 @@ struct hash_table {
     struct record *records;
     uint32_t *cells;
     uint32_t mask;       /* the number of cells less one; there is room for half as many records */
-    uint32_t first, end; /* the oldest record, and the place behind the newest */
+    uint32_t first, end; /* the oldest record, and the position after the newest */
     uint32_t count;
     uint32_t used_cells; /* with those of removed records */
-    uint32_t row_bytes;  /* further bytes of each record, in an array behind the records */
+    uint32_t row_bytes;  /* further bytes of each record, in an array after the records */
     uint16_t keeps_places; /* a removed record may come back, so the holes stay */
     uint16_t has_kept_holes; /* it has grown meanwhile */
     uint64_t changes;    /* insertions and removals so far */
@@ -52,7 +52,7 @@ struct hash_table {
 
 /* How many tables of this process are large. */
 extern size_t large_tables;
-/* How often a large table has given its memory back. While this stays the same, pointers into large tables are valid. */
+/* How often a large table has freed or moved its memory. While this stays the same, pointers into large tables are valid. */
 extern uint64_t large_tables_released;
 
 static inline int is_large(const struct hash_table *table) { return table->mask >= 2 * TABLE_LARGE; }
@@ -70,7 +70,7 @@ static inline void *row_of(const struct hash_table *table, const struct record *
     return (char *)(table->records + capacity_of(table)) + (size_t)(record - table->records) * table->row_bytes;
 }
 
-/* Draw the secret, so that no client can choose keys that collide. 0: errno says why not. */
+/* Generate the hash secret, so that no client can choose keys that collide. 0: errno says why not. */
 int hash_table_seed(void);
 /* A key of one of 8 kinds. A long one refers to the bytes, and does not copy them. */
 void make_key(struct key *key, unsigned int kind, const void *bytes, uint32_t length);

@@ -3,7 +3,7 @@
 
 #include <math.h>
 
-/* Fewer objects than ROWS_LEAST stay in the processor's cache, and are faster than rows. */
+/* Fewer objects than ROWS_LEAST stay in the CPU cache, and are faster than rows. */
 enum { ROWS_LEAST = 32768, CONSIDER_EVERY = 4096, SWEEP_STEPS = 2, SWEEP_FROM_ONE_IN = 16 };
 
 /* Returns the instance without its fields, as a new reference; NULL: the value stays as it is. */
@@ -86,7 +86,7 @@ static PyObject *take_turn(struct table *table, const struct record *record)
     return pack(table, oldest);
 }
 
-/* After `sorted(table.values())`, for one, all values are objects. Each later access packs a few. */
+/* After `sorted(table.values())`, for example, all values are objects. Each later access packs a few. */
 static void sweep(struct table *table)
 {
     struct rows *rows = table->rows;

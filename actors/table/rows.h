@@ -1,6 +1,6 @@
 /* A large table keeps the instances of one @state class of plain fields as rows, 8 bytes a field, and not as objects.
  *
- * Whoever reads one gets a real instance, which the table then holds in place of the row. A little later the table
+ * Reading one returns a real instance, which the table then holds in place of the row. A little later the table
  * packs it again, but only if nobody else refers to it. So a program cannot tell rows from objects, and replicas need
  * not agree on which values are rows. (A number may come back as another object, as after a snapshot.) No function
  * here runs Python code.
@@ -27,7 +27,7 @@ struct rows {
 /* The value of a record with a row has two bits for each field, above its tag. */
 static inline unsigned int field_kind(uint64_t value, size_t field) { return value >> 2 * (field + 1) & 3; }
 
-/* After a key was added with this value: begin to keep rows, if it is time. Records may move. */
+/* After a key was added with this value: switch to rows if the table is large enough. Records may move. */
 void rows_consider(struct table *table, PyObject *value);
 
 /* The others are for tables with rows. */
@@ -36,9 +36,9 @@ void rows_consider(struct table *table, PyObject *value);
 PyObject *rows_read(struct table *table, struct record *record);
 /* The record was given an object, which may become a row later. */
 void rows_written(struct table *table, const struct record *record);
-/* Pack what can be packed of so many of the newest records. */
+/* Pack this many of the newest records, where possible. */
 void rows_pack(struct table *table, size_t count);
-/* Make an object of each row. 0: no memory. */
+/* Convert every row to an object. 0: no memory. */
 int rows_unpack(struct table *table);
 /* Release the fields of a record's row; the caller replaces or removes the value. */
 void rows_release(struct table *table, const struct record *record);

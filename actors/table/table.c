@@ -1,6 +1,6 @@
 /* A hash table (hash_table.h) as a mapping of Python; __init__.py adds the methods that need no speed.
  *
- * To release a reference may run any code, which may change the table. So that is always the last step, and no record
+ * Releasing a reference may run arbitrary code, which may change the table. So that is always the last step, and no record
  * is used after it.
  */
 #include "table.h"
@@ -283,7 +283,7 @@ PyObject *table_copy(PyObject *self, PyObject *unused)
     struct table *copy = new_instance(Py_TYPE(self));
     if (!copy)
         return NULL;
-    /* Both tables are to hold the same objects, as two dicts would. */
+    /* Both tables must hold the same objects, as two dicts would. */
     struct table *table = (struct table *)self;
     if ((table->rows && !rows_unpack(table)) || !hash_table_copy(&copy->items, &table->items)) {
         Py_DECREF((PyObject *)copy);

@@ -1,4 +1,4 @@
-/* The C of `Table` (__init__.py), for the parts of the machine that look into one. */
+/* The C side of `Table` (__init__.py), for the parts of the machine that look into one. */
 #pragma once
 #include "objects.h"
 #include "hash_table.h"
@@ -18,7 +18,7 @@ struct table {
 enum { VALUE_TAG = 3, VALUE_IS_ROW = 2 };
 
 static inline int is_row(uint64_t value) { return (value & VALUE_TAG) == VALUE_IS_ROW; }
-/* NULL: it is no reference. */
+/* NULL: it is not a reference. */
 static inline PyObject *object_in(uint64_t value) { return value & VALUE_TAG ? NULL : (PyObject *)(uintptr_t)value; }
 
 static inline struct hash_table *items_of(PyObject *table) { return &((struct table *)table)->items; }
