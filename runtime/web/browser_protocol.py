@@ -1,11 +1,11 @@
 """What browser and web server send each other on a WebSocket.
 
-Texts are JSON and set things up: the classes below. The browser begins with Hello, and the web
+Text messages are JSON, defined by the classes below. The browser begins with Hello, and the web
 server answers with Welcome, at once or as soon as it has a connection to the cluster. Each further
-Welcome says that this connection is another one: what the browser has sent and has no answer to may
-be lost, so it sends that again, in order.
+Welcome means that the server has reconnected: the browser's unanswered requests may have been lost,
+so it resends them in order.
 
-Bytes are one or more frames, as clients and replicas exchange them (actors/protocol/slot_layout.py):
+Binary messages hold frames, as clients and replicas exchange them (actors/protocol/slot_layout.py):
 
     from the browser  OPEN, CLOSE, COMMAND, QUERY, of its own session; PING
                       LIVE: as QUERY, answered again whenever the answer has changed, until Stop
@@ -15,7 +15,7 @@ Bytes are one or more frames, as clients and replicas exchange them (actors/prot
                       EVENTS: the EVENT frames for one subscription
 
 A web server that names the caller in its Welcome also knows Token, Sync and wills. The script ignores
-texts that it does not know.
+text messages that it does not know.
 """
 
 from struct import Struct
@@ -41,7 +41,7 @@ EVENTS_HEAD = Struct("<IHHII")
 """length, type, 0, number of the subscription, count of the frames that follow."""
 
 CLOSE_REASON_BYTES_MAX = 123
-"""What a WebSocket can say when it is closed."""
+"""The longest reason that a WebSocket close frame can hold."""
 
 
 class Hello(msgspec.Struct, tag="hello", forbid_unknown_fields=True):
@@ -53,8 +53,8 @@ class Hello(msgspec.Struct, tag="hello", forbid_unknown_fields=True):
 
 
 class Subscribe(msgspec.Struct, tag="subscribe", forbid_unknown_fields=True):
-    """Send the events of this message class from actors of this type: behind a position, or the
-    last ones that there are, and then each that comes."""
+    """Send the events of this message class from actors of this type: those after a position, or
+    the last few, and then each new one."""
 
     number: Number
     actor: int
@@ -93,7 +93,7 @@ class Welcome(msgspec.Struct, tag="welcome"):
 
     cluster: str
     window: int
-    """How many commands may be without an answer."""
+    """How many commands may be in flight."""
     frame_bytes_max: int
     schema: msgspec.Raw | None = None
     """The messages (web_schema.py)."""

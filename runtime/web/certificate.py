@@ -1,4 +1,4 @@
-"""The certificate that the web server shows to browsers, read again when its files change.
+"""The certificate that the web server presents to browsers, reloaded when its files change.
 
 New connections get renewed files within a second; those that are open go on. While the files do not
 fit each other, as between the writing of a key and of its certificate, the old ones stay in use.
@@ -42,7 +42,7 @@ class Certificate:
                 continue
             self._seen = stamps
             try:
-                # A load that fails leaves its context without a key, so another one tries first.
+                # A failed load leaves its context without a key, so try a scratch one first.
                 self._load(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER))
                 self._load(self.context)
                 said = f"The certificate in {self.certificate} was renewed."

@@ -21,22 +21,22 @@ from ..errors import OperatorError
 from ..protocol import client_frames as frames
 
 OUTPUT_BYTES_MAX = 1024 * 1024
-"""Queued for the leader, before browsers are read no further."""
+"""Once this much is queued for the leader, the server stops reading from browsers."""
 
 
 class ClusterListener(Protocol):
-    """Who uses the connection."""
+    """The user of the connection."""
 
     def cluster_connected(self, welcome: frames.Welcome) -> None:
-        """There is a new connection: what has no answer has to be asked again."""
+        """There is a new connection: unanswered requests must be resent."""
         ...
 
     def cluster_lost(self, why: str) -> None:
-        """There is none now."""
+        """The connection was lost."""
         ...
 
     def cluster_sent(self, received: list[tuple[int, bytes]]) -> None:
-        """The frames that came, each with its type."""
+        """The frames that arrived, each with its type."""
         ...
 
     def cluster_writable(self, writable: bool) -> None:
@@ -45,7 +45,7 @@ class ClusterListener(Protocol):
 
 
 class _Connection(asyncio.Protocol):
-    """One connection: it cuts the bytes into frames."""
+    """One connection: it splits the bytes into frames."""
 
     def __init__(self, link: "ClusterLink") -> None:
         self.link = link
@@ -113,7 +113,7 @@ class ClusterLink:
     _connection: _Connection | None = field(default=None, init=False)
     _liveness: Liveness = field(factory=Liveness, init=False)
     _waiting: bool = field(default=False, init=False)
-    """Whether something was asked since the last answer."""
+    """Whether a request was sent since the last answer."""
     _tls: ssl.SSLContext | None = field(init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -131,7 +131,7 @@ class ClusterLink:
             self._waiting = True
 
     async def run(self) -> None:
-        """Connect, and again whenever the connection ends, until cancelled. Raises OperatorError if
+        """Connect, and reconnect whenever the connection ends, until cancelled. Raises OperatorError if
         no replica speaks this version of the protocol."""
         loop = asyncio.get_running_loop()
         while not self.addresses.none_left:
@@ -186,7 +186,7 @@ class ClusterLink:
             self.listener.cluster_lost(departure.reason)
 
     def received(self, connection: _Connection, found: list[tuple[int, bytes]]) -> None:
-        """Take frames of a connection, and hand on those that are the listener's."""
+        """Handle a connection's frames, and pass on those that are for the listener."""
         self._liveness.heard(asyncio.get_running_loop().time())
         handed_on: list[tuple[int, bytes]] = []
         for kind, frame in found:

@@ -22,14 +22,14 @@ class WebLimits:
 
     connections_max: int = 10_000
     requests_per_s_max: int = 200
-    """Of one caller. A faster page is read more slowly; a faster HTTP client gets 429."""
+    """Per caller. A faster page is read more slowly; a faster HTTP client gets 429."""
     requests_burst_max: int = 400
     message_bytes_max: int = 1 * MIB
     """A WebSocket message, which may hold many requests."""
     subscriptions_max: int = 64
     """Subscriptions and live queries of one browser."""
     live_queries_max: int = 200_000
-    """Different ones, of all browsers."""
+    """Distinct queries, across all browsers."""
     caller_connections_max: int = 64
     """WebSockets and event streams."""
     caller_live_queries_max: int = 512
@@ -39,9 +39,9 @@ class WebLimits:
     caller_keys_max: int = 10_000
     """Idempotency keys within an hour, counted by the cluster."""
     anonymous_keys_max: int = 200_000
-    """Of all anonymous clients together."""
+    """For all anonymous clients together."""
     body_bytes_max: int = 64 * KIB
-    """Of an HTTP request."""
+    """Per HTTP request."""
     login_s_max: float = 10.0
     """How long the caller function may take."""
     output_bytes_max: int = 256 * KIB
@@ -50,7 +50,7 @@ class WebLimits:
     """How long a browser may read nothing before its connection is closed."""
     hello_s_max: float = 5.0
     events_kept_max: int = 100_000
-    """Of one actor class."""
+    """Per actor class."""
     events_kept_bytes_max: int = 16 * MIB
     file_bytes_max: int = 64 * MIB
 

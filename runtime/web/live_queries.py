@@ -1,8 +1,8 @@
 """Live queries: rerun when an actor that they read has changed. No I/O.
 
-Pages of one caller that ask the same share a query, and get an answer only when it differs from the
+Identical queries of one caller run once, and pages get an answer only when it differs from the
 last. The cluster reports what each run has read, and which actors have changed since an index
-(actors/protocol/web_requests.py), so an idle query costs nothing. Of a cluster that reports neither,
+(actors/protocol/web_requests.py), so an idle query costs nothing. If a cluster reports neither,
 every query depends on everything.
 
 All answers arrive on one connection, in the order of their indexes. So a query that is answered after
@@ -24,9 +24,9 @@ from .cluster_calls import AGAIN_S, system_reply
 from .quotas import Bucket
 
 INTERVAL_S = 0.05
-"""The least time between two runs of one query."""
+"""The minimum time between two runs of one query."""
 CLOCK_S = 1.0
-"""How often a query is rerun that reads the time."""
+"""How often a query that reads the time is rerun."""
 IN_FLIGHT_MAX = 128
 RUNS_PER_S_MAX = 10_000
 WRAPPER_BYTES = 80
@@ -59,14 +59,14 @@ class LiveQuery:
     watchers: dict[Watcher, None] = field(factory=dict[Watcher, None])
     outcome: Outcome | None = None
     index: int = -1
-    """Of the last answer."""
+    """The log index of the last answer."""
     reads: tuple[Dependency, ...] = ()
     due_s: float = 0.0
 
 
 @define(eq=False)
 class LiveQueries:
-    """All of them. `send` takes frames for the cluster, and `give` an answer and its index."""
+    """All live queries. `send` takes frames for the cluster, and `give` an answer and its index."""
 
     session: bytes
     send: Callable[[bytes], Any]
@@ -81,7 +81,7 @@ class LiveQueries:
         factory=dict[Dependency, set[LiveQuery]], init=False
     )
     _stale: dict[LiveQuery, None] = field(factory=dict[LiveQuery, None], init=False)
-    """Those to be run, longest waiting first."""
+    """The queries to rerun, longest waiting first."""
     _in_flight: dict[int, tuple[LiveQuery, bool]] = field(
         factory=dict[int, tuple[LiveQuery, bool]], init=False
     )
@@ -114,7 +114,7 @@ class LiveQueries:
         return True
 
     def unwatch(self, watcher: Watcher) -> None:
-        """Stop giving them."""
+        """Stop giving a page the answers."""
         query = self._watched.pop(watcher)
         del query.watchers[watcher]
         if not query.watchers:
@@ -129,7 +129,7 @@ class LiveQueries:
         return query.index if is_stale else max(query.index, self.index)
 
     def changed(self, index: int, changes: Changes | None) -> None:
-        """Take the changes between `self.index` and `index`; None if they are unknown."""
+        """Apply the changes between `self.index` and `index`; None if they are unknown."""
         if index == self.index:
             return
         self.index = index

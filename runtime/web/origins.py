@@ -38,7 +38,7 @@ def normal_origin(text: str) -> str:
 
 def may_connect(origin: str | None, host: str | None, allowed: Collection[str]) -> bool:
     """Whether a request with these two headers comes from a page that may connect. Programs that
-    are no browsers send no origin, and could send any."""
+    are not browsers send no origin, and could send any."""
     if origin is None or origin in allowed:
         return True
     scheme, _, place = origin.partition("://")

@@ -1,6 +1,6 @@
 """The web server's process: one event loop, its ports, and what all browsers share.
 
-`WebServer.run` serves until it is cancelled; routes.py says what. One task polls the cluster for
+`WebServer.run` serves until it is cancelled; routes.py has the routes. One task polls the cluster for
 changes, shortly after a reply or an event and otherwise at an interval. Its answer says which live
 queries to rerun, and whether another build of the app is active.
 """
@@ -40,7 +40,7 @@ from .quotas import Bucket, Quota, Quotas
 from .routes import Routes
 
 POLL_MIN_S, POLL_STALE_S, POLL_IDLE_S = 0.004, 0.01, 0.25
-"""Between two polls: at least; at most while a live query waits; at most without live queries."""
+"""The poll interval: its minimum, and its maximum with a stale live query and with no live query."""
 POLL_DELAY_S = 0.001
 """From a reply or an event to the poll. The poll wakes the replica's processes, which on a small
 machine would take the CPU from the proxy or browser that is about to read that reply."""
@@ -66,7 +66,7 @@ class WebServer:
         self.quotas = Quotas(self.limits)
         self.presence = Presence(self.calls, config.grace_s)
         self.welcome: frames.Welcome | None = None
-        """Of the last connection to the cluster."""
+        """From the last connection to the cluster."""
         self.caught_up = asyncio.Event()
         """Set once the events that the cluster has retained are here. Browsers wait for it: to one
         that subscribes from now on they would look new."""
@@ -76,9 +76,9 @@ class WebServer:
         self.browsers: dict[bytes, BrowserConnection] = {}
         """By session in the cluster."""
         self.syncing: set[BrowserConnection] = set()
-        """Those that wait for their live queries to reach an index."""
+        """The browsers that wait for their live queries to reach an index."""
         self.streams: set[Callable[[], None]] = set()
-        """What ends each open stream of server-sent events."""
+        """For each open stream of server-sent events, the function that closes it."""
         self._builds = ActiveBuild(app, config.app, self.calls)
         self._build: int | None = None
         """The checksum of the build that was active at `_checked_index`."""
@@ -102,13 +102,13 @@ class WebServer:
 
     @property
     def cluster(self) -> str:
-        """The cluster's id; empty as long as none has answered."""
+        """The cluster's id; empty until a replica has answered."""
         return self.welcome.cluster_id.hex() if self.welcome else ""
 
     # For the connections
 
     def greeted(self, connection: BrowserConnection) -> None:
-        """A browser has said its session; if another connection has it, that one is over."""
+        """A browser has named its session. Any earlier connection of that session is closed."""
         earlier = self.browsers.get(connection.address)
         if earlier is not None:
             earlier.refuse("This session goes on in another connection.")
@@ -127,7 +127,7 @@ class WebServer:
             del self.browsers[connection.address]
 
     def flush_soon(self, connection: BrowserConnection) -> None:
-        """Send at the end of this loop iteration what a browser is given in it."""
+        """Send a browser's queued output at the end of this loop iteration."""
         if not self._to_flush:
             asyncio.get_running_loop().call_soon(self._flush)
         self._to_flush[connection] = None
@@ -181,7 +181,7 @@ class WebServer:
         return INTERNAL_ERROR
 
     def may_skip(self, index: int, error: Unreadable) -> bool:
-        """Whether something unreadable of this index stays so. If not, the build is checked now."""
+        """Whether to skip a message that cannot be decoded. If a newer build might decode it, poll."""
         if index > self._checked_index:
             self._has_withheld = True
             self.poll_soon()
@@ -195,7 +195,7 @@ class WebServer:
         return True
 
     async def check_build(self, index: int) -> None:
-        """Wait until the build is loaded that was active at this index, if it can be."""
+        """Wait until the build that was active at this index is loaded, or has failed to load."""
         while index > self._checked_index:
             self.poll_soon()
             await self._polled.wait()
@@ -269,7 +269,7 @@ class WebServer:
             self.writable.clear()
 
     def cluster_sent(self, received: list[tuple[int, bytes]]) -> None:
-        """Give each frame to whoever it is for."""
+        """Dispatch each frame to its recipient."""
         loop = asyncio.get_running_loop()
         now_s = loop.time()
         has_changed = has_live_answers = False
@@ -340,7 +340,7 @@ class WebServer:
             self.feed.resume()
         if self._has_withheld and self.caught_up.is_set():
             self._has_withheld = False
-            self._welcome_all()  # Pages ask again for what has no answer.
+            self._welcome_all()  # Pages resend their unanswered requests.
             self.live.repeat_answers()
 
     async def _load_build(self) -> None:

@@ -8,7 +8,7 @@ from .config import WebLimits
 
 HOUR_S = 3_600.0
 IDLE_CALLERS_MAX = 50_000
-"""Of callers without a connection, the most recent ones are remembered."""
+"""How many callers without a connection are remembered, most recent first."""
 RECENT_SESSIONS_MAX = 64
 
 
@@ -29,7 +29,7 @@ class Bucket:
         return False
 
     def borrow(self, count: float, now_s: float) -> float:
-        """Take tokens in any case. Returns the seconds until the debt is paid."""
+        """Take tokens even if there are too few. Returns the seconds until the debt is paid."""
         self._used = max(0.0, self._used - (now_s - self._updated_s) * self.per_s) + count
         self._updated_s = now_s
         return max(0.0, self._used - self.size) / self.per_s
@@ -37,7 +37,7 @@ class Bucket:
 
 @define(eq=False)
 class Quota:
-    """Of one caller."""
+    """One caller's usage."""
 
     requests: Bucket
     actors: Bucket
@@ -57,7 +57,7 @@ class Quota:
 
 @define(eq=False)
 class Quotas:
-    """Of all callers."""
+    """The usage of all callers."""
 
     limits: WebLimits
     _connected: dict[str, Quota] = field(factory=dict[str, Quota], init=False)
@@ -93,7 +93,7 @@ class Quotas:
         return quota
 
     def disconnect(self, caller: str, quota: Quota) -> None:
-        """A connection that `connect` counted is over."""
+        """Release a connection that `connect` counted."""
         quota.connections -= 1
         if not quota.connections:
             self._connected.pop(caller, None)

@@ -3,7 +3,7 @@
     python -m leftfold.tools.benchmarks.browsers [--browsers N] [--clicks N] [--events N] [--json]
 
 One replica of the exchange, and one web server. All browsers watch one book. Events in it go to all
-of them, and the web server's processor time is counted. Then one browser trades in another book,
+of them, and the web server's CPU time is counted. Then one browser trades in another book,
 again and again, and a second one waits for the event: the time between the two is that from a click
 to somebody else's screen. One Python program plays all browsers. No threshold decides.
 """
@@ -48,7 +48,7 @@ START_S = 60.0
 
 @frozen
 class Sizes:
-    """How many of what."""
+    """The size of a run."""
 
     browsers: int = 5_000
     clicks: int = 2_000
@@ -67,7 +67,7 @@ class Page(WSListener):
         self.transport: WSTransport | None = None
 
     def on_ws_connected(self, transport: WSTransport) -> None:
-        """Say the session, and subscribe."""
+        """Name the session, and subscribe."""
         self.transport = transport
         self._say(type="hello", version=VERSION, session=self.session.hex())
         key, event = self.book.encode().hex(), message_id(Traded)
@@ -146,7 +146,7 @@ async def _measure(url: str, pid: int, sizes: Sizes) -> dict[str, Any]:
 
 
 def run(sizes: Sizes) -> dict[str, Any]:
-    """All figures."""
+    """Measure everything."""
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
     with tempfile.TemporaryDirectory(prefix="leftfold-bench-") as place:
@@ -161,11 +161,11 @@ def run(sizes: Sizes) -> dict[str, Any]:
 
 
 def show(found: dict[str, Any]) -> None:
-    """Print the sentences."""
+    """Print the results."""
     console = Console(highlight=False)
     console.print(
         f"{found['browsers']:,} browsers: {found['bytes_per_browser'] / 1024:,.0f} KiB each, and "
-        f"{found['cpu_us_per_event_and_browser']:,.1f} µs of processor time for each event that each gets"
+        f"{found['cpu_us_per_event_and_browser']:,.1f} µs of CPU time for each event that each gets"
     )
     console.print(
         f"from one's click to the other's screen: p50 {found['click_to_screen_p50_ms']:,.1f} ms, "

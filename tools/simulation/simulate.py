@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from ...actors.simulation.generation import Generator
 
 BATCH = 50
-"""So many histories are replayed in the other processes while the next ones are generated."""
+"""This many histories are replayed in the other processes while the next ones are generated."""
 
 
 @frozen
