@@ -9,6 +9,7 @@ import subprocess
 import tempfile
 import time
 import urllib.request
+from abc import ABC, abstractmethod
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -27,16 +28,53 @@ OPTIONS = (
 )
 
 
+class Tab(ABC):
+    """What a test can do in both Chromium and Firefox (firefox.py)."""
+
+    errors: list[str]
+    """The page's uncaught exceptions."""
+    frames: list[bytes]
+    """What its WebSockets have received between `record_frames` and the latest call."""
+
+    @abstractmethod
+    def run(self, script: str) -> Any:
+        """The value of an expression, or of its promise. An error in it is raised here."""
+
+    @abstractmethod
+    def go(self, url: str) -> None:
+        """Load another page."""
+
+    @abstractmethod
+    def reload(self) -> None:
+        """Load the page again."""
+
+    @abstractmethod
+    def record_frames(self) -> None:
+        """Fill `frames`, starting with the next page that is loaded."""
+
+    @abstractmethod
+    def emulate_phone(self, width: int, height: int) -> None:
+        """Give the page a small screen."""
+
+    def wait(self, condition: str) -> Any:
+        """Wait until an expression is true; its value."""
+
+        def holds() -> Any:
+            with contextlib.suppress(AssertionError):  # The page is still loading.
+                return self.run(condition)
+            return None
+
+        return wait_until(holds, condition)
+
+
 @define(eq=False)
-class Page:
+class Page(Tab):
     """One tab."""
 
     id: str
     connection: ClientConnection
     errors: list[str] = field(factory=list)
-    """What went wrong in the page, as its console shows it."""
     frames: list[bytes] = field(factory=list)
-    """What its WebSockets have received between `call("Network.enable")` and the latest call."""
     _numbers: Iterator[int] = field(factory=lambda: itertools.count(1))
 
     def call(self, method: str, **parameters: Any) -> dict[str, Any]:
@@ -58,30 +96,24 @@ class Page:
                 return message["result"]
 
     def run(self, script: str) -> Any:
-        """The value of an expression, or of its promise. An error in it is raised here."""
         answer = self.call(
             "Runtime.evaluate", expression=script, awaitPromise=True, returnByValue=True
         )
         assert "exceptionDetails" not in answer, answer["exceptionDetails"]
         return answer["result"].get("value")
 
-    def wait(self, condition: str) -> Any:
-        """Wait until an expression is true; its value."""
+    def record_frames(self) -> None:
+        self.call("Network.enable")
 
-        def holds() -> Any:
-            with contextlib.suppress(AssertionError):  # The page is still loading.
-                return self.run(condition)
-            return None
-
-        return wait_until(holds, condition)
+    def emulate_phone(self, width: int, height: int) -> None:
+        size = {"width": width, "height": height}
+        self.call("Emulation.setDeviceMetricsOverride", **size, deviceScaleFactor=1, mobile=True)
 
     def go(self, url: str) -> None:
-        """Load another page."""
         self.call("Page.navigate", url=url)
         self.wait(f"document.readyState === 'complete' && location.href.startsWith({url!r})")
 
     def reload(self) -> None:
-        """Load the page again."""
         self.run("window.beforeReload = true")
         self.call("Page.reload")
         self.wait("document.readyState === 'complete' && !window.beforeReload")

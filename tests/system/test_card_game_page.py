@@ -1,13 +1,16 @@
-"""The card game in a real browser: three guests play through leader kills and an upgrade. The chips
+"""The card game in Chromium and in Firefox: three guests play through leader kills and an upgrade. The chips
 add up, and nobody's connection carries another's hidden cards."""
 
+from collections.abc import Callable
+from contextlib import AbstractContextManager
 from pathlib import Path
 
 import pytest
 from app_sources import write
-from browser import Browser, Page, browser
+from browser import Browser, Tab, browser
 from campaign_length import rounds
 from cluster import Cluster, cluster
+from firefox import Firefox, firefox
 from replica import wait_until
 from web_server import web_server
 
@@ -19,7 +22,7 @@ OPTIONS = (
     *("--caller", "leftfold.actors.cards.guests:who", "--grace-s", "600"),
     *("--static", str(GAME / "pages")),
 )
-PHONE = {"width": 375, "height": 667, "deviceScaleFactor": 1, "mobile": True}
+PHONE = {"width": 375, "height": 667}
 SECRET = "0123456789abcdef" * 2
 
 
@@ -47,26 +50,26 @@ def versions(directory: Path) -> tuple[Path, Path]:
     )
 
 
-def log_in(chromium: Browser, url: str, name: str) -> Page:
-    page = chromium.open()
-    page.call("Network.enable")
+def log_in(tabs: Browser | Firefox, url: str, name: str) -> Tab:
+    page = tabs.open()
+    page.record_frames()
     page.go(url)
     page.run(f"guest.value = {name!r}; login.requestSubmit()")
     page.wait("chips.textContent === '1000'")
     return page
 
 
-def click(page: Page, button: str) -> None:
+def click(page: Tab, button: str) -> None:
     page.wait(f"{button}.checkVisibility() && {button}.matches(':enabled')")
     page.run(f"{button}.click()")
 
 
-def faces(page: Page, where: str) -> set[str]:
+def faces(page: Tab, where: str) -> set[str]:
     found = f"[...{where}.querySelectorAll('[data-card]')].map(card => card.dataset.card)"
     return set(page.run(found))
 
 
-def received(page: Page, wanted: set[str]) -> set[str]:
+def received(page: Tab, wanted: set[str]) -> set[str]:
     """Those of the cards that have arrived since the last look, as MessagePack or as JSON."""
     page.run("null")
     data = b"".join(page.frames)
@@ -88,7 +91,7 @@ def finish_upgrade(running: Cluster, first: int) -> None:
     )
 
 
-def deal(pages: list[Page], ante: int) -> dict[Page, set[str]]:
+def deal(pages: list[Tab], ante: int) -> dict[Tab, set[str]]:
     click(pages[0], "deal")
     for page in pages:
         page.wait(f"pot.textContent === '{3 * ante}' && /^\\d+ s$/.test(clock.textContent)")
@@ -98,7 +101,7 @@ def deal(pages: list[Page], ante: int) -> dict[Page, set[str]]:
     return hands
 
 
-def settle(hands: dict[Page, set[str]], folder: Page, ante: int, chips: dict[Page, int]) -> None:
+def settle(hands: dict[Tab, set[str]], folder: Tab, ante: int, chips: dict[Tab, int]) -> None:
     """Check the showdown, and every wallet against what the rules say."""
     shown = {page: hand for page, hand in hands.items() if page is not folder}
     best = max(cards.strength(list(hand)) for hand in shown.values())
@@ -120,16 +123,24 @@ def settle(hands: dict[Page, set[str]], folder: Page, ante: int, chips: dict[Pag
     assert sum(chips.values()) == 3000
 
 
-@pytest.mark.campaign
-def test_three_guests_play_through_leader_kills_and_an_upgrade(tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    "launch",
+    [
+        pytest.param(browser, id="Chromium", marks=pytest.mark.campaign),
+        pytest.param(firefox, id="Firefox", marks=pytest.mark.long),
+    ],
+)
+def test_three_guests_play_through_leader_kills_and_an_upgrade(
+    launch: Callable[[], AbstractContextManager[Browser | Firefox]], tmp_path: Path
+) -> None:
     old, new = versions(tmp_path)
     kills, ante = rounds(20), 10
-    with cluster(tmp_path, APP, app_directory=str(old)) as running, browser() as chromium:
+    with cluster(tmp_path, APP, app_directory=str(old)) as running, launch() as tabs:
         addresses = ",".join(f"{host}:{port}" for host, port in running.addresses)
         with web_server(tmp_path, addresses, *OPTIONS, app=APP, cwd=old) as server:
-            pages = [log_in(chromium, server.url, name) for name in ("Ann", "Bob", "<i>Cy")]
+            pages = [log_in(tabs, server.url, name) for name in ("Ann", "Bob", "<i>Cy")]
             phone = pages[0]
-            phone.call("Emulation.setDeviceMetricsOverride", **PHONE)
+            phone.emulate_phone(**PHONE)
             phone.run("wanted.value = 'Oak & ash'; create.requestSubmit()")
             for page in pages[1:]:
                 click(page, "tables.firstChild")
