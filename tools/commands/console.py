@@ -48,7 +48,7 @@ def console(
     open_
         Open the page in a browser.
     json
-        Print the event "ready" as a JSON line on stdout.
+        Print the event "ready" as a JSON line on stdout, and "progress" events on stderr.
     """
     if end_with is not None:
         die_with_parent(end_with)
@@ -57,7 +57,7 @@ def console(
     with (
         suppress(KeyboardInterrupt),
         sigterm_as_interrupt(),
-        _listen(directory, port, app) as server,
+        _listen(directory, port, app, as_json=json) as server,
     ):
         ready = json_module.dumps({"event": "ready", "url": server.url})
         print(ready if json else f"Console on {server.url}", flush=True)
@@ -68,12 +68,14 @@ def console(
         server.serve_forever()
 
 
-def _listen(directory: Path, port: int | None, app: str | None) -> ConsoleServer:
+def _listen(directory: Path, port: int | None, app: str | None, *, as_json: bool) -> ConsoleServer:
     try:
-        return ConsoleServer(directory, DEFAULT_PORT if port is None else port, app)
+        return ConsoleServer(
+            directory, DEFAULT_PORT if port is None else port, app, as_json=as_json
+        )
     except OSError as error:
         if port is None and error.errno == errno.EADDRINUSE:
-            return _listen(directory, 0, app)
+            return _listen(directory, 0, app, as_json=as_json)
         raise OperatorError(
             f"Cannot listen on port {port}: {error.strerror}. Choose another with --port."
         ) from None

@@ -1,9 +1,9 @@
 """`leftfold dev`: run a replica that restarts when its app is saved, and show changed answers.
 
-On each save the last commands of the log are folded twice, by the code that was in force and by the
-saved one, and the answers are compared, as `leftfold upgrade --check` does. Then the replica is
-started again, which puts the saved code in force: it goes on with the state that is there. While the
-saved code cannot be imported, or cannot read the state, the replica keeps running as it is.
+On each save the last commands of the log are replayed twice, with the active code and with the saved
+code, and the answers are compared, as `leftfold upgrade --check` does. Then the replica restarts,
+which activates the saved code and keeps the state. If the saved code cannot be imported, or cannot
+read the state, the replica keeps running unchanged.
 
 The sources are the Python files under the current directory; packages that are installed elsewhere
 are not watched.
@@ -14,7 +14,7 @@ import json as json_module
 import os
 import subprocess
 import sys
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -74,10 +74,11 @@ def dev(
     """
     watch = _watchfiles()
     root = Path.cwd()
-    app = app or _configured_app()
+    tables = SettingsFile.find().tables
+    app = app or _configured_app(tables.get("run", {}))
     _check_sources(app, root)
     options = ["--host", host, "--port", str(port)]
-    if web is None and "web" in (tables := SettingsFile.find().tables):
+    if web is None and "web" in tables:
         web = tables["web"].get("port", DEFAULT_WEB_PORT)
     options += [] if web is None else ["--web", str(web)]
     session = Session(app, directory.resolve(), root, options, last)
@@ -98,8 +99,8 @@ def dev(
     return 0
 
 
-def _configured_app() -> str:
-    app = SettingsFile.find().tables.get("run", {}).get("app")
+def _configured_app(run_table: Mapping[str, Any]) -> str:
+    app = run_table.get("app")
     if not isinstance(app, str):
         raise OperatorError(
             "Name the app, as in `leftfold dev shop:app`, or set `app` under [run] in leftfold.toml. "
@@ -151,8 +152,8 @@ class Session:
     console: Console = field(factory=lambda: stdout_console(soft_wrap=True), init=False)
 
     def saved(self) -> None:
-        """Compare the answers, and start the replica again; if the saved code cannot go on with the
-        log, say why and leave the replica as it is.
+        """Compare the answers, and restart the replica. If the saved code cannot continue the
+        log, say why and leave the replica running.
         """
         if self.has_log():
             found = self.check()
@@ -163,10 +164,10 @@ class Session:
         self.start()
 
     def on_console_event(self, event: str, fields: dict[str, Any]) -> None:
-        """Print the console's address, and its errors."""
+        """Print the console's address and errors. The page shows the indexing progress."""
         if event == "ready":
             self.console.print(f"Console on {fields['url']}", markup=False)
-        elif event == "output" and not fields["line"].startswith("indexing: "):
+        elif event == "output":
             self.console.print(f"Console: {fields['line']}", markup=False)
 
     def is_source(self, change: object, path: str) -> bool:
@@ -183,8 +184,8 @@ class Session:
             return False
 
     def check(self) -> dict[str, Any] | None:
-        """What `leftfold upgrade --check` says of the saved code; None if that cannot go on with the
-        log, and the reason is printed.
+        """The result of `leftfold upgrade --check` for the saved code. If that code cannot continue
+        the log, prints the reason and returns None.
         """
         command = (sys.executable, "-P", "-m", "leftfold.tools", "upgrade", "--json")
         ended = subprocess.run(
@@ -228,7 +229,7 @@ class Session:
 
     def start(self) -> None:
         """Start the replica, in a process group of its own, so that Ctrl-C reaches dev alone. Where
-        the log does not have the old sources, the saved code folds all of it."""
+        the log does not have the old sources, the saved code replays all of it."""
         self.replica = subprocess.Popen(
             [
                 *(sys.executable, "-P", "-m", "leftfold.tools", "run", self.app),
@@ -242,7 +243,7 @@ class Session:
         )
 
     def stop(self) -> None:
-        """Stop the replica with SIGTERM, and wait for its end."""
+        """Stop the replica with SIGTERM, and wait until it exits."""
         if self.replica is not None:
             if self.replica.poll() is None:
                 self.replica.terminate()
@@ -255,7 +256,7 @@ def _is_left_out(name: str) -> bool:
 
 
 def forget_compiled(sources: Iterable[Path]) -> None:
-    """Remove the compiled file of each source: Python takes it for current when a source is saved
+    """Remove the compiled file of each source: Python considers it up to date if a source is saved
     twice within a second.
     """
     for source in sources:

@@ -1,6 +1,6 @@
 """The indexer: replays a log once, records each step and what it changed, then follows the log.
 
-    python -P -m leftfold.tools.console.indexer DIRECTORY WORK APP PARENT
+    python -P -m leftfold.tools.console.indexer DIRECTORY WORK APP PARENT [--json]
 
 It runs with the replica's hash seed (history/worker.py) and only reads the replica's directory.
 Encoding a field after every command must not cost more than the command, so a field that grows
@@ -85,10 +85,10 @@ class Indexer:
         self._add_changes(0)
         self._checkpoint()
 
-    def catch_up(self) -> None:
+    def catch_up(self, *, as_json: bool = False) -> None:
         """Index the entries that are new."""
         first, last = self.machine.state.index + 1, self.history.last
-        with progress("indexing", last - first + 1, "entries") as advance:
+        with progress("indexing", last - first + 1, "entries", as_json=as_json) as advance:
             for entry, body in self.history.entries(first, last):
                 self._index(entry, body)
                 if self._since_checkpoint >= self.checkpoints.interval:
@@ -318,7 +318,7 @@ def _journal_mark(directory: Path) -> object:
         return None
 
 
-def _index_forever(directory: Path, work: Path, app: str | None) -> int:
+def _index_forever(directory: Path, work: Path, app: str | None, *, as_json: bool) -> int:
     while (directory / FRESH_NAME).exists() and not _journal_mark(directory):
         time.sleep(POLL_S)  # The replica has just been created.
     mark, history = _journal_mark(directory), open_history(directory)
@@ -329,7 +329,7 @@ def _index_forever(directory: Path, work: Path, app: str | None) -> int:
         indexer = Indexer(history, builds_of(history, app), work, copy, Checkpoints(work), app)
         rest_s, is_settled = POLL_S, False
         while True:
-            indexer.catch_up()
+            indexer.catch_up(as_json=as_json)
             time.sleep(rest_s)
             # Modification times are coarse, so the log is read once more after the last change.
             while (now := _journal_mark(directory)) == mark and is_settled:
@@ -342,10 +342,12 @@ def _index_forever(directory: Path, work: Path, app: str | None) -> int:
 
 def main() -> int:
     """Index until the parent exits. A failure is recorded in the index, where the page finds it."""
-    directory, work, app, parent = sys.argv[1:]
+    directory, work, app, parent, *flags = sys.argv[1:]
     die_with_parent(int(parent))
     try:
-        return _index_forever(Path(directory), Path(work), None if app == FROM_LOG else app)
+        return _index_forever(
+            Path(directory), Path(work), None if app == FROM_LOG else app, as_json="--json" in flags
+        )
     except OperatorError as error:
         with closing(sqlite3.connect(Path(work) / DATABASE, timeout=60)) as database, database:
             _write_facts(database, [("error", str(error))])

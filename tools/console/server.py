@@ -61,12 +61,15 @@ SQL_ROWS_MAX = 1_000
 class ConsoleServer(ThreadingHTTPServer):
     """Serves one replica's directory for the length of a `with` block."""
 
-    def __init__(self, directory: Path, port: int, app: str | None = None) -> None:
+    def __init__(
+        self, directory: Path, port: int, app: str | None = None, *, as_json: bool = False
+    ) -> None:
+        self._indexer_flags = ["--json"] if as_json else []
         self.directory, self.app = directory.resolve(), app
         self.identity = load_identity(directory)
         self.live = Live(self.directory)
         self.generation = 0
-        """Counts the indexes that were begun. Steps of one mean nothing in another."""
+        """Counts how often indexing has started. Step numbers are valid in one generation only."""
         self.working = threading.BoundedSemaphore(REQUESTS_MAX)
         self._lock = threading.Lock()
         self._files = ExitStack()
@@ -86,7 +89,7 @@ class ConsoleServer(ThreadingHTTPServer):
         return f"http://{HOST}:{self.server_address[1]}/"
 
     def service_actions(self) -> None:
-        """Called by `serve_forever`, on the thread whose end the indexer does not outlive."""
+        """Called by `serve_forever`, on the main thread: the indexer dies with its parent thread."""
         if self._indexer.poll() == EXIT_LOG_REWRITTEN:
             with self._lock:
                 self._stop_indexer()
@@ -132,7 +135,13 @@ class ConsoleServer(ThreadingHTTPServer):
         self._work = self._files.enter_context(temporary_directory("leftfold-console"))
         create_index(self._work)
         self.generation += 1
-        arguments = (self.directory, self._work, self.app or FROM_LOG, os.getpid())
+        arguments = (
+            self.directory,
+            self._work,
+            self.app or FROM_LOG,
+            os.getpid(),
+            *self._indexer_flags,
+        )
         self._indexer = subprocess.Popen(
             [sys.executable, "-P", "-m", f"{__package__}.indexer", *map(str, arguments)],
             env=environment_of(self.identity) | {"PYTHONDONTWRITEBYTECODE": "1"},

@@ -6,6 +6,7 @@ so far. If the total is not known it is 0, and no time left is shown.
 """
 
 import contextlib
+import json
 import sys
 import time
 from collections.abc import Callable, Generator
@@ -26,9 +27,9 @@ Advance = Callable[[int], None]
 
 
 @contextlib.contextmanager
-def progress(what: str, total: int, unit: str) -> Generator[Advance]:
-    """Show the progress of a piece of work while the block runs."""
-    shown = ProgressBar(what, total, unit)
+def progress(what: str, total: int, unit: str, *, as_json: bool = False) -> Generator[Advance]:
+    """Show the progress of a piece of work while the block runs, or emit "progress" events."""
+    shown = ProgressBar(what, total, unit, as_json)
     try:
         yield shown.advance
     finally:
@@ -72,6 +73,7 @@ class ProgressBar:
     what: str
     total: int
     unit: str
+    as_json: bool = False
     began_s: float = field(factory=lambda: time.monotonic(), init=False)
     next_s: float = field(init=False)
     bar: Bar = field(factory=Bar, init=False)
@@ -84,6 +86,11 @@ class ProgressBar:
         """Report how much is done by now."""
         now_s = time.monotonic()
         if now_s < self.next_s:
+            return
+        if self.as_json:
+            event = {"event": "progress", "what": self.what, "done": done, "total": self.total}
+            print(json.dumps(event), file=sys.stderr, flush=True)
+            self.next_s = now_s + PLAIN_EVERY_S
             return
         rate = done / (now_s - self.began_s)
         total = f" of {format_count(self.total)}" if self.total else ""
