@@ -96,6 +96,7 @@ def run(
     insecure_i_know: bool = False,
     health: Port | None = None,
     web: Port | None = None,
+    caller: str | None = None,
     backup: str | None = None,
     backup_every: str = "1h",
     backup_keep: str = "24h,7d,4w",
@@ -214,6 +215,9 @@ def run(
     web
         Also serve the app to browsers on this port, as `leftfold web` does; 0 picks a free one. A
         [web] section in the config file starts that server too, and holds its options.
+    caller
+        For that web server: the function, as module:function, that maps a browser's token to its
+        user. See `leftfold web`.
     health
         Serve /livez, /readyz and /leader over HTTP on this port, for load balancers and container
         platforms; 0 picks a free one.
@@ -307,6 +311,8 @@ def run(
             (directory / RECORD_NAME).unlink()
     if join and not is_member(directory):
         join_cluster(start, join, replace)
+    if caller and web is None and "web" not in config_file.tables:
+        raise OperatorError("--caller is an option of the web server: add --web PORT.")
     if member and not cluster and not (directory / IDENTITY_NAME).exists():
         raise OperatorError(
             f"{directory} holds no replica yet, and --member names those of a new cluster: give --cluster too, or name the "
@@ -325,7 +331,7 @@ def run(
         if web is not None or (end_with is None and not alone and "web" in config_file.tables):
             from ..replicas.web_beside import replica_web_sidecar
 
-            yield replica_web_sidecar(start, address, web, output.put, config)
+            yield replica_web_sidecar(start, address, web, output.put, config, caller)
         if backups:
             from ..backups.beside import backup_sidecar
 

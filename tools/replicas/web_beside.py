@@ -50,9 +50,11 @@ def replica_web_sidecar(
     port: int | None,
     report: OnEvent,
     config_file: Path | None = None,
+    caller: str | None = None,
 ) -> Sidecar:
     """A web server for the replica that serves at `address`, with that replica's credentials."""
     options = [] if config_file is None else ["--config", str(config_file)]
+    options += ["--caller", caller] if caller else []
     sidecar = web_sidecar(config.app, address, port, report, options)
     sidecar.environment = {
         AUTHORITY_VARIABLE: config.tls_authority,

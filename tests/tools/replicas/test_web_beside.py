@@ -8,7 +8,10 @@ import urllib.error
 import urllib.request
 from pathlib import Path
 
+from paths import APPS
 from replica import DEADLINE_S, wait_until
+from web_server import PlainBrowser
+from websockets.sync.client import connect
 
 from leftfold.tools.replicas.status_file import is_leftfold
 
@@ -43,3 +46,26 @@ def test_a_web_server_begins_and_ends_with_its_replica(tmp_path: Path) -> None:
         finally:
             running.kill()
     assert not any(is_leftfold(pid) for pid in children)
+
+
+def test_the_web_server_gets_the_caller_function(tmp_path: Path) -> None:
+    command = (sys.executable, "-P", "-m", "leftfold.tools", "run", "whispers:app", "--json")
+    options = ("--dir", str(tmp_path / "data"), "--port", "0", "--caller", "whispers:who")
+    refused = subprocess.run([*command, *options], cwd=APPS, capture_output=True, check=False)
+    assert b"add --web PORT" in refused.stdout + refused.stderr
+
+    with subprocess.Popen(
+        [*command, *options, "--web", "0"], cwd=APPS, stdout=subprocess.PIPE, text=True
+    ) as running:
+        try:
+            assert running.stdout is not None
+            url = next(event["web"] for event in map(json.loads, running.stdout) if "web" in event)
+            with connect(f"{url.replace('http', 'ws', 1)}/leftfold") as connection:
+                page = PlainBrowser(connection)
+                message = page.hello("ann")
+                while message["type"] != "welcome":
+                    message = page.text()
+
+                assert message["caller"] == "ann"
+        finally:
+            running.terminate()
