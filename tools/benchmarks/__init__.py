@@ -18,6 +18,8 @@ snapshot.py     writing and reading a snapshot    large_state.py  a million acco
 recovery.py     a killed process                  recording.py    the overhead of metrics
 browsers.py     what a browser costs              game.py         what a tick of the game costs
 sql.py          `leftfold sql` over a million actors and their commands
+console.py      the console's three clicks        simulation.py   commands a second in `simulate`
+live_queries.py a click's latency, with idle live queries and on another release
 threads.py      threads that share a blocking client
 clicks.py       from a click to the other players, against Colyseus and Socket.IO
 

@@ -1,0 +1,112 @@
+"""How long the console's three clicks take on a long log.
+
+    python -m leftfold.tools.benchmarks.console [--commands N] [--actors N] [--runs N] [--json]
+
+The clicks lead from a balance to a command: open an actor, click its field, and go to the previous
+change. Each is timed as the HTTP requests that the page makes for it, so painting is left out. Each
+run looks at another actor, at another position in the log.
+"""
+
+import json
+import statistics
+import tempfile
+import time
+import urllib.request
+from pathlib import Path
+from typing import Any
+
+from rich.table import Table
+
+from ...actors.ledger import PayIn
+from ...runtime.client import BlockingClient
+from ...runtime.errors import OperatorError
+from ..replicas.child_process import Child
+from ..replicas.sidecar import Sidecar
+from ..terminal.console import stdout_console
+from .measure.report import machine, program
+from .replica import LEDGER_APP
+
+BATCH = 50_000
+POLL_S = 0.25
+
+
+def _write_log(directory: Path, commands: int, actors: int) -> None:
+    # A snapshot on the way would let the replica drop the start of its log.
+    child = Child(LEDGER_APP, directory, options=("--snapshot-log-mib", "65536"))
+    child.start()
+    try:
+        with BlockingClient("127.0.0.1", child.port) as client:
+            for first in range(0, commands, BATCH):
+                numbers = range(first, min(commands, first + BATCH))
+                list(client.ask_many([(f"account {n % actors}", PayIn(2)) for n in numbers]))
+    finally:
+        child.stop()
+
+
+def _api(url: str, route: str, **arguments: object) -> dict[str, Any]:
+    with urllib.request.urlopen(f"{url}api/{route}", json.dumps(arguments).encode()) as response:
+        return json.load(response)
+
+
+def _wait_for_index(url: str) -> int:
+    """The number of steps, once all are indexed."""
+    while True:
+        overview = _api(url, "overview")
+        if "error" in overview:
+            raise OperatorError(overview["error"])
+        if overview.get("indexed_entry", -1) == overview.get("last_entry"):
+            return overview["steps"]
+        time.sleep(POLL_S)
+
+
+def _click_through(url: str, key: str, at: int) -> dict[str, float]:
+    """Seconds for each click."""
+    actor = {"actor": "Account", "key": key}
+    began_s = time.perf_counter()
+    _api(url, "actors", at=at)
+    _api(url, "actor", at=at, path=[], **actor)
+    _api(url, "steps", at=at, **actor)
+    seconds = {"open an actor": time.perf_counter() - began_s}
+    for click in ("click a field", "previous change"):
+        began_s = time.perf_counter()
+        change: dict[str, Any] = {"resume": at}
+        while "resume" in change:
+            change = _api(url, "change", at=change["resume"], path=["cents"], **actor)
+        assert int(change["text"]) == int(change["was"]) + 2, change
+        _api(url, "explain", step=change["step"])
+        seconds[click], at = time.perf_counter() - began_s, change["step"] - 1
+    return seconds
+
+
+def run(commands: int = 1_000_000, actors: int = 10_000, runs: int = 10) -> dict[str, Any]:
+    """Seconds for indexing, and for each click of each run."""
+    if min(actors, runs) < 1 or commands < 8 * actors:
+        raise OperatorError("Give at least one run, one actor, and eight commands per actor.")
+    with tempfile.TemporaryDirectory(prefix="leftfold-bench-") as place:
+        _write_log(Path(place) / "ledger", commands, actors)
+        began_s = time.perf_counter()
+        with Sidecar(["console", f"{place}/ledger", "--port=0"]) as console:
+            url = console.wait_until_ready()["url"]
+            steps = _wait_for_index(url)
+            indexing_s = time.perf_counter() - began_s
+            clicks = [
+                _click_through(url, f"account {n * actors // runs}", steps - n * steps // runs // 2)
+                for n in range(runs)
+            ]
+    return {"machine": machine(), "commands": commands, "indexing_s": indexing_s, "runs": clicks}
+
+
+def show(results: dict[str, Any]) -> None:
+    """Print the table."""
+    table = Table(f"{results['commands']:,} commands", "median", "slowest")
+    table.add_row("indexing", f"{results['indexing_s']:.1f} s")
+    for click in results["runs"][0]:
+        ms = [1e3 * seconds[click] for seconds in results["runs"]]
+        table.add_row(click, f"{statistics.median(ms):.0f} ms", f"{max(ms):.0f} ms")
+    stdout_console().print(table)
+
+
+main = program(run, show)
+
+if __name__ == "__main__":
+    main()
