@@ -11,17 +11,17 @@ export.py  import_.py  streams.py            write to streams, and read from the
 dead_letters.py                              the imported messages that failed
 kill.py  pause.py                            disturb a cluster on this machine
 status.py  stat.py  top.py  profile.py  metrics.py    show what a replica does
-log.py  trace.py  state.py  replay.py  diff.py        look into a log
+log.py  trace.py  state.py  replay.py  diff.py        inspect a log
 console.py                                   the same in a browser
 sql.py                                       reports over state and log
-snapshot.py  backup.py  restore.py  schema.py         keep data
+snapshot.py  backup.py  restore.py  schema.py         preserve data
 bench.py  doctor.py                          measure and check this machine
 
-Some files are parts of a command: run_membership.py founds or joins a cluster,
-log_stat.py is `leftfold log stat`, demo_cluster.py the demo with three replicas,
-demo_web.py the one for browsers, profile.html the page that `leftfold profile` fills in.
+Some files are parts of a command: run_membership.py bootstraps or joins a cluster, log_stat.py is
+`leftfold log stat`, demo_cluster.py is the three-replica demo, demo_web.py is the browser demo, and
+profile.html is the page that `leftfold profile` fills in.
 
-To add a command: write its file, and its line in TASKS in tools/cli.py. The function's signature
-and docstring are its options and its help; it raises OperatorError, with cause and remedy in one
-sentence, where the operator has to do something.
+To add a command, write its file and add a line to TASKS in tools/cli.py. The function's signature
+defines its options, and its docstring is its help. When the operator has to act, it raises
+OperatorError with the cause and the remedy.
 """

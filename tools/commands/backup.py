@@ -1,16 +1,16 @@
-"""`leftfold backup`: a consistent copy of a replica, also while it runs.
+"""`leftfold backup`: a consistent copy of a replica, even while it runs.
 
 Every file is opened before the first byte is copied, snapshots before segments, so that the running
-replica cannot remove one meanwhile. Then the log is read to the end that it had at that moment, and
-every record is checked. The copy holds the identity, the newest snapshot that is intact (with
---from, older ones too), and the log from there to that end. A directory, or a tar in a file, is
-read back from the disk and compared. Nothing of the replica is locked, asked or changed.
+replica cannot remove one in the meantime. The log is then read up to where it ended at that moment,
+and every record is checked. The copy holds the identity, the newest intact snapshot (with --from,
+older ones too), and the log from there on. A directory or a tar file is read back from disk and
+verified. The replica is never locked, contacted or changed.
 
-The layout is in tools/history/backup_manifest.py. A backup that fails is removed, and one without a
-manifest is not finished.
+The layout is in tools/history/backup_manifest.py. A failed backup is removed, and one without a
+manifest is incomplete.
 
-A backup of a series (tools/backups/) is written to the temporary directory, and restored and folded
-there. Only then is it stored, and only after that do older ones expire.
+A backup in a series (tools/backups/) is first written to the temporary directory, and restored and
+replayed there. Only then is it stored, and only after that do older ones expire.
 """
 
 import contextlib
@@ -104,14 +104,14 @@ def backup(
         return
     if target == STDOUT and sys.stdout.isatty():
         raise OperatorError(
-            "A tar cannot be shown in a terminal: redirect stdout, or name a file or a directory."
+            "Cannot write a tar to a terminal: redirect stdout, or name a file or a directory."
         )
     history = open_history(directory)
     with _target(target) as writing:
         first = index_at(history, parse_moment(from_)) if from_ else None
         manifest = write_backup(history, writing, first)
     output = sys.stderr if target == STDOUT else sys.stdout
-    facts = {
+    fields = {
         "target": target,
         "bytes": manifest.size,
         "first": manifest.first,
@@ -119,7 +119,7 @@ def backup(
         "snapshot": manifest.snapshot,
     }
     if json:
-        print(msgspec.json.encode(facts).decode(), file=output)
+        print(msgspec.json.encode(fields).decode(), file=output)
         return
     begins, ends = (
         time_text(time_ns_of(history, index)) for index in (manifest.first, manifest.last)
@@ -142,8 +142,8 @@ def _series(
         print(msgspec.json.encode(fields).decode() if json else describe_backup(fields), flush=True)
         return int(fields["last"])
 
-    def warn(sentence: str) -> None:
-        print(f"leftfold: {sentence}", file=sys.stderr, flush=True)
+    def warn(message: str) -> None:
+        print(f"leftfold: {message}", file=sys.stderr, flush=True)
 
     if every is None:
         take()
@@ -155,21 +155,21 @@ def _series(
 
 
 def add_backup(directory: Path, store: Store, retention: Retention) -> dict[str, Any]:
-    """Write, fold and store a backup, and remove those that expire. Raises OperatorError."""
+    """Write, verify and store a backup, and remove the expired ones. Raises OperatorError."""
     identity = load_identity(directory)
     cluster = identity.cluster_id.hex()
-    before = backups_among(store.sizes(), cluster)
+    existing = backups_among(store.sizes(), cluster)
     taken = datetime.now(UTC)
     history = open_history(directory)
-    if before and history.last < before[-1].last:
+    if existing and history.last < existing[-1].last:
         raise OperatorError(
-            f"{directory} ends at entry {history.last}, and the last backup at {before[-1].last}: let this "
+            f"{directory} ends at entry {history.last}, and the last backup at {existing[-1].last}: let this "
             "replica catch up, or name another target."
         )
-    # Back to the last backup that stays, as far as the log goes, so that no moment between is lost.
+    # Reach back to the last retained backup, if the log allows, so that the series has no gap.
     new = StoredBackup(taken, taken, history.last, cluster, identity.replica_id)
-    expired = [one for one in retention.expired([*before, new]) if one is not new]
-    reach = max((one.last for one in before if one not in expired), default=0)
+    expired = [stored for stored in retention.expired([*existing, new]) if stored is not new]
+    reach = max((stored.last for stored in existing if stored not in expired), default=0)
     first = max(1, history.earliest or 0, min(reach, history.last))
     try:
         with temporary_directory("leftfold-backup") as scratch:
@@ -177,32 +177,32 @@ def add_backup(directory: Path, store: Store, retention: Retention) -> dict[str,
             try:
                 with _target(str(tar)) as writing:
                     manifest = write_backup(history, writing, first)
-            except CorruptSnapshot:  # An older one: the newest alone still makes a backup.
+            except CorruptSnapshot:  # An older snapshot is corrupt; the newest is enough.
                 with _target(str(tar)) as writing:
                     manifest = write_backup(history, writing)
             with unpacked(str(tar), scratch / "copy") as (copy, _):
                 (scratch / "restored").mkdir()
                 restore_history(open_history(copy), manifest.last, scratch / "restored")
-            folded = digest_log(scratch / "restored")
-            begins_s = (
-                time_ns_of(history, manifest.first) / NS_PER_S + 0.001
-            )  # Names cut off what is less.
+            replayed = digest_log(scratch / "restored")
+            # Round up, because backup names truncate to milliseconds.
+            begins_s = time_ns_of(history, manifest.first) / NS_PER_S + 0.001
             new = evolve(new, begins=datetime.fromtimestamp(begins_s, UTC))
             store.put(tar, new.name)
     except (OSError, JournalFailed) as error:
-        why = error.strerror if isinstance(error, OSError) else error.sentence.partition(". ")[0]
+        reason = error.strerror if isinstance(error, OSError) else error.sentence.partition(". ")[0]
         raise OperatorError(
-            f"Cannot check the backup: {why}. Let TMPDIR name a directory with room for three times its size."
+            f"Cannot check the backup: {reason}. Set TMPDIR to a directory with room for three times "
+            "its size."
         ) from None
-    for one in expired:
-        store.remove(one.name)
+    for stored in expired:
+        store.remove(stored.name)
     return {
         "name": new.name,
         "bytes": manifest.size,
         "first": manifest.first,
         "last": manifest.last,
-        "state_digest": folded.state_digest,
-        "removed": [one.name for one in expired],
+        "state_digest": replayed.state_digest,
+        "removed": [stored.name for stored in expired],
     }
 
 
@@ -210,11 +210,11 @@ class Target(Protocol):
     """Where a backup is written."""
 
     def add(self, path: str, size: int, pieces: Iterable[bytes]) -> None:
-        """Write one file, durably once `finish` has returned."""
+        """Write one file. It is durable once `finish` has returned."""
         ...
 
     def finish(self, manifest: Manifest) -> None:
-        """Make everything durable, and check it where it can be read back."""
+        """Make everything durable, and verify it if it can be read back."""
         ...
 
     def remove(self) -> None:
@@ -223,17 +223,17 @@ class Target(Protocol):
 
 
 def write_backup(history: History, target: Target, first: int | None = None) -> Manifest:
-    """Copy the files of the history, as many as a restore to `first` needs."""
+    """Copy the files of the history that a restore to `first` needs."""
     if history.earliest is None:
         raise OperatorError(
-            f"{history.directory} cannot be backed up: its log begins at {history.first}, and there "
-            "is no snapshot that it goes on from."
+            f"{history.directory} cannot be backed up: its log begins at {history.first}, and no "
+            "snapshot covers the entries before that."
         )
     if first is not None:
         check_index(history, first)
     identity = history.identity
     base, snapshots = _checked_snapshots(history, first)
-    segments = _segments_behind(history, base)
+    segments = _segments_after(history, base)
     sources = _sources(history, snapshots, segments)
     manifest = Manifest(
         app=identity.app,
@@ -247,9 +247,9 @@ def write_backup(history: History, target: Target, first: int | None = None) -> 
     members: list[Member] = []
     total = sum(size for _, size, _ in sources)
     with progress("copying", total, "bytes") as advance:
-        for path, size, held in sources:
+        for path, size, file in sources:
             copied = sum(member.size for member in members)
-            blocks = Blocks(_pieces(held, size, advance, copied))
+            blocks = Blocks(_pieces(file, size, advance, copied))
             target.add(path, size, blocks)
             members.append(blocks.member(path))
     manifest = evolve(manifest, members=tuple(members))
@@ -260,35 +260,35 @@ def write_backup(history: History, target: Target, first: int | None = None) -> 
 
 
 def _checked_snapshots(history: History, first: int | None) -> tuple[int, list[int]]:
-    """(the index that the copied log goes on from, the snapshots to copy, newest first).
+    """Return the index after which the copied log starts, and the snapshots to copy, newest first.
 
-    Each of them was read to its end and is intact. Index 0: the log from its beginning.
+    Each snapshot has been read in full and is intact. Index 0 means the whole log.
     """
-    found: list[int] = []
-    why: OperatorError | None = None
+    intact: list[int] = []
+    corruption: OperatorError | None = None
     for index in sorted(history.snapshots, reverse=True):
-        held = history.snapshots[index]
+        file = history.snapshots[index]
         try:
             with progress("checking the snapshot", 0, "bytes") as advance:
                 done = 0
-                for piece in snapshot_content(held, history.identity, index):
+                for piece in snapshot_content(file, history.identity, index):
                     done += len(piece)
                     advance(done)
         except CorruptSnapshot as damage:
-            why = damage
+            corruption = damage
             print(f"leftfold: {damage} It is left out.", file=sys.stderr)
             continue
-        found.append(index)
+        intact.append(index)
         if first is None or index <= first:
-            return index, found
+            return index, intact
     if history.first != 1:
-        assert why is not None, "a log that begins later has a snapshot"
-        raise why
-    return 0, found
+        assert corruption is not None, "a log that begins later has a snapshot"
+        raise corruption
+    return 0, intact
 
 
-def _segments_behind(history: History, snapshot: int) -> list[int]:
-    """The ids of the segments that hold what follows this index."""
+def _segments_after(history: History, snapshot: int) -> list[int]:
+    """The ids of the segments that hold the entries after this index."""
     reaching = [at for at, header in history.headers.items() if header.first <= snapshot + 1]
     return [at for at in history.headers if at >= max(reaching)]
 
@@ -296,30 +296,30 @@ def _segments_behind(history: History, snapshot: int) -> list[int]:
 def _sources(
     history: History, snapshots: list[int], segments: list[int]
 ) -> list[tuple[str, int, OpenFile]]:
-    """(path in the backup, bytes, file) of what is copied."""
+    """The files to copy, as (path in the backup, size, file)."""
     try:
         identity = OpenFile.open(history.directory / IDENTITY_NAME)
     except OSError as error:
         raise OperatorError(f"Cannot read {error.filename}: {error.strerror}.") from None
     sources = [(IDENTITY_NAME, identity.size, identity)]
     for index in reversed(snapshots):
-        held = history.snapshots[index]
-        sources.append((f"snapshots/{held.path.name}", held.size, held))
+        file = history.snapshots[index]
+        sources.append((f"snapshots/{file.path.name}", file.size, file))
     for at in segments:
         end = history.extents[at].end
         sources.append((f"journal/{segment_name(at)}", end, history.segments[at]))
     return sources
 
 
-def _pieces(held: OpenFile, size: int, advance: Advance, before: int) -> Iterator[bytes]:
-    at = 0
-    while at < size:
-        piece = held.read(min(PIECE_BYTES, size - at), at)
+def _pieces(file: OpenFile, size: int, advance: Advance, before: int) -> Iterator[bytes]:
+    offset = 0
+    while offset < size:
+        piece = file.read(min(PIECE_BYTES, size - offset), offset)
         if not piece:
-            raise OperatorError(f"{held.path} became shorter while it was copied: try again.")
+            raise OperatorError(f"{file.path} became shorter while it was copied: try again.")
         yield piece
-        at += len(piece)
-        advance(before + at)
+        offset += len(piece)
+        advance(before + offset)
 
 
 # Targets
@@ -327,7 +327,7 @@ def _pieces(held: OpenFile, size: int, advance: Advance, before: int) -> Iterato
 
 @contextmanager
 def _target(name: str) -> Generator[Target]:
-    """The target of this name; on any failure it is removed."""
+    """Open the named target, and remove it on any failure."""
     target: Target
     if name == STDOUT:
         target = Tar(sys.stdout.buffer)
@@ -340,19 +340,21 @@ def _target(name: str) -> Generator[Target]:
     except BaseException as error:
         target.remove()
         if isinstance(error, OSError):
-            raise OperatorError(f"Cannot write the backup to {name}: {_why(error)}") from None
+            raise OperatorError(
+                f"Cannot write the backup to {name}: {_describe_error(error)}"
+            ) from None
         raise
 
 
-def _why(error: OSError) -> str:
+def _describe_error(error: OSError) -> str:
     if isinstance(error, BrokenPipeError):
-        return "the reader closed the pipe before it had everything."
+        return "the reader closed the pipe before the backup was complete."
     return f"{error.strerror}. The unfinished backup was removed. Free space there, or name another target."
 
 
 @define
 class Directory:
-    """A backup as a directory; made by `create`."""
+    """A backup in a directory. Use `create` to make one."""
 
     path: Path
     made: bool
@@ -382,25 +384,25 @@ class Directory:
 
     def finish(self, manifest: Manifest) -> None:
         """Sync the directories, read everything back, and compare."""
-        for directory in (*(one for one in self.path.iterdir() if one.is_dir()), self.path):
+        for directory in (*(entry for entry in self.path.iterdir() if entry.is_dir()), self.path):
             sync_directory(directory)
         for path in self.path.rglob("*"):
             if path.is_file():
-                _forget_cached(path)
-        found = verify(self.path)
-        assert found == manifest
+                _evict_from_cache(path)
+        verified = verify(self.path)
+        assert verified == manifest
 
     def remove(self) -> None:
         """Leave the directory as it was found."""
-        for one in list(self.path.iterdir()):
-            shutil.rmtree(one) if one.is_dir() else one.unlink()
+        for entry in list(self.path.iterdir()):
+            shutil.rmtree(entry) if entry.is_dir() else entry.unlink()
         if self.made:
             self.path.rmdir()
 
 
 @define
 class Counted:
-    """A stream for tarfile that counts what was written, for streams that cannot tell."""
+    """A stream for tarfile that counts the bytes written, since a pipe has no `tell`."""
 
     file: BinaryIO
     written: int = 0
@@ -441,7 +443,9 @@ class Tar:
         self.file.flush()
 
     def remove(self) -> None:
-        """Nothing to remove: what was sent is gone, and without its manifest it is no backup."""
+        """Do nothing: sent bytes cannot be taken back, and without a manifest they are no
+        backup.
+        """
 
 
 @define
@@ -458,14 +462,13 @@ class Pieces:
             if piece is None:
                 break
             self.rest += piece
-        found, self.rest = self.rest[:size], self.rest[size:]
-        return found
+        data, self.rest = self.rest[:size], self.rest[size:]
+        return data
 
 
 @define
 class TarFile:
-    """A backup as a tar in a file, under a temporary name until it is complete; made by
-    `create`."""
+    """A backup in a tar file, under a temporary name until it is complete. Use `create`."""
 
     path: Path
     temporary: Path
@@ -490,7 +493,7 @@ class TarFile:
         """Sync, read back, compare, and rename."""
         self.tar.finish(manifest)
         os.fsync(self.tar.file.fileno())
-        _forget_cached(self.temporary)
+        _evict_from_cache(self.temporary)
         members = {member.path: member for member in manifest.members}
         with tarfile.open(self.temporary, "r:") as archive:
             for info in archive:
@@ -499,7 +502,8 @@ class TarFile:
                     verify_bytes(file, f"{self.path}: {info.name}", members.pop(info.name))
         assert not members
         self.temporary.rename(self.path)
-        self.tar.file.close()  # Open until now: the next backup removes temporary files that nobody holds open.
+        # Kept open until now, because the next backup removes temporary files that are not open.
+        self.tar.file.close()
         sync_directory(self.path.parent)
 
     def remove(self) -> None:
@@ -509,10 +513,8 @@ class TarFile:
         self.temporary.unlink(missing_ok=True)
 
 
-def _forget_cached(path: Path) -> None:
-    """Drop the file from the page cache, so that the next reading comes from the disk, as far as
-    the kernel agrees.
-    """
+def _evict_from_cache(path: Path) -> None:
+    """Ask the kernel to drop the file from the page cache, so that the next read hits the disk."""
     opened = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
         os.posix_fadvise(opened, 0, 0, os.POSIX_FADV_DONTNEED)

@@ -1,12 +1,11 @@
-"""`leftfold bench`: how fast a ring and a replica are on this machine, beside other systems that
-are installed.
+"""`leftfold bench`: measure a ring and a replica on this machine, against other installed systems.
 
 Without a subcommand it gives an overview. `ring` and `replica` measure throughput, and then latency
-in an open loop: each message is due at a moment of its own, and its latency counts from that moment
-and not from when it could be sent, so that a stall weighs as much in the figures as it does for
-those who wait (tools/benchmarks/measure/ring_latency.py, tools/benchmarks/load/open_loop.py).
-Systems that are not installed are named, with the way to install them. The other benchmarks are
-programs: python -m leftfold.tools.benchmarks.NAME
+in an open loop: each message has a scheduled time, and its latency counts from then rather than
+from when it could be sent. This avoids coordinated omission
+(tools/benchmarks/measure/ring_latency.py, tools/benchmarks/load/open_loop.py). Systems that are not
+installed are listed, with how to install them. The other benchmarks are programs: python -m
+leftfold.tools.benchmarks.NAME
 """
 
 import json as json_module
@@ -66,34 +65,37 @@ def overview(*, directory: Directory = None, json: bool = False) -> None:
     """
     _check(directory)
     absent = missing()
-    found: dict[str, Any] = {"absent": {"redis": absent} if absent else {}}
+    overall: dict[str, Any] = {"absent": {"redis": absent} if absent else {}}
 
-    def report(name: str, title: str, show: Callable[[Any], None], figures: Any) -> None:
-        found[name] = figures
+    def report(name: str, title: str, show: Callable[[Any], None], measured: Any) -> None:
+        overall[name] = measured
         if not json:
             print(f"\n{title}", flush=True)
-            show(figures)
+            show(measured)
 
     title = f"Through the Python clients: an actor for each of {BANK_ACCOUNTS:,} accounts"
     results = bench_bank.run(BANK_ACCOUNTS, BANK_S, 1, directory=directory)
     report("bank", title, bench_bank.show, results)
-    figures = bench_accounts.run(ACCOUNTS, TRANSFERS, 1, directory=directory)
+    measured = bench_accounts.run(ACCOUNTS, TRANSFERS, 1, directory=directory)
     report(
-        "accounts", "From a load generator: all accounts in one actor", bench_accounts.show, figures
+        "accounts",
+        "From a load generator: all accounts in one actor",
+        bench_accounts.show,
+        measured,
     )
     if absent:
         print(f"Many clients are not measured: {absent}.", file=sys.stderr)
     else:
-        figures = bench_clients.run(TURN_S, TURNS, directory)
-        report("clients", "SET, beside a Redis that syncs", bench_clients.show, figures)
+        measured = bench_clients.run(TURN_S, TURNS, directory)
+        report("clients", "SET, compared with a Redis that syncs", bench_clients.show, measured)
     print("Measuring three replicas.", file=sys.stderr)
     sizes = bench_cluster.Sizes(commands=0, singles=SINGLES, kills=0, calm_s=0, away=0)
-    figures = bench_cluster.run(["latency"], 1, sizes, directory)
+    measured = bench_cluster.run(["latency"], 1, sizes, directory)
     report(
-        "cluster", "Three replicas on this machine, one command in flight", _show_cluster, figures
+        "cluster", "Three replicas on this machine, one command in flight", _show_cluster, measured
     )
     if json:
-        _print_json(found)
+        _print_json(overall)
 
 
 def ring(
@@ -126,7 +128,7 @@ def ring(
         Print the results as JSON.
     """
     with progress("throughput", runs, "runs") as done:
-        found = bench_ring.run(messages, runs, native_messages, done=done)
+        results = bench_ring.run(messages, runs, native_messages, done=done)
     systems = ring_latency.systems()
     curves: list[Curve] = []
     with progress("latency", len(systems), "systems") as done:
@@ -136,9 +138,9 @@ def ring(
     title = f"From process to process, {rate:,.0f} messages a second"
     _write_svg(svg, curves, title)
     if json:
-        _print_json(found | _latency(curves, rate, seconds))
+        _print_json(results | _latency(curves, rate, seconds))
         return
-    bench_ring.show(found)
+    bench_ring.show(results)
     _show(curves, title)
 
 
@@ -169,42 +171,42 @@ def replica(
         Print the results as JSON.
     """
     _check(directory)
-    found: dict[str, Any] = {
+    results: dict[str, Any] = {
         "machine": machine() | {"load_average": round(os.getloadavg()[0], 1)},
         "commands": commands,
         "per_second": {},
     }
     curves: list[Curve] = []
     with (
-        tempfile.TemporaryDirectory(prefix="leftfold-bench-", dir=directory) as place,
+        tempfile.TemporaryDirectory(prefix="leftfold-bench-", dir=directory) as scratch,
         progress("a replica", 3, "parts") as done,
     ):
-        found |= sync_alone(Path(place))
+        results |= sync_alone(Path(scratch))
         done(1)
-        rates = found["per_second"]
-        rates["leftfold"] = _of_ledger(Path(place), commands, rate, seconds, curves)
+        rates = results["per_second"]
+        rates["leftfold"] = _measure_ledger(Path(scratch), commands, rate, seconds, curves)
         done(2)
         absent = missing()
-        found["absent"] = {"redis": absent} if absent else {}
+        results["absent"] = {"redis": absent} if absent else {}
         if absent is None:
-            rates["redis"] = _of_redis(Path(place), commands, rate, seconds, curves)
+            rates["redis"] = _measure_redis(Path(scratch), commands, rate, seconds, curves)
         done(3)
     title = f"A durable command, {rate:,.0f} a second"
     _write_svg(svg, curves, title)
     if json:
-        _print_json(found | _latency(curves, rate, seconds))
+        _print_json(results | _latency(curves, rate, seconds))
         return
     console = stdout_console()
     table = Table("pipelined", "commands/s")
-    for name, per_second in found["per_second"].items():
+    for name, per_second in results["per_second"].items():
         table.add_row(name, f"{per_second:,.0f}")
     console.print(table)
-    for name, reason in found["absent"].items():
+    for name, reason in results["absent"].items():
         console.print(f"not measured: {name}: {reason}")
     _show(curves, title)
     console.print(
-        f"fdatasync of 4 KiB alone: p50 {found['fdatasync_p50_us']:,.0f} µs, "
-        f"p99 {found['fdatasync_p99_us']:,.0f} µs"
+        f"fdatasync of 4 KiB alone: p50 {results['fdatasync_p50_us']:,.0f} µs, "
+        f"p99 {results['fdatasync_p99_us']:,.0f} µs"
     )
 
 
@@ -302,18 +304,20 @@ def _check(directory: Path | None) -> None:
         raise OperatorError(f"Cannot write in {directory}: {error.strerror}.") from None
 
 
-def _show_cluster(found: dict[str, Any]) -> None:
+def _show_cluster(results: dict[str, Any]) -> None:
     table = Table("", "p50", "p99", box=None)
-    for name, one in found["latency"][0].items():
+    for name, latency in results["latency"][0].items():
         shown = "PySyncObj, which does not sync" if name == "pysyncobj" else name
-        table.add_row(shown, f"{one['p50_us']:,.0f} µs", f"{one['p99_us']:,.0f} µs")
+        table.add_row(shown, f"{latency['p50_us']:,.0f} µs", f"{latency['p99_us']:,.0f} µs")
     stdout_console().print(table)
-    if found["absent"]:
-        print(f"Not installed, not measured: {', '.join(found['absent'])}.")
+    if results["absent"]:
+        print(f"Not installed, not measured: {', '.join(results['absent'])}.")
 
 
-def _of_ledger(place: Path, commands: int, rate: float, seconds: int, curves: list[Curve]) -> float:
-    child = Child(LEDGER_APP, place / "ledger")
+def _measure_ledger(
+    directory: Path, commands: int, rate: float, seconds: int, curves: list[Curve]
+) -> float:
+    child = Child(LEDGER_APP, directory / "ledger")
     child.start()
     try:
         full = load.throughput(LOOPBACK, child.port, commands=commands)
@@ -328,8 +332,10 @@ def _of_ledger(place: Path, commands: int, rate: float, seconds: int, curves: li
     return full["per_second"]
 
 
-def _of_redis(place: Path, commands: int, rate: float, seconds: int, curves: list[Curve]) -> float:
-    server, port = synced_server(place / "redis")
+def _measure_redis(
+    directory: Path, commands: int, rate: float, seconds: int, curves: list[Curve]
+) -> float:
+    server, port = synced_server(directory / "redis")
     with server:
         full = benchmark(port, clients=CLIENTS, pipeline=PIPELINE, requests=commands)
         curves.append(_curve("Redis, INCR", OpenLoop.connect_resp(LOOPBACK, port, rate, seconds)))
@@ -345,14 +351,14 @@ def _curve(name: str, paced: OpenLoop) -> Curve:
 
 
 def _latency(curves: Sequence[Curve], rate: float, seconds: float) -> dict[str, Any]:
-    figures = {curve.name: curve.figures() for curve in curves}
-    return {"rate_per_s": rate, "seconds": seconds, "latency": figures}
+    latency = {curve.name: curve.figures() for curve in curves}
+    return {"rate_per_s": rate, "seconds": seconds, "latency": latency}
 
 
 def _show(curves: Sequence[Curve], title: str) -> None:
     console = stdout_console()
     percents = shown_percents(min(len(curve.values) for curve in curves))
-    console.print(f"{title}; latency since each was due:")
+    console.print(f"{title}; latency from each scheduled send:")
     table = Table("latency", *(f"p{percent:g}" for percent in percents), "max")
     for curve in curves:
         shown = [*map(curve.at, percents), curve.values[-1]]
@@ -370,8 +376,8 @@ def _write_svg(path: Path | None, curves: Sequence[Curve], title: str) -> None:
         raise OperatorError(f"Cannot write {path}: {error.strerror}.") from None
 
 
-def _print_json(found: dict[str, Any]) -> None:
-    print(json_module.dumps(found, indent=2))
+def _print_json(results: dict[str, Any]) -> None:
+    print(json_module.dumps(results, indent=2))
 
 
 benches = Commands(name="bench")

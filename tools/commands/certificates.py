@@ -1,14 +1,14 @@
-"""`leftfold certificates`: a private authority, and a certificate for each replica of a cluster.
+"""`leftfold certificates`: a private CA, and a certificate for each replica of a cluster.
 
-They are made by the openssl program. The certificates pass the strict checks that Python makes from
-3.13 on, and serve a replica towards clients and other replicas alike.
+The openssl program creates them. They pass the strict checks of Python 3.13 and later, and identify
+a replica to both clients and peers.
 
-    DIRECTORY/ca.pem, ca.key        the authority: its certificate, for everybody, and its secret key
+    DIRECTORY/ca.pem, ca.key        the CA's public certificate, and its private key
     DIRECTORY/NAME.pem, NAME.key    the certificate of the replica NAME, and its key
     DIRECTORY/replicas/NAME/        if it exists: copies of these two, for a container to mount
 
-An authority that is there is used again, so the same command renews certificates. Each file is
-replaced at once, and a running replica takes the new ones (runtime/gateway/tls_renewal.py).
+An existing CA is reused, so the same command renews certificates. Each file is replaced atomically,
+and a running replica picks up the new ones (runtime/gateway/tls_renewal.py).
 """
 
 import json as json_module
@@ -72,23 +72,23 @@ def certificates(
     json
         Print the names of the files as one JSON object.
     """
-    replicas = [_hosts(one) for one in name]
+    replicas = [_hosts(text) for text in name]
     try:
         directory.mkdir(parents=True, exist_ok=True)
-        with tempfile.TemporaryDirectory(dir=directory, prefix=".new-") as place:
+        with tempfile.TemporaryDirectory(dir=directory, prefix=".new-") as scratch:
             if not (directory / "ca.pem").exists():
-                _make_authority(Path(place))
-                _move(Path(place), directory, "ca")
+                _make_authority(Path(scratch))
+                _move(Path(scratch), directory, "ca")
             for hosts in replicas:
-                _issue(Path(place), directory, hosts, days)
-                _move(Path(place), directory, hosts[0])
+                _issue(Path(scratch), directory, hosts, days)
+                _move(Path(scratch), directory, hosts[0])
     except OSError as error:
         raise OperatorError(f"Cannot write to {directory}: {error.strerror}.") from None
-    made = {hosts[0]: _options(directory, hosts[0]) for hosts in replicas}
+    issued = {hosts[0]: _options(directory, hosts[0]) for hosts in replicas}
     if json:
-        print(json_module.dumps({"authority": str(directory / "ca.pem"), "replicas": made}))
+        print(json_module.dumps({"authority": str(directory / "ca.pem"), "replicas": issued}))
         return
-    for host, options in made.items():
+    for host, options in issued.items():
         print(f"{host}: {' '.join(f'--{name} {file}' for name, file in options.items())}")
     print(
         f"Clients and commands need {directory / 'ca.pem'}. Keep ca.key secret, and off these machines."
@@ -99,9 +99,11 @@ def _hosts(text: str) -> list[str]:
     hosts = [host.strip() for host in text.split(",")]
     for host in hosts:
         if not is_numeric(host) and NAME.fullmatch(host) is None:
-            raise OperatorError(f"{host!r} is neither a host's name nor an IP address.")
+            raise OperatorError(f"{host!r} is neither a host name nor an IP address.")
     if hosts[0] == "ca":
-        raise OperatorError("The files of the authority are called ca: name the replica otherwise.")
+        raise OperatorError(
+            "The name ca is reserved for the CA's files: choose another for the replica."
+        )
     return hosts
 
 
@@ -113,48 +115,51 @@ def _options(directory: Path, host: str) -> dict[str, str]:
     }
 
 
-def _make_authority(place: Path) -> None:
-    _make_key(place)
+def _make_authority(scratch: Path) -> None:
+    _make_key(scratch)
     _openssl(
         *("req", "-x509", "-new", "-sha256", "-days", str(AUTHORITY_DAYS)),
-        *("-config", _config(place, "leftfold", "DNS:unused"), "-extensions", "authority"),
-        *("-key", place / "key", "-out", place / "pem"),
+        *("-config", _config(scratch, "leftfold", "DNS:unused"), "-extensions", "authority"),
+        *("-key", scratch / "key", "-out", scratch / "pem"),
     )
 
 
-def _issue(place: Path, directory: Path, hosts: list[str], days: int) -> None:
+def _issue(scratch: Path, directory: Path, hosts: list[str], days: int) -> None:
     names = ", ".join(f"{'IP' if is_numeric(host) else 'DNS'}:{host}" for host in hosts)
-    config = _config(place, hosts[0][:64], names)
-    _make_key(place)
-    _openssl("req", "-new", "-config", config, "-key", place / "key", "-out", place / "request")
+    config = _config(scratch, hosts[0][:64], names)
+    _make_key(scratch)
+    _openssl("req", "-new", "-config", config, "-key", scratch / "key", "-out", scratch / "request")
     _openssl(
-        *("x509", "-req", "-sha256", "-days", str(days), "-in", place / "request"),
+        *("x509", "-req", "-sha256", "-days", str(days), "-in", scratch / "request"),
         *("-CA", directory / "ca.pem", "-CAkey", directory / "ca.key"),
         *("-set_serial", str(secrets.randbits(127) + 1)),
-        *("-extfile", config, "-extensions", "replica", "-out", place / "pem"),
+        *("-extfile", config, "-extensions", "replica", "-out", scratch / "pem"),
     )
 
 
-def _make_key(place: Path) -> None:
+def _make_key(scratch: Path) -> None:
     """Write a key that only its owner can read."""
-    os.close(os.open(place / "key", os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600))
+    os.close(os.open(scratch / "key", os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600))
     _openssl(
         *("genpkey", "-algorithm", "EC", "-pkeyopt", "ec_paramgen_curve:P-256"),
-        *("-out", place / "key"),
+        *("-out", scratch / "key"),
     )
 
 
-def _config(place: Path, subject: str, names: str) -> Path:
-    path = place / "config"
+def _config(scratch: Path, subject: str, names: str) -> Path:
+    path = scratch / "config"
     path.write_text(CONFIG.format(subject=subject, names=names))
     return path
 
 
-def _move(place: Path, directory: Path, name: str) -> None:
+def _move(scratch: Path, directory: Path, name: str) -> None:
     for folder in filter(Path.is_dir, (directory, directory / REPLICAS / name)):
         for kind in ("key", "pem"):
-            new, target = Path(shutil.copy(place / kind, place / "new")), folder / f"{name}.{kind}"
-            if target.exists() and os.geteuid() == 0:  # Whoever could read the old one still can.
+            new, target = (
+                Path(shutil.copy(scratch / kind, scratch / "new")),
+                folder / f"{name}.{kind}",
+            )
+            if target.exists() and os.geteuid() == 0:  # Preserve the old file's owner.
                 os.chown(new, target.stat().st_uid, target.stat().st_gid)
             new.replace(target)
 
@@ -171,7 +176,7 @@ def _openssl(*words: str | Path) -> None:
         )
     except FileNotFoundError:
         raise OperatorError(
-            "The openssl program is missing: install it, as with `apt install openssl`."
+            "The openssl program is missing: install it, for example with `apt install openssl`."
         ) from None
     if done.returncode:
         lines = done.stderr.strip().splitlines() or ["it gave no reason"]

@@ -1,7 +1,7 @@
-"""`leftfold config`: the settings with which `leftfold run` would start here, and where each is from.
+"""`leftfold config`: the settings that `leftfold run` would use here, and the source of each.
 
-It checks names, types and ranges as a start does, starts nothing, and never prints a token. Whether
-addresses and certificates can be used is left to the start.
+It checks names, types and ranges as `run` does, but starts nothing and never prints a token. It
+does not check whether addresses and certificates are usable.
 """
 
 import json as json_module
@@ -24,7 +24,7 @@ from .run import run
 
 DEFAULT = "default"
 LAST_START = {"resp_port": "resp", "insecure": "insecure-i-know"}
-"""The options that have another name in start.json."""
+"""The options that have a different name in start.json."""
 
 
 def config(
@@ -47,13 +47,15 @@ def config(
     file = SettingsFile.find(config)
     options = _options(file, directory)
     warnings = list(misspelt_variables(list(options)))
-    own = {
+    app_settings = {
         name: Setting(value, file.place("app", name)) for name, value in file.table("app").items()
     }
     if options["app"].value:
         app, more = configured_app(options["app"].value, file)
         defaults = load_app.settings_of(app).defaults
-        own = {name: Setting(value, DEFAULT) for name, value in defaults.items()} | own
+        app_settings = {
+            name: Setting(value, DEFAULT) for name, value in defaults.items()
+        } | app_settings
         warnings += more
     if options["backup"].value:
         backup_arguments(
@@ -61,39 +63,45 @@ def config(
         )
     for warning in warnings:
         print(f"leftfold: {warning}", file=sys.stderr)
-    tables = {"run": options, "app": own}
+    tables = {"run": options, "app": app_settings}
     if json:
-        facts = {
-            title: {name: attrs.asdict(one) for name, one in table.items()}
+        fields = {
+            title: {name: attrs.asdict(setting) for name, setting in table.items()}
             for title, table in tables.items()
         }
-        print(json_module.dumps({"file": file.path, **facts}, default=str))
+        print(json_module.dumps({"file": file.path, **fields}, default=str))
         return
     for title, table in tables.items():
         print(f"[{title}]")
-        for name, one in sorted(table.items(), key=lambda item: item[1].source == DEFAULT):
-            value = json_module.dumps(one.value, default=str, ensure_ascii=False)
-            line = f"# {name} is not set" if one.value is None else f"{name} = {value}"
-            print(f"{line:<44}  # {one.source}")
+        for name, setting in sorted(table.items(), key=lambda item: item[1].source == DEFAULT):
+            value = json_module.dumps(setting.value, default=str, ensure_ascii=False)
+            line = f"# {name} is not set" if setting.value is None else f"{name} = {value}"
+            print(f"{line:<44}  # {setting.source}")
 
 
 def _options(file: SettingsFile, directory: Path | None) -> dict[str, Setting]:
     options = options_of(App(default_command=run).assemble_argument_collection())
-    given = settings_of(options, file)
+    explicit = settings_of(options, file)
     if directory is not None:
-        given["dir"] = Setting(directory, "--dir")
-    if "token" in given:
-        given["token"] = Setting([HIDDEN for _ in given["token"].value], given["token"].source)
-    found = {
-        name: Setting(None if one.required else one.field_info.default, DEFAULT)
-        for name, one in options.items()
+        explicit["dir"] = Setting(directory, "--dir")
+    if "token" in explicit:
+        explicit["token"] = Setting(
+            [HIDDEN for _ in explicit["token"].value], explicit["token"].source
+        )
+    defaults = {
+        name: Setting(None if option.required else option.field_info.default, DEFAULT)
+        for name, option in options.items()
     }
     for name in ("host", "port", "election_ms"):
         default = attrs.fields_dict(ReplicaConfig)[name].default
-        found[name.replace("_", "-")] = Setting(default, DEFAULT)
-    data = Path((found | given)["dir"].value)
+        defaults[name.replace("_", "-")] = Setting(default, DEFAULT)
+    data = Path((defaults | explicit)["dir"].value)
     for key, value in attrs.asdict(StartOptions.load(data)).items():
         name = LAST_START.get(key, key.replace("_", "-"))
-        if value is not None and name in found and not (name == "token-file" and "token" in given):
-            found[name] = Setting(value, str(data / START_NAME))
-    return found | given
+        if (
+            value is not None
+            and name in defaults
+            and not (name == "token-file" and "token" in explicit)
+        ):
+            defaults[name] = Setting(value, str(data / START_NAME))
+    return defaults | explicit

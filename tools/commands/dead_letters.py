@@ -61,13 +61,16 @@ def dead_letters(
     if retry and discard:
         raise OperatorError("Give either --retry or --discard.")
     if format and not retry:
-        raise OperatorError("--format belongs to --retry: give that as well.")
+        raise OperatorError("--format only applies to --retry: give that as well.")
     with system_client(connect) as client:
         names = [*client.query(NO_KEY, ReadOverview()).sources]
         if name and name not in names:
             raise OperatorError(f"There is no source {name!r}: see `leftfold streams`.")
-        states = {one: client.query(NO_KEY, ReadSource(one)) for one in ([name] if name else names)}
-        states = {one: state for one, state in states.items() if _count(state)}
+        states = {
+            source_name: client.query(NO_KEY, ReadSource(source_name))
+            for source_name in ([name] if name else names)
+        }
+        states = {source_name: state for source_name, state in states.items() if _count(state)}
         if (retry or discard) and len(states) > 1:
             raise OperatorError(f"Choose a source with --name: {', '.join(map(repr, states))}.")
         for source, state in states.items() if discard else ():
@@ -75,10 +78,10 @@ def dead_letters(
             client.ask(NO_KEY, DiscardDeadLetters(source, state.tracking.series, discard))
             after = client.query(NO_KEY, ReadSource(source))
             counts = {"discarded": _count(state) - _count(after), "waiting": _count(after)}
-            text = "{discarded} discarded, {waiting} wait.".format(**counts)
+            text = "{discarded} discarded, {waiting} pending.".format(**counts)
             print(msgspec.json.encode(counts).decode() if json else text)
     if not states and not json:
-        print("No dead letter waits.")
+        print("No dead letters are pending.")
     if discard or not states:
         return 0
     if retry:
@@ -95,10 +98,10 @@ def _count(state: SourceState) -> int:
 
 
 def _list(file: DeadLetterFile, name: str, state: SourceState, *, as_json: bool) -> int:
-    """Returns how many are not in the file."""
+    """Print the pending dead letters, and return how many are missing from the file."""
     missing = _count(state)
     if not as_json:
-        print(f"{name!r}: {missing} wait")
+        print(f"{name!r}: {missing} pending")
     for letter in waiting(file, name, state):
         missing -= 1
         if as_json:

@@ -1,16 +1,15 @@
 """`leftfold demo`: send orders to an exchange, kill it with -9, and check that nothing was lost.
 
-With three replicas the leader is killed while orders are being sent (demo_cluster.py). With one,
-the replica is killed when all orders are answered, and started again. Then three things are
-compared: what clients are answered about every order book before and after; the digest of all
-outputs, once folded from the log that was there before, once as the restarted replica reports it;
-and the digest of the whole state, folded from the log before and after.
+With three replicas, the leader is killed while orders are being sent (demo_cluster.py). With one,
+the replica is killed once all orders are answered, and restarted. Three things are then compared
+before and after: every order book, as clients see it; the digest of all outputs, replayed from the
+old log and reported by the restarted replica; and the digest of the whole state, replayed from the
+log.
 
 With `--web` there is a page to trade on instead (demo_web.py).
 
-All processes and files are removed at the end, also after Ctrl-C; with `--keep` the data stays.
-What a demo that was itself killed with -9 left in the temporary directory is removed by the next
-one.
+All processes and files are removed at the end, even after Ctrl-C; `--keep` keeps the data. If a
+demo is itself killed with -9, the next one cleans up its temporary directory.
 """
 
 import contextlib
@@ -48,7 +47,7 @@ APP = "leftfold.actors.exchange:app"
 GENERATED_ORDERS = 50_000
 TOPS_SHOWN = 8
 PRICE_UNIT = 10_000
-"""Prices are ten-thousandths, as in the exchange's own feed."""
+"""Prices are in ten-thousandths, as in the exchange's own feed."""
 FILE_HELP = "\n\n".join(
     (
         "Send the orders of this file, which may be compressed: PITCH messages, or a table (CSV).",
@@ -131,7 +130,7 @@ def _actions(file: Path | None, orders: int | None, seed: int) -> OrderSource:
 
 
 def _kept(keep: Path) -> contextlib.AbstractContextManager[Path]:
-    """A directory of the operator's choice, which stays."""
+    """The directory given with --keep, which is not removed afterwards."""
     if keep.exists() and (not keep.is_dir() or any(keep.iterdir())):
         raise OperatorError(f"{keep} is not empty: choose another directory for --keep.")
     keep.mkdir(parents=True, exist_ok=True)
@@ -182,13 +181,13 @@ def _print_sent(console: Console, sent: SendResult, symbols: int) -> None:
     console.print(f"End to end: p50 {p50:.2f} ms, p99 {p99:.2f} ms, p99.9 {p999:.2f} ms.")
 
 
-def _print_tops(console: Console, found: dict[str, Depth], flow: OrderSource) -> None:
+def _print_tops(console: Console, books: dict[str, Depth], flow: OrderSource) -> None:
     table = Table(box=None, pad_edge=False, header_style="bold")
     table.add_column("book")
     for heading in ("orders sent", "bid", "quantity", "ask", "quantity"):
         table.add_column(heading, justify="right")
     for symbol, count in flow.symbols.most_common(TOPS_SHOWN):
-        depth = found[symbol]
+        depth = books[symbol]
         table.add_row(symbol, str(count), *_top(depth.buys), *_top(depth.sells))
     console.print(table)
 
@@ -205,11 +204,12 @@ def _print_comparison(
 ) -> bool:
     after = digest_log(child.directory, before.index)
     replayed = f"{child.ready['digest']:08x}"
-    # What the restarted replica says covers the entries it added by starting: they put nothing out.
+    # The restarted replica's digest also covers the entries it added on startup, which output
+    # nothing.
     rows = (
-        ("all books, as clients are answered", books_before, books_after),
-        ("all outputs, as the replica says", before.outputs_digest, replayed),
-        ("the whole state, folded from the log", before.state_digest, after.state_digest),
+        ("all books, as clients see them", books_before, books_after),
+        ("all outputs, as the replica reports them", before.outputs_digest, replayed),
+        ("the whole state, replayed from the log", before.state_digest, after.state_digest),
     )
     same = True
     for what, old, new in rows:

@@ -1,10 +1,9 @@
-"""The demo with three replicas: the leader of an exchange is killed with -9 while orders are being
-sent.
+"""The three-replica demo: an exchange's leader is killed with -9 while orders are being sent.
 
-It shows for how long no order was answered, and then checks two things. Every order book is what
-the same orders give when they are folded in this process without any cluster: so no order was lost,
-and none was applied twice. And all three replicas, the killed one included once it has caught up,
-have the same digest of all outputs and fold to the same state.
+It shows how long orders went unanswered, and then checks two things. Every order book matches the
+result of applying the same orders in this process, without a cluster, so no order was lost or
+applied twice. And all three replicas, including the killed one once it has caught up, have the same
+digest of all outputs and replay to the same state.
 """
 
 import asyncio
@@ -46,12 +45,12 @@ APP = "leftfold.actors.exchange:app"
 AGREE_S = 60.0
 POLL_S = 0.05
 FORGET_EVERY = 1000
-"""After so many orders, what they put out is dropped: only the books are compared."""
+"""The log and events are dropped after this many orders, since only the books are compared."""
 
 
 @define(eq=False)
 class Flow:
-    """The orders, sent from a thread of their own."""
+    """Sends the orders from a separate thread."""
 
     addresses: Sequence[Address]
     orders: OrderSource
@@ -109,7 +108,7 @@ def demo_cluster(flow: OrderSource, directory: Path) -> int:
 
 
 def print_source(console: Console, flow: OrderSource) -> None:
-    """Say what is sent, and what of a file is not."""
+    """Print what is being sent, and which parts of a file are skipped."""
     console.print(f"Sending {len(flow)} orders from {flow.name}.", markup=False)
     for note in flow.notes:
         console.print(f"  {note}", markup=False)
@@ -135,14 +134,14 @@ def _show(console: Console, members: Members, flow: OrderSource) -> int:
     sent = sending.end()
     successor = _wait_for_leader(layout)
     console.print(
-        f"Replica {successor} leads term {figures(layout.places[successor])['term']}. "
-        f"The longest time without an answer was {sent.gap_ns / 1e6:.0f} ms."
+        f"Replica {successor} leads term {figures(layout.places[successor])['term']}. The longest "
+        f"time without an answer was {sent.gap_ns / 1e6:.0f} ms."
     )
     members.members[leader].close()
     members.start(leader)
     members.wait_ready()
-    index, _ = _wait_until_level(layout)
-    console.print(f"Replica {leader} was started again and has caught up, at index {index}.\n")
+    index, _ = _wait_until_caught_up(layout)
+    console.print(f"Replica {leader} was restarted and has caught up, at index {index}.\n")
     p50, p99 = (sent.percentile_ns(percent) / 1e6 for percent in (50, 99))
     console.print(
         f"{sent.orders} orders answered, {sent.rejected} of them rejected, each after two of three "
@@ -158,24 +157,28 @@ def _show(console: Console, members: Members, flow: OrderSource) -> int:
 
 def _wait_for_leader(layout: Layout) -> int:
     deadline = time.monotonic() + AGREE_S
-    while not (found := leader_of(layout)):
+    while not (leader := leader_of(layout)):
         if time.monotonic() > deadline:
-            raise OperatorError("No replica leads.")
+            raise OperatorError("The cluster has no leader.")
         time.sleep(POLL_S)
-    return found
+    return leader
 
 
-def _wait_until_level(layout: Layout) -> tuple[int, list[str]]:
-    """Wait until all replicas have applied the whole log, for as long as the last one comes nearer;
-    return the index, and each one's digest of its outputs."""
+def _wait_until_caught_up(layout: Layout) -> tuple[int, list[str]]:
+    """Wait until all replicas have applied the whole log, as long as the slowest makes progress.
+
+    Returns the index, and each replica's digest of its outputs.
+    """
     deadline = time.monotonic() + AGREE_S
     reached = 0
     while True:
-        found: list[dict[str, Any]] = [ask(address, CONTROL_STATUS) for address in layout.addresses]
-        applied = [one["applied"] for one in found]
-        last = max(one["log"]["last"] for one in found)
+        statuses: list[dict[str, Any]] = [
+            ask(address, CONTROL_STATUS) for address in layout.addresses
+        ]
+        applied = [status["applied"] for status in statuses]
+        last = max(status["log"]["last"] for status in statuses)
         if min(applied) == last or time.monotonic() > deadline:
-            return min(applied), [f"{one['digest']:08x}" for one in found]
+            return min(applied), [f"{status['digest']:08x}" for status in statuses]
         if min(applied) > reached:
             reached, deadline = min(applied), time.monotonic() + AGREE_S
         time.sleep(POLL_S)
@@ -186,14 +189,14 @@ def _compare(console: Console, members: Members, flow: OrderSource) -> bool:
     symbols = sorted(flow.symbols)
     (host, port), *others = layout.addresses
     answered = books_digest(run_until_sigterm(query_books(host, port, symbols, tuple(others))))
-    expected = books_digest(_fold(flow, symbols))
-    index, outputs = _wait_until_level(layout)
+    expected = books_digest(_reference_books(flow, symbols))
+    index, outputs = _wait_until_caught_up(layout)
     members.stop()
-    folded = [digest_log(place.directory, index) for place in layout.places.values()]
+    replayed = [digest_log(place.directory, index) for place in layout.places.values()]
     rows = (
         ("all books, against the same orders without a cluster", [expected, answered]),
-        ("all outputs, as the three replicas say", outputs),
-        ("the whole state, folded from each log", [one.state_digest for one in folded]),
+        ("all outputs, as the three replicas report them", outputs),
+        ("the whole state, replayed from each log", [digest.state_digest for digest in replayed]),
     )
     same = True
     for what, values in rows:
@@ -204,10 +207,10 @@ def _compare(console: Console, members: Members, flow: OrderSource) -> bool:
     return same
 
 
-def _fold(flow: OrderSource, symbols: list[str]) -> dict[str, Any]:
-    """The order books when nothing ever fails."""
+def _reference_books(flow: OrderSource, symbols: list[str]) -> dict[str, Any]:
+    """The order books that result when nothing fails."""
     folded = Folded(exchange, strict=False)
-    with progress("Folding the same orders without a cluster", len(flow), "orders") as advance:
+    with progress("Applying the same orders without a cluster", len(flow), "orders") as advance:
         for number, (symbol, command) in enumerate(flow):
             try:
                 folded.ask(symbol, command)

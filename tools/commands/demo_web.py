@@ -1,8 +1,8 @@
 """The demo for browsers: an exchange on three replicas, with order flow, and a page to trade on.
 
 The page kills the leader through the exchange itself: a command emits an event (live_exchange.py),
-and this process, which follows the events, kills all five processes of the leader with -9. They are
-started again after some seconds.
+and this process, which subscribes to the events, kills all five processes of the leader with -9.
+They are restarted after a few seconds.
 """
 
 import asyncio
@@ -29,7 +29,7 @@ REPORT_S = 0.1
 
 
 def demo_web(directory: Path, host: str, port: int) -> int:
-    """Run the exchange and its page until Ctrl-C; the exit code."""
+    """Run the exchange and its page until Ctrl-C, and return the exit code."""
     pages = directory / "pages"
     pages.mkdir()
     (pages / "index.html").write_text(PAGE.read_text())
@@ -40,13 +40,13 @@ def demo_web(directory: Path, host: str, port: int) -> int:
         options.append("--insecure-i-know")
     with web_sidecar(APP, addresses, port, options=options) as server:
         print(f"An exchange for browsers: open {server.wait_until_ready()['url']}", flush=True)
-        threading.Thread(target=lambda: asyncio.run(_accompany(layout)), daemon=True).start()
+        threading.Thread(target=lambda: asyncio.run(_drive_demo(layout)), daemon=True).start()
         with (layout.directory / "output.txt").open("ab") as errors:
             return Running(Members(layout, errors=errors), RESTART_S, as_json=False).run()
 
 
-async def _accompany(layout: Layout) -> None:
-    """Trade, report how the replicas are, and kill the leader when somebody wants it."""
+async def _drive_demo(layout: Layout) -> None:
+    """Trade, report the state of the replicas, and kill the leader on request."""
     while True:
         try:
             async with (
@@ -61,15 +61,15 @@ async def _accompany(layout: Layout) -> None:
 
 
 async def _report(client: Client, layout: Layout) -> None:
-    told: Report | None = None
+    reported: Report | None = None
     while True:
         leader = leader_of(layout)
         if leader:
             running = [id for id, place in layout.places.items() if pids_of(place)]
-            seen = Report(leader, figures(layout.places[leader]).get("term", 0), running)
-            if seen != told:
-                await client.ask("demo", seen)
-                told = seen
+            current = Report(leader, figures(layout.places[leader]).get("term", 0), running)
+            if current != reported:
+                await client.ask("demo", current)
+                reported = current
         await asyncio.sleep(REPORT_S)
 
 

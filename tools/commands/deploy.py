@@ -1,8 +1,8 @@
 """`leftfold deploy`: the files for a new cluster under systemd, Compose or Kubernetes.
 
-It prints them, or writes them to a new folder together with certificates and tokens. That folder
-appears complete or not at all, and none is overwritten, since it holds a cluster's id and authority.
-Installing and starting is left to the operator (see docs/operations/).
+It prints them, or writes them to a new folder together with certificates and tokens. The folder is
+created atomically, and an existing one is never overwritten, since it holds a cluster's id and CA.
+Installing and starting are left to the operator (see docs/operations/).
 """
 
 import contextlib
@@ -73,7 +73,7 @@ def deploy(
             "Containers are named after the service: give --name instead of --host."
         )
     if (image or namespace != "default") and platform != "kubernetes":
-        raise OperatorError("--image and --namespace belong to kubernetes: leave them out.")
+        raise OperatorError("--image and --namespace only apply to kubernetes: leave them out.")
     name = name or app.partition(":")[0].rpartition(".")[2].lower().replace("_", "-")
     hosts = host or tuple(f"{name}-{number}" for number in (1, 2, 3))
     if platform == "kubernetes":
@@ -104,12 +104,12 @@ def _write(folder: Path, files: dict[str, str], hosts: tuple[str, ...], platform
         raise OperatorError(f"{folder} exists, and may hold a cluster's files: name a new folder.")
     try:
         folder.parent.mkdir(parents=True, exist_ok=True)
-        with directory_beside(folder, "writing") as made:
+        with directory_beside(folder, "writing") as staging:
             for path, text in (files | {".gitignore": SECRETS}).items():
-                (made / path).parent.mkdir(exist_ok=True)
-                (made / path).write_text(text, encoding="utf-8")
-            _write_secrets(made, hosts, platform)
-            made.rename(folder)
+                (staging / path).parent.mkdir(exist_ok=True)
+                (staging / path).write_text(text, encoding="utf-8")
+            _write_secrets(staging, hosts, platform)
+            staging.rename(folder)
     except OSError as error:
         raise OperatorError(
             f"Cannot write to {folder}: {error.strerror}. Name another folder."
@@ -117,31 +117,43 @@ def _write(folder: Path, files: dict[str, str], hosts: tuple[str, ...], platform
 
 
 def _write_secrets(folder: Path, hosts: tuple[str, ...], platform: str) -> None:
-    place = folder / "certificates"
+    secrets_dir = folder / "certificates"
     with contextlib.redirect_stdout(io.StringIO()):
-        certificates(place, name=hosts)
-    place.chmod(0o700)
+        certificates(secrets_dir, name=hosts)
+    secrets_dir.chmod(0o700)
     tokens = {role: secrets.token_hex(24) for role in ROLES}
     for role, secret in tokens.items():
-        _write_secret(place / ("token" if role == "client" else f"{role}.token"), secret)
-    # A container sees a file that was replaced only if its folder is what is mounted.
-    listed = place / ("access/tokens" if platform == "compose" else "tokens")
-    listed.parent.mkdir(exist_ok=True)
+        _write_secret(secrets_dir / ("token" if role == "client" else f"{role}.token"), secret)
+    # A container only sees a replaced file if the folder is mounted, not the file.
+    token_file = secrets_dir / ("access/tokens" if platform == "compose" else "tokens")
+    token_file.parent.mkdir(exist_ok=True)
     lines = (f"name={role} role={role} token={secret}" for role, secret in tokens.items())
-    _write_secret(listed, "\n".join(["# The replicas reload this file when it changes.", *lines]))
+    _write_secret(
+        token_file, "\n".join(["# The replicas reload this file when it changes.", *lines])
+    )
     for host in hosts:
-        own = [place / name for name in ("ca.pem", f"{host}.pem", f"{host}.key")]
+        host_files = [secrets_dir / name for name in ("ca.pem", f"{host}.pem", f"{host}.key")]
         if platform == "systemd":
-            for path in (*own, listed, place / "token", place / "operator.token"):
+            for path in (
+                *host_files,
+                token_file,
+                secrets_dir / "token",
+                secrets_dir / "operator.token",
+            ):
                 shutil.copy(path, folder / host)
         elif platform == "compose":
-            mounted = place / REPLICAS / host
+            mounted = secrets_dir / REPLICAS / host
             mounted.mkdir(parents=True)
-            copies = [shutil.copy(path, mounted) for path in own]
-            if (
-                os.geteuid() == 0
-            ):  # Compose mounts files with their owners; no replica runs as root.
-                for path in (*copies, mounted, listed, listed.parent, folder / "leftfold.toml"):
+            copies = [shutil.copy(path, mounted) for path in host_files]
+            # Compose preserves the owners of mounted files, and no replica runs as root.
+            if os.geteuid() == 0:
+                for path in (
+                    *copies,
+                    mounted,
+                    token_file,
+                    token_file.parent,
+                    folder / "leftfold.toml",
+                ):
                     os.chown(path, IMAGE_USER, IMAGE_USER)
 
 

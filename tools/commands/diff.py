@@ -1,16 +1,14 @@
-"""`leftfold diff`: where two folds differ first, by command, by actor and by field.
+"""`leftfold diff`: find the first difference between two replays, by command, actor and field.
 
-    leftfold diff DIR --from 100 --to 200            two positions of one log: what changed between
-                                                     them
+    leftfold diff DIR --from 100 --to 200            what changed between two positions of one log
     leftfold diff DIR OTHER                          two directories, each with its own log and app
     leftfold diff DIR --app-b other:app              one log, two apps
     leftfold diff DIR --path-a old/ --path-b new/    one log, two versions of the sources
 
-A side without an app or sources is folded by the builds that its log names (history/builds.py). Each
-side is folded in a process of its own. Two logs, or two apps, are first compared by all their
-outputs, from the first command that both can fold. If the outputs differ, the first such command
-and both answers are shown, and the states at that command; otherwise the states at the end are
-compared.
+A side without an app or sources is replayed with the builds that its log names (history/builds.py).
+Each side is replayed in its own process. Two logs, or two apps, are first compared by their
+outputs, from the first command that both can replay. If the outputs differ, the first such command
+is shown with both replies and both states; otherwise the final states are compared.
 """
 
 import sys
@@ -38,7 +36,7 @@ EXIT_SAME, EXIT_DIFFERENT = 0, 3
 SHOWN_MAX = 40
 SHOWN_CHARACTERS = 120
 
-Place = tuple[int, int | None]
+Position = tuple[int, int | None]
 
 
 def diff(
@@ -84,9 +82,9 @@ def diff(
     """
     a, b = _sides(directory, other, app_a, app_b, path_a, path_b)
     if other is None and (a.app, a.sources, a.is_from_log) == (b.app, b.sources, b.is_from_log):
-        report = _between_places(a, from_, to)
+        report = _between_positions(a, from_, to)
     else:
-        report = _between_folds(a, b, from_, to)
+        report = _between_replays(a, b, from_, to)
     if json:
         sys.stdout.buffer.write(json_for_terminals(msgspec.json.encode(report)) + b"\n")
         sys.stdout.buffer.flush()
@@ -120,14 +118,14 @@ def _side(label: str, history: History, app: str | None, path: Path | None) -> S
     return Side(label, history, app or history.identity.app, sources, app is None and path is None)
 
 
-def _place(place: Place) -> str:
-    return f"{place[0]}" if place[1] is None else f"{place[0]}.{place[1]}"
+def _position_text(position: Position) -> str:
+    return f"{position[0]}" if position[1] is None else f"{position[0]}.{position[1]}"
 
 
-# Two places of one log
+# Two positions of one log
 
 
-def _between_places(side: Side, from_: str | None, to: str | None) -> dict[str, Any]:
+def _between_positions(side: Side, from_: str | None, to: str | None) -> dict[str, Any]:
     if from_ is None:
         raise OperatorError(
             "There is nothing to compare with: give --from, a second directory, --app-b "
@@ -141,17 +139,17 @@ def _between_places(side: Side, from_: str | None, to: str | None) -> dict[str, 
     return report | {"state": _states(side, side, earlier, later)}
 
 
-# Two folds
+# Two replays
 
 
-def _between_folds(a: Side, b: Side, from_: str | None, to: str | None) -> dict[str, Any]:
-    first = parse_position(from_)[0] if from_ else _first_of_both(a, b)
+def _between_replays(a: Side, b: Side, from_: str | None, to: str | None) -> dict[str, Any]:
+    first = parse_position(from_)[0] if from_ else _first_common_index(a, b)
     last = min(a.history.last, b.history.last)
     last = min(last, parse_position(to)[0]) if to else last
     for side in (a, b):
         if side.history.earliest is None or side.history.earliest >= first:
             check_index(side.history, max(1, first - 1))
-            raise OperatorError(f"{side.label} cannot be folded from entry {first} on.")
+            raise OperatorError(f"{side.label} cannot be replayed from entry {first}.")
     if last < first:
         raise OperatorError(f"There is nothing to compare: no entry from {first} to {last}.")
     log_differs, outputs_differ = _first_difference(a, b, first, last)
@@ -162,14 +160,14 @@ def _between_folds(a: Side, b: Side, from_: str | None, to: str | None) -> dict[
     }
     if log_differs is not None:
         report["log"] = {"index": log_differs} | _commands_of(a, b, log_differs)
-    place: Place = (last, None)
+    position: Position = (last, None)
     if outputs_differ is not None:
-        report["outputs"], place = _outputs(a, b, outputs_differ)
-    return report | {"state": _states(a, b, place, place)}
+        report["outputs"], position = _outputs(a, b, outputs_differ)
+    return report | {"state": _states(a, b, position, position)}
 
 
-def _first_of_both(a: Side, b: Side) -> int:
-    """The first entry that both sides can fold."""
+def _first_common_index(a: Side, b: Side) -> int:
+    """The first entry that both sides can replay."""
     for side in (a, b):
         if side.history.earliest is None:
             check_index(side.history, side.history.first)
@@ -177,23 +175,24 @@ def _first_of_both(a: Side, b: Side) -> int:
 
 
 def _first_difference(a: Side, b: Side, first: int, last: int) -> tuple[int | None, int | None]:
-    """(the first entry that differs in the logs, the first entry with different outputs)."""
+    """Return the first entry at which the logs differ, and the first whose outputs differ."""
     log_differs: int | None = None
     with (
         a.trace("outputs", first, last) as left,
         b.trace("outputs", first, last) as right,
         progress("comparing", last - first + 1, "entries") as advance,
     ):
-        for one, two in zip(left.marks(), right.marks(), strict=True):
-            index = one[0]
-            assert index == two[0]
-            if log_differs is None and one[1] != two[1]:
+        for mark_a, mark_b in zip(left.marks(), right.marks(), strict=True):
+            index = mark_a[0]
+            assert index == mark_b[0]
+            if log_differs is None and mark_a[1] != mark_b[1]:
                 log_differs = index
-            if one[2] != two[2]:
+            if mark_a[2] != mark_b[2]:
                 if index < first:
                     raise OperatorError(
-                        f"The outputs differ already before entry {first}, the first that both sides can "
-                        "fold: compare with a directory, or a backup, that goes back further."
+                        f"The outputs already differ before entry {first}, the first that both "
+                        "sides can replay: compare with a directory or a backup that goes back "
+                        "further."
                     )
                 return log_differs, index
             advance(index - first + 1)
@@ -204,9 +203,13 @@ def _commands_of(a: Side, b: Side, index: int) -> dict[str, Any]:
     """The first command of an entry that differs between the logs."""
     left, right = a.commands(index), b.commands(index)
     for ordinal in sorted(left.keys() | right.keys()):
-        one, two = left.get(ordinal), right.get(ordinal)
-        if _without_outputs(one) != _without_outputs(two):
-            return {"ordinal": ordinal, "a": _without_outputs(one), "b": _without_outputs(two)}
+        line_a, line_b = left.get(ordinal), right.get(ordinal)
+        if _without_outputs(line_a) != _without_outputs(line_b):
+            return {
+                "ordinal": ordinal,
+                "a": _without_outputs(line_a),
+                "b": _without_outputs(line_b),
+            }
     return {"ordinal": None, "a": None, "b": None}
 
 
@@ -216,17 +219,17 @@ def _without_outputs(line: Line | None) -> Line | None:
     return {name: value for name, value in line.items() if name not in ("outputs", "term")}
 
 
-def _outputs(a: Side, b: Side, index: int) -> tuple[dict[str, Any], Place]:
+def _outputs(a: Side, b: Side, index: int) -> tuple[dict[str, Any], Position]:
     """The first command of an entry that is answered differently, and its position."""
     left, right = a.commands(index), b.commands(index)
     for ordinal in sorted(left.keys() | right.keys()):
-        one, two = left.get(ordinal), right.get(ordinal)
-        outputs = [None if line is None else line["outputs"] for line in (one, two)]
+        line_a, line_b = left.get(ordinal), right.get(ordinal)
+        outputs = [None if line is None else line["outputs"] for line in (line_a, line_b)]
         if outputs[0] != outputs[1]:
             break
     else:
         raise AssertionError(f"the outputs of entry {index} differ, and none of its commands does")
-    command = _without_outputs(one or two)
+    command = _without_outputs(line_a or line_b)
     assert command is not None
     whole = command["kind"] not in ("command", "open", "close")
     report = {"index": index, "ordinal": ordinal, "command": command}
@@ -237,15 +240,15 @@ def _outputs(a: Side, b: Side, index: int) -> tuple[dict[str, Any], Place]:
 # The states
 
 
-def _states(a: Side, b: Side, at_a: Place, at_b: Place) -> dict[str, Any]:
+def _states(a: Side, b: Side, at_a: Position, at_b: Position) -> dict[str, Any]:
     """How the states at two positions differ."""
     with a.trace("state", *at_a) as left, b.trace("state", *at_b) as right:
         left_lines, right_lines = left.lines(), right.lines()
         heads = {"a": decode(next(left_lines)), "b": decode(next(right_lines))}
-        found = StateDifferences()
-        for one, two in pairs(left_lines, right_lines):
-            found.add(actor_differences(one, two))
-    return heads | found.facts()
+        differences = StateDifferences()
+        for line_a, line_b in pairs(left_lines, right_lines):
+            differences.add(actor_differences(line_a, line_b))
+    return heads | differences.facts()
 
 
 def _sides_of(a: Side, b: Side) -> dict[str, Any]:
@@ -259,14 +262,14 @@ def _sides_of(a: Side, b: Side) -> dict[str, Any]:
     }
 
 
-# What a person reads
+# Human-readable output
 
 
 def _print(report: dict[str, Any]) -> None:
     console = stdout_console(soft_wrap=True)
     compared = report["compared"]
     if compared:
-        console.print(f"A  {_named(report['a'])}\nB  {_named(report['b'])}")
+        console.print(f"A  {_describe_side(report['a'])}\nB  {_describe_side(report['b'])}")
         _print_log(console, report)
         outputs = report["outputs"]
         if outputs:
@@ -275,15 +278,15 @@ def _print(report: dict[str, Any]) -> None:
                 f"{command_text(outputs['command'])}"
             )
             for name in ("a", "b"):
-                given: list[Line] = outputs[name] or []
-                for output in given:
+                lines: list[Line] = outputs[name] or []
+                for output in lines:
                     console.print(f"  {name.upper()}  {output_text(output)}")
         else:
             console.print(f"The outputs are the same from {compared['from']} to {compared['to']}.")
     _print_states(console, report["state"])
 
 
-def _named(side: dict[str, str]) -> str:
+def _describe_side(side: dict[str, str]) -> str:
     return f"{side['app']} from {side['sources']}, log of {side['directory']}"
 
 
@@ -304,7 +307,7 @@ def _print_log(console: Console, report: dict[str, Any]) -> None:
 
 
 def _print_states(console: Console, state: dict[str, Any]) -> None:
-    a, b = (_place((state[name]["index"], state[name]["ordinal"])) for name in ("a", "b"))
+    a, b = (_position_text((state[name]["index"], state[name]["ordinal"])) for name in ("a", "b"))
     where = f"at {a}" if a == b else f"from {a} to {b}"
     if not state["different_actors"]:
         console.print(f"No actor differs {where}.")
@@ -315,13 +318,18 @@ def _print_states(console: Console, state: dict[str, Any]) -> None:
 
 
 def print_fields(console: Console, state: dict[str, Any], a: str, b: str) -> None:
-    """Print the fields that differ, as StateDifferences.facts() gives them; `a` and `b` head the
-    values of both sides."""
+    """Print the differing fields from StateDifferences.facts(), under the headings `a` and `b`."""
     table = Table(box=None, pad_edge=False, header_style="bold")
     for heading in ("actor", "key", "field", a, b):
         table.add_column(heading, overflow="fold")
-    for one in state["differences"][:SHOWN_MAX]:
-        cells = (one["actor"], str(one["key"]), one["field"], _short(one["a"]), _short(one["b"]))
+    for difference in state["differences"][:SHOWN_MAX]:
+        cells = (
+            difference["actor"],
+            str(difference["key"]),
+            difference["field"],
+            _short(difference["a"]),
+            _short(difference["b"]),
+        )
         table.add_row(*cells)
     console.print(table)
     more = len(state["differences"]) - SHOWN_MAX + state["left_out"]

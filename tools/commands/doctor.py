@@ -1,9 +1,9 @@
 """`leftfold doctor`: check whether this machine can run a replica well, with a remedy if not.
 
-A replica that runs in the directory, or directly below it, is asked about its clock.
+A replica running in the directory, or directly below it, is asked about its clock.
 
-Every finding was looked up or measured here and now. A warning comes with its remedy. Nothing is
-changed; the file that fsync is measured on is removed.
+Every finding is looked up or measured on the spot, and every warning comes with a remedy. Nothing
+is changed; the file used to measure fsync is removed.
 """
 
 import contextlib
@@ -41,7 +41,7 @@ DISK_FREE_MIN_BYTES = 1024 * MIB
 KERNEL_MIN = (5, 3)
 NOFILE_SPARE = 256
 PROCESS_BYTES = 25 * MIB
-"""What each of the five processes takes at the start."""
+"""The memory that each of the five processes uses at startup."""
 CGROUP_MEMORY = (
     (Path("/sys/fs/cgroup/memory.max"), Path("/sys/fs/cgroup/memory.current")),
     (
@@ -49,14 +49,14 @@ CGROUP_MEMORY = (
         Path("/sys/fs/cgroup/memory/memory.usage_in_bytes"),
     ),
 )
-"""The limit and the use of this container, in version 2 and 1 of cgroups."""
+"""This container's memory limit and usage, in cgroups v2 and v1."""
 GOOD_CLOCKS = ("tsc", "kvm-clock", "arch_sys_counter", "hyperv_clocksource_tsc_page")
 MEMORY_FILESYSTEMS = ("tmpfs", "ramfs")
 
 
 @frozen
 class Finding:
-    """One thing that was checked."""
+    """The result of one check."""
 
     name: str
     ok: bool
@@ -97,10 +97,10 @@ def _print_table(findings: list[Finding]) -> None:
     table = Table(box=None, show_header=False, pad_edge=False)
     for finding in findings:
         mark = "[green]ok[/]" if finding.ok else "[yellow]warn[/]"
-        found = escape(finding.found)
+        detail = escape(finding.found)
         if finding.remedy:
-            found += f"\n[yellow]→ {escape(finding.remedy)}[/]"
-        table.add_row(mark, finding.name, found)
+            detail += f"\n[yellow]→ {escape(finding.remedy)}[/]"
+        table.add_row(mark, finding.name, detail)
     console = stdout_console(markup=True)
     console.print(table)
     warnings = sum(not finding.ok for finding in findings)
@@ -123,11 +123,11 @@ def _examine(directory: Path) -> Iterator[Finding]:
 
 
 def _python() -> Finding:
-    found = f"{platform.python_implementation()} {platform.python_version()}"
+    detail = f"{platform.python_implementation()} {platform.python_version()}"
     supported = sys.implementation.name == "cpython" and sys.version_info >= (3, 11)
     if supported:
-        return Finding("python", True, found)
-    return Finding("python", False, found, "Install CPython 3.11 or later.")
+        return Finding("python", True, detail)
+    return Finding("python", False, detail, "Install CPython 3.11 or later.")
 
 
 def _compiler() -> Finding:
@@ -143,10 +143,10 @@ def _kernel() -> Finding:
     release = platform.release()
     numbers = tuple(int(part) for part in release.split("-")[0].split(".")[:2] if part.isdigit())
     libc = " ".join(platform.libc_ver())
-    found = f"{platform.system()} {release}, {libc}"
+    detail = f"{platform.system()} {release}, {libc}"
     if numbers >= KERNEL_MIN:
-        return Finding("kernel", True, found)
-    return Finding("kernel", False, found, "leftfold needs Linux 5.3 or later (pidfd_open).")
+        return Finding("kernel", True, detail)
+    return Finding("kernel", False, detail, "leftfold needs Linux 5.3 or later (pidfd_open).")
 
 
 def _clock() -> Finding:
@@ -159,26 +159,26 @@ def _clock() -> Finding:
     for _ in range(1000):
         time.monotonic_ns()
     reading_ns = (time.perf_counter_ns() - begin_ns) // 1000
-    found = f"{source}, {reading_ns} ns a reading"
+    detail = f"{source}, {reading_ns} ns per read"
     if source in GOOD_CLOCKS:
-        return Finding("clock", True, found)
+        return Finding("clock", True, detail)
     remedy = f"Reading {source} needs a system call: boot with clocksource=tsc if the machine can."
-    return Finding("clock", False, found, remedy)
+    return Finding("clock", False, detail, remedy)
 
 
 def _time_of_day(directory: Path) -> Iterator[Finding]:
-    """What the replicas here say of the members' clocks."""
+    """What the replicas in this directory report about the members' clocks."""
     for record in sorted((*directory.glob("replica.json"), *directory.glob("*/replica.json"))):
         address = address_of(record.parent)
         if address is None:
             continue
         try:
             with AdminClient(address, ANSWER_S) as client:
-                found = json.loads(client.control(CONTROL_STATUS).body)
+                status = json.loads(client.control(CONTROL_STATUS).body)
         except OperatorError as error:
-            yield Finding("time of day", False, f"{record.parent} does not say", str(error))
+            yield Finding("time of day", False, f"{record.parent} did not answer", str(error))
             continue
-        notes: list[str] = found["clock"]["notes"]
+        notes: list[str] = status["clock"]["notes"]
         if notes:
             yield Finding("time of day", False, f"wrong for {record.parent}", " ".join(notes))
         else:
@@ -194,36 +194,36 @@ def _cores() -> Finding:
 
 
 def _memory() -> Finding:
-    """What is free on this machine, or left to this container."""
+    """Check the memory available on this machine, or to this container."""
     limits = TransportLimits()
     rings = sum(ring.capacity_bytes(limits) for ring in RINGS)
     needed = rings + 5 * PROCESS_BYTES
     free = _available_bytes()
-    found = f"{free // MIB} MiB free; one replica takes {needed // MIB} MiB before its state"
+    detail = f"{free // MIB} MiB free; one replica uses {needed // MIB} MiB plus its state"
     if free >= needed:
-        return Finding("memory", True, found)
+        return Finding("memory", True, detail)
     remedy = "Give it more memory, or stop other programs; in a container: --memory."
-    return Finding("memory", False, found, remedy)
+    return Finding("memory", False, detail, remedy)
 
 
 def _shared_memory() -> Finding:
-    """Where the rings are. Nothing has to be done if /dev/shm is small, as in a container."""
+    """Check the space for the rings. A small /dev/shm, as in a container, needs no action."""
     needed = sum(ring.capacity_bytes(TransportLimits()) for ring in RINGS)
     try:
         stat = os.statvfs("/dev/shm")
     except OSError as error:
-        return Finding("/dev/shm", True, f"{error.strerror}: the rings take other memory")
+        return Finding("/dev/shm", True, f"{error.strerror}: the rings use other memory")
     free = stat.f_bavail * stat.f_frsize
-    found = f"{free // MIB} MiB free; the rings of one replica take {needed // MIB + 1} MiB"
+    detail = f"{free // MIB} MiB free; the rings of one replica take {needed // MIB + 1} MiB"
     small = "" if free >= needed else ", and other memory for what does not fit"
-    return Finding("/dev/shm", True, found + small)
+    return Finding("/dev/shm", True, detail + small)
 
 
 def _available_bytes() -> int:
     available = re.search(r"MemAvailable: +(\d+) kB", Path("/proc/meminfo").read_text())
     free = int(available[1]) * 1024 if available else sys.maxsize
     for limit, used in CGROUP_MEMORY:
-        with contextlib.suppress(OSError, ValueError):  # Without a limit it says "max".
+        with contextlib.suppress(OSError, ValueError):  # It holds "max" if unlimited.
             free = min(free, int(limit.read_text()) - int(used.read_text()))
     return free
 
@@ -231,24 +231,24 @@ def _available_bytes() -> int:
 def _open_files() -> Finding:
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     needed = TransportLimits().connections_max + NOFILE_SPARE
-    found = f"{soft} (hard limit {hard})"
+    detail = f"{soft} (hard limit {hard})"
     if soft >= needed or soft == resource.RLIM_INFINITY:
-        return Finding("open files", True, found)
+        return Finding("open files", True, detail)
     return Finding(
         "open files",
         False,
-        found,
-        f"Too few for the most connections that a replica takes: ulimit -n {needed}.",
+        detail,
+        f"Too low for a replica's maximum number of connections: ulimit -n {needed}.",
     )
 
 
 def _disk_space(directory: Path) -> Finding:
     stat = os.statvfs(directory)
     free = stat.f_bavail * stat.f_frsize
-    found = f"{free // MIB} MiB free in {directory.resolve()}"
+    detail = f"{free // MIB} MiB free in {directory.resolve()}"
     if free >= DISK_FREE_MIN_BYTES:
-        return Finding("disk", True, found)
-    return Finding("disk", False, found, "The log grows: make room, or choose another directory.")
+        return Finding("disk", True, detail)
+    return Finding("disk", False, detail, "The log grows: make room, or choose another directory.")
 
 
 def _sync_speed(directory: Path) -> Finding:
@@ -256,21 +256,21 @@ def _sync_speed(directory: Path) -> Finding:
     p50_ns = times_ns[len(times_ns) // 2]
     p99_ns = times_ns[(len(times_ns) * 99) // 100]
     filesystem = filesystem_of(directory)
-    found = (
+    detail = (
         f"fdatasync p50 {p50_ns / 1e6:.3f} ms, p99 {p99_ns / 1e6:.3f} ms "
         f"({len(times_ns)} x {SYNC_BYTES // 1024} KiB on {filesystem})"
     )
     if filesystem in MEMORY_FILESYSTEMS:
         remedy = "This directory is in memory and lost after a power cut: choose one on a disk."
-        return Finding("fsync", False, found, remedy)
+        return Finding("fsync", False, detail, remedy)
     if p50_ns > SYNC_SLOW_NS:
         remedy = "Each batch of commands waits for one sync: use a local SSD."
-        return Finding("fsync", False, found, remedy)
-    return Finding("fsync", True, found)
+        return Finding("fsync", False, detail, remedy)
+    return Finding("fsync", True, detail)
 
 
 def _direct_io(directory: Path) -> Finding:
-    """How the journal writes here. Both ways are equally safe."""
+    """Check how the journal would write here. Both ways are equally safe."""
     try:
         with tempfile.TemporaryFile(dir=directory, buffering=0) as file:
             file.write(bytes(2 * SYNC_BYTES))
@@ -278,13 +278,13 @@ def _direct_io(directory: Path) -> Finding:
                 return Finding("journal", True, "written with O_DIRECT")
     except OSError as error:
         raise OperatorError(f"Cannot try O_DIRECT in {directory}: {error.strerror}.") from None
-    found = f"written through the page cache: {filesystem_of(directory)} refuses O_DIRECT"
-    return Finding("journal", True, found)
+    detail = f"written through the page cache: {filesystem_of(directory)} refuses O_DIRECT"
+    return Finding("journal", True, detail)
 
 
 def measure_syncs_ns(directory: Path) -> list[int]:
-    """Append to a file and fdatasync it for at most a second, as the journal does; how long each
-    sync took.
+    """Append to a file and fdatasync it, as the journal does, for up to a second; time each
+    sync.
     """
     block = os.urandom(SYNC_BYTES)
     times_ns: list[int] = []
@@ -309,7 +309,7 @@ def measure_syncs_ns(directory: Path) -> list[int]:
 
 
 def filesystem_of(directory: Path) -> str:
-    """The type of the file system that a directory lies on."""
+    """The type of the file system that holds a directory."""
     device = os.stat(directory).st_dev
     number = f"{os.major(device)}:{os.minor(device)}"
     for line in Path("/proc/self/mountinfo").read_text().splitlines():

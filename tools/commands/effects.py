@@ -1,4 +1,4 @@
-"""`leftfold effects`: the effects that have no result yet; retry one, or give it up."""
+"""`leftfold effects`: list the effects that have no result yet; retry or abandon one."""
 
 import json as json_module
 from typing import Annotated
@@ -56,7 +56,9 @@ def effects(
     with system_client(connect) as client:
         if key := retry or give_up:
             if not client.ask(NO_KEY, RetryEffect(key) if retry else GiveUpEffect(key)).changed:
-                raise OperatorError(f"No effect {key} waits for a result: see `leftfold effects`.")
+                raise OperatorError(
+                    f"No effect {key} is waiting for a result: see `leftfold effects`."
+                )
             done = "goes to the next worker" if retry else "gets no further attempt"
             print(json_module.dumps({"key": key}) if json else f"Effect {key} {done}.")
             return 0
@@ -64,11 +66,11 @@ def effects(
     if json:
         print(json_module.dumps({"total": total, "effects": [*map(attrs.asdict, rows)]}, indent=2))
     elif not rows:
-        print("No effect waits.")
+        print("No effects are pending.")
     else:
         _show(rows)
         if total > len(rows):
-            print(f"{total - len(rows)} more wait: see --limit.")
+            print(f"{total - len(rows)} more are pending: see --limit.")
     return 0
 
 
@@ -82,7 +84,9 @@ def _list(client: BlockingClient, limit: int) -> tuple[list[EffectRow], int]:
 
 
 def _show(rows: list[EffectRow]) -> None:
-    """No table: in a narrow terminal it would cut the key, which people copy."""
+    """Print plain lines: in a narrow terminal, a table would truncate the key, which people
+    copy.
+    """
     for row in rows:
         since = time_text(row.started_ns / SECOND_NS)
         print(f"{row.key}  {row.effect} of {one_line(row.actor)}")

@@ -1,4 +1,4 @@
-"""`leftfold import`: make each message of a stream a command (runtime/streams/)."""
+"""`leftfold import`: apply each message of a stream as a command (runtime/streams/)."""
 
 from pathlib import Path
 from typing import Annotated
@@ -69,7 +69,7 @@ def import_(
         service.report("info", f"Importing from {source.place} to {connect}, as {name!r}.")
         service.run(
             importer.run,
-            "{taken} taken, {set_aside} of them set aside.",
+            "{taken} imported, {set_aside} of them dead-lettered.",
             lambda: {"taken": importer.taken, "set_aside": importer.set_aside},
         )
     return 0

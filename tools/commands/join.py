@@ -82,16 +82,17 @@ def join(
     """
     if (directory / IDENTITY_NAME).exists():
         raise OperatorError(
-            f"{directory} holds a replica already: start it with `leftfold run`, or name an empty directory."
+            f"{directory} already holds a replica: start it with `leftfold run`, or name an empty "
+            "directory."
         )
     own_host, _ = host_and_port(peer_address)
     tokens, file_tokens, from_file = find_tokens(token, token_file)
     authority = tls_authority or Credentials.from_environment().authority
     credentials = Credentials(authority, secret_for("operator", (*unnamed(tokens), *file_tokens)))
-    _, found = find_leader([*map(parse_address, cluster.split(","))], credentials)
+    _, membership = find_leader([*map(parse_address, cluster.split(","))], credentials)
     config = ReplicaConfig(
         directory=directory,
-        app=found["app"],
+        app=membership["app"],
         host=host or own_host,
         port=port,
         peer_address=peer_address,
@@ -105,7 +106,7 @@ def join(
     )
     join_cluster(config, tuple(cluster.split(",")), replace, learner=learner)
     return run(
-        found["app"],
+        membership["app"],
         directory=directory,
         host=host or own_host,
         port=port,

@@ -1,4 +1,4 @@
-"""`leftfold kill`: kill a replica of a local cluster with -9, to see how the others go on."""
+"""`leftfold kill`: kill a replica of a local cluster with -9, to watch the others take over."""
 
 from pathlib import Path
 from typing import Annotated

@@ -1,9 +1,8 @@
-"""`leftfold log`: a replica's log as JSON lines, one for each command. `leftfold log stat` is in
-log_stat.py.
+"""`leftfold log`: a replica's log as JSON lines, one per command. See log_stat.py for `log stat`.
 
-The output is made for pipes: jq, `head`, a file. Each command is decoded by the build of the app
-that was in force (history/builds.py), or by the app that --app names; if neither can be imported,
-they are shown as numbers and hex.
+The output is meant for pipes: jq, `head`, a file. Each command is decoded by the build that was
+active (history/builds.py), or by the app that --app names. If neither can be imported, commands are
+shown as numbers and hex.
 """
 
 import difflib
@@ -67,7 +66,7 @@ def log(
         and to
         and (first, first_ordinal or 0) > (last, inf if last_ordinal is None else last_ordinal)
     ):
-        raise OperatorError(f"--from {from_} is behind --to {to}: exchange them.")
+        raise OperatorError(f"--from {from_} is after --to {to}: swap them.")
     encode = msgspec.json.Encoder().encode
     output = sys.stdout.buffer
     for entry, body in history.entries(first, last):
@@ -85,7 +84,7 @@ def log(
 
 @define
 class TypeFilter:
-    """Chooses the lines that --type asks for. Another build may have another number for a class."""
+    """Selects the lines that --type asks for. A class's number may differ between builds."""
 
     name: str | None
     _app: App | None = field(default=None, init=False)
@@ -118,7 +117,8 @@ class TypeFilter:
             return
         if builds is None:
             raise OperatorError(
-                f"Without the app {name} is not known: name the app with --app, or give the message's number."
+                f"{name} is unknown without the app: name the app with --app, or give the "
+                "message's number."
             )
         if any(cls.__name__ == name for cls in REQUESTS.values()):
             return

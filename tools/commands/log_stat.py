@@ -2,8 +2,8 @@
 
 Every byte of the journal's batches is counted once. The *body* of a command is what the application
 encoded. Everything else is *overhead*: the command's header, its key, the padding to 8 bytes, the
-header of its entry and of its batch, and entries that hold no commands. The headers of segments,
-and zeros that were written ahead, are not counted.
+headers of its entry and batch, and entries that hold no commands. Segment headers and preallocated
+zeros are not counted.
 """
 
 import sys
@@ -74,7 +74,7 @@ def stat(
 
 @define
 class Share:
-    """How many commands of one kind there are, and their bytes."""
+    """The number and size of the commands of one kind."""
 
     count: int = 0
     body_bytes: int = 0
@@ -93,7 +93,7 @@ class Share:
         self.slot_bytes += other.slot_bytes
 
     def line(self, log_bytes: int) -> dict[str, Any]:
-        """As plain values; `share` is the part of all the log's bytes."""
+        """The counts as plain values; `share` is the fraction of the log's bytes."""
         return {
             "commands": self.count,
             "body_bytes": self.body_bytes,
@@ -108,7 +108,7 @@ def _shares() -> "defaultdict[Any, Share]":
 
 @define
 class Usage:
-    """The sums over a range of entries."""
+    """The totals over a range of entries."""
 
     first: int
     last: int
@@ -118,23 +118,22 @@ class Usage:
     sessions: "defaultdict[bytes, Share]" = field(factory=_shares, init=False)
     """The same commands, by session id."""
     openings: "defaultdict[str, Share]" = field(factory=_shares, init=False)
-    """Openings and closings of sessions, which are no commands."""
+    """Session opens and closes, which are not commands."""
     key_bytes: int = field(default=0, init=False)
     padding_bytes: int = field(default=0, init=False)
     other_bytes: int = field(default=0, init=False)
     """The bodies of entries that hold no commands."""
     batches: int = field(default=0, init=False)
     state_bytes: int = field(default=0, init=False)
-    """Term, vote and commit between the entries, and entries that were overwritten; known of a
-    whole log only."""
+    """Term, vote and commit records, and overwritten entries. Known only for a whole log."""
 
     @property
     def commands(self) -> Share:
         """All commands together."""
-        found = Share()
+        total = Share()
         for share in self.messages.values():
-            found.merge(share)
-        return found
+            total.merge(share)
+        return total
 
     def breakdown(self) -> dict[str, int]:
         """The bytes by purpose; every byte is counted once."""
@@ -260,13 +259,13 @@ def _print_table(console: Console, name: str, lines: list[dict[str, Any]]) -> No
     for heading in ("commands", "body bytes", "overhead", "share"):
         table.add_column(heading, justify="right")
     for line in lines[:ROWS_SHOWN]:
-        figures = (line["commands"], line["body_bytes"], line["overhead_bytes"])
+        numbers = (line["commands"], line["body_bytes"], line["overhead_bytes"])
         table.add_row(
             *(line[label] for label in labels),
-            *(f"{figure:,}" for figure in figures),
+            *(f"{number:,}" for number in numbers),
             f"{100 * line['share']:.1f} %",
         )
     console.print()
     console.print(table)
     if len(lines) > ROWS_SHOWN:
-        console.print(f"and {len(lines) - ROWS_SHOWN:,} {name} more; --json has them all.")
+        console.print(f"and {len(lines) - ROWS_SHOWN:,} more {name}; --json has them all.")

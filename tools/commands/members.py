@@ -59,8 +59,8 @@ def members(
         raise OperatorError(
             "`leftfold members add` needs HOST:PORT, where the new member will listen for replicas."
         )
-    where = candidates(directory, address)
-    leader, found = find_leader(where)
+    addresses = candidates(directory, address)
+    leader, membership = find_leader(addresses)
     if operation != "list":
         body: dict[str, Any] = {"operation": operation}
         if operation == "add":
@@ -71,15 +71,17 @@ def members(
             raise OperatorError(
                 f"{what!r} is not a replica's id: write a number, as in `leftfold members {operation} 3`."
             )
-        begun = ask(leader, CONTROL_MEMBERS, **body)
-        leader, found = wait_settled(where, begun["index"], wait_s, joined=operation != "add")
-    for one in found["members"]:
-        if one["id"] == found["id"]:
-            one["serves"] = one["serves"] or f"{leader[0]}:{leader[1]}"
+        change = ask(leader, CONTROL_MEMBERS, **body)
+        leader, membership = wait_settled(
+            addresses, change["index"], wait_s, joined=operation != "add"
+        )
+    for member in membership["members"]:
+        if member["id"] == membership["id"]:
+            member["serves"] = member["serves"] or f"{leader[0]}:{leader[1]}"
     if json:
-        print(json_module.dumps(found))
+        print(json_module.dumps(membership))
     else:
-        _show(found)
+        _show(membership)
         if operation == "add":
             as_learner = " --learner" if learner else ""
             print(
@@ -88,48 +90,55 @@ def members(
 
 
 def wait_settled(
-    where: list[Address],
+    addresses: list[Address],
     index: int,
     wait_s: float,
     credentials: Credentials | None = None,
     *,
     joined: bool = True,
 ) -> tuple[Address, dict[str, Any]]:
-    """Wait until the change that began with entry `index` is done; return the leader's address and
-    what it then says.
+    """Wait for the change that began at entry `index`; return the leader's address and member list.
 
-    `joined`: also wait until a member that joins has caught up. Raises OperatorError after
+    With `joined`, also wait until a joining member has caught up. Raises OperatorError after
     `wait_s`.
     """
     deadline = time.monotonic() + wait_s
     while True:
-        leader, found = find_leader(where, credentials)
-        if found["commit"] >= index and (found["settled"] or not joined):
-            return leader, found
+        leader, membership = find_leader(addresses, credentials)
+        if membership["commit"] >= index and (membership["settled"] or not joined):
+            return leader, membership
         if time.monotonic() > deadline:
             raise OperatorError(
-                f"The change has begun (entry {index}) but is not done: a new member must run and catch "
-                "up first. `leftfold members` shows how far it is."
+                f"The change has begun (entry {index}) but is not done: a new member must run and "
+                "catch up first. `leftfold members` shows its progress."
             )
         time.sleep(POLL_S)
 
 
-def _show(found: dict[str, Any]) -> None:
+def _show(membership: dict[str, Any]) -> None:
     table = Table(box=None, pad_edge=False, header_style="bold")
     for heading in ("replica", "kind", "listens for replicas", "serves clients", "state"):
         table.add_column(heading)
     table.add_column("behind", justify="right")
     table.add_column("")
-    for one in found["members"]:
-        leads = one["id"] == found["leader"]
-        state = "leads" if leads else one["state"] if one["heard"] else "not heard"
-        behind = "" if one["match"] is None else f"{found['last'] - one['match']:,}"
-        offers = one.get("offers", "")
-        same = ("", str(Build()), found.get("build"))
+    for member in membership["members"]:
+        leads = member["id"] == membership["leader"]
+        state = "leads" if leads else member["state"] if member["heard"] else "not heard"
+        behind = "" if member["match"] is None else f"{membership['last'] - member['match']:,}"
+        offers = member.get("offers", "")
+        same = ("", str(Build()), membership.get("build"))
         build = "" if offers in same else f"offers build {offers}"
-        row = (str(one["id"]), one["kind"], one["address"], one["serves"], state, behind, build)
+        row = (
+            str(member["id"]),
+            member["kind"],
+            member["address"],
+            member["serves"],
+            state,
+            behind,
+            build,
+        )
         table.add_row(*row)
     console = stdout_console()
     console.print(table)
-    settled = "" if found["settled"] else "; a change is under way"
-    console.print(f"term {found['term']}, committed {found['commit']:,}{settled}")
+    settled = "" if membership["settled"] else "; a change is under way"
+    console.print(f"term {membership['term']}, committed {membership['commit']:,}{settled}")

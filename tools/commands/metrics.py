@@ -1,9 +1,8 @@
 """`leftfold metrics`: an HTTP endpoint that Prometheus scrapes, with alert rules and a dashboard.
 
-A scrape reads the mapped counters, so it costs the replica nothing. The endpoint is a process of
-its own: it may start before the replica and outlive it. `leftfold_up` says whether the replica
-runs; of a dead replica the last figures are served. Needs prometheus-client: pip install
-prometheus-client.
+A scrape reads the memory-mapped counters, so it costs the replica nothing. The endpoint is a
+separate process, which may start before the replica and outlive it. `leftfold_up` says whether the
+replica is running; for a dead one, its last metrics are served. Needs prometheus-client.
 """
 
 import queue
@@ -47,9 +46,7 @@ def metrics(
     """
     if alerts or dashboard:
         if alerts and dashboard:
-            raise OperatorError(
-                "--alerts and --dashboard are two files: print one after the other."
-            )
+            raise OperatorError("--alerts and --dashboard are two files: print them separately.")
         print_file(ALERTS if alerts else DASHBOARD)
         return
     try:
@@ -83,5 +80,5 @@ def metrics(
 
 
 def print_file(name: str) -> None:
-    """Print a file that comes with leftfold."""
+    """Print a file that ships with leftfold."""
     sys.stdout.write((files("leftfold.tools.metrics") / name).read_text())

@@ -47,5 +47,5 @@ def _module_name(directory: str) -> str:
             f"{directory!r} cannot name a Python module: use letters, digits and hyphens, as in my-shop."
         )
     if module in (*sys.stdlib_module_names, "leftfold"):
-        raise OperatorError(f"A module named {module} exists already: try {module}-app.")
+        raise OperatorError(f"A module named {module} already exists: try {module}-app.")
     return module

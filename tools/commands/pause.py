@@ -1,5 +1,4 @@
-"""`leftfold pause`: stop a replica of a local cluster for some seconds, as a stalled machine
-does."""
+"""`leftfold pause`: suspend a replica of a local cluster for a while, like a stalled machine."""
 
 import signal
 import time
@@ -39,4 +38,4 @@ def pause(
         time.sleep(seconds)
     finally:
         send_signal(place, signal.SIGCONT)
-    print(f"Replica {replica} goes on.")
+    print(f"Replica {replica} has resumed.")

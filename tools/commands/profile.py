@@ -1,9 +1,9 @@
 """`leftfold profile`: an HTML page that shows where a running replica spends its time.
 
-The page is one file that loads nothing: percentile curves, a command's way through the processes,
+The page is a single self-contained file: percentile curves, a command's path through the processes,
 throughput over time, the handlers by their share of logic's time, and a flame graph of each
-process. Everything but the flame graphs comes from figures that are recorded anyway. This file
-takes the figures; profile.html draws them.
+process. Everything but the flame graphs comes from metrics that are always recorded. This file
+collects the data, and profile.html draws it.
 """
 
 import json
@@ -28,7 +28,7 @@ from ..terminal.option_ranges import between
 
 PAGE = Path(__file__).with_name("profile.html")
 PLACE = '{"figures": null}'
-"""This text in the page is replaced by the figures."""
+"""The text in the page that is replaced by the data."""
 STEPS = 80
 
 
@@ -56,7 +56,7 @@ def profile(
     first = take_reading(directory)
     if not first.alive:
         raise OperatorError(
-            f"The replica in {directory} does not run: start it, or read its last figures with "
+            f"The replica in {directory} is not running: start it, or read its last metrics with "
             "`leftfold stat`."
         )
     try:
@@ -66,9 +66,9 @@ def profile(
     print(f"{output}: {output.stat().st_size / 1024:.0f} KiB. Open it in a browser.")
 
 
-def page_of(figures: dict[str, Any]) -> str:
-    """The page, with the figures filled in."""
-    text = json.dumps(figures, separators=(",", ":")).replace("<", "\\u003c")
+def page_of(data: dict[str, Any]) -> str:
+    """The page, with the data filled in."""
+    text = json.dumps(data, separators=(",", ":")).replace("<", "\\u003c")
     page = PAGE.read_text()
     assert page.count(PLACE) == 1
     return page.replace(PLACE, text)
@@ -90,17 +90,17 @@ class Series:
         self.at_s.append(round(at_s, 3))
         self.commands_per_s.append(round(window.rate(CONSENSUS, "commands"), 1))
         self.syncs_per_s.append(round(window.rate("journal", "syncs"), 1))
-        for name, found in self.cpu_percent.items():
-            found.append(round(window.cpu_percent(name) or 0.0, 1))
+        for name, percents in self.cpu_percent.items():
+            percents.append(round(window.cpu_percent(name) or 0.0, 1))
 
 
 def observe(first: Reading, seconds: float, *, flames: bool) -> dict[str, Any]:
-    """Observe a running replica for so many seconds; return all that the page shows."""
+    """Observe a running replica for `seconds`, and return the data for the page."""
     status = first.status
     names = HandlerNames.of(status.get("app"), status.get("ids"))
     pids = {name: status["pids"][name] for name in PROCESSES}
-    with tempfile.TemporaryDirectory(prefix="leftfold-profile-") as place:
-        samplers = Flames.start(pids if flames else {}, seconds, Path(place))
+    with tempfile.TemporaryDirectory(prefix="leftfold-profile-") as scratch:
+        samplers = Flames.start(pids if flames else {}, seconds, Path(scratch))
         first, series, last = _watch(take_reading(first.directory), seconds)
         stacks = samplers.collect()
     window = Window(first, last)
@@ -115,9 +115,9 @@ def observe(first: Reading, seconds: float, *, flames: bool) -> dict[str, Any]:
         "load_average": round(os.getloadavg()[0], 1),
         "processes": [_process(window, name) for name in PROCESSES],
         "hops": [_hop(window, hop) for hop in HOPS],
-        "curves": [_curve(window, *one) for one in _curves()],
+        "curves": [_curve(window, *item) for item in _curves()],
         "series": asdict(series),
-        "handlers": [asdict(one) for one in measure_handlers(window, names)],
+        "handlers": [asdict(item) for item in measure_handlers(window, names)],
         "flames": {name: asdict(_flame(stacks, name, flames=flames)) for name in PROCESSES},
     }
 
@@ -131,7 +131,7 @@ def _watch(first: Reading, seconds: float) -> tuple[Reading, Series, Reading]:
         after = take_reading(first.directory)
         if not after.alive:
             raise OperatorError(
-                "The replica ended while it was observed: start it, and profile again."
+                "The replica exited while it was being profiled: start it, and profile again."
             )
         series.add(Window(before, after), (after.at_ns - first.at_ns) / 1e9)
         before = after
@@ -167,18 +167,18 @@ def _hop(window: Window, hop: Any) -> dict[str, Any]:
 
 
 def _curves() -> list[tuple[str, str, str]]:
-    found = [(f"{name}", process, figure) for name, process, figure in WHOLE]
-    found.append(("fsync", "journal", "fsync_ns"))
+    curves = [(f"{name}", process, metric) for name, process, metric in WHOLE]
+    curves.append(("fsync", "journal", "fsync_ns"))
     for hop in HOPS:
         if hop.waits:
-            found.append((f"{hop.name}: wait", hop.process, hop.waits))
+            curves.append((f"{hop.name}: wait", hop.process, hop.waits))
         if hop.serves:
-            found.append((f"{hop.name}: service", hop.process, hop.serves))
-    return found
+            curves.append((f"{hop.name}: service", hop.process, hop.serves))
+    return curves
 
 
-def _curve(window: Window, name: str, process: str, figure: str) -> dict[str, Any]:
-    histogram = window.histogram(process, figure)
+def _curve(window: Window, name: str, process: str, metric: str) -> dict[str, Any]:
+    histogram = window.histogram(process, metric)
     return {
         "name": name,
         "process": process,
@@ -188,10 +188,10 @@ def _curve(window: Window, name: str, process: str, figure: str) -> dict[str, An
 
 
 def _points(histogram: HistogramSnapshot) -> list[tuple[float, int]]:
-    """(share of all that is not above it, value), for each bucket; the last is the maximum."""
-    found: list[tuple[float, int]] = []
+    """(cumulative fraction, value) for each bucket; the last value is the maximum."""
+    points: list[tuple[float, int]] = []
     seen = 0
     for last, count in histogram.counted():
         seen += count
-        found.append((round(seen / histogram.count, 7), min(last, histogram.max)))
-    return found
+        points.append((round(seen / histogram.count, 7), min(last, histogram.max)))
+    return points

@@ -1,8 +1,8 @@
-"""`leftfold replay`: the state at any position of a log, and the debugger in a handler of the past.
+"""`leftfold replay`: show the state at any position of a log, or debug a past command's handler.
 
-The machine is folded in this process, from the nearest snapshot or the log's beginning, each entry by
-the build of the app that was in force (history/builds.py). Nothing is written to the directory, which
-may be that of a running replica.
+The log is replayed in this process, from the nearest snapshot or from its beginning, each entry
+with the build that was active (history/builds.py). Nothing is written to the directory, so the
+replica may be running.
 """
 
 import pdb  # noqa: T100 - the debugger is what this command offers.
@@ -82,22 +82,23 @@ def replay(
     index, ordinal = parse_position(to) if to else (history.last, None)
     check_index(history, index)
     first, first_ordinal = parse_position(from_) if from_ else (1, None)
-    place = (first, first_ordinal or 0)
+    start = (first, first_ordinal or 0)
     if until is not None and invariants:
         raise OperatorError("Give either --until or --invariants.")
     if invariants:
         (index, ordinal), broken = find_broken(
-            history, builds.app, place, index, ordinal, builds.load, exact
+            history, builds.app, start, index, ordinal, builds.load, exact
         )
         print(f"leftfold: after {index}.{ordinal}, {one_line(str(broken))}.", file=sys.stderr)
     elif until is not None:
         condition = Condition.compile(until, builds.app, builds.apps())
         index, ordinal = find_first(
-            history, builds.app, condition, place, index, ordinal, builds.load, exact
+            history, builds.app, condition, start, index, ordinal, builds.load, exact
         )
     elif from_ is not None:
         raise OperatorError(
-            "--from only has a meaning with --until: it is the first command to look at. Use --to for a position."
+            "--from only applies to --until: it is the first command to check. Use --to for a "
+            "position."
         )
     if pdb:
         machine = _debug(history, builds, index, ordinal)
@@ -139,12 +140,12 @@ def _position(machine: Machine, ordinal: int | None) -> Line:
 
 
 def _print(machine: Machine, index: int, ordinal: int | None, last: int) -> None:
-    place = f"{index}" if ordinal is None else f"{index}.{ordinal}"
-    facts = _position(machine, ordinal)
+    position = f"{index}" if ordinal is None else f"{index}.{ordinal}"
+    fields = _position(machine, ordinal)
     state = machine.state
-    print(f"position        {place} of {last}, log time {facts['time_ns']} ns")
-    print(f"state digest    {facts['state_digest']}")
-    print(f"outputs digest  {facts['outputs_digest']}")
+    print(f"position        {position} of {last}, log time {fields['time_ns']} ns")
+    print(f"state digest    {fields['state_digest']}")
+    print(f"outputs digest  {fields['outputs_digest']}")
     counts = [
         f"{len(instances)} {machine.app.actor_types[type_id].name}"
         for type_id, instances in state.actors.items()
@@ -171,7 +172,7 @@ class Stop:
     reached: bool = field(default=False, init=False)
 
     def trace(self, frame: FrameType, event: str, argument: object) -> Any:
-        """The trace function: it looks at every call until the position is reached."""
+        """The trace function, which inspects every call until the position is reached."""
         del argument
         here = (
             event == "call"
@@ -188,7 +189,7 @@ class Stop:
 
 
 def _debug(history: History, builds: Builds, index: int, ordinal: int | None) -> Machine | None:
-    """Fold to the position, and open the debugger there. None if the person quit the debugger."""
+    """Replay to the position, and open the debugger there. Returns None if the user quits it."""
     position = memoryview(bytearray(24)).cast("Q")
     machine = begin(history, builds.app, index - 1, position, load=builds.load)
     stop = Stop(pdb.Pdb(nosigint=True), position, index, ordinal)
@@ -206,9 +207,9 @@ def _debug(history: History, builds: Builds, index: int, ordinal: int | None) ->
         finally:
             sys.settrace(None)
     if not stop.reached:
-        place = f"{index}" if ordinal is None else f"{index}.{ordinal}"
+        where = f"{index}" if ordinal is None else f"{index}.{ordinal}"
         raise OperatorError(
-            f"No handler runs at {place}: `leftfold log --from {index} --to {index}` shows it."
+            f"No handler runs at {where}: `leftfold log --from {index} --to {index}` shows it."
         )
     if stop.debugger.quitting:
         print("Left the debugger before the command had finished, so there is no state to show.")

@@ -1,12 +1,12 @@
-"""`leftfold restore`: a new replica from a backup, as it was at any entry in it.
+"""`leftfold restore`: a point-in-time restore of a backup into a new replica.
 
-The new replica gets a new cluster id, since what the old cluster does from now on is another
-history. Hash seed, limits and app stay the same, so that the fold does. The log is written anew
-through the journal; the snapshot gets a new header over the same content. The members of the old
-cluster are left out: the new cluster begins with this replica alone. Its identity names them, so that
-it does not answer in the place of one of them while the old cluster runs
-(runtime/gateway/peers/origin.py). Everything is written to a temporary directory beside the target,
-and renamed when it is complete and was read back.
+The new replica gets a new cluster id, since its history diverges from the old cluster's from now
+on. The hash seed, limits and app stay the same, so that replay gives the same results. The log is
+rewritten through the journal, and the snapshot gets a new header over the same content. The old
+cluster's members are dropped: the new cluster starts with this replica alone. Its identity still
+names them, so that it does not stand in for one of them while the old cluster runs
+(runtime/gateway/peers/origin.py). Everything is written to a temporary directory next to the
+target, which is renamed once it is complete and verified.
 """
 
 import io
@@ -94,17 +94,17 @@ def restore(
             )
         _list(backup, cluster, json)
         return
-    _refuse_content(directory)
+    _require_empty(directory)
     with (
-        _chosen(backup, cluster, moment, directory) as one,
-        unpacked(one, directory) as (source, called),
+        _fetch_backup(backup, cluster, moment, directory) as chosen,
+        unpacked(chosen, directory) as (source, label),
     ):
-        history = _open_backup(source, called)
+        history = _open_backup(source, label)
         index = _last(history, moment)
         time_ns = time_ns_of(history, index)
-        with _renamed_when_complete(directory) as made:
-            identity = restore_history(history, index, made)
-    facts = {
+        with _renamed_when_complete(directory) as staging:
+            identity = restore_history(history, index, staging)
+    fields = {
         "directory": str(directory),
         "cluster_id": identity.cluster_id.hex(),
         "app": identity.app,
@@ -112,7 +112,7 @@ def restore(
         "time": datetime.fromtimestamp(time_ns / NS_PER_S, UTC).isoformat(timespec="milliseconds"),
     }
     if json:
-        print(msgspec.json.encode(facts).decode())
+        print(msgspec.json.encode(fields).decode())
         return
     print(
         f"Restored to entry {index}, of {time_text(time_ns)}, as cluster {identity.cluster_id.hex()}. Start it with: "
@@ -120,7 +120,7 @@ def restore(
     )
 
 
-def _refuse_content(directory: Path) -> None:
+def _require_empty(directory: Path) -> None:
     try:
         if directory.exists() and (not directory.is_dir() or any(directory.iterdir())):
             raise OperatorError(
@@ -130,8 +130,8 @@ def _refuse_content(directory: Path) -> None:
         raise OperatorError(f"Cannot use {directory}: {error.strerror}.") from None
 
 
-def _open_backup(source: Path, called: str) -> History:
-    verify(source, called)
+def _open_backup(source: Path, label: str) -> History:
+    verify(source, label)
     return open_history(source)
 
 
@@ -155,80 +155,80 @@ def _last(history: History, moment: int | datetime | None) -> int:
 # A series
 
 
-def _is_series(place: str) -> bool:
-    if "://" in place:
+def _is_series(location: str) -> bool:
+    if "://" in location:
         return True
     try:
-        return place != STDIN and bool(backups_among(os.listdir(place)))
+        return location != STDIN and bool(backups_among(os.listdir(location)))
     except OSError:
         return False
 
 
-def _stored(place: str, cluster: str) -> dict[StoredBackup, int]:
-    """The backups of a series with their sizes, the oldest first."""
-    sizes = open_store(place).sizes()
-    found = {one: sizes[one.name] for one in backups_among(sizes, cluster)}
-    if not found:
+def _list_series(location: str, cluster: str) -> dict[StoredBackup, int]:
+    """The backups of a series with their sizes, oldest first."""
+    sizes = open_store(location).sizes()
+    backups = {stored: sizes[stored.name] for stored in backups_among(sizes, cluster)}
+    if not backups:
         remedy = (
-            "leave out --cluster to see which there are"
+            "leave out --cluster to list them all"
             if cluster
             else "name the target of `leftfold backup`"
         )
-        raise OperatorError(f"{place} holds no such backup: {remedy}.")
-    return found
+        raise OperatorError(f"{location} holds no such backup: {remedy}.")
+    return backups
 
 
-def _list(place: str, cluster: str, json: bool) -> None:
-    found = _stored(place, cluster)
+def _list(location: str, cluster: str, json: bool) -> None:
+    backups = _list_series(location, cluster)
     if json:
         rows = [
-            attrs.asdict(one) | {"name": one.name, "bytes": size} for one, size in found.items()
+            attrs.asdict(stored) | {"name": stored.name, "bytes": size}
+            for stored, size in backups.items()
         ]
         print(msgspec.json.encode({"backups": rows}).decode())
         return
     print(f"{'restores from':<25}{'to':<25}{'entry':>10}{'MiB':>9}  cluster")
-    for one, size in found.items():
-        times = f"{local_text(one.begins):<25}{local_text(one.taken):<25}"
-        print(f"{times}{one.last:>10}{size / 2**20:>9.1f}  {one.cluster[:8]}")
+    for stored, size in backups.items():
+        times = f"{local_text(stored.begins):<25}{local_text(stored.taken):<25}"
+        print(f"{times}{stored.last:>10}{size / 2**20:>9.1f}  {stored.cluster[:8]}")
 
 
 @contextmanager
-def _chosen(
-    place: str, cluster: str, moment: int | datetime | None, directory: Path
+def _fetch_backup(
+    location: str, cluster: str, moment: int | datetime | None, directory: Path
 ) -> Generator[str]:
-    """The backup that `place` names; of a series, the one for this moment, as a local file."""
-    if not _is_series(place):
-        yield place
+    """The backup at `location`; for a series, the one that covers `moment`, as a local file."""
+    if not _is_series(location):
+        yield location
         return
-    one = choose(list(_stored(place, cluster)), moment)
-    if isinstance(moment, datetime) and moment > one.taken:
+    stored = choose(list(_list_series(location, cluster)), moment)
+    if isinstance(moment, datetime) and moment > stored.taken:
         print(
-            f"leftfold: No backup holds {local_text(moment)}: taking the last one before it, of {local_text(one.taken)}.",
+            f"leftfold: No backup covers {local_text(moment)}: using the last one before it, from "
+            f"{local_text(stored.taken)}.",
             file=sys.stderr,
         )
     try:
         create_directory(directory.absolute().parent)
         with directory_beside(directory, "fetched") as scratch:
-            yield str(open_store(place).get(one.name, scratch))
+            yield str(open_store(location).get(stored.name, scratch))
     except OSError as error:
         raise OperatorError(_not_restored(directory, error.strerror or str(error))) from None
 
 
-# Making the directory
+# Creating the directory
 
 
 @contextmanager
 def _renamed_when_complete(directory: Path) -> Generator[Path]:
-    """A temporary directory that is renamed to `directory` when the block succeeds, and removed
-    when it fails.
-    """
+    """A temporary directory, renamed to `directory` if the block succeeds and removed otherwise."""
     try:
         create_directory(directory.parent)
-        with directory_beside(directory, "restoring") as made:
-            yield made
+        with directory_beside(directory, "restoring") as staging:
+            yield staging
             if directory.exists():
                 directory.rmdir()
-            made.rename(directory)
+            staging.rename(directory)
             sync_directory(directory.parent)
     except JournalFailed as failure:
         raise OperatorError(_not_restored(directory, failure.sentence.partition(". ")[0])) from None
@@ -264,7 +264,7 @@ def restore_history(history: History, index: int, directory: Path) -> Identity:
 
 
 def _members(history: History) -> dict[int, str]:
-    """The members of the cluster that the backup is of, with their addresses for replicas."""
+    """The members of the backed-up cluster, with their peer addresses."""
     addresses = dict(history.identity.founders)
     newest = max(history.snapshots, default=None)
     lists = [] if newest is None else [read_header(history.snapshots[newest].now).membership]
@@ -273,7 +273,7 @@ def _members(history: History) -> dict[int, str]:
         try:
             membership = Membership.decode(body)
         except ConfigurationUnreadable:
-            continue  # Of a later leftfold. The state can be restored all the same.
+            continue  # Written by a later leftfold. The state can still be restored.
         addresses |= {id: where.decode() for id, where in membership.addresses}
         addresses = {id: addresses[id] for id in addresses.keys() & membership.members}
     return addresses
@@ -282,13 +282,13 @@ def _members(history: History) -> dict[int, str]:
 def _restore_snapshot(
     history: History, index: int, identity: Identity, directory: Path
 ) -> SnapshotHeader | None:
-    """Write the newest snapshot up to `index` again, with the same content and the new identity."""
+    """Rewrite the newest snapshot up to `index`, with the same content and the new identity."""
     at = max((at for at in history.snapshots if at <= index), default=None)
     if at is None:
         return None
-    held = history.snapshots[at]
+    source = history.snapshots[at]
     header = attrs.evolve(
-        read_header(held.now),
+        read_header(source.now),
         cluster_id=identity.cluster_id,
         replica_id=identity.replica_id,
         membership=b"",
@@ -297,26 +297,26 @@ def _restore_snapshot(
     path = directory / DIRECTORY / snapshot_name(at)
     path.parent.mkdir()
     encoder = Encoder(header)
-    with path.open("xb") as file, progress("snapshot", held.size, "bytes") as advance:
+    with path.open("xb") as file, progress("snapshot", source.size, "bytes") as advance:
         file.write(encoder.header())
-        for content in snapshot_content(held, history.identity, at):
+        for content in snapshot_content(source, history.identity, at):
             assert len(content) <= CONTENT_BYTES_MAX
             file.write(encoder.chunk(content))
-            advance(min(file.tell(), held.size))
+            advance(min(file.tell(), source.size))
         file.write(encoder.end())
         file.flush()
         os.fsync(file.fileno())
     sync_directory(path.parent)
     sync_directory(directory)
     check(path)
-    assert read_trailer(path).digest == read_trailer(held.now).digest
+    assert read_trailer(path).digest == read_trailer(source.now).digest
     return header
 
 
 def _restore_journal(
     history: History, index: int, identity: Identity, header: SnapshotHeader | None, directory: Path
 ) -> None:
-    """Write the log behind the snapshot, up to `index`, all of it committed."""
+    """Write the log after the snapshot, up to `index`, as committed."""
     if header is None:
         journal = Journal.open(directory, identity)
     else:
@@ -337,9 +337,9 @@ def _restore_journal(
 
 
 def _without_members(run: bytearray) -> bytearray:
-    """The same entries, but those that listed the old cluster's members are replaced.
+    """The same entries, with the old cluster's membership changes replaced.
 
-    They become decisions to skip a command that does not exist, which change no state.
+    They become SKIP entries for a command that does not exist, which change no state.
     """
     kept = bytearray()
     for _, _, slot in slots.slots_of(memoryview(run)):
@@ -359,14 +359,14 @@ def _without_members(run: bytearray) -> bytearray:
 
 def _compare(history: History, index: int, directory: Path, identity: Identity) -> None:
     """Read the new log back from the disk and check that it holds the same entries."""
-    made = read_history(directory, identity, open_segments(directory / "journal"))
+    restored = read_history(directory, identity, open_segments(directory / "journal"))
     crcs: list[int] = []
-    for one in (history, made):
+    for log in (history, restored):
         crc = 0
-        for run in one.runs(made.first, index):
+        for run in log.runs(restored.first, index):
             crc = zlib.crc32(_without_members(run), crc)
         crcs.append(crc)
-    if made.last != index or crcs[0] != crcs[1]:
+    if restored.last != index or crcs[0] != crcs[1]:
         raise OperatorError(
             f"What was written to {directory} reads back differently: check the disk."
         )
@@ -377,17 +377,17 @@ def _compare(history: History, index: int, directory: Path, identity: Identity) 
 
 @contextmanager
 def unpacked(backup: str, directory: Path) -> Generator[tuple[Path, str]]:
-    """(the backup as a directory, the name it has in messages)."""
+    """Yield the backup as a directory, and its name for messages."""
     if backup != STDIN and Path(backup).is_dir():
         yield Path(backup), backup
         return
     name = "stdin" if backup == STDIN else backup
     try:
         create_directory(directory.absolute().parent)
-        with directory_beside(directory, "unpacked") as place:
+        with directory_beside(directory, "unpacked") as scratch:
             with _opened(backup) as file:
-                _unpack(file, name, place)
-            yield place, name
+                _unpack(file, name, scratch)
+            yield scratch, name
     except OSError as error:
         where = directory.absolute().parent
         raise OperatorError(f"Cannot unpack {name} in {where}: {error.strerror}.") from None
@@ -408,7 +408,7 @@ def _opened(backup: str) -> Generator[BinaryIO]:
         yield file
 
 
-def _unpack(file: BinaryIO, name: str, place: Path) -> None:
+def _unpack(file: BinaryIO, name: str, directory: Path) -> None:
     """Write the files of a tar to a directory. Refuse a tar that holds anything but a backup."""
     offset = 0
     try:
@@ -417,7 +417,7 @@ def _unpack(file: BinaryIO, name: str, place: Path) -> None:
                 offset = info.offset
                 if not info.isfile() or MEMBER.fullmatch(info.name) is None:
                     raise damaged(name, offset, f"no backup has a member {info.name!r}")
-                target = place / info.name
+                target = directory / info.name
                 target.parent.mkdir(exist_ok=True)
                 if target.exists():
                     raise damaged(name, offset, f"{info.name} is there twice")
@@ -426,5 +426,5 @@ def _unpack(file: BinaryIO, name: str, place: Path) -> None:
                     shutil.copyfileobj(source, out, PIECE_BYTES)
                 offset += info.size
     except (tarfile.TarError, EOFError, ValueError) as error:
-        why = re.sub(r"\s+", " ", str(error)) or type(error).__name__
-        raise damaged(name, offset, f"it is no whole tar ({why})") from None
+        reason = re.sub(r"\s+", " ", str(error)) or type(error).__name__
+        raise damaged(name, offset, f"it is not a complete tar file ({reason})") from None

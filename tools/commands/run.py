@@ -1,11 +1,11 @@
 """`leftfold run`: run one replica in the foreground, and show what it does.
 
 The supervisor reports each step as an event. Here an event becomes a line, a progress bar on a
-terminal, or a JSON object for a program. The line that says that the replica is ready goes to
-stdout, everything else to stderr. Each line has its time.
+terminal, or a JSON object for a program. The "Ready on" line goes to stdout, and everything else to
+stderr. Each line has a timestamp.
 
-All of it is written by a thread (terminal/background_output.py), so a replica runs on when nobody
-takes its output. What handlers and tracebacks print comes through the supervisor, as an event too.
+A thread does all the writing (terminal/background_output.py), so the replica keeps running when
+nobody reads its output. Handlers' output and tracebacks also arrive as events from the supervisor.
 """
 
 import contextlib
@@ -242,9 +242,9 @@ def run(
     loaded, warnings = configured_app(app, config_file, strict=end_with is None)
     warnings += misspelt_variables(["dir", *inspect.signature(run).parameters])
     if replace is not None and not join:
-        raise OperatorError("--replace belongs to --join: give that as well.")
+        raise OperatorError("--replace only applies to --join: give that as well.")
     if old_sources is not None and not accept_build:
-        raise OperatorError("--old-sources belongs to --accept-build: give that as well.")
+        raise OperatorError("--old-sources only applies to --accept-build: give that as well.")
     if accept_build and listed:
         from ..history.build_difference import report_differences
 
@@ -263,7 +263,7 @@ def run(
         insecure=insecure_i_know or None,
     ).or_else(before)
     members = parse_members(member)
-    skips = tuple(parse_command(place) for place in skip)
+    skips = tuple(parse_command(position) for position in skip)
     if skips:
         from ..history.builds import with_repeated_upgrades
 
@@ -307,7 +307,7 @@ def run(
 
         backups = backup_arguments(directory, backup, backup_every, backup_keep)
     else:
-        with contextlib.suppress(OSError):  # Backups that are no longer wanted are not overdue.
+        with contextlib.suppress(OSError):  # Otherwise they would be reported as overdue.
             (directory / RECORD_NAME).unlink()
     if join and not is_member(directory):
         join_cluster(start, join, replace)
@@ -315,12 +315,12 @@ def run(
         raise OperatorError("--caller is an option of the web server: add --web PORT.")
     if member and not cluster and not (directory / IDENTITY_NAME).exists():
         raise OperatorError(
-            f"{directory} holds no replica yet, and --member names those of a new cluster: give --cluster too, or name the "
-            "replica's directory with --dir."
+            f"{directory} holds no replica yet, and --member lists the members of a new cluster: "
+            "give --cluster too, or name the replica's directory with --dir."
         )
     if cluster:
         found_cluster(start, cluster, None if join else replica, members)
-    # What only some starts need is imported by them: three replicas that start at once share few cores.
+    # Optional features are imported lazily, since replicas that start together compete for cores.
     display = Display(directory)
     output = BackgroundOutput(display.print_json if json else display.observe)
     for warning in warnings:
@@ -338,11 +338,11 @@ def run(
             yield backup_sidecar(backups, output.put)
 
     try:
-        with contextlib.ExitStack() as around:
+        with contextlib.ExitStack() as stack:
             if health is not None:
                 from ..replicas.health import serve_health
 
-                at = around.enter_context(serve_health(directory, start.host, health))
+                at = stack.enter_context(serve_health(directory, start.host, health))
                 where = f"http://{address_text((start.host, at))}"
                 sentence = f"Health at {where}/livez, /readyz and /leader."
                 output.put("notice", {"sentence": sentence, "health": where})
@@ -354,7 +354,7 @@ def run(
                 if event == "ready" and not started:
                     started = True
                     for sidecar in sidecars(address_text(tuple(fields["address"]))):
-                        around.enter_context(sidecar)
+                        stack.enter_context(sidecar)
 
             notifier = Notifier.from_environment() if end_with is None else Notifier()
             return Supervisor(start, observer, notifier).run()
@@ -367,7 +367,7 @@ def run(
 
 @frozen
 class ProgressKind:
-    """A kind of progress event, and the sentence that it becomes."""
+    """A kind of progress event, and how it is worded."""
 
     word: str
     done: str
@@ -376,7 +376,7 @@ class ProgressKind:
     size: int = 1
 
     def sentence(self, done: int, of: int, rate: float, left_s: float | None) -> str:
-        """How far it is, how fast it goes and how long it will take, as far as that is known."""
+        """The progress, rate and remaining time, as far as they are known."""
         size = self.size
         total = f" of {of / size:.0f}" if of else ""
         pace = f", {rate / size:.0f} {self.unit}/s" if rate else ""
@@ -402,92 +402,98 @@ def _terminal() -> "PlainConsole | None":
 
 @define
 class Display:
-    """Shows the events of a replica to a person."""
+    """Shows a replica's events in human-readable form."""
 
     directory: Path
     errors: "PlainConsole | None" = field(factory=_terminal)
     lines: LogLines = field(factory=lambda: LogLines.to(sys.stderr))
     stdout: LogLines = field(factory=lambda: LogLines.to(sys.stdout))
     at_s: float = field(default=0.0, init=False)
-    """The time of the event that is shown."""
+    """The time of the event being shown."""
     bar: Bar = field(default=Factory(lambda self: Bar(self.errors), takes_self=True), init=False)
     shown: str = field(default="", init=False)
-    """What the progress bar shows the progress of."""
+    """The kind of event that the progress bar is showing."""
     recovery_began_s: float | None = field(default=None, init=False)
     last_plain_s: float = field(default=0.0, init=False)
 
-    def print_json(self, event: str, facts: dict[str, Any], at_s: float) -> None:
+    def print_json(self, event: str, fields: dict[str, Any], at_s: float) -> None:
         """Print one event of the supervisor as a JSON object."""
-        said = {"event": event, "time": time_text(at_s), **facts}
-        text = json_module.dumps(said, separators=(",", ":"), default=str)
+        record = {"event": event, "time": time_text(at_s), **fields}
+        text = json_module.dumps(record, separators=(",", ":"), default=str)
         self.stdout.write_plain(f"{text}\n")
         if event == "failed":
-            self.lines.write(f"leftfold: {facts['error']}", ERROR, at_s)
+            self.lines.write(f"leftfold: {fields['error']}", ERROR, at_s)
 
-    def observe(self, event: str, facts: dict[str, Any], at_s: float) -> None:
+    def observe(self, event: str, fields: dict[str, Any], at_s: float) -> None:
         """Show one event of the supervisor."""
         self.at_s = at_s
         if event in PROGRESS:
-            self._progress(event, facts)
+            self._progress(event, fields)
             return
         self.bar.remove()
         match event:
             case "starting":
                 self.recovery_began_s = None
-                if facts["generation"] > 1:
-                    self._say(f"Starting, generation {facts['generation']}.")
+                if fields["generation"] > 1:
+                    self._print(f"Starting, generation {fields['generation']}.")
             case "ready":
-                self._ready(facts)
+                self._ready(fields)
             case "died":
-                self._died(facts["process"], facts["status"])
+                self._died(fields["process"], fields["status"])
             case "overrun":
-                self._overrun(facts)
+                self._overrun(fields)
             case "draining":
-                self._say(
-                    "Stopping: finishing the commands that were accepted. Press Ctrl-C again to stop at once."
+                self._print(
+                    "Stopping: finishing the commands that were accepted. Press Ctrl-C again to "
+                    "stop immediately."
                 )
             case "snapshot":
-                size, seconds = facts["bytes"] / MIB, facts["seconds"]
-                self._say(f"Snapshot of entry {facts['index']}: {size:.1f} MiB in {seconds:.1f} s.")
+                size, seconds = fields["bytes"] / MIB, fields["seconds"]
+                self._print(
+                    f"Snapshot of entry {fields['index']}: {size:.1f} MiB in {seconds:.1f} s."
+                )
             case "stopped":
-                self._say("Stopped.")
+                self._print("Stopped.")
             case "warning":
-                self._say(facts["sentence"], WARNING)
+                self._print(fields["sentence"], WARNING)
             case "notice":
-                self._say(facts["sentence"], NOTICE)
+                self._print(fields["sentence"], NOTICE)
             case "output":
-                self._say(f"{facts['process']}: {facts['line']}")
+                self._print(f"{fields['process']}: {fields['line']}")
             case "lost":
-                self._say(f"{facts['events']} messages are missing: nobody took them.", WARNING)
+                self._print(
+                    f"{fields['events']} messages were dropped: nobody was reading the output.",
+                    WARNING,
+                )
             case "role":
-                leader = f"replica {facts['leader']} leads" if facts["leader"] else "no leader"
-                self._say(f"{facts['role'].capitalize()} in term {facts['term']}; {leader}.")
+                leader = f"replica {fields['leader']} leads" if fields["leader"] else "no leader"
+                self._print(f"{fields['role'].capitalize()} in term {fields['term']}; {leader}.")
             case "handler_failed":
                 from ...runtime.logic.failure_reports import traceback_text
 
-                self._say(traceback_text(facts, self.directory), WARNING)
+                self._print(traceback_text(fields, self.directory), WARNING)
             case "quarantined":
-                self._quarantined(facts)
+                self._quarantined(fields)
             case "parked":
-                self._say(facts["error"], ERROR)
+                self._print(fields["error"], ERROR)
             case "failed":
-                self._say(f"leftfold: {facts['error']}", ERROR)
+                self._print(f"leftfold: {fields['error']}", ERROR)
             case _:
-                self._say(f"{event} {json_module.dumps(facts, default=str)}")
+                self._print(f"{event} {json_module.dumps(fields, default=str)}")
 
-    def _say(self, sentence: str, level: int = INFO) -> None:
+    def _print(self, message: str, level: int = INFO) -> None:
         if self.errors is None or not self.errors.is_terminal:
-            self.lines.write(sentence, level, self.at_s)
+            self.lines.write(message, level, self.at_s)
             return
-        for line in self.lines.stamped(sentence, level, self.at_s):
+        for line in self.lines.stamped(message, level, self.at_s):
             self.errors.print(line)
 
-    def _ready(self, facts: dict[str, Any]) -> None:
-        host, port = facts["address"]
+    def _ready(self, fields: dict[str, Any]) -> None:
+        host, port = fields["address"]
         record: dict[str, Any] = {}
         with contextlib.suppress(OperatorError):
             record = read_status(self.directory)
-        listed = ", ".join(f"{name} {pid}" for name, pid in record.get("pids", {}).items())
+        pids = ", ".join(f"{name} {pid}" for name, pid in record.get("pids", {}).items())
         port_for_redis = record.get("resp_port")
         resp = f", for clients of Redis on port {port_for_redis}" if port_for_redis else ""
         replayed = ""
@@ -497,57 +503,59 @@ class Display:
         level = f"<{INFO}>" if self.stdout.journal else ""
         self.stdout.write_plain(
             f"{level}Ready on {host}:{port}{resp}, data in {self.directory}, "
-            f"at index {facts['index']}{replayed} ({time_text(self.at_s)}; {listed}).\n"
+            f"at index {fields['index']}{replayed} ({time_text(self.at_s)}; {pids}).\n"
         )
 
     def _died(self, process: str, status: int) -> None:
-        how = f"was ended by signal {-status}" if status < 0 else f"ended with code {status}"
-        self._say(f"The {process} process {how}; all four are started again from the log.", WARNING)
+        how = f"was killed by signal {-status}" if status < 0 else f"exited with code {status}"
+        self._print(f"The {process} process {how}; all four are restarting from the log.", WARNING)
 
-    def _overrun(self, facts: dict[str, Any]) -> None:
+    def _overrun(self, fields: dict[str, Any]) -> None:
         what = (
             "A query"
-            if facts.get("query")
-            else f"The handler at {facts['index']}.{facts['ordinal']}"
+            if fields.get("query")
+            else f"The handler at {fields['index']}.{fields['ordinal']}"
         )
-        self._say(
-            f"{what} ({message_name(facts)}) "
-            f"has been running for more than {facts['budget_ms']} ms. Its stack:\n{facts['stack'].rstrip()}",
+        self._print(
+            f"{what} ({message_name(fields)}) "
+            f"has been running for more than {fields['budget_ms']} ms. Its stack:\n{fields['stack'].rstrip()}",
             WARNING,
         )
-        if facts["replaying"]:
-            self._say(
-                "The log is being replayed, and no client is served before that ends. If it never does: stop, and "
-                f"start with --skip {facts['index']}.{facts['ordinal']} to leave the command out.",
+        if fields["replaying"]:
+            self._print(
+                "The log is being replayed, and no client is served until that finishes. If it "
+                "never does, stop the replica and start with --skip "
+                f"{fields['index']}.{fields['ordinal']} to leave the command out.",
                 WARNING,
             )
 
-    def _quarantined(self, facts: dict[str, Any]) -> None:
+    def _quarantined(self, fields: dict[str, Any]) -> None:
         from ...runtime.logic.quarantine_reports import sentences
 
-        for sentence in sentences(facts, new=True):
-            self._say(sentence, WARNING)
-        if not facts["new"]:
-            self._say("Quarantined actors are back in service.", NOTICE)
+        for sentence in sentences(fields, new=True):
+            self._print(sentence, WARNING)
+        if not fields["new"]:
+            self._print("Quarantined actors are back in service.", NOTICE)
             return
-        newest = facts["newest"][0]
-        self._say(
-            "They refuse commands and keep the state that they have; all other actors go on. To look into it: leftfold replay "
-            f"{self.directory} --to {newest['index']}.{newest['ordinal']} --pdb"
+        newest = fields["newest"][0]
+        self._print(
+            "They refuse commands and keep their state; all other actors continue. To "
+            f"investigate: leftfold replay {self.directory} --to "
+            f"{newest['index']}.{newest['ordinal']} --pdb"
         )
 
-    def _progress(self, event: str, facts: dict[str, Any]) -> None:
-        """A bar on a terminal, or a line now and then."""
+    def _progress(self, event: str, fields: dict[str, Any]) -> None:
+        """Show a bar on a terminal, and otherwise an occasional line."""
         now_s = time.monotonic()
         kind = PROGRESS[event]
         if event != "snapshotting" and self.recovery_began_s is None:
             self.recovery_began_s = now_s
-        done, of, rate = facts[kind.done], facts.get(kind.of, 0), facts.get("rate", 0.0)
-        left_s = facts.get("left_s")
+        done, of, rate = fields[kind.done], fields.get(kind.of, 0), fields.get("rate", 0.0)
+        left_s = fields.get("left_s")
         if self.errors is None or not self.errors.is_terminal:
             if self.shown != event or now_s - self.last_plain_s >= PLAIN_PROGRESS_S:
                 self.last_plain_s, self.shown = now_s, event
-                self._say(kind.sentence(done, of, rate, left_s))
+                self._print(kind.sentence(done, of, rate, left_s))
             return
         if self.shown != event:
             self.shown = event

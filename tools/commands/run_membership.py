@@ -1,7 +1,7 @@
-"""The first start of a member, for `leftfold run` and `leftfold join`: it founds a cluster, or joins one.
+"""A member's first start, for `leftfold run` and `leftfold join`: bootstrap a cluster, or join one.
 
-Both write the identity to the replica's directory, and leave the rest to the replica. A directory with
-an entry or a vote keeps its identity, so the same settings serve for every later start.
+Both write the identity to the replica's directory, and leave the rest to the replica. A directory
+with an entry or a vote keeps its identity, so the same settings work for every later start.
 """
 
 import os
@@ -33,17 +33,19 @@ from ...runtime.replica.identity import (
 REMOVED_S = 60.0
 
 
-def parse_members(given: tuple[str, ...]) -> dict[int, str]:
-    """The members that were given as ID=HOST:PORT. Raises OperatorError."""
+def parse_members(options: tuple[str, ...]) -> dict[int, str]:
+    """Parse members written as ID=HOST:PORT. Raises OperatorError."""
     members: dict[int, str] = {}
-    for one in given:
-        id, _, where = one.partition("=")
+    for option in options:
+        id, _, address = option.partition("=")
         if not id.isdecimal() or not int(id):
-            raise OperatorError(f"{one!r} is no member: write ID=HOST:PORT, as in 2=10.0.0.2:7800.")
-        host_and_port(where)
-        if members.setdefault(int(id), where) != where:
             raise OperatorError(
-                f"Member {id} was given twice: at {members[int(id)]} and at {where}."
+                f"{option!r} is not a valid member: write ID=HOST:PORT, as in 2=10.0.0.2:7800."
+            )
+        host_and_port(address)
+        if members.setdefault(int(id), address) != address:
+            raise OperatorError(
+                f"Member {id} was given twice: at {members[int(id)]} and at {address}."
             )
     return members
 
@@ -51,21 +53,22 @@ def parse_members(given: tuple[str, ...]) -> dict[int, str]:
 def found_cluster(
     config: ReplicaConfig, cluster: str, replica: int | None, founders: dict[int, str]
 ) -> None:
-    """The first start of a replica of a new cluster: write its id and the other founders to its
-    directory. While the cluster has not begun, a further start may correct the list.
+    """Bootstrap a replica of a new cluster: write its id and the initial members to its directory.
+
+    Until the cluster has formed, a later start may correct the list.
     """
     directory = config.directory
     try:
         cluster_id = bytes.fromhex(cluster)
     except ValueError:
         cluster_id = b""
-    found = load_identity(directory) if (directory / IDENTITY_NAME).exists() else None
+    existing = load_identity(directory) if (directory / IDENTITY_NAME).exists() else None
     if replica is None:
         here = (id for id, address in founders.items() if address == config.peer_address)
-        replica = next(here, 1) if found is None else found.replica_id
-    if found is not None and (found.cluster_id, found.replica_id) != (cluster_id, replica):
+        replica = next(here, 1) if existing is None else existing.replica_id
+    if existing is not None and (existing.cluster_id, existing.replica_id) != (cluster_id, replica):
         raise OperatorError(
-            f"{directory} holds replica {found.replica_id} of cluster {found.cluster_id.hex()}: name another directory, or "
+            f"{directory} holds replica {existing.replica_id} of cluster {existing.cluster_id.hex()}: name another directory, or "
             "leave out --cluster and start what is there."
         )
     if is_member(directory):
@@ -78,16 +81,17 @@ def found_cluster(
     fresh = member_identity(
         config.app, replica, cluster_id, founders, limits=attrs.asdict(Limits())
     )
-    if found is None:
+    if existing is None:
         require_addresses(config, founders.values())
         open_identity(directory, config.app, fresh)
-    elif found.founders != founders:
+    elif existing.founders != founders:
         replace_identity(directory, fresh)
 
 
 def _is_empty(directory: Path) -> bool:
-    """Whether a replica has neither an entry nor a vote: its cluster has not begun, and the list of
-    founders may still be corrected."""
+    """Whether a replica has neither an entry nor a vote, so its initial members may still
+    change.
+    """
     from ..history.log_reader import open_history
 
     if (directory / FRESH_NAME).exists():
@@ -97,7 +101,9 @@ def _is_empty(directory: Path) -> bool:
 
 
 def is_member(directory: Path) -> bool:
-    """Whether a cluster may count on this directory: it was added to one, or has an entry or a vote."""
+    """Whether a cluster may rely on this directory: it has joined one, or has an entry or a
+    vote.
+    """
     if not (directory / IDENTITY_NAME).exists():
         return False
     return load_identity(directory).joining or not _is_empty(directory)
@@ -106,9 +112,11 @@ def is_member(directory: Path) -> bool:
 def join_cluster(
     config: ReplicaConfig, through: tuple[str, ...], replace: int | None, *, learner: bool = False
 ) -> None:
-    """Have the leader add this replica, after removing member `replace`. `through` are addresses at
-    which members serve clients. Raises OperatorError."""
-    # A client, which other starts do not need.
+    """Have the leader add this replica, after removing member `replace`. Raises OperatorError.
+
+    `through` holds the client addresses of existing members.
+    """
+    # Imported here, because other starts need no client.
     from ...runtime.client.credentials import Credentials
     from ...runtime.replica.host_address import parse_address
     from ..replicas.find_leader import ask, find_leader
@@ -119,29 +127,36 @@ def join_cluster(
         raise OperatorError("--join needs --peer-address, where the others will find this replica.")
     authority = config.tls_authority or Credentials.from_environment().authority
     credentials = Credentials(authority, config.token_for("operator"))
-    leader, found = find_leader([parse_address(one) for one in through], credentials)
-    if found["app"] != config.app:
+    leader, membership = find_leader([parse_address(member) for member in through], credentials)
+    if membership["app"] != config.app:
         raise OperatorError(
-            f"That cluster runs {found['app']}, not {config.app}: name its app, or another cluster."
+            f"That cluster runs {membership['app']}, not {config.app}: name its app, or another cluster."
         )
-    others = {one["id"]: one["address"] for one in found["members"]}
+    others = {member["id"]: member["address"] for member in membership["members"]}
     if not all(others.values()):
         raise OperatorError(
-            "A member of that cluster does not listen for other replicas: start it again with --peer-address."
+            "A member of that cluster does not listen for other replicas: restart it with "
+            "--peer-address."
         )
-    require_addresses(config, others.values())  # Before the cluster counts on it.
+    require_addresses(config, others.values())  # Before the cluster relies on this replica.
     require_usable(directory)
     if replace not in others:
-        replace = _member_without_data(found["members"], peer_address)
+        replace = _member_without_data(membership["members"], peer_address)
     if replace is not None and replace in others:
-        where = [
+        addresses = [
             leader,
-            *(parse_address(one["serves"]) for one in found["members"] if one["serves"]),
+            *(
+                parse_address(member["serves"])
+                for member in membership["members"]
+                if member["serves"]
+            ),
         ]
-        gone = ask(leader, CONTROL_MEMBERS, credentials=credentials, operation="remove", id=replace)
-        leader, found = wait_settled(where, gone["index"], REMOVED_S, credentials)
+        removal = ask(
+            leader, CONTROL_MEMBERS, credentials=credentials, operation="remove", id=replace
+        )
+        leader, membership = wait_settled(addresses, removal["index"], REMOVED_S, credentials)
         del others[replace]
-    begun = ask(
+    addition = ask(
         leader,
         CONTROL_MEMBERS,
         credentials=credentials,
@@ -150,23 +165,25 @@ def join_cluster(
         promote=not learner,
     )
     identity = member_identity(
-        found["app"],
-        begun["id"],
-        bytes.fromhex(found["cluster"]),
+        membership["app"],
+        addition["id"],
+        bytes.fromhex(membership["cluster"]),
         others,
-        limits=found["limits"],
-        hash_seed=found["hash_seed"],
+        limits=membership["limits"],
+        hash_seed=membership["hash_seed"],
         joining=True,
     )
     if (directory / IDENTITY_NAME).exists():
         _forget_journal(directory)
         replace_identity(directory, identity)
     else:
-        open_identity(directory, found["app"], identity)
+        open_identity(directory, membership["app"], identity)
 
 
 def _forget_journal(directory: Path) -> None:
-    """Remove the empty journal of a founder whose cluster never took it: it names the old id."""
+    """Remove the empty journal of an initial member that never got in, since it names the old
+    id.
+    """
     lock = lock_directory(directory)
     try:
         write_new(directory / FRESH_NAME, b"This replica has not begun its journal yet.\n")
@@ -183,15 +200,17 @@ def _forget_journal(directory: Path) -> None:
 
 
 def _member_without_data(members: list[dict[str, Any]], peer_address: str) -> int | None:
-    """The id of a member that `leftfold members add` made for this address and that has no data
-    yet: the new replica takes its place.
+    """The id that `leftfold members add` reserved for this address, if that member has no data yet.
+
+    The new replica takes its place.
     """
-    for one in members:
-        if one["address"] != peer_address:
+    for member in members:
+        if member["address"] != peer_address:
             continue
-        if one["kind"] in ("learner", "joining") and not one["match"]:
-            return int(one["id"])
+        if member["kind"] in ("learner", "joining") and not member["match"]:
+            return int(member["id"])
         raise OperatorError(
-            f"Replica {one['id']} is a member at {peer_address}. If it is gone for good, replace it with --replace {one['id']}."
+            f"Replica {member['id']} is a member at {peer_address}. If it is permanently lost, "
+            f"replace it with --replace {member['id']}."
         )
     return None

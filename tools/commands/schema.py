@@ -5,8 +5,8 @@
                                         stored
     leftfold schema show bank:app       print the messages, the actors and their fields
 
-The file remembers the ids of removed classes, so that no other class takes them. What a change
-breaks is decided in actors/schema/compatibility.py; this file has the commands and the files.
+The file remembers the ids of removed classes, so that no other class reuses them.
+actors/schema/compatibility.py decides what a change breaks; this module has the commands and I/O.
 """
 
 import contextlib
@@ -60,10 +60,10 @@ def freeze(
         if not accept:
             raise
         old = None
-    found = [] if old is None else compare(old, loaded.schema())
-    breaks = any(one.breaks for one in found)
+    findings = [] if old is None else compare(old, loaded.schema())
+    breaks = any(item.breaks for item in findings)
     if breaks and not accept:
-        _say(found, json, compatible=False, frozen=False)
+        _report(findings, json, compatible=False, frozen=False)
         if not json:
             print(
                 f"{file} was not changed. Fix the app, or use --accept if nothing that is stored holds any of this."
@@ -72,10 +72,10 @@ def freeze(
     new = kept(old, loaded.schema())
     if new != old:
         _write(file, new)
-    _say(found, json, compatible=not breaks, frozen=True)
+    _report(findings, json, compatible=not breaks, frozen=True)
     if not json:
-        messages = sum("boxed" not in one for one in new["messages"].values())
-        actors = sum("keyless" not in one for one in new["actors"].values())
+        messages = sum("boxed" not in item for item in new["messages"].values())
+        actors = sum("keyless" not in item for item in new["actors"].values())
         what = f"{messages} messages and {actors} actor types"
         print(f"{file} {'was' if new == old else 'is'} up to date: {what} of App {loaded.name!r}.")
     return 0
@@ -101,13 +101,13 @@ def check(app: str, /, *, file: Path = DEFAULT_FILE, json: bool = False) -> int:
         )
     old = _read(file)
     loaded = _numbered(loaded, old, file)
-    found = compare(old, loaded.schema())
-    breaks = any(one.breaks for one in found)
+    findings = compare(old, loaded.schema())
+    breaks = any(finding.breaks for finding in findings)
     is_frozen = kept(old, loaded.schema()) == old
-    _say(found, json, compatible=not breaks, frozen=is_frozen)
+    _report(findings, json, compatible=not breaks, frozen=is_frozen)
     if not json and not breaks:
-        rest = "" if is_frozen else f"; {file} is behind: `leftfold schema freeze {app}`"
-        print(f"App {loaded.name!r} reads all that is stored{rest}.")
+        rest = "" if is_frozen else f"; {file} is out of date: `leftfold schema freeze {app}`"
+        print(f"App {loaded.name!r} can read all stored data{rest}.")
     return 1 if breaks else 0
 
 
@@ -126,24 +126,29 @@ def show(app: str, /, *, json: bool = False) -> None:
 
 
 def _numbered(app: App, frozen: Schema, file: Path) -> App:
-    """The App with the ids that a log of the frozen schema has, so that `was=` is followed."""
+    """The App with the ids of the frozen schema, so that `was=` renames are followed."""
     try:
         return app.numbered(frozen.get("ids", {}))
     except DefinitionError as error:
         raise OperatorError(f"The app does not fit {file}: {error}.") from None
 
 
-def _say(found: list[Incompatibility], json: bool, *, compatible: bool, frozen: bool) -> None:
+def _report(problems: list[Incompatibility], json: bool, *, compatible: bool, frozen: bool) -> None:
     if json:
         findings = [
-            {"kind": one.kind, "id": one.id, "breaks": one.breaks, "sentence": one.sentence}
-            for one in found
+            {
+                "kind": problem.kind,
+                "id": problem.id,
+                "breaks": problem.breaks,
+                "sentence": problem.sentence,
+            }
+            for problem in problems
         ]
-        facts = {"compatible": compatible, "frozen": frozen, "findings": findings}
-        print(msgspec.json.encode(facts).decode())
+        fields = {"compatible": compatible, "frozen": frozen, "findings": findings}
+        print(msgspec.json.encode(fields).decode())
         return
-    for one in sorted(found, key=lambda one: not one.breaks):
-        print(f"{'error' if one.breaks else 'warning'}: {one.sentence}")
+    for problem in sorted(problems, key=lambda problem: not problem.breaks):
+        print(f"{'error' if problem.breaks else 'warning'}: {problem.sentence}")
 
 
 # The file
@@ -163,11 +168,11 @@ def _read(file: Path) -> Schema:
 
 
 def _write(file: Path, schema: Schema) -> None:
-    """Replace the file at once, or leave it as it is."""
+    """Replace the file atomically."""
     try:
-        number, name = tempfile.mkstemp(dir=file.parent, prefix=f".{file.name}.")
+        descriptor, name = tempfile.mkstemp(dir=file.parent, prefix=f".{file.name}.")
         try:
-            with open(number, "w", encoding="utf-8") as opened:
+            with open(descriptor, "w", encoding="utf-8") as opened:
                 opened.write(_text(schema))
                 os.fchmod(opened.fileno(), file.stat().st_mode if file.exists() else _mode())
             os.replace(name, file)
@@ -187,24 +192,24 @@ def _mode() -> int:
 
 
 def _text(schema: Schema) -> str:
-    """One field on a line, so that a change shows as one line."""
+    """One field per line, so that a change shows as a one-line diff."""
     encoded = msgspec.json.encode(schema, order="sorted")
     return msgspec.json.format(encoded, indent=2).decode() + "\n"
 
 
-# The text to look at
+# Human-readable output
 
 
 def _lines(app: App) -> list[str]:
     schema = app.schema()
     messages = schema["messages"]
     lines = [f"App {app.name!r}"]
-    for actor_head, actor in _heads(schema, "actor"):
+    for actor_head, actor in _headings(schema, "actor"):
         emits = ", ".join(messages[str(event)]["name"] for event in actor["emits"])
         emitting = f", emits {emits}" if emits else ""
         lines += ["", f"{actor_head}{_version(actor)}, key {actor['key']}{emitting}"]
         lines += _fields(actor)
-    for head, message in _heads(schema, "message"):
+    for head, message in _headings(schema, "message"):
         lines += ["", f"{head}{_version(message)}{_use(message, messages)}"]
         lines += _fields(message)
     for name, part in sorted(schema["classes"].items()):
@@ -214,24 +219,29 @@ def _lines(app: App) -> list[str]:
     return lines
 
 
-def _heads(schema: Schema, kind: str) -> list[tuple[str, Schema]]:
-    """What the app has declared of this kind, with headings: by number, and then by name."""
-    found = [
-        (is_named(schema, kind, id), id, one)
-        for id, one in schema[f"{kind}s"].items()
-        if "boxed" not in one and "keyless" not in one
+def _headings(schema: Schema, kind: str) -> list[tuple[str, Schema]]:
+    """The app's declarations of this kind with their headings, sorted by number and then by
+    name.
+    """
+    declared = [
+        (is_named(schema, kind, id), id, definition)
+        for id, definition in schema[f"{kind}s"].items()
+        if "boxed" not in definition and "keyless" not in definition
     ]
-    found.sort(key=lambda item: (item[0], item[2]["name"] if item[0] else int(item[1])))
+    declared.sort(key=lambda item: (item[0], item[2]["name"] if item[0] else int(item[1])))
     return [
-        (f"{kind} {one['name']}" if named else f"{kind} {id} {one['name']}", one)
-        for named, id, one in found
+        (
+            f"{kind} {definition['name']}" if named else f"{kind} {id} {definition['name']}",
+            definition,
+        )
+        for named, id, definition in declared
     ]
 
 
-def _version(one: Schema) -> str:
-    if not one["version"]:
+def _version(definition: Schema) -> str:
+    if not definition["version"]:
         return ""
-    return f" version {one['version']}, read from {one['oldest']} on"
+    return f" version {definition['version']}, read from {definition['oldest']} on"
 
 
 def _use(message: Schema, messages: Schema) -> str:
@@ -246,10 +256,10 @@ def _use(message: Schema, messages: Schema) -> str:
     return f"{answered}, {taken['kind']} {taken['method']}{inside}"
 
 
-def _fields(one: Schema) -> list[str]:
+def _fields(definition: Schema) -> list[str]:
     return [
         f"    {field['name']}: {text_of(field['type'])}{' = ...' if field['default'] else ''}"
-        for field in one["fields"]
+        for field in definition["fields"]
     ]
 
 

@@ -1,7 +1,8 @@
-"""`leftfold skip`: get a running cluster past a command whose handler does not end.
+"""`leftfold skip`: get a running cluster past a command whose handler never returns.
 
 Every replica is asked whether it has finished the command. If none has, the leader commits a SKIP
-entry, and the replicas that have begun the command replay without it (runtime/consensus/skips.py).
+entry, and the replicas that have started the command replay without it
+(runtime/consensus/skips.py).
 """
 
 import json as json_module

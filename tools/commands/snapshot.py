@@ -1,7 +1,7 @@
 """`leftfold snapshot`: have a running replica take a snapshot, and wait until it is written.
 
-The replica goes on serving: a forked child writes. The new snapshot counts once it was read back
-from the disk and checked; until then the previous one does.
+The replica keeps serving while a forked child writes. The new snapshot replaces the previous one
+only after it has been read back from disk and verified.
 """
 
 import sys
@@ -38,13 +38,13 @@ def snapshot(
     """
     if address and "," in address:
         raise OperatorError("Each replica takes its own snapshots: give --connect one address.")
-    asked = parse_address(address) if address else address_of(directory)
-    if asked is None:
+    target = parse_address(address) if address else address_of(directory)
+    if target is None:
         raise OperatorError(
             f"No replica runs in {directory}: start it, or name another one with --dir or "
             "--connect."
         )
-    with AdminClient(asked) as client:
+    with AdminClient(target) as client:
         outcome = take_snapshot(client, None if address else directory)
     if json:
         sys.stdout.buffer.write(msgspec.json.encode(outcome) + b"\n")

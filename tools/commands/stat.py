@@ -1,7 +1,7 @@
-"""`leftfold stat`: all figures of a replica, once; also of a dead one.
+"""`leftfold stat`: print all metrics of a running or stopped replica, once.
 
-With --json it prints everything; otherwise what a person asks for first. With --hdr the histograms
-go to a file that the tools of HdrHistogram read.
+With --json it prints everything, and otherwise the most useful ones. With --hdr it writes the
+histograms to a file for the HdrHistogram tools.
 """
 
 import json as json_module
@@ -52,7 +52,7 @@ def stat(
     if hdr is not None:
         _write_hdr(hdr, window)
     if json:
-        handlers = [asdict(one) for one in measure_handlers(window, names)]
+        handlers = [asdict(handler) for handler in measure_handlers(window, names)]
         print(json_module.dumps(report_of(window) | {"handlers": handlers}, indent=2))
         return
     stdout_console().print(
@@ -67,7 +67,7 @@ def stat(
 
 
 def observe(directory: Path, seconds: float) -> Window:
-    """Two readings of a live replica, `seconds` apart; one of a dead one."""
+    """Take two readings of a live replica, `seconds` apart, or one of a dead replica."""
     before = take_reading(directory)
     if not before.alive:
         return Window(before, before)
@@ -77,10 +77,10 @@ def observe(directory: Path, seconds: float) -> Window:
 
 def _write_hdr(path: Path, window: Window) -> None:
     intervals = [
-        Interval(f"{name}.{figure}", 0.0, window.seconds, window.histogram(name, figure))
+        Interval(f"{name}.{metric}", 0.0, window.seconds, window.histogram(name, metric))
         for name in PROCESSES
         if name in window.after.roles
-        for figure in window.after.roles[name].histograms
+        for metric in window.after.roles[name].histograms
     ]
     try:
         with path.open("w") as file:

@@ -1,8 +1,8 @@
 """`leftfold state`: one actor's state as JSON, now or at any position of a log.
 
-A running replica is sent a query: the answer includes every command that was acknowledged before,
-and leaves no trace in the log. Otherwise the directory's log is folded to the position, from the
-nearest snapshot, without writing to the directory.
+A running replica is sent a query, which is linearizable and leaves no trace in the log. Otherwise
+the directory's log is replayed to the position from the nearest snapshot, without writing to the
+directory.
 """
 
 import difflib
@@ -71,21 +71,23 @@ def state(
             "--at needs the log of a directory: use --dir instead of --connect, or leave out --at."
         )
     if address:
-        listed = candidates(directory, address)
-        asked = listed[0] if len(listed) == 1 else find_leader(listed)[0]
+        addresses = candidates(directory, address)
+        target = addresses[0] if len(addresses) == 1 else find_leader(addresses)[0]
     else:
-        asked = address_of(directory) if at is None else None
-    if asked is not None:
-        found = _ask(asked, actor, key, _app_for_keys(app, address, directory))
+        target = address_of(directory) if at is None else None
+    if target is not None:
+        described = _ask(target, actor, key, _app_for_keys(app, address, directory))
     else:
-        found = _fold(directory, actor, key, at, app)
-    shown = msgspec.json.format(msgspec.json.encode(found), indent=2)
+        described = _replay(directory, actor, key, at, app)
+    shown = msgspec.json.format(msgspec.json.encode(described), indent=2)
     sys.stdout.buffer.write(json_for_terminals(shown) + b"\n")
     sys.stdout.buffer.flush()
 
 
 def actor_named(app: App, name: str) -> ActorType:
-    """The actor type of this name. Raises OperatorError that lists the known ones."""
+    """The actor type with this name. Otherwise raises an OperatorError that lists the known
+    ones.
+    """
     known = {actor.name: actor for actor in app.actor_types.values() if not actor.is_keyless}
     if name in known:
         return known[name]
@@ -95,7 +97,7 @@ def actor_named(app: App, name: str) -> ActorType:
 
 
 def parse_key(actor: ActorType, text: str) -> Key:
-    """The key that was typed, in the type of the actor's keys."""
+    """Convert a key from the command line to the actor's key type."""
     try:
         if actor.key is int:
             key: Key = int(text)
@@ -106,7 +108,7 @@ def parse_key(actor: ActorType, text: str) -> Key:
         encode_key(actor.key, key)
         return key
     except (ValueError, OverflowError):
-        forms: dict[type, str] = {int: "a whole number of 64 bits", UUID: "a UUID"}
+        forms: dict[type, str] = {int: "a 64-bit integer", UUID: "a UUID"}
         wanted = forms.get(actor.key, "bytes in hexadecimal")
         raise OperatorError(f"{text!r} is not a key of {actor.name}: write {wanted}.") from None
 
@@ -114,14 +116,14 @@ def parse_key(actor: ActorType, text: str) -> Key:
 # A directory
 
 
-def _fold(directory: Path, actor: str, key: str, at: str | None, app: str | None) -> Line:
+def _replay(directory: Path, actor: str, key: str, at: str | None, app: str | None) -> Line:
     history = open_history(directory)
     restart_in_environment_of(history.identity)
     builds = builds_of(history, app)
     index, ordinal = parse_position(at) if at else (history.last, None)
     check_index(history, index)
     expected = builds.at(index)
-    if expected is not None:  # A wrong name is refused at once, and not after a long fold.
+    if expected is not None:  # Reject a wrong name now, not after a long replay.
         parse_key(actor_named(expected, actor), key)
     machine = fold(history, builds.app, index, ordinal, builds.load)
     builds.tell(machine.build)
@@ -131,8 +133,8 @@ def _fold(directory: Path, actor: str, key: str, at: str | None, app: str | None
         described = machine.describe(type_.cls, parsed)
     except KeyError:
         raise OperatorError(_missing(machine, type_, parsed, at)) from None
-    place = {"index": index, "ordinal": ordinal, "time_ns": machine.state.time_ns}
-    return described | place
+    position = {"index": index, "ordinal": ordinal, "time_ns": machine.state.time_ns}
+    return described | position
 
 
 def _missing(machine: Machine, actor: ActorType, key: Key, at: str | None) -> str:
@@ -179,12 +181,14 @@ def _ask(address: Address, actor: str, key: str, app: App | None) -> Line:
                 answer = answer if again.status == Status.NO_SUCH_ACTOR else again
     if answer.status != Status.OK:
         raise OperatorError(_refusal(answer))
-    found: Line = msgspec.json.decode(answer.body)
-    return found | {"index": answer.index}
+    described: Line = msgspec.json.decode(answer.body)
+    return described | {"index": answer.index}
 
 
 def _possible_keys(text: str) -> list[bytes]:
-    """The keys that a text may mean when the key's type is not known: text, a number, bytes."""
+    """The keys that `text` may stand for when the key type is unknown: a string, integer or
+    bytes.
+    """
     readings = [text.encode()]
     try:
         readings.append(encode_key(int, int(text)))

@@ -1,9 +1,9 @@
 """`leftfold status`: what a replica is doing, or what it did last.
 
 Almost everything comes from two files in the replica's directory: `replica.json`, which the
-supervisor replaces, and the mapped `counters`, which the processes write. So it costs the replica
-nothing, and works after a kill -9 too. A running replica is also asked which build of the app is in
-force, and whether its clock is right; and its leader, what waits for the outside.
+supervisor replaces, and the memory-mapped `counters`, which the processes write. So it costs the
+replica nothing, and works even after a kill -9. A running replica is also asked which build is
+active and whether its clock is right, and its leader is asked about pending effects and streams.
 """
 
 import json as json_module
@@ -108,7 +108,7 @@ def _watch(directory: Path, before: Sample, report: dict[str, Any], *, as_json: 
 
 
 def make_report(directory: Path, before: Sample, after: Sample) -> dict[str, Any]:
-    """Everything that is shown, as plain values. Raises OperatorError where there is no replica."""
+    """Everything that is shown, as plain values. Raises OperatorError if there is no replica."""
     record = read_status(directory)
     pids: dict[str, int] = record.get("pids", {})
     alive = {name: is_leftfold(pid) for name, pid in pids.items()}
@@ -134,7 +134,7 @@ def make_report(directory: Path, before: Sample, after: Sample) -> dict[str, Any
         "log": _log(after),
         "rates_per_s": _rates(before, after),
         "hops": {
-            role: {name: _percentiles(found) for name, found in snapshot.histograms.items()}
+            role: {name: _percentiles(histogram) for name, histogram in snapshot.histograms.items()}
             for role, snapshot in after.roles.items()
         },
         "counters": {role: dict(snapshot.counters) for role, snapshot in after.roles.items()},
@@ -151,29 +151,30 @@ def make_report(directory: Path, before: Sample, after: Sample) -> dict[str, Any
     }
 
 
-def other_offer(said: dict[str, Any]) -> str | None:
-    """The build that this replica offers, if it is not the one in force."""
-    return None if said["offers"] == said["build"] else said["offers"]
+def other_offer(reply: dict[str, Any]) -> str | None:
+    """The build that this replica offers, unless it is the active one."""
+    return None if reply["offers"] == reply["build"] else reply["offers"]
 
 
 def answers(directory: Path) -> dict[str, Any]:
-    """The build in force, the one that this replica offers, leftfold's rules, whether clocks are
-    wrong, and why commands are refused; None if the replica does not say. If it runs, `unanswered`
-    then has the reason."""
+    """Ask for the active and offered builds, the cluster version, clock problems and refusals.
+
+    The values are None if the replica does not answer. If it is running, `unanswered` says why.
+    """
     names = ("build", "offers", "rules", "clock", "refusing", "unanswered")
     address = address_of(directory)
     if address is None:
         return dict.fromkeys(names)
     try:
         with AdminClient(address, ANSWER_S) as client:
-            found: dict[str, Any] = json_module.loads(client.control(CONTROL_STATUS).body)
+            reply: dict[str, Any] = json_module.loads(client.control(CONTROL_STATUS).body)
     except OperatorError as error:
         return {**dict.fromkeys(names), "unanswered": str(error)}
-    return {name: found.get(name) for name in names}
+    return {name: reply.get(name) for name in names}
 
 
 def _overview(directory: Path) -> dict[str, Any]:
-    """Effects, holds and sources, as the replica's leader has them; None if it does not say."""
+    """Effects, holds and sources, according to the leader; None if it does not answer."""
     address = address_of(directory)
     if address is not None:
         with suppress(OperatorError):
@@ -192,9 +193,7 @@ def _counter(sample: Sample, role: str, name: str) -> int | None:
 
 
 def _log(sample: Sample) -> dict[str, int] | None:
-    """What is kept: the newest snapshot, the entries behind it, where the log begins, what all of
-    it takes on disk.
-    """
+    """The newest snapshot, the entries after it, the start of the log, and their size on disk."""
     snapshot = _counter(sample, "consensus", "snapshot_index")
     if snapshot is None:
         return None
@@ -230,7 +229,7 @@ def _percentiles(histogram: HistogramSnapshot) -> dict[str, float]:
 
 
 def show(report: dict[str, Any]) -> Group:
-    """The report as a person reads it."""
+    """The report in human-readable form."""
     return Group(_headline(report), _hops(report), _rings(report))
 
 
@@ -252,12 +251,12 @@ def _headline(report: dict[str, Any]) -> Text:
     if report["build"]:
         other = other_offer(report)
         offers = f"; this replica offers build {other}" if other else ""
-        lines.append(f"build {report['build']} of the app is in force{offers}")
+        lines.append(f"build {report['build']} of the app is active{offers}")
     ends = announcement(report["certificate_end_s"] or 0, time.time())
     if ends:
         lines.append(ends)
     if report["unanswered"]:
-        lines.append(f"its build, disk and clock are not known: {report['unanswered']}")
+        lines.append(f"its build, disk and clock are unknown: {report['unanswered']}")
     if state == "ready" and report["counters"].get("consensus", {}).get("leader") == 0:
         lines.append("no leader is known: a majority of the replicas must run and reach each other")
     if report["refusing"]:
@@ -300,12 +299,12 @@ def _hops(report: dict[str, Any]) -> Table:
     for heading in ("count", "p50", "p99", "p99.9", "max"):
         table.add_column(heading, justify="right")
     for role, histograms in report["hops"].items():
-        for name, found in histograms.items():
-            if not found["count"]:
+        for name, summary in histograms.items():
+            if not summary["count"]:
                 continue
-            cells = [_with_unit(name, found[part]) for part in ("p50", "p99", "p999", "max")]
+            cells = [_with_unit(name, summary[part]) for part in ("p50", "p99", "p999", "max")]
             table.add_row(
-                role, name.removesuffix("_ns").removesuffix("_bytes"), f"{found['count']}", *cells
+                role, name.removesuffix("_ns").removesuffix("_bytes"), f"{summary['count']}", *cells
             )
     return table
 

@@ -1,4 +1,4 @@
-"""`leftfold streams`: how far exports and imports are; end a hold, or forget a source."""
+"""`leftfold streams`: show the progress of exports and imports; release a hold; forget a source."""
 
 import json as json_module
 
@@ -48,16 +48,20 @@ def streams(
             raise OperatorError(f"There is no source {forget!r}: see `leftfold streams`.")
         if rename:
             client.ask(NO_KEY, NameCluster(rename, rename=True))
-        facts = overview_facts(client.query(NO_KEY, ReadOverview()))
-        sources = {name: client.query(NO_KEY, ReadSource(name)).source for name in facts["sources"]}
+        overview = overview_facts(client.query(NO_KEY, ReadOverview()))
+        sources = {
+            name: client.query(NO_KEY, ReadSource(name)).source for name in overview["sources"]
+        }
     if json:
-        found = {"holds": facts["holds"], "sources": msgspec.to_builtins(sources)}
-        print(json_module.dumps(found, indent=2))
+        report = {"holds": overview["holds"], "sources": msgspec.to_builtins(sources)}
+        print(json_module.dumps(report, indent=2))
         return 0
-    print("\n".join(overview_lines(facts | {"effects": 0})) or "There is no hold and no source.")
+    print(
+        "\n".join(overview_lines(overview | {"effects": 0})) or "There are no holds and no sources."
+    )
     for name, source in sources.items():
         if len(source.dead_letters) > 1:
-            print(f"set aside from {name!r}:")
+            print(f"dead letters from {name!r}:")
             for letter in source.dead_letters:
                 print(f"    {letter.position}: {one_line(letter.reason)}")
     return 0

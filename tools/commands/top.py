@@ -1,10 +1,10 @@
-"""`leftfold top`: a replica's figures live in the terminal, until q.
+"""`leftfold top`: a replica's metrics, live in the terminal, until q is pressed.
 
-Every figure is the difference of two readings (tools/metrics/sample.py), so the replica pays
-nothing for being watched. Of a dead replica the last figures are shown, marked as such.
+Every value is the difference of two readings (tools/metrics/sample.py), so watching costs the
+replica nothing. For a dead replica, its last metrics are shown and marked as such.
 
-The tables are shown as far as they fit, whole, and a key brings each to the top: in a terminal of
-80 by 24 the app's handlers and a command's way through the processes are in sight.
+Only tables that fit completely are shown, and each has a key that brings it to the top. An 80 by 24
+terminal shows the app's handlers and a command's path through the processes.
 """
 
 import contextlib
@@ -40,13 +40,13 @@ from ..terminal.option_ranges import DAY_S, between
 from .status import answers, other_offer
 
 HANDLERS_SHOWN, HANDLERS_SHOWN_LOW = 8, 5
-"""How many handlers are shown beside other tables; the second in a low terminal."""
+"""How many handlers are shown along with other tables, in a tall and in a short terminal."""
 LOW_LINES = 40
 ASK_S = 5.0
-"""How often the replica is asked which build is in force."""
+"""How often the replica is asked for its active build."""
 QUIT = b"qQ\x03\x1b"
 TABLES = {"h": "handlers", "w": "way of a command", "p": "processes", "r": "rings"}
-"""The tables by their keys, the most wanted first."""
+"""The tables by their hotkeys, most important first."""
 
 
 def top(
@@ -78,12 +78,12 @@ def top(
             while pressed := _pressed(keys, next_s - time.monotonic()):
                 if any(key in QUIT for key in pressed):
                     return
-                if found := [key for key in pressed.decode(errors="replace") if key in TABLES]:
-                    chosen = found[-1]
+                if hotkeys := [key for key in pressed.decode(errors="replace") if key in TABLES]:
+                    chosen = hotkeys[-1]
                     live.update(picture(console, window, names, chosen, build), refresh=True)
             next_s = time.monotonic() + interval
             after = take_reading(directory)
-            # A dead replica has no window: its figures since the start are shown.
+            # A dead replica has no window, so its totals since startup are shown.
             window = Window(before, after) if after.alive else Window(after, after)
             before = after
             if time.monotonic() >= ask_s:
@@ -91,19 +91,20 @@ def top(
 
 
 def build_in_force(directory: Path) -> str:
-    """The build of the app that is in force, and the one that this replica offers if it is another
-    one; empty if the replica does not answer."""
-    said = answers(directory)
-    if not said["build"]:
+    """The active build, and the one this replica offers if different; empty if it does not
+    answer.
+    """
+    reply = answers(directory)
+    if not reply["build"]:
         return ""
-    other = other_offer(said)
-    return f"build {said['build']}" + (f", offers {other}" if other else "")
+    other = other_offer(reply)
+    return f"build {reply['build']}" + (f", offers {other}" if other else "")
 
 
 def picture(
     console: Console, window: Window, names: HandlerNames, chosen: str = "", build: str = ""
 ) -> Group:
-    """What is shown at one moment: the table that was chosen by its key, and others that fit."""
+    """One frame of the display: the table selected by its hotkey, and any others that fit."""
     head = headline(window)
     if build:
         head.append(f"\n{one_line(build)}")
@@ -126,7 +127,7 @@ def picture(
 
 
 def _table(console: Console, window: Window, names: HandlerNames, key: str, handlers: int) -> Table:
-    """The table with this key, in the form that the terminal is wide enough for."""
+    """The table with this hotkey, in the widest form that fits the terminal."""
     makers: dict[str, Callable[[bool], Table]] = {
         "h": lambda wide: handlers_table(window, names, max(1, handlers), wide=wide),
         "w": lambda wide: hops_table(window, wide=wide),
@@ -141,7 +142,7 @@ def _table(console: Console, window: Window, names: HandlerNames, key: str, hand
 
 @contextlib.contextmanager
 def _keys() -> Generator[int]:
-    """Read keys one by one without an echo; afterwards the terminal is as it was."""
+    """Read single keys without echo, and restore the terminal afterwards."""
     descriptor = sys.stdin.fileno()
     before = termios.tcgetattr(descriptor)
     tty.setcbreak(descriptor)
@@ -152,7 +153,7 @@ def _keys() -> Generator[int]:
 
 
 def _pressed(keys: int, seconds: float) -> bytes:
-    """Wait for this long, or until something is pressed; a terminal that is gone presses q."""
+    """Wait up to `seconds` for a key. A closed terminal counts as pressing q."""
     if select.select([keys], [], [], max(0.0, seconds))[0]:
         return os.read(keys, 64) or QUIT[:1]
     return b""

@@ -1,9 +1,9 @@
 """`leftfold trace`: where one command is in the log, how long it took, and its reply.
 
-As long as the log holds the command, it gives the position, the log's time, the entry and the batch
-on disk that the command was part of, and, by folding, the reply. How long the command took to be
-durable and applied is known only for the last entries that this replica sequenced as leader, and
-so is its way through the processes (tools/metrics/hops.py).
+As long as the log holds the command, it gives the position, the log time, the entry and the disk
+batch that contained the command, and, by replaying, the reply. The time until the command was
+durable and applied, and its path through the processes (tools/metrics/hops.py), are known only for
+the last entries that this replica sequenced as leader.
 """
 
 import json as json_module
@@ -68,19 +68,20 @@ def trace(
         raise OperatorError("Give the number of the request after the session, or leave both out.")
     if not SESSION.fullmatch(session):
         raise OperatorError(
-            f"{session!r} is not a session: give its id of 32 digits in hex, as `leftfold log` shows it."
+            f"{session!r} is not a session: give its id of 32 hex digits, as `leftfold log` shows "
+            "it."
         )
-    leader = max(trails, key=lambda one: max(one.sequenced_ns, default=0), default=None)
+    leader = max(trails, key=lambda trail: max(trail.sequenced_ns, default=0), default=None)
     history = open_history(directories[0] if leader is None else leader.directory)
-    found = follow(history, bytes.fromhex(session), request, app)
-    index = found["entry"]["index"]
+    report = follow(history, bytes.fromhex(session), request, app)
+    index = report["entry"]["index"]
     hops = hops_of(trails, index)
-    for one in trails:  # An earlier leader may have sequenced it.
-        found["took_ns"] = found["took_ns"] or timings(one.directory, index)
+    for trail in trails:  # An earlier leader may have sequenced it.
+        report["took_ns"] = report["took_ns"] or timings(trail.directory, index)
     if json:
-        print(json_module.dumps(found | {"hops": [*map(asdict, hops)]}, indent=2))
+        print(json_module.dumps(report | {"hops": [*map(asdict, hops)]}, indent=2))
     else:
-        stdout_console().print(_table(found))
+        stdout_console().print(_table(report))
         if hops:
             stdout_console().print("", waterfall(hops))
 
@@ -94,39 +95,39 @@ def _replicas_in(directory: Path) -> list[Path]:
 def _show_recent(directory: Path, trails: list[Trails], *, as_json: bool) -> None:
     durations = by_duration(trails)
     if not durations:
-        open_history(_replicas_in(directory)[0])  # It says what is wrong with a path.
+        open_history(_replicas_in(directory)[0])  # Raises a better error if the path is wrong.
         raise OperatorError(
-            f"{directory} has no times of commands: name the leader's directory or the cluster's, "
-            "and send a command first. A restart clears the times."
+            f"{directory} has no command timings: name the leader's directory or the cluster's, "
+            "and send a command first. A restart clears the timings."
         )
-    found: dict[str, Any] = {"entries": len(durations)}
+    report: dict[str, Any] = {"entries": len(durations)}
     for name, at in (("median", len(durations) // 2), ("slowest", -1)):
         took, index = durations[at]
         hops = hops_of(trails, index)
-        found[name] = {"index": index, "took_ns": took, "hops": [*map(asdict, hops)]}
+        report[name] = {"index": index, "took_ns": took, "hops": [*map(asdict, hops)]}
         if not as_json:
             title = f"The {name} of {len(durations):,}: entry {index}, {format_ns(took)} from the gateway and back"
             stdout_console().print(title, waterfall(hops), "")
     if as_json:
-        print(json_module.dumps(found, indent=2))
+        print(json_module.dumps(report, indent=2))
 
 
 def follow(history: History, session: bytes, request: int, name: str | None) -> dict[str, Any]:
-    """All that is known of a command. Raises OperatorError where the log does not hold it."""
-    places = list(find(history, session, request))
-    if not places:
+    """Everything known about a command. Raises OperatorError if the log does not hold it."""
+    occurrences = list(find(history, session, request))
+    if not occurrences:
         raise OperatorError(
             f"Request {request} of session {session.hex()} is not in the log, which goes from entry "
             f"{history.first} to {history.last}: it never arrived, was refused, or is older than the log."
         )
-    entry, body, ordinal = places[0]
+    entry, body, ordinal = occurrences[0]
     decoders = decoders_of(history, name)
     app = None if decoders is None else decoders.at(entry.index)
     lines = list(lines_of(entry, body, app))
     batch = _batch_of(history, entry.index)
     reply: Line | None = None
-    can_fold = history.earliest is not None and entry.index > history.earliest
-    if decoders is not None and app is not None and can_fold:
+    can_replay = history.earliest is not None and entry.index > history.earliest
+    if decoders is not None and app is not None and can_replay:
         decoders.tell(decoders.record_at(entry.index))
         applied = [msgspec.json.decode(line) for line in commands(history, decoders, entry.index)]
         reply = next(line for line in applied if line.get("ordinal") == ordinal)["outputs"][-1]
@@ -137,7 +138,7 @@ def follow(history: History, session: bytes, request: int, name: str | None) -> 
         "command": lines[ordinal],
         "entry": {"index": entry.index, "commands": len(lines), "body_bytes": len(body)},
         "batch": batch,
-        "sent_again": [f"{again.index}.{at}" for again, _, at in places[1:]],
+        "sent_again": [f"{again.index}.{at}" for again, _, at in occurrences[1:]],
         "reply": reply,
         "took_ns": timings(history.directory, entry.index),
     }
@@ -146,9 +147,7 @@ def follow(history: History, session: bytes, request: int, name: str | None) -> 
 def find(
     history: History, session: bytes, request: int
 ) -> Iterator[tuple[EntryHeader, memoryview, int]]:
-    """(entry, body, ordinal) of each time that the log holds the command; only the first was
-    applied.
-    """
+    """Yield (entry, body, ordinal) for each copy of the command. Only the first was applied."""
     for entry, body in history.entries(history.first, history.last):
         # Most entries hold nothing of this session and need not be decoded.
         if entry.kind != EntryKind.COMMANDS or session not in bytes(body):
@@ -160,37 +159,35 @@ def find(
 
 
 def timings(directory: Path, index: int) -> dict[str, int]:
-    """How long the entry took since it was sequenced, if the replica's figures still say so."""
+    """The entry's latencies since it was sequenced, if the replica's metrics still have them."""
     consensus = read_counters(directory).get("consensus")
     if consensus is None:
         return {}
     words = consensus.words
-    found = {
+    latencies = {
         name.removesuffix("_ns"): took_ns(words[words_name_of(name)], index)
         for name in FOLLOWED
         if words_name_of(name) in words
     }
-    return {name: took for name, took in found.items() if took is not None}
+    return {name: took for name, took in latencies.items() if took is not None}
 
 
 def _batch_of(history: History, index: int) -> dict[str, int] | None:
-    """The batch that was written and synced together; if there are several, the last, since it
-    replaced the others.
-    """
-    found = None
+    """The batch in which the entry was synced; of several, the last, which replaced the others."""
+    batch = None
     for first, last, body_bytes in history.records():
         if first and first <= index <= last:
-            found = {"first": first, "last": last, "bytes": body_bytes}
-    return found
+            batch = {"first": first, "last": last, "bytes": body_bytes}
+    return batch
 
 
-def _table(found: dict[str, Any]) -> Table:
-    command, entry, batch = found["command"], found["entry"], found["batch"]
+def _table(report: dict[str, Any]) -> Table:
+    command, entry, batch = report["command"], report["entry"], report["batch"]
     seconds, rest_ns = divmod(command["time_ns"], 1_000_000_000)
     at = time.strftime("%Y-%m-%d %H:%M:%S", time.gmtime(seconds))
     table = Table(box=None, pad_edge=False, show_header=False)
     table.add_row("command", command_text(command))
-    table.add_row("from", f"session {found['session']}, request {found['request']}")
+    table.add_row("from", f"session {report['session']}, request {report['request']}")
     table.add_row("sequenced", f"{entry['index']}.{command['ordinal']}, term {command['term']}")
     table.add_row("log time", f"{at}.{rest_ns:09} UTC")
     table.add_row("in an entry of", f"{entry['commands']} commands, {entry['body_bytes']} bytes")
@@ -199,16 +196,16 @@ def _table(found: dict[str, Any]) -> Table:
             "written in a batch of",
             f"entries {batch['first']} to {batch['last']}, {batch['bytes']} bytes",
         )
-    for name, took in found["took_ns"].items():
+    for name, took in report["took_ns"].items():
         table.add_row(name.replace("_", " "), format_ns(took))
-    if not found["took_ns"]:
+    if not report["took_ns"]:
         table.add_row(
             "times",
             "not known: this is not one of the last entries that this replica sequenced as leader",
         )
     table.add_row(
-        "reply", output_text(found["reply"]) if found["reply"] else "not known without the app"
+        "reply", output_text(report["reply"]) if report["reply"] else "not known without the app"
     )
-    if found["sent_again"]:
-        table.add_row("sent again as", ", ".join(found["sent_again"]))
+    if report["sent_again"]:
+        table.add_row("sent again as", ", ".join(report["sent_again"]))
     return table

@@ -1,4 +1,4 @@
-"""`leftfold transfer`: hand the leadership of a cluster to another replica."""
+"""`leftfold transfer`: transfer a cluster's leadership to another replica."""
 
 from pathlib import Path
 from typing import Annotated
@@ -30,12 +30,12 @@ def transfer(
     address
         Connect to the replicas at these addresses instead: HOST:PORT, separated by commas.
     """
-    where = candidates(directory, address)
-    leader, before = find_leader(where)
-    asked = ask(leader, CONTROL_TRANSFER, to=to)
-    _, after = find_leader([one for one in where if one != leader] or where)
+    addresses = candidates(directory, address)
+    leader, before = find_leader(addresses)
+    reply = ask(leader, CONTROL_TRANSFER, to=to)
+    _, after = find_leader([other for other in addresses if other != leader] or addresses)
     if after["leader"] == before["leader"]:
-        print(f"Replica {asked['to']} did not take over; replica {before['leader']} still leads.")
+        print(f"Replica {reply['to']} did not take over; replica {before['leader']} still leads.")
         return 1
     print(f"Replica {after['leader']} leads, in term {after['term']}.")
     return 0

@@ -1,7 +1,7 @@
-"""`leftfold types`: TypeScript's types of what browsers may send to an app and see of it.
+"""`leftfold types`: TypeScript types for what browsers may send to an app and receive from it.
 
-With them an editor completes names and finds mistakes, also in plain JavaScript. The types follow the
-schema that the web server gives to the script (runtime/web/web_schema.py).
+They give editors completion and error checking, even in plain JavaScript. The types follow the
+schema that the web server sends to the script (runtime/web/web_schema.py).
 """
 
 import json
@@ -20,10 +20,10 @@ from ...runtime.logic.load_app import load_app
 from ...runtime.web.web_schema import web_schema
 
 PLAIN = {"None": "null", "bool": "boolean", "float": "number", "bytes": "Uint8Array"}
-"""All other words but int are text."""
+"""Every other scalar type except int is a string."""
 
 COMMON = Path(web.__file__).with_name("leftfold.d.ts")
-"""Its types hold for every app, up to APP_PART."""
+"""The types before APP_PART are the same for every app."""
 APP_PART = "// The app\n"
 TAKEN = {
     "Leftfold",
@@ -72,14 +72,15 @@ def types(
 
 @define(eq=False)
 class Declarations:
-    """Makes the text. A class that a page sends may lack what has a default; what it gets is
-    whole."""
+    """Generates the file. Fields with defaults are optional in what a page sends, and only
+    there.
+    """
 
     schema: dict[str, Any]
     bigint: bool
     _names: dict[tuple[str, str], str] = field(factory=dict[tuple[str, str], str], init=False)
     _waiting: list[tuple[str, bool]] = field(factory=list[tuple[str, bool]], init=False)
-    """Classes that were named, and whether pages send them."""
+    """Classes that are referenced but not yet declared, and whether pages send them."""
 
     def text(self) -> str:
         """The whole file."""
@@ -108,10 +109,10 @@ class Declarations:
             actors.append(f"{name}: {{ (key: {key}): {shown}; {' '.join(events)} }};")
         done: set[tuple[str, bool]] = set()
         while self._waiting:
-            one = self._waiting.pop()
-            if one not in done:
-                done.add(one)
-                name, sent = one
+            pending = self._waiting.pop()
+            if pending not in done:
+                done.add(pending)
+                name, sent = pending
                 kind = "sent" if sent else "class"
                 parts.append(
                     self._interface((kind, name), name, self.schema["classes"][name], sent)
@@ -121,20 +122,20 @@ class Declarations:
         return "\n".join(parts)
 
     def _name(self, of: tuple[str, str], wanted: str) -> str:
-        """A name that nothing else has."""
-        found = self._names.get(of)
-        if found is None:
-            found = re.sub(r"\W", "_", wanted)
+        """A unique TypeScript name."""
+        unique = self._names.get(of)
+        if unique is None:
+            unique = re.sub(r"\W", "_", wanted)
             taken = {*TAKEN, *self._names.values()}
-            while found in taken:
-                found += "_"
-            self._names[of] = found
-        return found
+            while unique in taken:
+                unique += "_"
+            self._names[of] = unique
+        return unique
 
     def _interface(self, of: tuple[str, str], name: str, fields: list[Any], sent: bool) -> str:
         lines = [
-            f"{one}{'?' if sent and optional else ''}: {self._type(type_, sent=sent)};"
-            for one, type_, optional in fields
+            f"{field_name}{'?' if sent and optional else ''}: {self._type(type_, sent=sent)};"
+            for field_name, type_, optional in fields
         ]
         return _block(self._name(of, name), lines)
 
@@ -152,16 +153,16 @@ class Declarations:
             if message.get("actor") != actor:
                 continue
             reply = " | ".join(map(self._reply, message["replies"]))
-            name, given = json.dumps(message["name"]), self._names["message", id]
+            name, fields_type = json.dumps(message["name"]), self._names["message", id]
             needed = "" if any(not optional for _, _, optional in message["fields"]) else "?"
             if message["kind"] == "command":
-                yield f"ask(command: {name}, fields{needed}: {given}): Promise<{reply}>;"
-                yield f"onLeave(command: {name}, fields{needed}: {given}): Promise<() => Promise<void>>;"
+                yield f"ask(command: {name}, fields{needed}: {fields_type}): Promise<{reply}>;"
+                yield f"onLeave(command: {name}, fields{needed}: {fields_type}): Promise<() => Promise<void>>;"
             else:
-                yield f"query(query: {name}, fields{needed}: {given}): Promise<{reply}>;"
+                yield f"query(query: {name}, fields{needed}: {fields_type}): Promise<{reply}>;"
                 draw = f"(answer: {reply} | null, at: string) => void"
-                yield f"live(query: {name}, fields: {given}, draw: {draw}, options?: LiveOptions): () => void;"
-                queries.append(f"{name}: {{ fields: {given}; answer: {reply} }}")
+                yield f"live(query: {name}, fields: {fields_type}, draw: {draw}, options?: LiveOptions): () => void;"
+                queries.append(f"{name}: {{ fields: {fields_type}; answer: {reply} }}")
         yield f'readonly "~queries"?: {{ {"; ".join(queries)} }};'  # For the hooks of react.d.ts.
 
     def _events(self, actor: str, key: str) -> Iterator[str]:
@@ -177,11 +178,11 @@ class Declarations:
 
     def _alternatives(self, union: list[Any], *, sent: bool) -> Iterator[str]:
         """Where a union has several classes, `$type` tells them apart."""
-        classes: list[Any] = [one for one in union if one[0] == "class"]
-        for one in union:
-            text = self._type(one, sent=sent)
-            if len(classes) > 1 and one in classes:
-                text = f"({text} & {{ $type: {json.dumps(one[1].partition('~')[0])} }})"
+        classes: list[Any] = [member for member in union if member[0] == "class"]
+        for member in union:
+            text = self._type(member, sent=sent)
+            if len(classes) > 1 and member in classes:
+                text = f"({text} & {{ $type: {json.dumps(member[1].partition('~')[0])} }})"
             yield text
 
     def _type(self, type_: Any, *, sent: bool) -> str:
@@ -199,9 +200,9 @@ class Declarations:
             case "datetime" if sent:
                 return "string | Date"
             case "tuple":
-                return f"[{', '.join(self._type(one, sent=sent) for one in of)}]"
+                return f"[{', '.join(self._type(item, sent=sent) for item in of)}]"
             case "dict":
-                name, value = (self._type(one, sent=sent) for one in of)
+                name, value = (self._type(item, sent=sent) for item in of)
                 record = f" | Record<string, {value}>" if sent and of[0] == "str" else ""
                 return f"Map<{name}, {value}>{record}"
             case "union":

@@ -1,9 +1,9 @@
 """`leftfold up`: run a whole cluster on this machine with one command, and show it live.
 
-The view reads the replicas' mapped counters, which costs them nothing. A replica that was killed is
-started again after some seconds, so `leftfold kill N` can be tried as often as one likes. Ctrl-C
-finishes the accepted commands and stops all replicas. The data stays, and the next `up` with the
-same directory goes on with it.
+The view reads the replicas' memory-mapped counters, which costs them nothing. A killed replica is
+restarted after a few seconds, so `leftfold kill N` can be repeated at will. Ctrl-C finishes the
+accepted commands and stops all replicas. The data is kept, and the next `up` in the same directory
+resumes from it.
 """
 
 import json as json_module
@@ -100,8 +100,9 @@ def up(
         running = [str(id) for id, place in layout.places.items() if pids_of(place)]
         if running:
             raise OperatorError(
-                f"The cluster in {directory} runs already, with replica {', '.join(running)}: see "
-                f"`leftfold members --dir {directory}`, or stop it first."
+                f"The cluster in {directory} is already running, with replica "
+                f"{', '.join(running)}: see `leftfold members --dir {directory}`, or stop it "
+                "first."
             )
         if layout.app != app:
             raise OperatorError(
@@ -124,17 +125,17 @@ def up(
 
 @define(eq=False)
 class Running:
-    """The replicas of a cluster while `up` runs, and the lines that are shown below them."""
+    """The replicas of a cluster while `up` runs, and the messages shown below them."""
 
     members: Members
     restart_s: float
     as_json: bool
     output: BackgroundOutput = field(init=False)
-    """Takes what a program or a log file reads."""
+    """The output for a program or a log file."""
     lines: deque[str] = field(factory=lambda: deque[str](maxlen=LINES_SHOWN), init=False)
     on_terminal: bool = field(factory=lambda: sys.stdout.isatty(), init=False)
     ended: dict[int, float] = field(factory=dict[int, float], init=False)
-    """When a replica that was killed has ended."""
+    """When each killed replica exited."""
     failed: set[int] = field(factory=set[int], init=False)
     began_s: float = field(factory=time.monotonic, init=False)
 
@@ -142,7 +143,7 @@ class Running:
         self.output = BackgroundOutput(self._print)
 
     def run(self) -> int:
-        """Run until Ctrl-C, or until no replica runs any more."""
+        """Run until Ctrl-C, or until no replica is left running."""
         layout = self.members.layout
         console = stdout_console(soft_wrap=True)
         try:
@@ -150,14 +151,14 @@ class Running:
                 if (place.directory / IDENTITY_NAME).exists():
                     self.members.start(id)
                 else:
-                    self._say(id, _how_to_replace(layout, place))
+                    self._announce(id, _how_to_replace(layout, place))
             with Live(console=console, auto_refresh=False, transient=False) as live:
                 self._watch(live if console.is_terminal and not self.as_json else None)
             return 1
         except KeyboardInterrupt:
-            self._say(0, "Stopping all replicas.")
+            self._announce(0, "Stopping all replicas.")
             codes = self.members.stop()
-            self._say(0, "Stopped.")
+            self._announce(0, "Stopped.")
             return max((code for code in codes if code > 0), default=0)
         finally:
             self.members.kill()
@@ -172,7 +173,7 @@ class Running:
             for id, since_s in [*self.ended.items()]:
                 if now_s - since_s >= self.restart_s:
                     del self.ended[id]
-                    self._say(id, "is started again")
+                    self._announce(id, "is restarting")
                     self.members.start(id)
             if now_s >= due_s:
                 due_s = now_s + (SHOW_S if live is not None else 1.0)
@@ -186,57 +187,57 @@ class Running:
             case {"event": "ended", "code": int(code)}:
                 if code < 0:
                     self.ended[id] = time.monotonic()
-                    self._say(id, f"was ended by signal {-code}")
+                    self._announce(id, f"was killed by signal {-code}")
                 else:
                     self.failed.add(id)
                     output = self.members.layout.directory / "output.txt"
                     why = self.members.members[id].failure or _last_line(output)
-                    self._say(id, f"ended with code {code}: {why} (from {output})")
+                    self._announce(id, f"exited with code {code}: {why} (from {output})")
             case {"event": "role", "role": role, "term": term, "leader": leader}:
                 if role == "leader":
-                    self._say(id, f"leads term {term}")
+                    self._announce(id, f"leads term {term}")
                 elif not leader:
-                    self._say(id, f"knows of no leader in term {term}")
+                    self._announce(id, f"knows of no leader in term {term}")
             case {"event": "ready", "address": [host, port]}:
                 resp = read_status(self.members.layout.places[id].directory).get("resp_port")
                 redis = f", for Redis clients at 127.0.0.1:{resp}" if resp else ""
-                self._say(id, f"is ready at {host}:{port}{redis}")
+                self._announce(id, f"is ready at {host}:{port}{redis}")
             case {"event": "warning" | "notice", "sentence": sentence}:
-                self._say(id, sentence)
+                self._announce(id, sentence)
             case {"event": "accepted", "first": first, "last": last, "commands": count}:
-                self._say(
+                self._announce(
                     id,
                     f"refuses or fails {count} commands of entries {first} to {last}, as --accept-build allows",
                 )
             case {"event": "died", "process": process, "status": status}:
-                self._say(id, f"has lost its {process} process (status {status})")
+                self._announce(id, f"has lost its {process} process (status {status})")
             case _:
                 pass
 
-    def tell(self, event: str, facts: dict[str, Any]) -> None:
-        """Show what another program beside the replicas says."""
+    def tell(self, event: str, fields: dict[str, Any]) -> None:
+        """Show a message from a sidecar."""
         del event
-        self._say(0, facts["sentence"])
+        self._announce(0, fields["sentence"])
 
-    def _say(self, id: int, text: str) -> None:
+    def _announce(self, id: int, text: str) -> None:
         at_s = time.monotonic() - self.began_s
         self.lines.append(f"{at_s:8.2f} s  {f'replica {id}  ' if id else ''}{text}")
         if self.as_json or not self.on_terminal:
             self.output.put("said", {"replica": id, "text": text})
 
-    def _print(self, event: str, facts: dict[str, Any], at_s: float) -> None:
+    def _print(self, event: str, fields: dict[str, Any], at_s: float) -> None:
         """Write an event to stdout: as JSON, or as a line with its time."""
         stdout = LogLines.to(sys.stdout)
         if self.as_json:
-            said = {"event": event, "time": time_text(at_s), **facts}
-            stdout.write_plain(f"{json_module.dumps(said)}\n")
+            record = {"event": event, "time": time_text(at_s), **fields}
+            stdout.write_plain(f"{json_module.dumps(record)}\n")
         elif event == "said":
-            who = f"replica {facts['replica']}  " if facts["replica"] else ""
-            stdout.write(f"{who}{facts['text']}", INFO, at_s)
+            who = f"replica {fields['replica']}  " if fields["replica"] else ""
+            stdout.write(f"{who}{fields['text']}", INFO, at_s)
 
 
 def _last_line(output: Path) -> str:
-    """What a replica that has just failed wrote last: the sentence that says why."""
+    """The last line that a failed replica wrote, which gives the reason."""
     with output.open("rb") as file:
         file.seek(max(0, output.stat().st_size - LAST_LINE_BYTES_MAX))
         lines = file.read().decode(errors="replace").splitlines()
@@ -244,8 +245,9 @@ def _last_line(output: Path) -> str:
 
 
 def _how_to_replace(layout: Layout, place: Place) -> str:
-    """Why a replica without its directory is not started, and the command that replaces it: started
-    anew it would found a cluster of its own, or vote twice.
+    """Explain why a replica without its directory is not started, and how to replace it.
+
+    Starting it empty would bootstrap a separate cluster, or let it vote twice.
     """
     others = [address for address in layout.addresses if address[0] != place.host]
     if not others:
@@ -258,10 +260,10 @@ def _how_to_replace(layout: Layout, place: Place) -> str:
 
 
 def state(layout: Layout) -> dict[str, Any]:
-    """What all replicas do at this moment, as plain values."""
-    found = {id: figures(place) for id, place in layout.places.items()}
+    """The current state of all replicas, as plain values."""
+    counters = {id: figures(place) for id, place in layout.places.items()}
     alive = {id: bool(pids_of(place)) for id, place in layout.places.items()}
-    commit = max((one.get("commit_index", 0) for one in found.values()), default=0)
+    commit = max((values.get("commit_index", 0) for values in counters.values()), default=0)
     return {
         "leader": leader_of(layout),
         "commit": commit,
@@ -270,31 +272,35 @@ def state(layout: Layout) -> dict[str, Any]:
                 "id": id,
                 "address": f"{layout.places[id].host}:{layout.places[id].port}",
                 "alive": alive[id],
-                "role": ROLES[one.get("role", 0)] if alive[id] else "dead",
-                "term": one.get("term", 0),
-                "commit": one.get("commit_index", 0),
-                "applied": one.get("applied_index", 0),
-                "lag": commit - one.get("applied_index", 0),
-                "commands": one.get("commands", 0),
+                "role": ROLES[values.get("role", 0)] if alive[id] else "dead",
+                "term": values.get("term", 0),
+                "commit": values.get("commit_index", 0),
+                "applied": values.get("applied_index", 0),
+                "lag": commit - values.get("applied_index", 0),
+                "commands": values.get("commands", 0),
             }
-            for id, one in found.items()
+            for id, values in counters.items()
         ],
     }
 
 
 def show(layout: Layout, lines: list[str]) -> Group:
-    """The same as a table, with the last lines below it."""
+    """The current state as a table, with the latest messages below it."""
     table = Table(box=None, pad_edge=False, header_style="bold")
     for heading in ("replica", "address", "role"):
         table.add_column(heading)
     for heading in ("term", "committed", "applied", "lag"):
         table.add_column(heading, justify="right")
     now = state(layout)
-    for one in now["replicas"]:
-        style = "bold" if one["role"] == "leader" else "dim" if not one["alive"] else ""
-        numbers = (one["term"], one["commit"], one["applied"], one["lag"])
+    for replica in now["replicas"]:
+        style = "bold" if replica["role"] == "leader" else "dim" if not replica["alive"] else ""
+        numbers = (replica["term"], replica["commit"], replica["applied"], replica["lag"])
         table.add_row(
-            str(one["id"]), one["address"], one["role"], *(f"{n:,}" for n in numbers), style=style
+            str(replica["id"]),
+            replica["address"],
+            replica["role"],
+            *(f"{n:,}" for n in numbers),
+            style=style,
         )
     title = f"{layout.app} in {layout.directory}; Ctrl-C stops all replicas"
     return Group(Text(title), table, Text("\n".join(lines)))

@@ -1,8 +1,8 @@
-"""`leftfold upgrade`: which build of the app is in force, and what a new one would change.
+"""`leftfold upgrade`: which build of the app is active, and what a new one would change.
 
-New code comes into force by itself, once all voters were started with it (runtime/consensus/
-upgrades.py). This command shows how far that is, takes the new build back, and puts it in force
-again; before anything is rolled out, it compares the new code with what the log says.
+New code takes effect automatically once all voters have been restarted with it
+(runtime/consensus/upgrades.py). This command shows the progress, rolls the new build back, and
+activates it again. Before a rollout, it checks the new code against the log.
 """
 
 import json as json_module
@@ -28,7 +28,7 @@ from ..terminal.spellings import Connect
 from .diff import print_fields
 
 UNKNOWN = str(Build())
-"""What replicas call a build of which they know no name."""
+"""What replicas report for a build whose name they do not know."""
 APPLIED_S = 30.0
 POLL_S = 0.1
 SHOWN_MAX = 40
@@ -69,24 +69,24 @@ def upgrade(
     """
     if back + now + (check is not None) > 1:
         raise OperatorError("Give one of --back, --now and --check.")
-    place = directory or default_directory()
+    path = directory or default_directory()
     if check is not None:
-        found = check_upgrade(open_history(_replica_in(place)), check, Path.cwd(), last)
+        result = check_upgrade(open_history(_replica_in(path)), check, Path.cwd(), last)
         if json:
-            print(msgspec.json.encode(found.facts()).decode())
+            print(msgspec.json.encode(result.facts()).decode())
         else:
-            _print_check(found)
-        return 0 if found.passes else 1
-    where = addresses_in(place, address)
-    leader, members = find_leader(where)
+            _print_check(result)
+        return 0 if result.passes else 1
+    addresses = addresses_in(path, address)
+    leader, members = find_leader(addresses)
     is_offered = set(_offers(members).values()) == {members["build"]}
     if back or (now and not is_offered):
-        members = _switch(where, leader, members, "back" if back else "now")
-    facts = _facts(members) | {"need_earlier_build": _need_earlier_build(leader, members)}
+        members = _switch(addresses, leader, members, "back" if back else "now")
+    report = _report(members) | {"need_earlier_build": _need_earlier_build(leader, members)}
     if json:
-        print(json_module.dumps(facts))
+        print(json_module.dumps(report))
     else:
-        _print(facts)
+        _print(report)
     return 0
 
 
@@ -95,43 +95,48 @@ def _replica_in(directory: Path) -> Path:
     if not (directory / local_cluster.CLUSTER_NAME).exists():
         return directory
     places = local_cluster.Layout.load(directory).places.values()
-    return next((one.directory for one in places if one.directory.exists()), directory)
+    return next((place.directory for place in places if place.directory.exists()), directory)
 
 
-# The build in force
+# The active build
 
 
 def _switch(
-    where: list[Address], leader: Address, before: dict[str, Any], operation: str
+    addresses: list[Address], leader: Address, before: dict[str, Any], operation: str
 ) -> dict[str, Any]:
-    """Have another build put in force; return what the leader then says about the members."""
+    """Activate another build, and return the leader's member list afterwards."""
     index = ask(leader, CONTROL_UPGRADE, operation=operation)["index"]
     deadline = time.monotonic() + APPLIED_S
     while ask(leader, CONTROL_STATUS)["applied"] < index:
         if time.monotonic() > deadline:
             raise OperatorError(
-                f"Entry {index}, which changes the build, is not applied yet: a majority has to run."
+                f"Entry {index}, which changes the build, is not applied yet: a majority must be "
+                "running."
             )
         time.sleep(POLL_S)
-    _, members = find_leader(where)
+    _, members = find_leader(addresses)
     if members["build"] == before["build"]:
         raise OperatorError(
-            f"Build {before['build']} stays in force: the other one cannot take up the state. The replicas' output says "
-            "why, and so does `leftfold upgrade --check` with the new code."
+            f"Build {before['build']} stays active: the other one cannot load the state. The "
+            "replicas' output says why, and so does `leftfold upgrade --check` with the new code."
         )
     return members
 
 
 def _offers(members: dict[str, Any]) -> dict[int, str]:
-    """The build that each voter offers; empty for one that is away."""
+    """The build that each voter offers; empty for an unreachable one."""
     kinds = ("voter", "leaving")
-    voters = [one for one in members["members"] if one["kind"] in kinds]
-    return {one["id"]: "" if one["offers"] == UNKNOWN else one["offers"] for one in voters}
+    voters = [member for member in members["members"] if member["kind"] in kinds]
+    return {
+        member["id"]: "" if member["offers"] == UNKNOWN else member["offers"] for member in voters
+    }
 
 
 def _need_earlier_build(leader: Address, members: dict[str, Any]) -> list[int]:
-    """The members whose next start may replay entries of an earlier build: they have no snapshot
-    since the upgrade, have not reached it, or do not say."""
+    """The members whose next start may replay entries of an earlier build.
+
+    They have no snapshot since the upgrade, have not reached it, or do not answer.
+    """
     reached = statuses(leader, members)
     free = {
         id
@@ -141,7 +146,7 @@ def _need_earlier_build(leader: Address, members: dict[str, Any]) -> list[int]:
     return [member["id"] for member in members["members"] if member["id"] not in free]
 
 
-def _facts(members: dict[str, Any]) -> dict[str, Any]:
+def _report(members: dict[str, Any]) -> dict[str, Any]:
     offers = _offers(members)
     return {
         "build": None if members["build"] == UNKNOWN else members["build"],
@@ -152,76 +157,79 @@ def _facts(members: dict[str, Any]) -> dict[str, Any]:
 
 
 def next_step(in_force: str, offers: dict[int, str]) -> str:
-    """A sentence that says what has to happen before another build comes into force; `offers` has
-    the build that each voter offers, empty for one that is away."""
+    """Describe what has to happen before another build takes effect.
+
+    `offers` has the build that each voter offers, empty for an unreachable one.
+    """
     new = sorted({build for build in offers.values() if build not in ("", in_force)})
     if not new:
-        return "All voters that are here offer the build in force."
+        return "All reachable voters offer the active build."
     if len(new) > 1:
         return f"The voters offer {len(new)} other builds: start all of them with the same code."
     missing = [id for id, build in offers.items() if build != new[0]]
     if missing:
-        are = "replica" if len(missing) == 1 else "replicas"
+        noun = "replica" if len(missing) == 1 else "replicas"
         ids = " and ".join(filter(None, (", ".join(map(str, missing[:-1])), str(missing[-1]))))
-        is_ = "is" if len(missing) == 1 else "are"
-        return f"Build {new[0]} comes into force once {are} {ids} {is_} started with it too."
+        verb = "is" if len(missing) == 1 else "are"
+        return f"Build {new[0]} takes effect once {noun} {ids} {verb} started with it too."
     return (
-        f"All voters offer build {new[0]}, which was taken back or could not take up the state (`leftfold upgrade "
-        "--check` tells): `leftfold upgrade --now` puts it in force."
+        f"All voters offer build {new[0]}, which was rolled back or could not load the state "
+        "(`leftfold upgrade --check` shows which): `leftfold upgrade --now` activates it."
     )
 
 
-def _print(facts: dict[str, Any]) -> None:
-    build = facts["build"] or "not named in the log yet"
-    print(f"in force  {build}, rules {facts['rules']}")
-    for one in facts["voters"]:
-        print(f"replica {one['id']} offers {one['offers'] or 'nothing: it is away'}")
-    if needing := facts["need_earlier_build"]:
+def _print(report: dict[str, Any]) -> None:
+    build = report["build"] or "not named in the log yet"
+    print(f"active    {build}, cluster version {report['rules']}")
+    for voter in report["voters"]:
+        print(f"replica {voter['id']} offers {voter['offers'] or 'nothing: it is unreachable'}")
+    if needing := report["need_earlier_build"]:
         print(
-            "Keep the libraries of the earlier build: no snapshot since the upgrade is known of "
+            "Keep the libraries of the earlier build: no snapshot since the upgrade is known for "
             f"replica{'s' * (len(needing) > 1)} {', '.join(map(str, needing))}."
         )
     else:
         print("No replica needs an earlier build or its libraries to start.")
-    print(facts["next"])
+    print(report["next"])
 
 
 # New code
 
 
-def _print_check(found: UpgradeCheck) -> None:
+def _print_check(result: UpgradeCheck) -> None:
     console = stdout_console(soft_wrap=True, markup=False)
-    console.print(f"in force  {found.in_force or 'unknown'}\nnew       {found.new}")
-    for one in sorted(found.findings, key=lambda one: not one.breaks):
-        console.print(f"{'error' if one.breaks else 'warning'}: {one.sentence}")
-    if found.refused:
-        console.print(f"error: {found.refused}")
+    console.print(f"active    {result.in_force or 'unknown'}\nnew       {result.new}")
+    for finding in sorted(result.findings, key=lambda finding: not finding.breaks):
+        console.print(f"{'error' if finding.breaks else 'warning'}: {finding.sentence}")
+    if result.refused:
+        console.print(f"error: {result.refused}")
         return
-    if not found.commands:
-        console.print("The log holds no command that could be folded again.")
+    if not result.commands:
+        console.print("The log holds no command that could be replayed.")
         return
-    if not found.is_known:
+    if not result.is_known:
         console.print(
-            "The log does not have the sources of the build in force, so answers and states are not compared: `leftfold diff` "
-            "does that, with --path-a and the directory of the old sources."
+            "The log does not have the sources of the active build, so answers and states are "
+            "not compared. To compare them, use `leftfold diff` with --path-a and the directory "
+            "of the old sources."
         )
         return
-    if found.rules < NEWEST:
+    if result.rules < NEWEST:
         console.print(
-            f"The cluster is at version {found.rules}. The new code is checked under version {NEWEST}, "
+            f"The cluster is at version {result.rules}. The new code is checked under version {NEWEST}, "
             "which takes effect once all voters run this release."
         )
-    of = f"Of the last {found.commands:,} commands (entries {found.first} to {found.last})"
+    scope = f"Of the last {result.commands:,} commands (entries {result.first} to {result.last})"
     console.print(
-        f"{of}, the new code answers {found.answers or 'none'} differently{':' if found.answers else '.'}"
+        f"{scope}, the new code answers {result.answers or 'none'} differently{':' if result.answers else '.'}"
     )
-    for difference in found.shown[:SHOWN_MAX]:
+    for difference in result.shown[:SHOWN_MAX]:
         console.print(difference.sentence())
-    if found.answers > SHOWN_MAX:
-        console.print(f"  and {found.answers - SHOWN_MAX} more.")
-    if not found.state.actors:
+    if result.answers > SHOWN_MAX:
+        console.print(f"  and {result.answers - SHOWN_MAX} more.")
+    if not result.state.actors:
         console.print("It leaves every actor in the same state.")
         return
-    count = found.state.actors
-    console.print(f"It leaves {count} actor{'' if count == 1 else 's'} in another state:")
-    print_fields(console, found.state.facts(), "was", "would be")
+    count = result.state.actors
+    console.print(f"It leaves {count} actor{'' if count == 1 else 's'} in a different state:")
+    print_fields(console, result.state.facts(), "was", "would be")

@@ -1,6 +1,6 @@
 """`leftfold web`: serve an app to browsers, as a client of its cluster (runtime/web/).
 
-Needs aiohttp, of the extra `web`.
+Needs aiohttp, from the extra `web`.
 """
 
 import json as json_module
@@ -135,7 +135,7 @@ def web(
         host=host,
         port=port,
         http_port=http,
-        static=static or _pages_beside(app),
+        static=static or _default_pages(app),
         single_page=single_page,
         prefix=prefix,
         recheck_s=recheck_s,
@@ -158,7 +158,7 @@ def web(
         ),
     )
     server = WebServer(options, loaded)
-    # Each browser takes a descriptor, and shells and systemd begin with a soft limit of 1,024.
+    # Each browser needs a file descriptor, and shells and systemd default to a soft limit of 1,024.
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
 
@@ -185,8 +185,8 @@ def web(
     return 0
 
 
-def _pages_beside(app: str) -> Path | None:
-    """The pages that belong to the app's module."""
+def _default_pages(app: str) -> Path | None:
+    """The `pages` directory next to the app's module, if there is one."""
     module = sys.modules[app.partition(":")[0]]
-    found = Path(module.__file__ or "").parent / "pages"
-    return found if found.is_dir() else None
+    pages = Path(module.__file__ or "").parent / "pages"
+    return pages if pages.is_dir() else None

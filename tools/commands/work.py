@@ -83,7 +83,7 @@ def work(
 
 def _functions(app: App, modules: tuple[str, ...]) -> dict[int, Function]:
     """The marked functions, by the id of their effect."""
-    found: dict[int, Function] = {}
+    functions: dict[int, Function] = {}
     for module in modules:
         for name, value in vars(load_module(module.removesuffix(".py"))).items():
             for cls in effects_run_by(value):
@@ -92,9 +92,9 @@ def _functions(app: App, modules: tuple[str, ...]) -> dict[int, Function]:
                         f"{module}.{name} runs {cls.__name__}, for which no actor of the app has an "
                         "@on_result method, and which no plain actor starts."
                     )
-                if found.setdefault(id, value) is not value:
+                if functions.setdefault(id, value) is not value:
                     raise OperatorError(f"{module}.{name} is a second function for {cls.__name__}.")
-    return found
+    return functions
 
 
 def _webhook_function(resources: AsyncExitStack, file: Path | None, service: Service) -> Function:

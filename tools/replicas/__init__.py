@@ -1,13 +1,13 @@
 """Starting replicas, finding them, and sending them an operator's requests.
 
-status_file.py        what a replica's directory says of its processes
+status_file.py        the status of a replica's processes, from its directory
 run_settings.py       the options of `leftfold run` from leftfold.toml and LEFTFOLD_*
-configured_app.py     imports an app with its settings, and finds those without effect
+configured_app.py     imports an app with its settings, and finds unused ones
 backup_record.py      the last good backup and failed attempts, for status and metrics
 replica_tokens.py     where the tokens of a replica come from
-health.py             whether a replica serves and leads, also by HTTP
+health.py             whether a replica is ready and is the leader, also over HTTP
 admin_client.py       one connection for an operator's requests
-system_client.py      questions about effects, holds and sources
+system_client.py      queries about effects, holds and sources
 find_leader.py        which replica such a request goes to
 snapshot_request.py   ask for a snapshot, and wait for it
 child_process.py      one replica as a child process

@@ -1,8 +1,7 @@
-"""An operator's requests to one running replica, and its answers.
+"""Sends an operator's requests to one running replica.
 
-Nothing of it enters the log: the session is a random number that is never opened. For a cluster
-that needs TLS or a token, the environment says which: LEFTFOLD_TLS_AUTHORITY, a PEM file, and
-LEFTFOLD_TOKEN.
+None of them enters the log: the session is a random number that is never opened. TLS and tokens are
+configured by LEFTFOLD_TLS_AUTHORITY (a PEM file) and LEFTFOLD_TOKEN.
 """
 
 import os
@@ -40,7 +39,7 @@ Address = tuple[str, int]
 
 
 def address_of(directory: Path) -> Address | None:
-    """Where the replica of a directory serves clients now; None if it does not run."""
+    """The client address of a directory's replica; None if it is not running."""
     try:
         record = read_status(directory)
     except OperatorError:
@@ -49,7 +48,7 @@ def address_of(directory: Path) -> Address | None:
         return None
     started = StartOptions.load(directory)
     if started.tls_certificate and started.peer_address:
-        # The certificate is for the name that other replicas use, not for the address behind it.
+        # The certificate is for the name that peers use, not for the address it resolves to.
         name, _ = host_and_port(started.peer_address)
         if started.host == name or record["address"] in ("0.0.0.0", "::"):
             return name, record["port"]
@@ -58,7 +57,7 @@ def address_of(directory: Path) -> Address | None:
 
 @define
 class AdminClient:
-    """A connection to one replica, for one request after the other."""
+    """A connection to one replica, for one request at a time."""
 
     address: Address
     deadline_s: float = DEADLINE_S
@@ -76,7 +75,7 @@ class AdminClient:
             if context is not None:
                 self._socket = context.wrap_socket(self._socket, server_hostname=self.address[0])
         except ssl.SSLError as error:
-            raise self._gone(reason_of(error)) from None
+            raise self._no_answer(reason_of(error)) from None
         except OSError as error:
             raise OperatorError(
                 f"No replica answers at {self._name}: {error.strerror or error}. "
@@ -102,8 +101,9 @@ class AdminClient:
         return encoded.decode(answer)
 
     def control(self, operation: int, body: bytes = b"{}") -> frames.Answer:
-        """Send an operator's request to consensus; its answer is JSON. Raises OperatorError with
-        the reason of a refusal.
+        """Send an operator's request to consensus, which answers in JSON.
+
+        Raises OperatorError with the reason if it is refused.
         """
         answer = self._ask(CONTROL, operation, b"", body)
         if answer.status != Status.OK:
@@ -136,7 +136,7 @@ class AdminClient:
         try:
             self._socket.sendall(data)
         except OSError as error:
-            raise self._gone(error.strerror or str(error)) from None
+            raise self._no_answer(error.strerror or str(error)) from None
 
     def _next(self, deadline: float) -> frames.Frame:
         assert self._socket is not None
@@ -145,20 +145,22 @@ class AdminClient:
             try:
                 data = self._socket.recv(RECEIVE_BYTES)
             except TimeoutError:
-                raise self._gone(f"there was no answer within {self.deadline_s:.0f} s") from None
+                raise self._no_answer(
+                    f"there was no answer within {self.deadline_s:.0f} s"
+                ) from None
             except OSError as error:
-                raise self._gone(error.strerror or str(error)) from None
+                raise self._no_answer(error.strerror or str(error)) from None
             if not data:
                 hint = f" (if it uses TLS, set {AUTHORITY_VARIABLE})"
                 plain = self.credentials.authority is None
-                raise self._gone(f"it closed the connection{hint if plain else ''}")
+                raise self._no_answer(f"it closed the connection{hint if plain else ''}")
             try:
                 self._received = self._decoder.receive(data)
             except frames.ProtocolError as error:
-                raise self._gone(f"it is not a leftfold replica ({error})") from None
+                raise self._no_answer(f"it is not a leftfold replica ({error})") from None
         return self._received.pop(0)
 
-    def _gone(self, why: str) -> OperatorError:
+    def _no_answer(self, why: str) -> OperatorError:
         return OperatorError(f"The replica at {self._name} does not answer: {why}.")
 
     @property

@@ -1,8 +1,8 @@
-"""How scheduled backups are doing, for `leftfold status` and the metrics.
+"""The health of scheduled backups, for `leftfold status` and the metrics.
 
-The schedule keeps this in a file in the replica's directory. The last good backup is the newest one of
-the cluster in the store, whichever replica took it. A schedule that has died writes nothing, so its last
-backup becomes overdue.
+The schedule records it in a file in the replica's directory. The last good backup is the cluster's
+newest in the store, whichever replica took it. A dead schedule writes nothing, so its last backup
+becomes overdue.
 """
 
 from collections.abc import Iterator
@@ -20,7 +20,7 @@ OVERDUE_PERIODS = 2.5
 
 @define
 class BackupRecord:
-    """Times are seconds since 1970."""
+    """The contents of backup.json. Times are Unix timestamps."""
 
     every_s: int
     since_s: float
@@ -45,7 +45,7 @@ class BackupRecord:
         new.replace(directory / RECORD_NAME)
 
     def age_s(self, now_s: float) -> float:
-        """Of the last good backup; of the schedule if there is none."""
+        """The age of the last good backup, or of the schedule if there is none."""
         return max(0.0, now_s - (self.since_s if self.last_s is None else self.last_s))
 
 
@@ -60,7 +60,7 @@ def backup_status(directory: Path, now_s: float) -> dict[str, Any] | None:
 
 
 def backup_lines(status: dict[str, Any] | None) -> Iterator[str]:
-    """For people."""
+    """The same status in human-readable form."""
     if status is None:
         return
     age_s = status["age_s"]

@@ -1,8 +1,7 @@
-"""A replica as a child process: start `leftfold run --json`, read its events, and end it. Also used
-for other programs.
+"""A replica as a child process: start `leftfold run --json`, read its events, and stop it.
 
-The child ends with this process, whatever happens to this one. Its stderr is ours, unless a file is
-given.
+The child dies with this process, however that exits. It shares our stderr unless a file is given.
+`ending_with_parent` gives other programs the same lifetime.
 """
 
 import json
@@ -31,8 +30,9 @@ START = (
 
 
 def ending_with_parent(command: list[str]) -> list[str]:
-    """The command that runs this one so that the kernel ends it with this process. The program has
-    to be a path.
+    """Wrap a command so that the kernel kills it when this process exits.
+
+    The program must be given as a path.
     """
     return [sys.executable, "-P", "-c", START, str(os.getpid()), *command]
 
@@ -45,9 +45,9 @@ class Child:
     directory: Path
     ready_s_max: float = 120.0
     options: tuple[str, ...] = ()
-    """Further options of `leftfold run`."""
+    """Extra options for `leftfold run`."""
     environment: dict[str, str] = field(factory=dict[str, str])
-    """Further variables."""
+    """Extra environment variables."""
     process: subprocess.Popen[bytes] = field(init=False)
     port: int = field(default=0, init=False)
     ready: dict[str, Any] = field(factory=dict[str, Any], init=False)
@@ -75,7 +75,7 @@ class Child:
     def _wait_for_ready(self) -> dict[str, Any]:
         assert self.process.stdout is not None
         output = self.process.stdout.fileno()
-        waiting = select.poll()  # select() knows no descriptor above 1,023.
+        waiting = select.poll()  # select() cannot handle descriptors above 1,023.
         waiting.register(output, select.POLLIN)
         deadline = time.monotonic() + self.ready_s_max
         buffer = b""
@@ -87,7 +87,7 @@ class Child:
             piece = os.read(output, 65536)
             if not piece:
                 code = self.process.wait()
-                raise OperatorError(f"The replica ended with code {code} before it was ready.")
+                raise OperatorError(f"The replica exited with code {code} before it was ready.")
             *lines, buffer = (buffer + piece).split(b"\n")
             for line in lines:
                 event: dict[str, Any] = json.loads(line)
@@ -99,13 +99,13 @@ class Child:
                     raise OperatorError(event["error"])
 
     def stop(self) -> int:
-        """Stop it cleanly; its exit code."""
+        """Stop it gracefully, and return its exit code."""
         if self.process.poll() is None:
             self.process.terminate()
         return self._reap()
 
     def kill(self) -> None:
-        """kill -9 of the supervisor and then of its four processes; returns when all are gone."""
+        """SIGKILL the supervisor and then its four processes, and wait until all are gone."""
         try:
             pids = list(read_status(self.directory)["pids"].values())
         except OperatorError:
@@ -119,7 +119,7 @@ class Child:
         deadline = time.monotonic() + GONE_S
         while any(is_leftfold(pid) for pid in pids):
             if time.monotonic() > deadline:
-                raise OperatorError(f"Processes of the replica did not end after kill -9: {pids}.")
+                raise OperatorError(f"Processes of the replica did not exit after kill -9: {pids}.")
             time.sleep(POLL_S)
 
     def _reap(self) -> int:

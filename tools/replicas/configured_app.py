@@ -1,8 +1,8 @@
 """Imports an application before its replica starts, and finds settings that would have no effect.
 
-A name under `[app]` that the application does not ask for is refused. A variable of the environment
-that its own modules read gets a warning, since the process of the handlers does not have it. What
-libraries read, and what handlers read later, is not seen.
+A name under `[app]` that the application does not ask for is an error. An environment variable that
+its own modules read gets a warning, since the logic process does not inherit it. Reads by
+libraries, and later reads by handlers, are not detected.
 """
 
 import os
@@ -22,17 +22,19 @@ from ...runtime.supervisor.supervisor import INHERITED
 
 
 def configured_app(name: str, file: SettingsFile, *, strict: bool = True) -> tuple[App, list[str]]:
-    """The App and the warnings about it. Unless `strict`, the file may be meant for another app.
-    Raises OperatorError."""
+    """Return the App and any warnings about it. Raises OperatorError.
+
+    Unless `strict`, the file may be meant for another app.
+    """
     values = file.app_values()
     with _variables_read(name.partition(":")[0].partition(".")[0]) as variables:
         app = load_app(name, settings=values)
     asked = settings_of(app).defaults
-    for given in values:
-        if given not in asked and (strict or asked):
+    for key in values:
+        if key not in asked and (strict or asked):
             raise OperatorError(
-                f'{file.place("app", given)}: {name} does not ask for setting("{given}", ...) while '
-                f"it is imported. {nearest(given, asked)}"
+                f'{file.place("app", key)}: {name} does not ask for setting("{key}", ...) while '
+                f"it is imported. {nearest(key, asked)}"
             )
     return app, [
         f"{place} reads {variable} from the environment, which handlers do not have: replicas and "
@@ -45,8 +47,8 @@ def configured_app(name: str, file: SettingsFile, *, strict: bool = True) -> tup
 
 @contextmanager
 def _variables_read(package: str) -> Generator[dict[str, str]]:
-    """The variables that are set and that an application reads meanwhile, each with FILE:LINE."""
-    found: dict[str, str] = {}
+    """Record the environment variables that an app reads in the block, each with its FILE:LINE."""
+    reads: dict[str, str] = {}
     environ: Any = type(os.environ)
     original = environ.__getitem__
     standard = ("<", sysconfig.get_path("stdlib"))
@@ -64,11 +66,11 @@ def _variables_read(package: str) -> Generator[dict[str, str]]:
         file = frame.f_code.co_filename
         is_library = file.startswith(standard) or not INSTALLED.isdisjoint(Path(file).parts)
         if top != OWN and (top == package or not is_library):
-            found.setdefault(os.fsdecode(key), f"{file}:{frame.f_lineno}")
+            reads.setdefault(os.fsdecode(key), f"{file}:{frame.f_lineno}")
         return value
 
     environ.__getitem__ = noting
     try:
-        yield found
+        yield reads
     finally:
         environ.__getitem__ = original

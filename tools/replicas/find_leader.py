@@ -21,43 +21,42 @@ ANSWER_S = 5.0
 
 
 def candidates(directory: Path, address: str | None) -> list[Address]:
-    """The addresses to try: the given ones, or those of the replicas of the cluster in the
-    directory.
-    """
+    """The addresses to try: the given ones, or those of the cluster in the directory."""
     return (
         [*map(parse_address, address.split(","))] if address else Layout.load(directory).addresses
     )
 
 
 def default_directory() -> Path:
-    """That of a local cluster if there is one, or else that of a single replica."""
-    places = local_cluster.DEFAULT_DIRECTORY, status_file.DEFAULT_DIRECTORY
-    return next((place for place in places if place.exists()), places[-1])
+    """The directory of a local cluster if there is one, and otherwise that of a single replica."""
+    paths = local_cluster.DEFAULT_DIRECTORY, status_file.DEFAULT_DIRECTORY
+    return next((path for path in paths if path.exists()), paths[-1])
 
 
 def addresses_in(directory: Path | None, address: str | None) -> list[Address]:
-    """As `candidates`, but the directory may also be that of one running replica."""
+    """Like `candidates`, but the directory may also belong to one running replica."""
     directory = directory or default_directory()
     if address is not None or not (directory / IDENTITY_NAME).exists():
         return candidates(directory, address)
-    found = address_of(directory)
-    if found is None:
+    running = address_of(directory)
+    if running is None:
         raise OperatorError(
-            f"The replica in {directory} does not run: start it, or ask another one with --connect."
+            f"The replica in {directory} is not running: start it, or ask another one with "
+            "--connect."
         )
-    return [found]
+    return [running]
 
 
 def statuses(leader: Address, members: dict[str, Any]) -> dict[int, tuple[Address, dict[str, Any]]]:
     """Address and status of each member that answers, by id. `members` is the leader's list."""
-    found: dict[int, tuple[Address, dict[str, Any]]] = {}
+    reached: dict[int, tuple[Address, dict[str, Any]]] = {}
     for member in members["members"]:
         with suppress(OperatorError):
             where = leader if member["id"] == members["id"] else parse_address(member["serves"])
             status = ask(where, CONTROL_STATUS)
             if status["id"] == member["id"]:
-                found[member["id"]] = where, status
-    return found
+                reached[member["id"]] = where, status
+    return reached
 
 
 def ask(
@@ -65,35 +64,35 @@ def ask(
 ) -> dict[str, Any]:
     """Send one request and return its answer. Raises OperatorError."""
     with AdminClient(where, ANSWER_S, credentials or Credentials.from_environment()) as client:
-        found: dict[str, Any] = json.loads(client.control(control, json.dumps(body).encode()).body)
-    return found
+        reply: dict[str, Any] = json.loads(client.control(control, json.dumps(body).encode()).body)
+    return reply
 
 
 def find_leader(
     where: list[Address], credentials: Credentials | None = None
 ) -> tuple[Address, dict[str, Any]]:
-    """The leader's address, and what it says about the members; waits some seconds for an
-    election."""
+    """Return the leader's address and its member list. Waits a few seconds for an election."""
     deadline = time.monotonic() + LEADER_S
     answered = False
-    why = ""
+    last_error = ""
     while time.monotonic() < deadline:
         for address in where:
             try:
-                found = ask(address, CONTROL_MEMBERS, credentials=credentials)
+                reply = ask(address, CONTROL_MEMBERS, credentials=credentials)
                 answered = True
-                if found["leader"] == found["id"]:
-                    return address, found
-                if found["leader_serves"]:
-                    leader = parse_address(found["leader_serves"])
-                    led = ask(leader, CONTROL_MEMBERS, credentials=credentials)
-                    if led["leader"] == led["id"]:
-                        return leader, led
+                if reply["leader"] == reply["id"]:
+                    return address, reply
+                if reply["leader_serves"]:
+                    leader = parse_address(reply["leader_serves"])
+                    leader_reply = ask(leader, CONTROL_MEMBERS, credentials=credentials)
+                    if leader_reply["leader"] == leader_reply["id"]:
+                        return leader, leader_reply
             except OperatorError as error:
-                why = str(error)
+                last_error = str(error)
         time.sleep(POLL_S)
     if not answered:
-        raise OperatorError(why)
+        raise OperatorError(last_error)
     raise OperatorError(
-        f"No replica leads now: a majority has to run, and to reach each other. {why}".rstrip()
+        "The cluster has no leader: a majority must be running and able to reach each other. "
+        f"{last_error}".rstrip()
     )

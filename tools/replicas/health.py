@@ -1,12 +1,12 @@
-"""Whether a replica runs, serves and leads: for scripts, load balancers and container platforms.
+"""Health checks of a replica, for scripts, load balancers and container platforms.
 
-    /livez    200 as long as the replica's supervisor answers: starting it again would not help
+    /livez    200 as long as the replica's supervisor answers, so a restart would not help
     /readyz   200 if clients are served: by this replica, or by the leader whose address it gives
-    /leader   200 if this replica leads
+    /leader   200 if this replica is the leader
 
-Anything else is answered with 503 and the reason, as a line of text. What is known comes from the
-files in the replica's directory, so that asking costs the replica nothing. The answers tell nobody
-more than whether it serves, and need neither TLS nor a token.
+Otherwise the answer is 503, with the reason as a line of text. The information comes from the files
+in the replica's directory, so a probe costs the replica nothing. The answers reveal only whether it
+is serving, and need neither TLS nor a token.
 """
 
 import contextlib
@@ -30,16 +30,16 @@ from ...runtime.supervisor.supervisor import read_status
 from .status_file import FINAL_STATES, is_leftfold, take_sample
 
 LEADER = list(Role).index(Role.LEADER)
-"""The number that consensus counts for the role of a leader."""
+"""The value of consensus's `role` counter on a leader."""
 KEPT_S = 0.2
-"""How long an answer is good for: nobody can keep the processor busy by asking."""
+"""How long an answer is cached, so that probes cannot hog the CPU."""
 REQUESTS_MAX = 32
 REQUEST_S = 5
 
 
 @frozen
 class Health:
-    """What is known of a replica."""
+    """Whether a replica is running, is serving and is the leader, with a description."""
 
     runs: bool
     serves: bool
@@ -56,7 +56,7 @@ def health_of(directory: Path) -> Health:
             False, False, False, state if state in FINAL_STATES else f"dead (it was {state})"
         )
     if record.get("stuck") and state not in FINAL_STATES:
-        stuck = record["stuck"]  # Without the sentence: anybody may ask, and it has a path.
+        stuck = record["stuck"]  # Omit its message: it has a path, and anyone may ask.
         where = f"{stuck['index']}.{stuck['ordinal']} ({message_name(stuck)})"
         return Health(True, False, False, f"stuck in the command at {where}")
     if state != "ready":
@@ -71,7 +71,7 @@ def health_of(directory: Path) -> Health:
 
 @contextlib.contextmanager
 def serve_health(directory: Path, host: str, port: int) -> Generator[int]:
-    """Answer requests in threads of this process, which runs the replica; gives the port."""
+    """Answer probes in threads of the process that runs the replica. Yields the port."""
     try:
         server = HealthServer(host, port, directory)
     except OSError as error:
@@ -88,7 +88,7 @@ def serve_health(directory: Path, host: str, port: int) -> Generator[int]:
 
 
 class HealthServer(socketserver.ThreadingTCPServer):
-    """Answers probes; those beyond REQUESTS_MAX at once are closed."""
+    """Answers probes. Connections beyond REQUESTS_MAX at a time are closed."""
 
     daemon_threads = True
     allow_reuse_address = True
@@ -105,14 +105,14 @@ class HealthServer(socketserver.ThreadingTCPServer):
         super().__init__((host, port), Probe)
 
     def signature(self) -> tuple[int, int] | None:
-        """Tells apart two states of replica.json."""
+        """Identifies the current version of replica.json."""
         with contextlib.suppress(OSError):
-            found = os.stat(self.directory / "replica.json")
-            return found.st_ino, found.st_mtime_ns
+            stat = os.stat(self.directory / "replica.json")
+            return stat.st_ino, stat.st_mtime_ns
         return None
 
     def health(self) -> Health:
-        """The health now. What an earlier run left in the directory says nothing."""
+        """The current health. Files left by an earlier run are ignored."""
         with self.asking:
             if time.monotonic() >= self.until_s:
                 if self.before != self.signature():
@@ -123,21 +123,21 @@ class HealthServer(socketserver.ThreadingTCPServer):
             return self.known
 
     def process_request(self, request: Any, client_address: Any) -> None:
-        """Answer in a thread, if there is a place."""
+        """Answer in a thread, unless too many are running."""
         if self.places.acquire(blocking=False):
             super().process_request(request, client_address)
         else:
             self.shutdown_request(request)
 
     def process_request_thread(self, request: Any, client_address: Any) -> None:
-        """Answer, and give the place back."""
+        """Answer, and release the semaphore."""
         try:
             super().process_request_thread(request, client_address)
         finally:
             self.places.release()
 
     def handle_error(self, request: Any, client_address: Any) -> None:
-        """Who hangs up gets no answer, and no traceback."""
+        """Print no traceback when a client hangs up."""
 
 
 ANSWERS: dict[str, Callable[[Health], bool]] = {
@@ -158,16 +158,16 @@ class Probe(http.server.BaseHTTPRequestHandler):
         answer = ANSWERS.get(self.path.partition("?")[0])
         assert isinstance(self.server, HealthServer)
         health = self.server.health()
-        said = f"{health.says}\n" if answer else f"Ask for {', '.join(ANSWERS)}.\n"
+        body = f"{health.says}\n" if answer else f"Ask for {', '.join(ANSWERS)}.\n"
         self.send_response(404 if answer is None else 200 if answer(health) else 503)
         self.send_header("Content-Type", "text/plain; charset=utf-8")
-        self.send_header("Content-Length", str(len(said)))
+        self.send_header("Content-Length", str(len(body)))
         self.send_header("Cache-Control", "no-store")
         self.end_headers()
         if self.command == "GET":
-            self.wfile.write(said.encode())
+            self.wfile.write(body.encode())
 
     do_HEAD = do_GET
 
     def log_message(self, format: str, *args: Any) -> None:
-        """Probes come every second, and are no news."""
+        """Log nothing, since probes come every second."""

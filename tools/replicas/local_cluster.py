@@ -1,12 +1,10 @@
-"""A cluster on this machine: its directory, the addresses of its replicas, and the processes that
-run them.
+"""A cluster on this machine: its directory, its replicas' addresses, and their processes.
 
     DIRECTORY/cluster.json      the app, the cluster's id, and where each replica listens
     DIRECTORY/replica-N/        the data directory of replica N, as `leftfold run` has it
 
-Each replica has a loopback address of its own, 127.0.0.2 for the first, so that replicas can be
-told apart by their address. They run as child processes, `leftfold run --json`, and end with the
-process that started them.
+Each replica has its own loopback address, starting at 127.0.0.2, so that replicas can be told apart
+by address. They run as child processes (`leftfold run --json`), and die with their parent.
 """
 
 import contextlib
@@ -44,7 +42,7 @@ PORT_MIN = 10_000
 EPHEMERAL_PORTS = Path("/proc/sys/net/ipv4/ip_local_port_range")
 POLL_S = 0.01
 ROLES = ("follower", "pre-candidate", "candidate", "leader")
-"""By the number in consensus's counter `role`."""
+"""Indexed by the value of consensus's `role` counter."""
 
 
 @frozen
@@ -91,7 +89,7 @@ class Layout:
         return cls(directory, str(fields["app"]), bytes.fromhex(fields["cluster"]), places)
 
     def save(self) -> None:
-        """Write the file, replacing the old one at once."""
+        """Replace the file atomically."""
         fields = {
             "app": self.app,
             "cluster": self.cluster_id.hex(),
@@ -107,8 +105,9 @@ class Layout:
 
     @classmethod
     def found(cls, directory: Path, app: str, count: int, port: int) -> "Layout":
-        """Create a new cluster of `count` replicas; port 0 picks free ports. Raises
-        OperatorError."""
+        """Bootstrap a cluster of `count` replicas; port 0 picks free ports. Raises
+        OperatorError.
+        """
         if not 1 <= count <= REPLICAS_MAX:
             raise OperatorError(f"A cluster on one machine has 1 to {REPLICAS_MAX} replicas.")
         if directory.exists() and (not directory.is_dir() or any(directory.iterdir())):
@@ -144,7 +143,7 @@ class Layout:
         return [(place.host, place.port) for place in self.places.values()]
 
     def place(self, id: int) -> Place:
-        """The place of one replica. Raises OperatorError if there is none with this id."""
+        """One replica's directory and addresses. Raises OperatorError for an unknown id."""
         if id not in self.places:
             known = ", ".join(map(str, self.places))
             raise OperatorError(f"There is no replica {id} in {self.directory}: it has {known}.")
@@ -152,8 +151,7 @@ class Layout:
 
 
 def free_ports(host: str, count: int) -> list[int]:
-    """Ports that are free now, and that the kernel does not give to outgoing connections before
-    they are used.
+    """Free ports below the ephemeral range, so that no outgoing connection takes them first.
 
     Raises OSError if the host is not an address of this machine.
     """
@@ -172,7 +170,7 @@ def free_ports(host: str, count: int) -> list[int]:
 
 
 def pids_of(place: Place) -> list[int]:
-    """The running processes of a replica, the supervisor first; empty if it does not run."""
+    """The running processes of a replica, supervisor first; empty if it is not running."""
     try:
         pids: list[int] = list(read_status(place.directory)["pids"].values())
     except OperatorError:
@@ -190,21 +188,21 @@ def send_signal(place: Place, number: int) -> int:
 
 
 def kill(place: Place) -> int:
-    """kill -9 of all five processes; returns how many there were, once all are gone."""
+    """SIGKILL all five processes, wait until they are gone, and return how many there were."""
     pids = pids_of(place)
     send_signal(place, signal.SIGKILL)
     deadline = time.monotonic() + GONE_S
-    while any(_runs(pid) for pid in pids):
+    while any(_is_alive(pid) for pid in pids):
         if time.monotonic() > deadline:
             raise OperatorError(
-                f"Processes of replica {place.id} did not end after kill -9: {pids}."
+                f"Processes of replica {place.id} did not exit after kill -9: {pids}."
             )
         time.sleep(POLL_S)
     return len(pids)
 
 
-def _runs(pid: int) -> bool:
-    """Whether a process lives. A zombie does not: its parent has to reap it."""
+def _is_alive(pid: int) -> bool:
+    """Whether a process is alive. A zombie is not: it only waits for its parent to reap it."""
     try:
         state = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
     except OSError:
@@ -219,11 +217,11 @@ def figures(place: Place) -> dict[str, int]:
 
 
 def leader_of(layout: Layout) -> int:
-    """The running replica that leads in the highest term; 0 if none does."""
+    """The running replica that is leader in the highest term; 0 if there is none."""
     running = {id: figures(place) for id, place in layout.places.items() if pids_of(place)}
-    newest = max((found.get("term", 0) for found in running.values()), default=0)
-    for id, found in running.items():
-        if found.get("role") == len(ROLES) - 1 and found["term"] == newest:
+    newest = max((counters.get("term", 0) for counters in running.values()), default=0)
+    for id, counters in running.items():
+        if counters.get("role") == len(ROLES) - 1 and counters["term"] == newest:
             return id
     return 0
 
@@ -239,7 +237,7 @@ class Member:
     buffer: bytes = field(default=b"", init=False)
     ready: bool = field(default=False, init=False)
     failure: str = field(default="", init=False)
-    """Why it has ended by itself, as it said."""
+    """The reason that it reported for exiting."""
     ended_s: float = field(default=0.0, init=False)
 
     def start(self, errors: BinaryIO | None = None) -> None:
@@ -264,7 +262,7 @@ class Member:
 
     @property
     def alive(self) -> bool:
-        """Whether the supervisor runs."""
+        """Whether the supervisor is running."""
         return self.process is not None and self.process.poll() is None
 
     def events(self) -> Iterator[dict[str, Any]]:
@@ -286,7 +284,7 @@ class Member:
                 yield event
 
     def close(self) -> int:
-        """Wait for the end of a process that ended or was killed; its exit code."""
+        """Reap a process that has exited or was killed, and return its exit code."""
         assert self.process is not None
         code = self.process.wait()
         if self.process.stdout is not None:
@@ -302,11 +300,11 @@ class Members:
     arguments: tuple[str, ...] = ()
     errors: BinaryIO | None = None
     resp: int | None = None
-    """The port of replica 1 for Redis's clients; the others use those above. 0: free ones."""
+    """Replica 1's port for Redis clients; the others use the following ones. 0 picks free ports."""
     members: dict[int, Member] = field(factory=dict[int, Member], init=False)
 
     def start(self, id: int) -> Member:
-        """Start one replica, for the first time or again."""
+        """Start or restart one replica."""
         resp = () if self.resp is None else ("--resp", str(self.resp and self.resp + id - 1))
         member = Member(self.layout.app, self.layout.place(id), (*self.arguments, *resp))
         self.members[id] = member
@@ -314,9 +312,7 @@ class Members:
         return member
 
     def wait(self, seconds: float) -> Iterator[tuple[int, dict[str, Any]]]:
-        """The events of all replicas within this time, as (id, event). The last event of a replica
-        is `ended`.
-        """
+        """Yield (id, event) for up to `seconds`. A replica's last event is `ended`."""
         with selectors.DefaultSelector() as selector:
             for id, member in self.members.items():
                 process = member.process
@@ -335,7 +331,7 @@ class Members:
                     yield key.data, {"event": "ended", "code": _code(member)}
 
     def _keep_output(self, id: int, event: dict[str, Any]) -> None:
-        """What handlers and tracebacks print goes where the replicas' other errors go."""
+        """Write handlers' output and tracebacks to the replicas' error file."""
         if event["event"] == "output" and self.errors is not None:
             line = f"{event['time']} replica {id}, {event['process']}: {event['line']}\n"
             with contextlib.suppress(OSError):
@@ -343,20 +339,18 @@ class Members:
                 self.errors.flush()
 
     def wait_ready(self, seconds: float = 120.0) -> None:
-        """Wait until all replicas serve. Raises OperatorError when one ends, or when the time is
-        over.
-        """
+        """Wait until all replicas are ready. Raises OperatorError if one exits, or on timeout."""
         deadline = time.monotonic() + seconds
         while not all(member.ready for member in self.members.values()):
             for id, event in self.wait(0.1):
                 if event["event"] == "ended":
-                    why = self.members[id].failure or f"it ended with code {event['code']}"
+                    why = self.members[id].failure or f"it exited with code {event['code']}"
                     raise OperatorError(f"Replica {id} did not start: {why}")
             if time.monotonic() > deadline:
                 raise OperatorError(f"The cluster was not ready within {seconds:.0f} s.")
 
     def stop(self) -> list[int]:
-        """Stop all replicas cleanly; their exit codes."""
+        """Stop all replicas gracefully, and return their exit codes."""
         for member in self.members.values():
             if member.alive and member.process is not None:
                 member.process.terminate()
@@ -366,7 +360,7 @@ class Members:
         return [member.close() for member in self.members.values()]
 
     def kill(self) -> None:
-        """kill -9 of every replica that still runs; for the end of a tool, whatever the reason."""
+        """SIGKILL every replica that is still running. Tools call this however they exit."""
         for member in self.members.values():
             if member.process is not None and member.process.poll() is None:
                 member.process.kill()

@@ -1,7 +1,8 @@
-"""The tokens that a replica wants from its clients: where they come from, and who may see them.
+"""The tokens that a replica requires of its clients: where they come from, and who may see them.
 
-They are in a file (runtime/replica/token_file.py), or in LEFTFOLD_TOKEN, as for the commands that ask a replica. A
-token on the command line works too, and is taken out of the list of processes at once.
+They come from a file (runtime/replica/token_file.py), or from LEFTFOLD_TOKEN, which the operator's
+commands read too. A token on the command line also works, and is immediately hidden from the
+process list.
 """
 
 import os
@@ -20,7 +21,7 @@ HIDDEN = "..."
 def read_tokens(
     given: Sequence[str], file: Path | None, before: StartOptions | None = None
 ) -> tuple[tuple[str, ...], str]:
-    """As `find_tokens`, for those who know no roles: all secrets, and the name of the file."""
+    """Like `find_tokens`, for callers without roles: return all secrets, and the file's name."""
     plain, from_file, name = find_tokens(given, file, before)
     return (*plain, *(token.secret for token in from_file)), name
 
@@ -28,10 +29,10 @@ def read_tokens(
 def find_tokens(
     given: Sequence[str], file: Path | None, before: StartOptions | None = None
 ) -> tuple[tuple[str, ...], tuple[Token, ...], str]:
-    """Return the secrets that are in no file, the tokens of the file, and its name, if there is one.
+    """Return the secrets given outside a file, the file's tokens, and the file's name, if any.
 
-    What is given counts, then the environment, then the file of the last start (`before`). Raises
-    OperatorError.
+    Arguments take precedence over the environment, and that over the file of the last start
+    (`before`). Raises OperatorError.
     """
     if given or file is not None:
         _hide(given)
@@ -42,9 +43,9 @@ def find_tokens(
         return (), read_token_file(Path(before.token_file)), before.token_file
     if before is not None and before.had_tokens:
         raise OperatorError(
-            f"At its last start this replica wanted a token from its clients, and tokens are not kept: set {TOKEN_VARIABLE}, "
-            f"or give --token-file. To let every client connect, remove {START_NAME} from its directory, and give its "
-            "addresses again."
+            "At its last start this replica required a token from its clients, and tokens are "
+            f"not stored: set {TOKEN_VARIABLE}, or give --token-file. To let every client "
+            f"connect, remove {START_NAME} from its directory, and give its addresses again."
         )
     return (), (), ""
 
@@ -55,7 +56,7 @@ def environment_without_token() -> dict[str, str]:
 
 
 def _hide(tokens: Sequence[str]) -> None:
-    """Show this process without its tokens in the list of processes."""
+    """Hide the tokens in this process's entry in the process list."""
     secrets = [token for token in tokens if token]
     if not secrets or not any(token in word for token in secrets for word in sys.orig_argv):
         return  # A test or another program has called this function.

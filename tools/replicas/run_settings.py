@@ -1,10 +1,9 @@
-"""The options of `leftfold run` that come from LEFTFOLD_* and from `[run]` in leftfold.toml, and those
-of `leftfold web` from `[web]`.
+"""The options of `leftfold run` from LEFTFOLD_* and `[run]`, and of `leftfold web` from `[web]`.
 
-A flag counts above a variable, and a variable above the file. Names, types and ranges are taken from
-the signature of the command, so every flag is a setting too. A wrong value is refused with its place,
-also where a flag would override it. What none of the three says is left to the command: it takes a
-member's last start, or the default.
+A flag overrides a variable, and a variable overrides leftfold.toml. Names, types and ranges come
+from the command's signature, so every flag is also a setting. An invalid value is reported with its
+source, even if a flag overrides it. Options set in none of the three are left to the command, which
+uses the member's last start or the default.
 """
 
 import difflib
@@ -31,9 +30,9 @@ PATHS = (
     "backup",
     "static",
 )
-"""In the file, these are relative to its folder, wherever the replica is started."""
+"""In the config file, these are relative to its folder, wherever the replica is started."""
 TOKENS = {"token", "token-file"}
-"""One setting in two forms: a token that was overridden must not stay valid beside the new one."""
+"""Two forms of one setting: an overridden token must not stay valid along with the new one."""
 TRUTH = {"true": True, "yes": True, "1": True, "false": False, "no": False, "0": False}
 
 
@@ -47,36 +46,36 @@ class Setting:
 
 def options_of(arguments: ArgumentCollection) -> dict[str, Argument]:
     """The options that are settings, by their names in the file."""
-    named = {one.name.removeprefix("--").lower(): one for one in arguments if one.show}
-    return {name: one for name, one in named.items() if name not in ("config", "alone")}
+    named = {option.name.removeprefix("--").lower(): option for option in arguments if option.show}
+    return {name: option for name, option in named.items() if name not in ("config", "alone")}
 
 
 def fill_in(arguments: ArgumentCollection) -> None:
-    """Give the options that have no flag their values. Raises OperatorError."""
-    flags = {one.name: one.tokens[-1].value for one in arguments if one.tokens}
+    """Fill in the options that were not given as flags. Raises OperatorError."""
+    flags = {option.name: option.tokens[-1].value for option in arguments if option.tokens}
     # `leftfold up` and others start replicas of their own, which must not join the file's cluster.
     if "--end-with" in flags:
         return
     options = options_of(arguments)
     file = SettingsFile.find(Path(flags["--config"]) if "--config" in flags else None)
-    for name, found in settings_of(options, file).items():
+    for name, setting in settings_of(options, file).items():
         if "--alone" in flags and name != "app":
             continue
-        _set(name, options[name], found)
+        _set(name, options[name], setting)
 
 
 def fill_in_web(arguments: ArgumentCollection) -> None:
     """The same for `leftfold web`. It reads no variables: LEFTFOLD_PORT is the replica's."""
-    flags = {one.name: one.tokens[-1].value for one in arguments if one.tokens}
+    flags = {argument.name: argument.tokens[-1].value for argument in arguments if argument.tokens}
     options = options_of(arguments)
     file = SettingsFile.find(Path(flags["--config"]) if "--config" in flags else None)
     taken = {name for name, option in options.items() if option.tokens}
     settings = _from_file(options, file, "web")
     if isinstance(app := file.table("run").get("app"), str):
         settings.setdefault("app", Setting(app, file.place("run", "app")))
-    for name, found in settings.items():
+    for name, setting in settings.items():
         if name not in taken and not (name in TOKENS and taken & TOKENS):
-            _set(name, options[name], found)
+            _set(name, options[name], setting)
 
 
 def _set(name: str, option: Argument, setting: Setting) -> None:
@@ -86,30 +85,34 @@ def _set(name: str, option: Argument, setting: Setting) -> None:
 
 
 def settings_of(options: dict[str, Argument], file: SettingsFile) -> dict[str, Setting]:
-    """What the environment and the file say of the options without a flag. Raises OperatorError."""
+    """The settings from the environment and the file that no flag overrides. Raises
+    OperatorError.
+    """
     taken = {name for name, option in options.items() if option.tokens}
     variables, lines = dict(_from_environment(options)), _from_file(options, file)
     if "tls-certificate" not in {*taken, *variables, *lines}:
-        # Then it was set for the commands that ask a replica, which read the same variable.
+        # Then it was set for the operator's commands, which read the same variable.
         variables.pop("tls-authority", None)
-    found: dict[str, Setting] = {}
+    settings: dict[str, Setting] = {}
     for layer in (variables, lines):
         if taken & TOKENS:
             taken |= TOKENS
-        found |= {name: setting for name, setting in layer.items() if name not in taken}
+        settings |= {name: setting for name, setting in layer.items() if name not in taken}
         taken |= layer.keys()
-    return found
+    return settings
 
 
 def misspelt_variables(names: list[str]) -> Iterator[str]:
-    """A sentence for each variable that is almost one of these options. Others with the prefix may
-    be anybody's."""
+    """Yield a warning for each variable that nearly matches an option.
+
+    Other variables with the prefix may belong to someone else.
+    """
     known = [_variable(name).removeprefix(PREFIX) for name in names]
     for variable in sorted(os.environ):
         name = variable.removeprefix(PREFIX)
         if name != variable and name not in known:
             for close in difflib.get_close_matches(name, known, 1, 0.75):
-                yield f"{variable} is no setting, and is ignored. Did you mean {PREFIX}{close}?"
+                yield f"{variable} is not a setting, and is ignored. Did you mean {PREFIX}{close}?"
 
 
 def _variable(name: str) -> str:
@@ -138,22 +141,22 @@ def _from_environment(options: dict[str, Argument]) -> Iterator[tuple[str, Setti
 def _from_file(
     options: dict[str, Argument], file: SettingsFile, table: str = "run"
 ) -> dict[str, Setting]:
-    found: dict[str, Setting] = {}
+    settings: dict[str, Setting] = {}
     for name, value in file.table(table).items():
-        place = file.place(table, name)
+        source = file.place(table, name)
         if name not in options:
-            raise OperatorError(f"{place}: there is no setting {name}. {nearest(name, options)}")
-        found[name] = _checked(name, options[name], value, place)
+            raise OperatorError(f"{source}: there is no setting {name}. {nearest(name, options)}")
+        settings[name] = _checked(name, options[name], value, source)
         if name in PATHS and value and "://" not in value and file.path is not None:
-            found[name] = Setting(str(file.path.parent / os.path.expanduser(value)), place)
-    return found
+            settings[name] = Setting(str(file.path.parent / os.path.expanduser(value)), source)
+    return settings
 
 
 def _checked(name: str, option: Argument, value: object, source: str) -> Setting:
     if _is_list(option):
         items = cast(list[object], value) if isinstance(value, list) else [value]
         if not all(isinstance(item, str) for item in items):
-            raise OperatorError(f"{source}: {name} must be a list of texts in quotes.")
+            raise OperatorError(f"{source}: {name} must be a list of quoted strings.")
         return Setting(items, source)
     kind = _kind(option)
     if type(value) is not kind and (kind, type(value)) != (float, int):
