@@ -187,8 +187,8 @@ def test_status_asks_a_member_by_the_name_in_its_certificate_and_announces_its_e
         call(["status", str(directory)])
         shown = capsys.readouterr().out
 
-    assert "disk and clock are not known" in without and "LEFTFOLD_TLS_AUTHORITY" in without
-    assert "of the app is in force" in shown and "no leader" not in shown
+    assert "disk and clock are unknown" in without and "LEFTFOLD_TLS_AUTHORITY" in without
+    assert "of the app is active" in shown and "no leader" not in shown
     assert announced and announced in shown
 
 

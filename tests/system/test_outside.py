@@ -370,7 +370,7 @@ def test_an_operator_lists_corrects_retries_and_discards_dead_letters(tmp_path, 
     Path("in.jsonl").write_text(f"{pay_out * 150}{pay_out.replace('cents', 'sent')}nonsense\n")
     with replica(tmp_path / "data", LEDGER) as running, BlockingClient(port=running.port) as client:
         at = ("--connect", f"127.0.0.1:{running.port}")
-        assert "No dead letter" in typed("dead-letters", *at)
+        assert "No dead letters are pending" in typed("dead-letters", *at)
         assert (
             typed("import", LEDGER, *at, "--from", "in.jsonl", "--once").count("is set aside")
             == 152
@@ -391,8 +391,8 @@ def test_an_operator_lists_corrects_retries_and_discards_dead_letters(tmp_path, 
         assert client.ask("a", PayIn(1)).cents == 1_001 - 151
         (left,) = map(json.loads, typed("dead-letters", *at, "--json").splitlines())
         assert (left["number"], left["position"], left["data"]) == (153, "152", "nonsense")
-        assert "1 discarded, 0 wait" in typed("dead-letters", *at, "--discard", 153)
-        assert "No dead letter" in typed("dead-letters", *at, "--retry", LEDGER)
+        assert "1 discarded, 0 pending" in typed("dead-letters", *at, "--discard", 153)
+        assert "No dead letters are pending" in typed("dead-letters", *at, "--retry", LEDGER)
 
 
 @pytest.mark.parametrize(

@@ -177,7 +177,7 @@ def test_all_of_them_work_through_an_upgrade_and_between_two_clusters(tmp_path, 
         append(incoming, f"Account.{NEW_METHOD}", {"cents": -3}, key="cy")
         append(incoming, "greet", {"name": "eve"}, key="typo")
         said = typed("import", name, *at, "--from", incoming, "--once")
-        assert "3 taken, 2 of them set aside" in said
+        assert "3 imported, 2 of them dead-lettered" in said
         assert "negative" in typed("dead-letters", *at)
         letters = tmp_path / "new" / "dead-letters.jsonl"
         text = letters.read_text().replace(": -3}", ": 3}")

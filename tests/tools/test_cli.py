@@ -313,3 +313,44 @@ def test_directory_and_address_have_one_spelling_everywhere(written: str, releas
 )
 def test_a_directory_that_does_not_fit_is_a_usage_error(line: str) -> None:
     assert call(line.split()) == cli.EXIT_USAGE
+
+
+def _leaf_commands() -> list[str]:
+    subcommands = [
+        f"{name} {subcommand}"
+        for name in cli.GROUPS
+        for subcommand in cli.cli[name]
+        if not subcommand.startswith("-")
+    ]
+    names = [name for name, _ in cli.COMMANDS] + subcommands
+    return [name for name in names if cli.cli.parse_commands(name)[1][-1].default_command]
+
+
+def test_every_command_accepts_every_spelling_of_directory_and_address() -> None:
+    wanted = {
+        "directory": (("--dir", "-d"), "some/data"),
+        "connect": (("--connect", "--address"), "h:1"),
+        "address": (("--connect", "--address"), "h:1"),
+        "cluster": (("--connect", "--address"), "h:1"),
+    }
+    # These parameters have such a name, but are a stream's URL and cluster ids.
+    unrelated = {("import", "address"), ("run", "cluster"), ("restore", "cluster")}
+    checked: set[str] = set()
+    for command in _leaf_commands():
+        parameters = cli.cli.parse_commands(command)[1][-1].assemble_argument_collection()
+        for parameter in parameters:
+            name = parameter.field_info.name
+            if name not in wanted or (command, name) in unrelated:
+                continue
+            spellings, value = wanted[name]
+            others: list[str] = []
+            for other in parameters:
+                if other.required and other is not parameter:
+                    others += ["1"] if other.is_positional_only() else [other.name, "1"]
+            for spelling in spellings:
+                words = respell(cli.cli, [*command.split(), *others, spelling, value])
+                _, bound, _ = cli.cli.parse_args(words, exit_on_error=False)
+                assert str(bound.arguments[name]) == value, (command, spelling)
+            checked.add(command)
+
+    assert checked >= {"run", "status", "log stat", "bench bank", "join", "import", "members"}

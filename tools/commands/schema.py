@@ -66,7 +66,7 @@ def freeze(
         _report(findings, json, compatible=False, frozen=False)
         if not json:
             print(
-                f"{file} was not changed. Fix the app, or use --accept if nothing that is stored holds any of this."
+                f"{file} was not changed. Fix the app, or use --accept if no stored data is affected."
             )
         return 1
     new = kept(old, loaded.schema())

@@ -207,7 +207,7 @@ def test_a_log_that_cannot_be_restored_is_not_backed_up(
     code = call(["backup", str(log.directory), str(tmp_path / "copy")])
 
     assert code == 1
-    assert "there is no snapshot that it goes on from" in capsys.readouterr().err
+    assert "no snapshot covers the entries before that" in capsys.readouterr().err
     assert not (tmp_path / "copy").exists()
 
 

@@ -152,7 +152,7 @@ def test_a_token_replaces_those_below_it(
         ("[run]\nport = '1'", ":2: port must be a whole number."),
         ("[run]\nport = true", ":2: port must be a whole number."),
         ("[run]\nport = 70000", ":2: port cannot be 70000. Allowed: 0 to 65535."),
-        ("[run]\nskip = [1.10]", ":2: skip must be a list of texts"),
+        ("[run]\nskip = [1.10]", ":2: skip must be a list of quoted strings"),
         ("\n[rnu]", ":2: there is no table [rnu]. Did you mean run?"),
         ("port = 1", ":1: port is outside of the tables."),
         ("[run]\nport = \n", " is not TOML: Invalid value (at line 2"),

@@ -95,7 +95,7 @@ def test_renewed_certificates_are_in_the_folder_that_a_container_mounts() -> Non
         ("systemd bank:app --host a --host a", "twice"),
         ("systemd bank:app --host a/b", "is no address"),
         ("systemd bank:app --host a:7800", "is no address"),
-        ("systemd bank:app --host ca", "name the replica otherwise"),
+        ("systemd bank:app --host ca", "choose another for the replica"),
         ("systemd bank:app --backup here", "absolute path"),
         ("compose bank:app --host a", "--name"),
         ("kubernetes bank:app --backup /mnt", "No volume"),

@@ -34,7 +34,7 @@ def test_the_table_says_the_same_as_the_json(
 
     table = capsys.readouterr().out
     assert "fdatasync p50" in table
-    assert "one replica takes" in table
+    assert "one replica uses" in table
 
 
 def test_measuring_leaves_no_file(tmp_path: Path) -> None:

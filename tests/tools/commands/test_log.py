@@ -97,7 +97,7 @@ def test_a_range_that_holds_nothing_is_a_sentence(
 ) -> None:
     for first, last in (("4", "3"), ("4", "3.1"), ("3.1", "3.0")):
         assert call(["log", str(written.directory), "--from", first, "--to", last]) == 1
-        assert f"--from {first} is behind --to {last}" in capsys.readouterr().err
+        assert f"--from {first} is after --to {last}" in capsys.readouterr().err
     assert call(["log", str(written.directory), "--from", "3.1", "--to", "3"]) == 0
     assert [line["ordinal"] for line in lines(capsys)] == [1]
 

@@ -181,7 +181,7 @@ def test_a_dead_replica_is_a_sentence(tmp_path: Path, capsys: pytest.CaptureFixt
         running.kill("supervisor")
     assert call(["profile", str(running.directory)]) == 1
 
-    assert "does not run" in capsys.readouterr().err
+    assert "is not running" in capsys.readouterr().err
 
 
 def test_a_page_that_breaks_is_noticed(tmp_path: Path) -> None:

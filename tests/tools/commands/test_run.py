@@ -157,7 +157,7 @@ def test_a_process_that_is_killed_is_named_and_all_four_start_again(tmp_path: Pa
 
     running.process.terminate()
     assert running.process.wait(DEADLINE_S) == 0
-    assert "The journal process was ended by signal 9" in shown
+    assert "The journal process was killed by signal 9" in shown
 
 
 def test_a_second_replica_in_the_same_directory_is_refused(directory: Path) -> None:

@@ -63,7 +63,7 @@ def test_what_was_frozen_passes_the_check(leftfold: Leftfold) -> None:
     text = Path("schema.json").read_text()
     assert Path("schema.json").stat().st_mode & 0o777 == Path("bank.py").stat().st_mode & 0o777
 
-    assert leftfold("check", "bank:app") == (0, "App 'bank' reads all that is stored.\n", "")
+    assert leftfold("check", "bank:app") == (0, "App 'bank' can read all stored data.\n", "")
     assert leftfold("freeze", "bank:app")[0] == 0
     assert Path("schema.json").read_text() == text
     assert leftfold("show", "bank:app", "--json")[1] == text
@@ -99,7 +99,7 @@ def test_a_compatible_change_passes_and_asks_to_be_frozen(leftfold: Leftfold) ->
 
     code, out, _ = leftfold("check", "bank:app", source=GROWN)
     assert code == 0 and out == (
-        "App 'bank' reads all that is stored; schema.json is behind: `leftfold schema freeze "
+        "App 'bank' can read all stored data; schema.json is out of date: `leftfold schema freeze "
         "bank:app`.\n"
     )
     assert leftfold("freeze", "bank:app", source=GROWN)[0] == 0

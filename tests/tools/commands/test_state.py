@@ -146,9 +146,9 @@ def test_a_key_is_read_in_the_type_that_the_actor_has(tmp_path: Path) -> None:
     raw = shown("Raw", "ff00", "--dir", log.directory)
 
     assert (raw["key"], raw["state"]) == ("ff00", {"poked": 1})
-    with pytest.raises(OperatorError, match="write a whole number of 64 bits"):
+    with pytest.raises(OperatorError, match="write a 64-bit integer"):
         parse_key(actor_named(keyed, "Numbered"), str(1 << 63))
-    with pytest.raises(OperatorError, match="write a whole number of 64 bits"):
+    with pytest.raises(OperatorError, match="write a 64-bit integer"):
         parse_key(actor_named(keyed, "Numbered"), "seven")
     with pytest.raises(OperatorError, match="write bytes in hexadecimal"):
         parse_key(actor_named(keyed, "Raw"), "f")

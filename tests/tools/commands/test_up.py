@@ -126,7 +126,7 @@ def test_a_cluster_in_one_command_and_everything_one_can_do_to_it(
         running.until(lambda event: event.get("leader") == listed["leader"], "they agree on it")
 
         assert call(["up", LEDGER, "--dir", str(directory)]) == 1
-        assert "runs already, with replica 1, 2, 3" in capsys.readouterr().err
+        assert "is already running, with replica 1, 2, 3" in capsys.readouterr().err
         assert call(["status", str(directory)]) == 1
         assert f"name one of {directory}/replica-1, " in capsys.readouterr().err
 
@@ -149,7 +149,7 @@ def test_a_cluster_in_one_command_and_everything_one_can_do_to_it(
         after = running.all_follow()
         assert newest_term(after) > next_term
 
-        assert "goes on" in leftfold("pause", str(after["leader"]), "--seconds", "1", *where)
+        assert "has resumed" in leftfold("pause", str(after["leader"]), "--seconds", "1", *where)
         running.all_follow()
 
         layout = Layout.load(directory)
@@ -177,7 +177,7 @@ def test_a_replica_that_new_code_keeps_from_starting_says_why(tmp_path: Path) ->
         running.all_follow()
         module.write_text("import no_such_library\n")
         leftfold("kill", "1", "--dir", str(directory))
-        ended = running.until(lambda event: "ended with" in event.get("text", ""), "it ends")
+        ended = running.until(lambda event: "exited with" in event.get("text", ""), "it ends")
 
     assert ended["replica"] == 1
     assert "needs no_such_library, which is not installed" in ended["text"]
@@ -202,7 +202,7 @@ def test_the_live_view_has_a_line_for_each_replica_the_dead_one_too(
     monkeypatch.setattr(cluster, "is_leftfold", lambda pid: pid != dead)
 
     paper = Console(file=io.StringIO(), record=True, width=200)
-    paper.print(show(layout, ["replica 3  was ended by signal 9"]))
+    paper.print(show(layout, ["replica 3  was killed by signal 9"]))
     title, headings, *rows, said = paper.export_text().splitlines()
 
     assert title == f"{LEDGER} in {layout.directory}; Ctrl-C stops all replicas"
@@ -213,7 +213,7 @@ def test_the_live_view_has_a_line_for_each_replica_the_dead_one_too(
         ["2", addresses[1], "leader", "7", "1,234", "1,234", "0"],
         ["3", addresses[2], "dead", "6", "1,000", "999", "235"],
     ]
-    assert said == "replica 3  was ended by signal 9"
+    assert said == "replica 3  was killed by signal 9"
 
 
 @pytest.mark.campaign

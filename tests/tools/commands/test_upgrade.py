@@ -78,7 +78,7 @@ def test_code_that_answers_otherwise_is_told_by_command_and_by_actor(
     said = upgrade(sources["second"], "--check", NAME, "--dir", log.directory, code=1).stdout
     assert "Of the last 4 commands (entries 2 to 7), the new code answers 4 differently:" in said
     assert "  3.0  Sell(cents=100) to a: was Total(cents=100), would be Total(cents=200)" in said
-    assert "It leaves 1 actor in another state:" in said
+    assert "It leaves 1 actor in a different state:" in said
 
 
 @pytest.mark.parametrize("name", ["first", "same", "unused"])
@@ -151,7 +151,7 @@ def test_without_the_old_sources_nothing_is_claimed(
 
     said = upgrade(sources["second"], "--check", NAME, "--dir", log.directory).stdout
 
-    assert "does not have the sources of the build in force" in said
+    assert "does not have the sources of the active build" in said
 
 
 def test_a_replica_says_what_is_in_force_and_an_operator_goes_back_and_forth(
@@ -181,27 +181,27 @@ def test_a_replica_says_what_is_in_force_and_an_operator_goes_back_and_forth(
         assert (facts()["build"], facts()["voters"]) == (second, [{"id": 1, "offers": second}])
         back = facts("--back")
         assert back["build"] == first
-        assert "`leftfold upgrade --now` puts it in force" in back["next"]
+        assert "`leftfold upgrade --now` activates it" in back["next"]
         assert sold(running.port) == 40
         status = [sys.executable, "-m", "leftfold.tools", "status", str(directory)]
         said = subprocess.run(status, capture_output=True, text=True, check=True).stdout
-        assert f"build {first} of the app is in force; this replica offers build {second}" in said
+        assert f"build {first} of the app is active; this replica offers build {second}" in said
         assert facts("--now")["build"] == second
         assert sold(running.port) == 60
         assert facts("--now")["build"] == second
     gone = upgrade(tmp_path, "--dir", directory, code=1)
-    assert "does not run" in gone.stderr
+    assert "is not running" in gone.stderr
     assert leavings(directory) == []
 
 
 @pytest.mark.parametrize(
     ("offers", "said"),
     [
-        ({1: "a", 2: "a", 3: ""}, "All voters that are here offer the build in force."),
-        ({1: "a", 2: "b", 3: ""}, "Build b comes into force once replicas 1 and 3 are started"),
-        ({1: "b", 2: "b", 3: "a"}, "Build b comes into force once replica 3 is started with it"),
+        ({1: "a", 2: "a", 3: ""}, "All reachable voters offer the active build."),
+        ({1: "a", 2: "b", 3: ""}, "Build b takes effect once replicas 1 and 3 are started"),
+        ({1: "b", 2: "b", 3: "a"}, "Build b takes effect once replica 3 is started with it"),
         ({1: "a", 2: "b", 3: "c"}, "The voters offer 2 other builds: start all of them"),
-        ({1: "b", 2: "b", 3: "b"}, "`leftfold upgrade --now` puts it in force."),
+        ({1: "b", 2: "b", 3: "b"}, "`leftfold upgrade --now` activates it."),
     ],
 )
 def test_a_sentence_says_what_the_next_build_waits_for(offers: dict[int, str], said: str) -> None:

@@ -237,7 +237,7 @@ def test_the_frozen_schema_follows_names(
         code, said = schema("freeze", text)
         assert code == 0, said
         assert ":reply" not in said
-    assert schema("check", RENAMED) == (0, "App 'app' reads all that is stored.\n")
+    assert schema("check", RENAMED) == (0, "App 'app' can read all stored data.\n")
     code, said = schema("check", RENAMED.replace("-> str", "-> bool"))
     assert code == 1
     assert said.startswith(f"error: The reply of Wallet.{FIRST}: ")

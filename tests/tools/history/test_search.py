@@ -171,7 +171,7 @@ def test_the_debugger_opens_in_the_handler_that_made_it_hold(directory: Path) ->
         (("--until", "Acount"), "did you mean Account?"),
         (("--until", "1 +"), "is not a Python expression"),
         (("--until", "index > 99"), "holds at none of the"),
-        (("--from", "3"), "only has a meaning with --until"),
+        (("--from", "3"), "only applies to --until"),
         (("--until", "True", "--from", "x"), "is not a position in the log"),
     ],
 )

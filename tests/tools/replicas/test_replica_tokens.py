@@ -39,7 +39,7 @@ def test_missing_tokens_are_one_sentence(tmp_path: Path) -> None:
     for file, why in (("none", "No such file"), ("empty", "has no token")):
         with pytest.raises(OperatorError, match=why):
             read_tokens((), tmp_path / file)
-    with pytest.raises(OperatorError, match="wanted a token from its clients"):
+    with pytest.raises(OperatorError, match="required a token from its clients"):
         read_tokens((), None, StartOptions(had_tokens=True))
 
 
