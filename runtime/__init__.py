@@ -1,6 +1,6 @@
 """One replica, and how to talk to it. Each process of a replica has a folder.
 
-supervisor/  starts the four processes, watches them, starts them again
+supervisor/  starts the four processes, monitors them, and restarts them
 gateway/     process 1: sockets and connections
 consensus/   process 2: Raft between the rings
 journal/     process 3: the log and the snapshots on disk
@@ -14,8 +14,8 @@ metrics/     what each process counts
 replica/     what the processes share: limits, rings, identity, shared memory
 protocol/    the bytes that they send each other, and that clients send
 
-Begin with the `process.py` of a folder. The processes import nothing of each other: they know each
-other by the slots in their rings. errors.py holds the errors for operators; redaction.py removes
-passwords from messages; start_time.py makes imports quicker;
-blocking_client.py and failures.py pass on names of client/, and clock.py of replica/.
+Start with a folder's `process.py`. The processes do not import each other: they communicate only
+through the slots in their rings. errors.py holds the errors for operators; redaction.py removes
+passwords from messages; start_time.py speeds up imports. blocking_client.py and failures.py
+re-export names from client/, and clock.py from replica/.
 """

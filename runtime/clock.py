@@ -1,5 +1,8 @@
-"""The path and the arguments that `Clock` and `LogTime` have in c87f290. The code is in
-replica/clock.py, which the replica uses directly, since it goes by the clocks of all members."""
+"""`Clock` and `LogTime` with the import path and arguments of the first release.
+
+The code is in replica/clock.py, which the replica uses directly, since it follows the clocks of all
+members.
+"""
 
 from attrs import define
 

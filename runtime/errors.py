@@ -10,9 +10,9 @@
     │   ├── LostJournal         there was a log; it is gone, and term and vote with it
     │   ├── BuildUnavailable    a build that the log names cannot be imported here
     │   ├── ForeignSnapshot     a snapshot of another cluster or another replica
-    │   └── CorruptSnapshot     a snapshot that does not check: file, offset, why
-    ├── SnapshotFailed          a snapshot could not be written: the one before serves, and all goes on
-    └── JournalFailed           the disk refused: nothing is tried again, the replica stops
+    │   └── CorruptSnapshot     a snapshot that fails verification: file, offset, why
+    ├── SnapshotFailed          a snapshot could not be written: the previous one stays in use
+    └── JournalFailed           a disk error: nothing is retried, and the replica stops
 
 Assertions are for our own bugs and are not in the tree. Full and empty are return values, not
 errors.
@@ -24,7 +24,7 @@ FSYNC_FAILED, DISK_FULL, OTHER_FAILURE = 1, 2, 3
 """Why a journal failed: the tag of the FAILED slot."""
 
 EXIT_JOURNAL_FAILED = 74
-"""The exit code of a journal process whose disk refused (EX_IOERR): no automatic restart."""
+"""The exit code of the journal process after a disk error (EX_IOERR). It is not restarted."""
 
 
 class LeftfoldError(Exception):
@@ -32,7 +32,7 @@ class LeftfoldError(Exception):
 
 
 class OperatorError(LeftfoldError):
-    """Only a person can put this right; the text is the sentence to show."""
+    """Only an operator can fix this. The text is the message to show."""
 
 
 class DirectoryInUse(OperatorError):
@@ -77,7 +77,7 @@ class ForeignSnapshot(OperatorError):
 
 
 class CorruptSnapshot(OperatorError):
-    """A snapshot does not check, and must not be used."""
+    """A snapshot failed verification, and must not be used."""
 
     def __init__(self, file: Path, offset: int, why: str) -> None:
         super().__init__(

@@ -1,4 +1,4 @@
-"""Removes passwords from text that others have written, before it is printed or replicated."""
+"""Removes passwords from third-party text, before it is printed or replicated."""
 
 import re
 

@@ -1,10 +1,10 @@
-"""Shortens the start of leftfold's own programs. Applications' programs are left alone.
+"""Speeds up the start of leftfold's own programs. Applications' programs are unaffected.
 
 Most of a start is imports, and two things slow these down without need:
 
 - With Python's threshold of 700 objects, garbage collections take a fifth of the time, and find
   nothing.
-- attrs compiles the methods of each class anew in each process, which takes a quarter of the time.
+- attrs compiles the methods of each class again in each process, which takes a quarter of the time.
   So the code is kept in `__pycache__`, as Python keeps that of modules: found by a hash of its source,
   and not written where that is forbidden. attrs has no hook for this. If it should stop calling
   `compile` in `attr._make`, a start is slower, and nothing else changes.
@@ -22,14 +22,14 @@ from types import CodeType
 from typing import Any, cast
 
 COLLECT_OBJECTS = 50_000
-"""So many new objects bring about a garbage collection."""
+"""The number of new objects that triggers a garbage collection."""
 CACHE = os.path.dirname(cache_from_source(__file__))
 PACKAGES = (" leftfold.", " cyclopts.")
-"""Whose methods are kept. Their number is limited, unlike that of applications' classes."""
+"""The packages whose methods are cached. Their number is bounded, unlike applications' classes."""
 
 
 def shorten_start() -> None:
-    """To be called before the program's imports."""
+    """Call this before the program's imports."""
     gc.set_threshold(COLLECT_OBJECTS)
     cache_methods()
 
@@ -41,7 +41,7 @@ def cache_methods() -> None:
 
 
 def compile_once(source: str, filename: str, mode: str, *flags: Any, **options: Any) -> CodeType:
-    """As `compile`. attrs puts the class's module and name into `filename`."""
+    """Like `compile`. attrs puts the class's module and name into `filename`."""
     if flags or options or not any(package in filename for package in PACKAGES):
         return cast(CodeType, compile(source, filename, mode, *flags, **options))
     if "def __hash__" in source:
@@ -56,7 +56,8 @@ def compile_once(source: str, filename: str, mode: str, *flags: Any, **options: 
     # Not by `open`, which logic watches for the files that an app reads (logic/build_loader.py).
     with suppress(OSError), FileIO(path) as file:
         checksum, kept = file.read(8), file.readall()
-        if checksum == source_hash(kept):  # Not so after a power cut, or while another one writes.
+        # It differs after a power cut, or while another process writes.
+        if checksum == source_hash(kept):
             return marshal.loads(kept)
     code = compile(source, filename, mode)
     if not sys.dont_write_bytecode:

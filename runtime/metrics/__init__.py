@@ -14,7 +14,7 @@ has died: `leftfold stat`, `top`, `profile`, `trace` and `metrics`.
     <ring>_fill_bytes             bytes in the ring at a peek
     ingress_claim_ns              how long the gateway took to write a batch into the ring
     parked_ns, awake_ns           how long the process slept, and how long it ran in between
-    doorbell                      numbers of waits, sleeps, time-outs and spins
+    doorbell                      numbers of waits, sleeps, timeouts and spins
     gc_ns                         duration of each garbage collection, of all generations
     sequenced_to_durable_ns,      per entry; for the last 2,048 entries also by index
     sequenced_to_applied_ns

@@ -42,7 +42,7 @@ def schema_of(process: str) -> Schema:
     claimed = [f"{CLAIMED[process]}_claim_ns"] if process in CLAIMED else []
     return Schema(
         histograms=(
-            *(f"{ring.name}_{figure}" for ring in consumed for figure in CONSUMER_FIGURES),
+            *(f"{ring.name}_{metric}" for ring in consumed for metric in CONSUMER_FIGURES),
             *claimed,
             *("parked_ns", "awake_ns", "gc_ns"),
         ),
@@ -55,10 +55,10 @@ def together(schemas: Iterable[Schema]) -> Schema:
     counters: tuple[str, ...] = ()
     histograms: tuple[str, ...] = ()
     words: dict[str, int] = {}
-    for one in schemas:
-        counters += one.counters
-        histograms += one.histograms
-        words |= one.words
+    for schema in schemas:
+        counters += schema.counters
+        histograms += schema.histograms
+        words |= schema.words
     return Schema(counters, histograms, words)
 
 
@@ -74,8 +74,8 @@ def record(process: str, attachment: Attachment, counters: Counters) -> None:
         return
     histograms = counters.histograms
     for name, ring in attachment.consumers.items():
-        figures = {figure: histograms[f"{name}_{figure}"] for figure in CONSUMER_FIGURES}
-        ring.record(figures, counters.words.get(hop_times.words_name_of(name)), hop_times.NUMBER_OF)
+        metrics = {metric: histograms[f"{name}_{metric}"] for metric in CONSUMER_FIGURES}
+        ring.record(metrics, counters.words.get(hop_times.words_name_of(name)), hop_times.NUMBER_OF)
     for name, ring in attachment.producers.items():
         ring.record(histograms[f"{name}_claim_ns"] if CLAIMED.get(process) == name else None)
     bell = counters.words["doorbell"]

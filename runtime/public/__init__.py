@@ -1,8 +1,8 @@
 """What applications and clients import: `from leftfold import App, Client, Command, actor, message`.
 
-This is the package `leftfold` itself, and only hands on what leftfold.actors and
-leftfold.runtime.client have. A name is imported when it is first used, so that `import leftfold`
-costs nothing: every process of a replica does it.
+This is the package `leftfold` itself, and only re-exports names from leftfold.actors and
+leftfold.runtime.client. A name is imported on first use, so that `import leftfold` costs nothing:
+every process of a replica does it.
 """
 
 import sys

@@ -1,5 +1,4 @@
-"""The file `acknowledged`: the last entry that logic has applied live, and the digest of all outputs
-up to it.
+"""The file `acknowledged`: the last entry that logic applied live, and the outputs' digest there.
 
 Each log entry records the digest of an earlier one, so the newest entries have none until the next
 one, which an idle leader adds only after a delay. This file covers that interval. Logic stores one
@@ -39,7 +38,7 @@ class Acknowledged:
 
     @classmethod
     def read(cls, directory: Path) -> "Acknowledged":
-        """What the file says; nothing if it is missing or damaged."""
+        """The stored word; empty if the file is missing or damaged."""
         try:
             return cls(Counters.read(directory / NAME)[LOGIC].counters[WORD])
         except (OSError, ShmError, KeyError):

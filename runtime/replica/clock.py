@@ -3,12 +3,12 @@
 `Clock` has the wall clock and the monotonic clock. Tests and rehearsals shift the wall clock by
 `wall_offset_ns`.
 
-The leader stamps each entry with log time, which never goes back. It advances with the leader's
-monotonic clock, so that a program which sets the wall clock does not disturb it, and follows the
-wall clock from there: where log time is behind, because the clock was set forward or the machine
-slept, it goes forward at once; where it is ahead, it goes at half speed until the clock has caught
-up. Half is a compromise: a timer for a time of day fires early until then, and a timer for a
-duration takes up to twice as long.
+The leader stamps each entry with log time, which never goes backwards. It advances with the
+leader's monotonic clock, so that setting the wall clock does not disturb it, and then tracks the
+wall clock. If log time is behind, because the clock was set forward or the machine slept, it jumps
+forward; if it is ahead, it runs at half speed until the clock has caught up. Half is a compromise:
+until then a timer for a time of day fires early, and a timer for a duration takes up to twice as
+long.
 
 Which wall clock is right is decided elsewhere (runtime/consensus/member_clocks.py).
 """
@@ -37,7 +37,7 @@ class Clock:
 
 @frozen
 class WallTime:
-    """The time of day, as exactly as it is known: between the two, in nanoseconds."""
+    """The time of day as an interval of uncertainty, in nanoseconds."""
 
     earliest_ns: int
     latest_ns: int
@@ -73,8 +73,7 @@ class LogTime:
         return self.base_monotonic_ns + ((log_ns - self.base_log_ns) << self.halvings)
 
     def follow(self, now_ns: int, wall: WallTime) -> None:
-        """Go to the wall clock, or towards it. `now_ns` is the monotonic clock at the moment when
-        the wall clock was `wall`."""
+        """Jump or slew towards the wall clock, which read `wall` at monotonic time `now_ns`."""
         log_ns = self.at(now_ns)
         ahead_ns = wall.ahead_ns(log_ns)
         if ahead_ns < -NEAR_NS:

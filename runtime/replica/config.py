@@ -119,7 +119,7 @@ class TransportLimits:
 
 @frozen(kw_only=True)
 class GatewayLimits:
-    """The gateway's limits and time-outs for clients (I10)."""
+    """The gateway's limits and timeouts for clients (I10)."""
 
     connections_max: int = 10_240
     sessions_max: int = 262_144
@@ -146,7 +146,7 @@ class GatewayLimits:
 
 @frozen(kw_only=True)
 class PeerLimits:
-    """The time-outs and the buffer limit of a connection to another replica (I10)."""
+    """The timeouts and the buffer limit of a connection to another replica (I10)."""
 
     queued_bytes_max: int = 4 * 1024 * 1024
     hello_ns: int = 1_500 * NS_PER_MS
@@ -197,27 +197,30 @@ class ReplicaConfig:
     snapshot_at_stop: bool = True
     snapshot_stop_s: float = 600.0
     disk_bytes_max: int = 0
-    """The most space for journal and snapshots together; 0: no limit but the disk."""
+    """The maximum combined size of journal and snapshots; 0 means limited only by the disk."""
     disk_reserve_bytes: int | None = None
     """The space that must stay free on their file system; None: a fixed share of its size."""
     peer_address: str = ""
     """The address for connections from other replicas, host:port. If empty, the replica is alone,
     and no other can join it."""
     members: Mapping[int, str] = field(factory=dict[int, str])
-    """Where the operator expects other members, by id. The list of members is in the log; this one
-    helps to find them if they have other addresses by now."""
+    """Where the operator expects other members, by id. The membership is in the log; this helps to
+    find members that have moved.
+    """
     heartbeat_ms: int = 30
     election_ms: int = ELECTION_MS
-    """Raft's election time-out: a follower that hears from no leader starts an election after a
-    random time between this and twice this."""
+    """Raft's election timeout: a follower that hears from no leader starts an election after a
+    random time between this and twice this.
+    """
     any_build: bool = False
     """Accept replicas that run another build of the app, during an upgrade of the cluster."""
     tls_certificate: str = ""
     tls_key: str = ""
     tls_authority: str = ""
     tokens: tuple[str, ...] = ()
-    """Each client must send one of these, which have every right, or one of `file_tokens`. If there
-    are none of either, every client is accepted."""
+    """Each client must send one of these, which have every permission, or one of `file_tokens`. If
+    both are empty, every client is accepted.
+    """
     token_file: str = ""
     file_tokens: tuple[Token, ...] = ()
     """What that file held at the start."""
@@ -227,7 +230,7 @@ class ReplicaConfig:
     """The file for a trace of Raft's steps, as JSON lines, or empty for none. A relative path
     starts at the replica's directory."""
     fast_path: bool = True
-    """Let consensus process ordinary traffic in C (runtime/consensus/fast_path/switch.py)."""
+    """Run the common case of consensus in C (runtime/consensus/fast_path/switch.py)."""
     wall_offset_s: float = 0.0
     """Added to every reading of the wall clock, for tests and rehearsals."""
 
@@ -255,7 +258,7 @@ class ReplicaConfig:
             )
         if not 0 < 2 * self.heartbeat_ms <= self.election_ms:
             raise OperatorError(
-                f"An election time-out of {self.election_ms} ms must hold at least two heartbeats of "
+                f"An election timeout of {self.election_ms} ms must hold at least two heartbeats of "
                 f"{self.heartbeat_ms} ms: a single late one would depose the leader."
             )
 

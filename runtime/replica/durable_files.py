@@ -60,9 +60,9 @@ def _write_synced(path: Path, content: bytes) -> None:
 
 
 def file_stamp(path: Path) -> tuple[int, int, int]:
-    """What differs once a file was written or replaced."""
+    """A value that changes whenever the file is written or replaced."""
     try:
-        found = path.stat()
+        info = path.stat()
     except OSError:
         return 0, 0, 0
-    return found.st_ino, found.st_size, found.st_mtime_ns
+    return info.st_ino, info.st_size, info.st_mtime_ns

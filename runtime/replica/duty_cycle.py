@@ -1,5 +1,4 @@
-"""The main loop of consensus, journal and logic: work while there is work, else wait on the
-doorbell.
+"""The main loop of consensus, journal and logic: work, and wait on the doorbell when idle.
 
 Each of the three implements `Process`. The gateway has a loop of its own, because it waits for
 sockets in epoll.
@@ -17,7 +16,7 @@ Ends = tuple[Consumer | Producer, ...]
 
 
 class Process(Protocol):
-    """What the loop calls of a process."""
+    """The interface that the loop needs from a process."""
 
     def work(self) -> int:
         """Do a limited amount of the work that can be done now. Return 0 if there was none."""

@@ -14,7 +14,7 @@ NAME = re.compile(
     r"(?=.{1,246}$)([a-z0-9_]([a-z0-9_-]{0,61}[a-z0-9_])?\.)*(?!\d+\.?$)[a-z0-9_]([a-z0-9_-]{0,61}[a-z0-9_])?\.?",
     re.IGNORECASE,
 )
-"""A host name. Its last part is no number, so a mistyped IP address is none."""
+"""A host name. Its last label is not numeric, so a mistyped IP address does not match."""
 
 
 def parse_address(address: str | tuple[str, int]) -> tuple[str, int]:
@@ -34,7 +34,7 @@ def host_and_port(address: str) -> tuple[str, int]:
     host, port = _split(address)
     if port is None or not (is_numeric(host) or NAME.fullmatch(host)):
         raise OperatorError(
-            f"{address!r} is no address of a replica: write a host and a port, as in 10.0.0.2:7800 or bank-2:7800."
+            f"{address!r} is not a valid replica address: write a host and a port, as in 10.0.0.2:7800 or bank-2:7800."
         )
     return host, port
 
@@ -47,7 +47,7 @@ def _split(address: str) -> tuple[str, int | None]:
 
 
 def is_numeric(host: str) -> bool:
-    """Return whether this is an IP address, and no name."""
+    """Return whether this is an IP address rather than a name."""
     try:
         ipaddress.ip_address(host)
     except ValueError:
@@ -78,7 +78,7 @@ def address_text(address: tuple[str, int]) -> str:
 
 
 def host_of(address: str) -> str:
-    """Return the host of a text of the form host, host:port or [host]:port."""
+    """Return the host of host, host:port or [host]:port."""
     if address.startswith("["):
         return address[1:].partition("]")[0]
     return address.partition(":")[0] if address.count(":") == 1 else address

@@ -50,14 +50,15 @@ class Identity:
     limits: Mapping[str, int] = field(factory=dict[str, int])
     created_ns: int
     founders: Mapping[int, str] = field(factory=dict[int, str])
-    """The members of the cluster when this replica was created, with their addresses for replicas.
-    Empty if it is alone."""
+    """The members of the cluster when this replica was created, with their peer addresses. Empty if
+    it is standalone.
+    """
     joining: bool = False
     """The replica joined an existing cluster, and learns the members from the log."""
     origin: str = ""
     """The id of the cluster from whose backup this one was restored, in hex; else empty."""
     origin_members: Mapping[int, str] = field(factory=dict[int, str])
-    """The members of that cluster, with their addresses for replicas."""
+    """The members of that cluster, with their peer addresses."""
 
     def to_json(self) -> bytes:
         """Encode as the content of identity.json."""
@@ -140,18 +141,17 @@ def open_identity(directory: Path, app: str, fresh: Identity | None = None) -> I
     """
     try:
         create_directory(directory)
-        found = _load(directory)
-        if found is not None:
-            return found
+        existing = _load(directory)
+        if existing is not None:
+            return existing
         _refuse_other_content(directory)
         identity = fresh or new_identity(app)
         # Written first: an identity without this file means that the journal was deleted.
         write_new(directory / FRESH_NAME, b"This replica has not begun its journal yet.\n")
         if write_new(directory / IDENTITY_NAME, identity.to_json()):
             return identity
-        return load_identity(
-            directory
-        )  # Another process was faster; the lock decides which of the two runs.
+        # Another process was faster; the lock decides which of the two runs.
+        return load_identity(directory)
     except OSError as error:
         raise _unusable(directory, error) from error
 
@@ -170,22 +170,24 @@ def require_usable(directory: Path) -> None:
 def load_identity(directory: Path) -> Identity:
     """Return the identity of an existing replica. Raises OperatorError if there is none."""
     try:
-        found = _load(directory)
+        identity = _load(directory)
     except OSError as error:
         raise _unusable(directory, error) from error
-    if found is None:
+    if identity is None:
         below = sorted(str(path.parent) for path in directory.glob(f"*/{IDENTITY_NAME}"))
         remedy = f"one of {', '.join(below)}" if below else "the one that `leftfold run` was given"
         raise NotAReplica(
             f"{directory} is not the directory of a replica: it has no {IDENTITY_NAME}. "
             f"Name {remedy}."
         )
-    return found
+    return identity
 
 
 def replace_identity(directory: Path, identity: Identity) -> None:
-    """Give a replica that has no entry and has never voted another identity. Raises OperatorError,
-    also if the replica runs."""
+    """Replace the identity of a replica that has no entry and has never voted.
+
+    Raises OperatorError, including if the replica is running.
+    """
     os.close(lock_directory(directory))
     try:
         replace(directory / IDENTITY_NAME, identity.to_json())

@@ -10,10 +10,10 @@ There are three profiles:
     dedicated   Each process has its own core and spins for long. This gives the lowest latency, on
                 machines with many cores.
 
-The processes handle a single command one after another. So a second core does not make it faster,
-and to wake a sleeping core takes longer than to process the command (docs/benchmarks.md). Under
-load the processes work in parallel and need the cores. `Placement` reads the metrics of the
-replica, and tells the two cases apart by the size of the batches.
+The processes handle a single command one after another, so a second core does not make it faster,
+and waking a sleeping core takes longer than processing the command (docs/benchmarks.md). Under load
+the processes work in parallel and need the cores. `Placement` reads the replica's metrics, and
+tells the two cases apart by the size of the batches.
 
 A replica that listens on loopback alone has its clients on the same cores, and a command costs its
 client as much as the gateway. So with `shared` its gateway joins the other three, and leaves the rest
@@ -60,7 +60,7 @@ need the core."""
 SLICE_NS = 100_000
 """The shortest time slice that the scheduler gives."""
 TURN_BYTES_MAX = 4096
-"""Batches count as small up to this many bytes from clients in one turn of the gateway's loop."""
+"""Batches count as small up to this many client bytes per iteration of the gateway's loop."""
 BATCH_BYTES_MAX = 8192
 """Batches count as small up to this many bytes in one write of the journal."""
 BUSY_SHARE = 0.8
@@ -78,7 +78,9 @@ def profile_for(name: str, cores: int) -> str:
     if not name:
         return SHARED if cores < len(PROCESSES) else SPREAD
     if name not in PROFILES:
-        raise OperatorError(f"{name!r} is no placement: choose one of {', '.join(PROFILES)}.")
+        raise OperatorError(
+            f"{name!r} is not a valid placement: choose one of {', '.join(PROFILES)}."
+        )
     if name == DEDICATED and cores < len(PROCESSES):
         raise OperatorError(
             f"The placement {DEDICATED} gives each of {len(PROCESSES)} processes a core, and this replica may use {cores}: "
@@ -88,8 +90,7 @@ def profile_for(name: str, cores: int) -> str:
 
 
 def quota_cores(cgroups: Path) -> int:
-    """Return for how many cores the processor time of this container lasts, rounded up. Without a
-    quota that is very many."""
+    """Return this container's CPU quota in cores, rounded up; sys.maxsize without a quota."""
     with contextlib.suppress(OSError, ValueError):  # Version 2 says "max 100000" without one.
         quota, period = (cgroups / "cpu.max").read_text().split()
         return max(1, -(-int(quota) // int(period)))
@@ -117,7 +118,7 @@ def spin_ns(profile: str, process: str, peer_address: str = "", *, local: bool =
 
 
 def processor_ns(pid: int) -> int:
-    """Return for how long a process has run, or 0 if the kernel does not say."""
+    """Return a process's CPU time, or 0 if the kernel does not report it."""
     with contextlib.suppress(OSError):
         return int(Path(f"/proc/{pid}/schedstat").read_bytes().split()[0])
     return 0
@@ -138,7 +139,7 @@ class Placement:
     together: bool = field(default=False, init=False)
     logic_alone: bool = field(default=False, init=False)
     _times_ns: tuple[int, ...] = field(default=(), init=False)
-    """The clock, and the processor time of gateway and logic, at the last check."""
+    """The clock, and the CPU time of gateway and logic, at the last check."""
     _seen: dict[str, int] = field(factory=dict[str, int], init=False)
     _quiet: int = field(default=0, init=False)
 
@@ -174,8 +175,8 @@ class Placement:
         cores = tuple(sorted(os.sched_getaffinity(0)))
         if cores != self.cores:  # A container can get other ones while it runs.
             self.cores = cores
-            self._bring_together() if self.together else self._set_free()
-        few = self._few()
+            self._bring_together() if self.together else self._spread_out()
+        few = self._batches_are_small()
         gateway_share, logic_share = self._shares(measures=self.local and few is not None)
         if few is None:
             return
@@ -185,7 +186,7 @@ class Placement:
         alone = not wanted and logic_share >= BUSY_SHARE
         if (wanted, alone) != (self.together, self.logic_alone):
             self.together, self.logic_alone = wanted, alone
-            self._bring_together() if wanted else self._set_free()
+            self._bring_together() if wanted else self._spread_out()
 
     def end(self) -> None:
         """Forget the processes, which have ended."""
@@ -194,7 +195,7 @@ class Placement:
         self.figures = {}
         self.pids = {}
 
-    def _few(self) -> bool | None:
+    def _batches_are_small(self) -> bool | None:
         """Return whether batches were small since the last check, or None if there were none."""
         gateway, journal = self.figures[GATEWAY].counters, self.figures[JOURNAL].counters
         now = {
@@ -231,7 +232,7 @@ class Placement:
             self._move(process, {core})
         self._move(GATEWAY, {core} if self.local else set(self.cores) - {core})
 
-    def _set_free(self) -> None:
+    def _spread_out(self) -> None:
         cores = set(self.cores)
         own = {self.cores[(self.replica_id + 1) % len(cores)]} if self.logic_alone else set[int]()
         for process in PROCESSES:

@@ -1,4 +1,4 @@
-"""leftfold.toml: finds the file, reads its tables, and says in which line a name stands.
+"""leftfold.toml: finds the file, reads its tables, and locates the line of each name.
 
     [run]    options of `leftfold run`; tools/replicas/run_settings.py checks them
     [app]    the application's own settings (actors/settings.py)
@@ -28,7 +28,7 @@ KEY = re.compile(r"""\s*(\[*)([\w\s."'-]+)[=\]]""")
 
 @frozen
 class SettingsFile:
-    """The content of a file of settings; empty if there is none."""
+    """The contents of a config file; empty if there is none."""
 
     path: Path | None = None
     text: str = ""
@@ -37,29 +37,29 @@ class SettingsFile:
     @classmethod
     def find(cls, named: Path | None = None, directory: Path = Path(".")) -> "SettingsFile":
         """Read the file that is named, or that of LEFTFOLD_CONFIG, or the one in the directory."""
-        given = named or os.environ.get(FILE_VARIABLE)
-        path = Path(given or directory / FILE_NAME)
-        if not given and not os.path.lexists(path):
+        explicit = named or os.environ.get(FILE_VARIABLE)
+        path = Path(explicit or directory / FILE_NAME)
+        if not explicit and not os.path.lexists(path):
             return cls()
         try:
             text = path.read_text(encoding="utf-8-sig")
-            found = cls(path, text, tomllib.loads(text))
+            file = cls(path, text, tomllib.loads(text))
         except OSError as error:
             raise OperatorError(
                 f"Cannot read the settings in {path}: {error.strerror}. Name a file that this user can read."
             ) from None
         except ValueError as error:
             raise OperatorError(f"{path} is not TOML: {error}. Correct it there.") from None
-        for name, value in found.tables.items():
+        for name, value in file.tables.items():
             if not isinstance(value, dict):
                 raise OperatorError(
-                    f"{found.place(name)}: {name} is outside of the tables. Put it under [run] or [app]."
+                    f"{file.place(name)}: {name} is outside of the tables. Put it under [run] or [app]."
                 )
             if name not in TABLES:
                 raise OperatorError(
-                    f"{found.place(name)}: there is no table [{name}]. {nearest(name, TABLES)}"
+                    f"{file.place(name)}: there is no table [{name}]. {nearest(name, TABLES)}"
                 )
-        return found
+        return file
 
     def table(self, name: str) -> dict[str, Any]:
         """The values of a table by name."""
@@ -78,19 +78,19 @@ class SettingsFile:
         return values
 
     def place(self, *keys: str) -> str:
-        """FILE:LINE of a table or of a name in it. tomllib keeps no lines, so the text is searched."""
+        """FILE:LINE of a table or a name in it. tomllib has no line numbers, so search the text."""
         table: tuple[str, ...] = ()
         for number, line in enumerate(self.text.split("\n"), 1):
-            if found := KEY.match(line):
-                parts = tuple(part.strip(" \t\"'") for part in found[2].split("."))
-                table = parts if found[1] else table
-                if (parts if found[1] else table + parts)[: len(keys)] == keys:
+            if match := KEY.match(line):
+                parts = tuple(part.strip(" \t\"'") for part in match[2].split("."))
+                table = parts if match[1] else table
+                if (parts if match[1] else table + parts)[: len(keys)] == keys:
                     return f"{self.path}:{number}"
         return self.place(*keys[:-1]) if len(keys) > 1 else str(self.path)
 
 
 def nearest(name: str, known: Iterable[str]) -> str:
-    """A sentence with the known name that is most like a wrong one, or with all of them."""
+    """A message that suggests the closest known name, or lists them all."""
     names = list(known)
     close = difflib.get_close_matches(name, names, 1)
     return f"Did you mean {close[0]}?" if close else f"There are: {', '.join(names) or 'none'}."

@@ -57,13 +57,13 @@ class SharedMemory:
         return memory
 
     def shortage(self) -> str:
-        """A sentence for the operator if /dev/shm has no room for all rings; else empty."""
+        """A message for the operator if /dev/shm has no room for all rings; otherwise empty."""
         segments = self.segments.values()
-        missing = sum(one.size for one in segments if one.is_memory_file)
+        missing = sum(segment.size for segment in segments if segment.is_memory_file)
         if not missing:
             return ""
         return (
-            f"/dev/shm has no room for {missing / MIB:.1f} of the rings' {sum(one.size for one in segments) / MIB:.1f} MiB, "
+            f"/dev/shm has no room for {missing / MIB:.1f} of the rings' {sum(segment.size for segment in segments) / MIB:.1f} MiB, "
             "which take other memory. That is as fast; if other programs need /dev/shm, enlarge it (Docker: --shm-size)."
         )
 
@@ -75,7 +75,9 @@ class SharedMemory:
 
     def attach(self, process: str, generation: int) -> "Attachment":
         """Take the place of a process that has ended."""
-        copies = {name: os.dup(place) for name, place in self.descriptors(process).items()}
+        copies = {
+            name: os.dup(descriptor) for name, descriptor in self.descriptors(process).items()
+        }
         return attach(copies, generation, process, self.eventfd)
 
     def close(self) -> None:
@@ -115,9 +117,11 @@ def attach(
     descriptors: Mapping[str, int], generation: int, process: str, eventfd: int
 ) -> Attachment:
     """Map the rings of one process and open all doorbells. Closes the descriptors."""
-    segments = {name: Segment.attach(place, generation) for name, place in descriptors.items()}
-    for place in descriptors.values():
-        os.close(place)
+    segments = {
+        name: Segment.attach(descriptor, generation) for name, descriptor in descriptors.items()
+    }
+    for descriptor in descriptors.values():
+        os.close(descriptor)
     cells: list[memoryview] = []
     bells: dict[str, Doorbell] = {}
     for at, name in enumerate(PROCESSES):

@@ -1,8 +1,8 @@
-"""What a member of a cluster was last started with: the file `start.json` in its directory.
+"""The options of a cluster member's last start: the file `start.json` in its directory.
 
 A member that is started without one of these options takes it from here, so `leftfold run APP --dir
-DIR` is enough. No secret is kept: of tokens the name of their file, or that there were some. Whoever
-removes the file starts the replica as for the first time.
+DIR` is enough. No secret is stored, only the name of the token file, or the fact that there were
+tokens. Removing the file makes the replica forget these options.
 """
 
 import json
@@ -35,7 +35,7 @@ class StartOptions:
 
     @classmethod
     def load(cls, directory: Path) -> "StartOptions":
-        """Read those of the last start. They are all None if there was none, or no member."""
+        """Read the options of the last start; all None if there was none, or for a non-member."""
         try:
             fields = json.loads((directory / START_NAME).read_text())
         except (OSError, ValueError):
@@ -69,8 +69,8 @@ def save(config: ReplicaConfig) -> None:
         token_file=_absolute(config.token_file),
         had_tokens=bool(config.tokens or config.file_tokens),
     )
-    given = {name: value for name, value in attrs.asdict(options).items() if value is not None}
-    path, content = config.directory / START_NAME, (json.dumps(given, indent=2) + "\n").encode()
+    fields = {name: value for name, value in attrs.asdict(options).items() if value is not None}
+    path, content = config.directory / START_NAME, (json.dumps(fields, indent=2) + "\n").encode()
     if not path.exists() or path.read_bytes() != content:  # A full disk is no reason not to start.
         replace(path, content)
 

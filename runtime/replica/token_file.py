@@ -4,8 +4,8 @@
     name=shop role=client token=SECRET
     SECRET
 
-A line that holds only a secret has every right, as it had before there were roles. No error message
-quotes the file, since any part of a malformed line may be a secret.
+A line that holds only a secret has every permission, as it did before there were roles. No error
+message quotes the file, since any part of a malformed line may be a secret.
 """
 
 import codecs
@@ -42,7 +42,7 @@ class Token:
 
 
 def read_token_file(path: Path) -> tuple[Token, ...]:
-    """The tokens in a file, of which there is one at least. Raises OperatorError."""
+    """The tokens in a file, which must have at least one. Raises OperatorError."""
     try:
         data = path.read_bytes()
         is_utf_16 = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
@@ -87,7 +87,7 @@ def _parse(line: str, number: int) -> Token:
 
 
 def unnamed(secrets: Iterable[str]) -> tuple[Token, ...]:
-    """Tokens from the command line or the environment, which have every right."""
+    """Tokens from the command line or the environment, which have every permission."""
     return tuple(Token(secret, f"token-{number}") for number, secret in enumerate(secrets, 1))
 
 

@@ -1,8 +1,9 @@
 """The URL of a stream's server: what goes to its library, and what may be shown. No I/O.
 
-Credentials may stand before the host or in the query, and people write them without percent-encoding.
-Libraries disagree about such URLs, and quote what they take for the host in their errors. So a URL is
-split once, here, and they get it encoded. One that is ambiguous is refused, and no error quotes it.
+Credentials may come before the host or in the query, and people write them without
+percent-encoding. Libraries disagree about such URLs, and quote what they take for the host in their
+errors. So a URL is parsed once, here, and passed on encoded. An ambiguous one is rejected, and no
+error quotes it.
 """
 
 import os
@@ -39,7 +40,7 @@ class Url(NamedTuple):
 
     @property
     def encoded(self) -> str:
-        """All of it, for a library."""
+        """The full URL, percent-encoded for a library."""
         login = _encode(self.user) + ("" if self.password is None else f":{_encode(self.password)}")
         query = "?" + quote(self.query, "%&=+/:,") if self.query else ""
         return f"{self.scheme}://{login}{'@' if login else ''}{self.hosts}{self.path}{query}"
@@ -53,7 +54,7 @@ def parse_url(text: str) -> Url:
     """Raises OperatorError."""
     scheme, _, rest = text.partition("://")
     # The login ends at the first @ after which the rest makes sense.
-    for end in (-1, *(found.start() for found in re.finditer("@", rest))):
+    for end in (-1, *(match.start() for match in re.finditer("@", rest))):
         location = LOCATION.fullmatch(rest, end + 1)
         if location is None or (end < 0 and _is_cut_password(location)):
             continue
@@ -82,8 +83,8 @@ def with_environment(address: str) -> str:
     """Replace each $NAME. A user, a password or a parameter may hold any characters, so these are
     percent-encoded."""
 
-    def value(found: re.Match[str]) -> str:
-        name, before = found[1] or found[2], address[: found.start()]
+    def value(match: re.Match[str]) -> str:
+        name, before = match[1] or match[2], address[: match.start()]
         if name not in os.environ:
             raise OperatorError(
                 "The environment lacks a variable that the address names with $: set it, or write "
@@ -91,7 +92,7 @@ def with_environment(address: str) -> str:
                 if "://" in before and not name.isupper()  # It may be a part of a password.
                 else f"The environment has no {name}: set it, or write $ as %24."
             )
-        is_login = "://" in before and "@" in address[found.end() :].partition("?")[0]
+        is_login = "://" in before and "@" in address[match.end() :].partition("?")[0]
         is_parameter = re.search(r"[?&]\w+=[^&]*$", before) is not None
         return _encode(os.environ[name]) if is_login or is_parameter else os.environ[name]
 

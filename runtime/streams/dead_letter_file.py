@@ -1,9 +1,9 @@
-"""The file in which importers keep dead letters: messages that were taken and not applied.
+"""The file in which importers store dead letters: messages that were consumed but not applied.
 
-Each line is a JSON object with the message, its position and the reason. The cluster numbers the dead
-letters of a source, and says how many are stored and how many were retried; the file only grows. After
-a crash or a restored backup numbers are written again, and the later lines count. Several sources,
-clusters and processes may share a file. Reading takes memory that does not grow with its length.
+Each line is a JSON object with the message, its position and the reason. The cluster numbers a
+source's dead letters, and tracks how many are stored and how many were retried; the file is
+append-only. After a crash or a restore, numbers are written again, and the later lines take
+precedence. Several sources, clusters and processes may share a file. Reading uses constant memory.
 """
 
 import asyncio
@@ -93,7 +93,7 @@ class DeadLetterFile:
                 sync_directory(self.path.absolute().parent)
 
     def letters(self, source: str, series: int, after: int, up_to: int) -> Iterator[Letter]:
-        """Those of the numbers after `after` and up to `up_to` that are here, in order."""
+        """The stored letters with numbers after `after` and up to `up_to`, in order."""
         ends: list[float] = []  # For each run of rising numbers, where a later run takes over.
         previous = inf
         for letter in self._lines(source, series):

@@ -1,9 +1,9 @@
 """Moves dead letters from the cluster into their file, and retries them.
 
-The cluster remembers the position and reason of a source's last DEAD_LETTERS_MAX dead letters, and takes
-no further message while that many are not stored (actors/machine/imports.py). So none is lost, whenever
-an importer dies. It also counts the retries, in the step that runs each: a dead letter is retried once,
-and if it fails again it becomes a new one.
+The cluster remembers the position and reason of a source's last DEAD_LETTERS_MAX dead letters, and
+accepts no further message while that many are unstored (actors/machine/imports.py). So none is
+lost, whenever an importer dies. It also counts each retry in the step that runs it: a dead letter
+is retried once, and if it fails again it becomes a new one.
 """
 
 from collections.abc import Iterator, Mapping
@@ -60,8 +60,11 @@ async def store(
             return state
         wanted = {_retried_number(dead) for _, dead in pending} - {0, *retried}
         if wanted:
-            found = file.letters(name, tracking.series, min(wanted) - 1, max(wanted))
-            retried = {**retried, **{one.number: one for one in found if one.number in wanted}}
+            stored_letters = file.letters(name, tracking.series, min(wanted) - 1, max(wanted))
+            retried = {
+                **retried,
+                **{stored.number: stored for stored in stored_letters if stored.number in wanted},
+            }
         letters: list[Letter] = []
         for number, dead in pending:
             if (earlier := retried.get(_retried_number(dead))) is not None:
@@ -76,8 +79,8 @@ async def store(
             return state
         file.append(locked, letters)
         if (missed := letters[0].number - tracking.stored - 1) > 0:
-            said = f"An importer of an older release has not stored {missed} dead letters."
-            cluster.report("warning", said)
+            warning = f"An importer of an older release has not stored {missed} dead letters."
+            cluster.report("warning", warning)
         await cluster.ask_or_end(StoredDeadLetters(name, tracking.series, letters[-1].number))
     return evolve(state, tracking=evolve(tracking, stored=letters[-1].number))
 
@@ -88,12 +91,12 @@ def _retried_number(letter: DeadLetter) -> int:
 
 
 async def check_app(cluster: ServiceClient, read: MessageReader, name: str) -> None:
-    """With other classes than the cluster's, good messages would become dead letters."""
+    """Check the app: if its classes differ from the cluster's, good messages would fail."""
     checksum = crc32(read.app.written.schema_json())
     if (await cluster.query(ReadSource(name))).schema_checksum != checksum:
         raise OperatorError(
-            f"App {read.app.name!r} has other classes here than the build that is in force: "
-            "start the importer with the cluster's code. No message is lost."
+            f"App {read.app.name!r} has different classes here than in the active build: start "
+            "the importer with the cluster's code. No message is lost."
         )
 
 
@@ -129,15 +132,17 @@ class Retrier:
         while batch := [*batch, *islice(letters, max(0, window - len(batch)))]:
             if batch[0].number > done + 1:
                 raise self._missing(done + 1, batch[0].number - 1)
-            replies = await self.cluster.ask_all([self._request(one) for one in batch[:window]])
-            state = await self._store({one.number: one for one in batch})
+            replies = await self.cluster.ask_all(
+                [self._request(letter) for letter in batch[:window]]
+            )
+            state = await self._store({letter.number: letter for letter in batch})
             if state.tracking is None or state.tracking.series != start.series:
                 raise OperatorError(f"The cluster was told to forget {self.name!r}.")
             failed = sum(_retried_number(dead) > done for dead in state.source.dead_letters)
             retried = sum(reply.changed for reply in replies)
             self.retried, self.failed = self.retried + retried, self.failed + failed
             window, done = next_window(retried, failed), state.tracking.retried
-            batch = [one for one in batch if one.number > done]
+            batch = [letter for letter in batch if letter.number > done]
         if done < start.stored:
             raise self._missing(done + 1, start.stored)
 

@@ -1,11 +1,12 @@
-"""Writes a cluster's events to a sink: each once, and in order.
+"""Writes a cluster's events to a sink, exactly once and in order.
 
-At each connection the sink is asked where it ends, and each write names the end that it expects. So
-exporter, sink and leader may die at any time, and two exporters never write the same event. The hold
-only keeps the cluster from dropping events: it follows the sink, and never decides against it.
+On each connection the sink is asked where it ends, and each write names the end that it expects. So
+exporter, sink and leader may die at any time, and two exporters never write the same event. The
+retention hold only keeps the cluster from dropping events: it follows the sink, which is the source
+of truth.
 
-Where events are missing, or the sink ends with one that this cluster has never put out, the exporter
-ends with the reason, and an operator says where to go on.
+If events are missing, or the sink ends with one that this cluster never emitted, the exporter exits
+with the reason, and an operator decides where to resume.
 """
 
 import asyncio
@@ -42,14 +43,14 @@ class Exporter:
     hold_bytes_max: int = HOLD_BYTES
     hold_age_max_ns: int = HOLD_AGE_NS
     after: Position = BEFORE_ALL
-    """The operator does without the events up to here."""
+    """The operator has chosen to skip the events up to here."""
     accept_gap: bool = False
-    """And without those that are no longer kept at the start."""
+    """Whether to also skip those that are no longer retained at startup."""
     once: bool = False
-    """End when the sink has all events."""
+    """Exit when the sink has all events."""
     written: int = field(default=0, init=False)
     position: Position = field(default=BEFORE_ALL, init=False)
-    """The sink lacks nothing up to here."""
+    """The sink is complete up to here."""
     _end: SinkEnd | None = field(default=None, init=False)
     _hold_position: Position = field(default=BEFORE_ALL, init=False)
     _is_in_step: bool = field(default=False, init=False)
@@ -86,12 +87,12 @@ class Exporter:
 
     async def _write_batch(self) -> bool:
         """Whether there were events."""
-        found = await self._read(self.position)
-        if found.floor > self.position:
+        events = await self._read(self.position)
+        if events.floor > self.position:
             raise SinkMoved if not _is_same(await self.sink.end(), self._end) else await self._gap()
         records: list[Record] = []
         position = self.position
-        for event in islice(events_of(found.run), BATCH_MAX):
+        for event in islice(events_of(events.run), BATCH_MAX):
             try:
                 record = self.record_of(event)
             except OperatorError:
@@ -104,14 +105,14 @@ class Exporter:
         if records:
             await self._append(records)
         self.position = position
-        return bool(found.run)
+        return bool(events.run)
 
     async def _read(self, after: Position) -> Events:
         """The ids are read after the events, so that they include those of a build that is new."""
-        found = await self.cluster.query(ReadEvents(after, private=True))
-        if found.run and isinstance(self.record_of, EventRecords):
+        events = await self.cluster.query(ReadEvents(after, private=True))
+        if events.run and isinstance(self.record_of, EventRecords):
             await self.record_of.ids.refresh(self.cluster)
-        return found
+        return events
 
     async def _append(self, records: list[Record]) -> None:
         """If the sink will never take one of the records, it gets all before that one."""
@@ -131,7 +132,7 @@ class Exporter:
             self.position = records[-1].position
 
     async def _resume(self) -> None:
-        """Find out where to go on, and put the hold there."""
+        """Find out where to resume, and move the hold there."""
         self._is_in_step = False
         overview = await self.cluster.query(ReadOverview())
         hold = overview.holds.get(self.hold_name)
@@ -159,38 +160,40 @@ class Exporter:
                 )
             return self.after
         index, ordinal, number = end.position
-        found = await self.cluster.query(
+        events = await self.cluster.query(
             ReadEvents((index, ordinal, max(0, number - 1)), private=True)
         )
-        event = next(events_of(found.run), None)
+        event = next(events_of(events.run), None)
         is_ours = event and event.position == end.position and end.time_ns in (0, event.time_ns)
-        if found.floor < end.position and not is_ours:
+        if events.floor < end.position and not is_ours:
             raise OperatorError(
                 f"{self.sink.place} ends with an event {position_text(end.position)} that this cluster "
-                "has not put out: it is another cluster's, or this one was restored to an earlier "
+                "never emitted: it is another cluster's, or this one was restored to an earlier "
                 "time. Export to a new stream, or remove from this one what the cluster does not have."
             )
         return end.position
 
     async def _count_to(self, end: SinkEnd, hold: Hold) -> Position | None:
-        """The position of a sink whose last message is gone, as in a work queue. Its sequence tells
-        how many records it has got since the hold was last moved. None if there are not so many."""
+        """The position of a sink whose last message is gone, as in a work queue.
+
+        Its sequence gives the number of records since the hold last moved. None if there are fewer.
+        """
         if hold.sink_end is None or self.after > hold.position:
             return None
         left, position = end.sequence - hold.sink_end.sequence, hold.position
         while left > 0:
-            found = await self._read(position)
-            if found.floor > position or not found.run:
+            events = await self._read(position)
+            if events.floor > position or not events.run:
                 break
-            for event in events_of(found.run):
+            for event in events_of(events.run):
                 position, record = event.position, self.record_of(event)
                 left -= record is not None
                 if record is not None and not left:
-                    said = (
+                    prefix = (
                         f"The last message of {self.sink.place} is gone. By its count of messages"
                     )
                     self.cluster.report(
-                        "info", f"{said} it has all up to {position_text(position)}."
+                        "info", f"{prefix} it has all up to {position_text(position)}."
                     )
                     self._end = record.as_end(end.sequence)
                     return position
@@ -203,8 +206,8 @@ class Exporter:
         if position is None:
             raise await self._gap()
         if position != self.position:
-            said = f"The events up to {position_text(position)} are no longer kept."
-            self.cluster.report("warning", f"{said} The export goes on behind them.")
+            warning = f"The events up to {position_text(position)} are no longer kept."
+            self.cluster.report("warning", f"{warning} The export resumes after them.")
         self.position = self._hold_position = position
 
     async def _gap(self) -> OperatorError:
@@ -212,18 +215,18 @@ class Exporter:
         hold, floor = overview.holds.get(self.hold_name), position_text(overview.floor)
         why = f": its hold was dropped, since {hold.dropped}" if hold and hold.dropped else ""
         return OperatorError(
-            f"{self.sink.place} lacks the events behind {position_text(self.position)}, and those up to "
-            f"{floor} are no longer kept{why}. Export them from a restored backup, or go on "
-            "without them: --accept-gap."
+            f"{self.sink.place} lacks the events after {position_text(self.position)}, and those "
+            f"up to {floor} are no longer kept{why}. Export them from a restored backup, or "
+            "continue without them: --accept-gap."
         )
 
 
-def _is_same(found: SinkEnd | None, known: SinkEnd | None) -> bool:
+def _is_same(actual: SinkEnd | None, known: SinkEnd | None) -> bool:
     """Whether a sink still has the end that is known, though that record may have expired."""
-    if found is None or known is None:
-        return found is known
+    if actual is None or known is None:
+        return actual is known
     return (
-        found.sequence == known.sequence
-        and found.position in (BEFORE_ALL, known.position)
-        and found.time_ns in (0, known.time_ns)
+        actual.sequence == known.sequence
+        and actual.position in (BEFORE_ALL, known.position)
+        and actual.time_ns in (0, known.time_ns)
     )

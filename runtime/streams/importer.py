@@ -1,12 +1,14 @@
-"""Makes each message of a source one command, exactly once, in order.
+"""Applies each message of a source as one command, exactly once and in order.
 
-The cluster keeps the position of the last message that it has taken, and takes only the one behind it
-(actors/machine/imports.py). So importer, source and leader may die at any time, and several importers
-may run. Nothing is acknowledged to the source, and nothing is removed from it. While the cluster works
-on one batch, the importer reads the next. Messages that fail are stored by dead_letters.py.
+The cluster stores the position of the last message that it consumed, and accepts only the one after
+it (actors/machine/imports.py). So importer, source and leader may die at any time, and several
+importers may run. Nothing is acknowledged to the source, and nothing is removed from it. While the
+cluster works on one batch, the importer reads the next. Messages that fail are stored by
+dead_letters.py.
 
-A source that has lost its end is waited for. If it then has another message at the last position, or
-has lost messages that were not taken, the importer takes all before them and exits with the reason.
+If a source has lost its tail, the importer waits for it. If it then has a different message at the
+last position, or has lost unconsumed messages, the importer consumes everything before them and
+exits with the reason.
 """
 
 import asyncio
@@ -37,10 +39,10 @@ class Importer:
     source: Source
     read: MessageReader
     name: str
-    """Under which the cluster keeps the position."""
+    """The name under which the cluster stores the position."""
     accept_gap: bool = False
     once: bool = False
-    """End when all messages are taken."""
+    """Exit when all messages are imported."""
     dead_letter_file: DeadLetterFile | None = None
     """Without one, dead letters are only reported."""
     taken: int = field(default=0, init=False)
@@ -90,8 +92,8 @@ class Importer:
                 position = await self._resume()  # Another importer is ahead.
                 messages, requests = await self._read(position)
             elif gap:
-                said = self._describe_gap(position, gap[0].position)
-                raise OperatorError(f"{said}, and were not imported. --accept-gap continues.")
+                problem = self._describe_gap(position, gap[0].position)
+                raise OperatorError(f"{problem}, and were not imported. --accept-gap continues.")
 
     async def _read(self, previous: str) -> tuple[list[Message], list[ImportMessage]]:
         messages = await self.source.read(to_end=self.once)
@@ -110,10 +112,14 @@ class Importer:
         """Store the dead letters that a crash has left, and go to the cluster's position."""
         await self._seek()
         if self.dead_letter_file is not None and (pending := dead_letters.unstored(self._state)):
-            wanted = [one.position for _, one in pending if not one.position.startswith(RETRY_MARK)]
-            found = await self._fetch(wanted)
+            wanted = [
+                letter.position
+                for _, letter in pending
+                if not letter.position.startswith(RETRY_MARK)
+            ]
+            messages = await self._fetch(wanted)
             self._state = await dead_letters.store(
-                self.cluster, self.dead_letter_file, self.name, found
+                self.cluster, self.dead_letter_file, self.name, messages
             )
             await self._seek()
         return self._state.source.position
@@ -131,16 +137,20 @@ class Importer:
 
     async def _fetch(self, positions: list[str]) -> dict[str, bytes | None]:
         """The messages at these positions, which rise and are close to each other."""
-        found: dict[str, bytes | None] = dict.fromkeys(positions)
+        data: dict[str, bytes | None] = dict.fromkeys(positions)
         if positions:
             reached = positions[0]
-            found[reached] = await self.source.seek(reached, 0)
+            data[reached] = await self.source.seek(reached, 0)
             while numbers_of(reached) < numbers_of(positions[-1]):
                 if not (messages := await self.source.read(to_end=True)):
                     break
-                found |= {one.position: one.data for one in messages if one.position in found}
+                data |= {
+                    message.position: message.data
+                    for message in messages
+                    if message.position in data
+                }
                 reached = messages[-1].position
-        return found
+        return data
 
     def _has_unstored(self) -> bool:
         return self.dead_letter_file is not None and bool(dead_letters.unstored(self._state))
@@ -152,17 +162,17 @@ class Importer:
         gaps = [at for at, message in enumerate(messages) if message.follows_gap]
         if gaps and self.accept_gap:
             after = messages[gaps[0] - 1].position if gaps[0] else previous
-            said = self._describe_gap(after, messages[gaps[-1]].position)
-            self.cluster.report("warning", f"{said}: continuing without them.")
+            problem = self._describe_gap(after, messages[gaps[-1]].position)
+            self.cluster.report("warning", f"{problem}: continuing without them.")
         return gaps[0] if gaps and not self.accept_gap else len(messages)
 
     def _check_end(self, position: str) -> None:
         end = self.source.lost_end
         if end and end != self._lost_end:
-            said = f"Messages of {self.source.place} after {position}, up to {end}, have expired"
+            problem = f"Messages of {self.source.place} after {position}, up to {end}, have expired"
             if not self.accept_gap:
-                raise OperatorError(f"{said}, and were not imported. --accept-gap continues.")
-            self.cluster.report("warning", f"{said}: continuing without them.")
+                raise OperatorError(f"{problem}, and were not imported. --accept-gap continues.")
+            self.cluster.report("warning", f"{problem}: continuing without them.")
         self._lost_end = end
 
     def _describe_gap(self, after: str, before: str) -> str:
@@ -202,13 +212,11 @@ class Importer:
                 f"The cluster was told to forget {self.name!r}, so the import ends."
             )
         if (repeated := after.repeated - before.repeated) > 0:
-            self.cluster.report(
-                "warning", f"{repeated} posts had come before, and are passed over."
-            )
+            self.cluster.report("warning", f"{repeated} posts are duplicates, and are skipped.")
         count = after.set_aside - before.set_aside
         for letter in after.dead_letters[-count:] if count > 0 else ():
             if not letter.position.startswith(RETRY_MARK):
                 self.set_aside += 1
-                said = f"Message {letter.position} is set aside: {letter.reason}"
-                self.cluster.report("warning", said)
+                warning = f"Message {letter.position} is dead-lettered: {letter.reason}"
+                self.cluster.report("warning", warning)
         return max(0, count)

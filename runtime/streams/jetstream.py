@@ -1,9 +1,10 @@
 """A stream of NATS JetStream, as a sink and as a source.
 
-A batch is written atomically (NATS 2.12 and later), and its first message names the sequence that the
-stream must end with. Subjects are STREAM.ACTOR.MESSAGE; a header has the event's position and time. To
-an importer, the position of a message is its sequence. It reads through a consumer that the server
-forgets (jetstream_reader.py), and never across a lost connection, since the server may have lost messages meanwhile.
+A batch is written atomically (NATS 2.12 and later), and its first message names the sequence that
+the stream must end with. Subjects are STREAM.ACTOR.MESSAGE; a header has the event's position and
+time. For an importer, a message's position is its sequence. It reads through an ephemeral consumer
+(jetstream_reader.py), and never across a lost connection, since the server may have lost messages
+in the meantime.
 """
 # nats-py leaves some parameters without types:
 # pyright: reportUnknownMemberType=false
@@ -85,7 +86,7 @@ class JetStream:
     def __init__(self, address: str, name: str) -> None:
         if "." in name:
             raise OperatorError(f"--stream {name}: NATS allows no dot in the name of a stream.")
-        urls = [parse_url(one) for one in re.split(r",\s*(?=\w+://)", address)]
+        urls = [parse_url(server) for server in re.split(r",\s*(?=\w+://)", address)]
         self._servers = [f"{url.scheme}://{host}" for url in urls for host in url.hosts.split(",")]
         self._stream, self._login = name, _login_of(urls[0])
         self.name = f"nats {name}"
@@ -95,7 +96,7 @@ class JetStream:
         self._denied = ""
         self._reader: PullReader | None = None
         self._sequence = 0
-        """Of the last message that was read."""
+        """The sequence of the last message that was read."""
         self._end_check_s = 0.0
 
     async def open(self, *, writing: bool) -> None:
@@ -143,7 +144,7 @@ class JetStream:
                 await asyncio.wait_for(self._client.close(), CLOSE_S)
 
     async def _while_open(self, work: Coroutine[Any, Any, T]) -> T:
-        """nats-py lets a request wait for its time-out when the connection has ended."""
+        """Fail as soon as the connection closes; nats-py would wait for the request's timeout."""
         task, closed = asyncio.create_task(work), asyncio.create_task(self._closed.wait())
         try:
             await asyncio.wait((task, closed), return_when=asyncio.FIRST_COMPLETED)
@@ -182,10 +183,10 @@ class JetStream:
                 f"{self.place} is NATS {version.major}.{version.minor}: atomic batches need 2.12."
             )
         try:
-            found = await self._jetstream.stream_info(self._stream)
+            info = await self._jetstream.stream_info(self._stream)
         except NotFoundError:
             try:
-                found = await self._jetstream.add_stream(
+                info = await self._jetstream.add_stream(
                     name=self._stream,
                     subjects=[subjects],
                     allow_atomic=True,
@@ -195,12 +196,12 @@ class JetStream:
                 if error.err_code == NO_PEERS:
                     raise ConnectionError(error.description) from None
                 raise OperatorError(f"Cannot make {self.place}: {error.description}.") from None
-        if not found.config.allow_atomic or subjects not in (found.config.subjects or ()):
+        if not info.config.allow_atomic or subjects not in (info.config.subjects or ()):
             raise OperatorError(
                 f"{self.place} has to allow atomic batches and to have the subjects {subjects}: "
                 "change it, or name another --stream."
             )
-        limits = (self._client.max_payload, found.config.max_msg_size or 0)
+        limits = (self._client.max_payload, info.config.max_msg_size or 0)
         self._message_bytes_max = min(limit for limit in limits if limit > 0)
 
     def _cluster_size(self) -> int:

@@ -1,4 +1,4 @@
-"""Reads a JetStream stream from a sequence on, through a consumer that the server forgets.
+"""Reads a JetStream stream from a given sequence, through an ephemeral consumer.
 
 It makes the pull requests itself, since `fetch` of nats-py sets a timer for each message and takes
 most of an import's time. Nothing is acknowledged, so every delivery is counted: a lost one is a

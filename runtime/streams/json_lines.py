@@ -1,11 +1,12 @@
 """A file with one JSON object on each line, as a sink and as a source.
 
-One exporter writes at a time, under a lock, and syncs each batch. A last line that it has not finished
-is removed at the next start. A file that ends with anything else is never changed. To an importer, the
-position of a message is the number of its line; empty lines are passed over.
+One exporter writes at a time, under a lock, and syncs each batch. An unfinished last line is
+removed at the next start. A file that ends with anything else is never changed. For an importer, a
+message's position is its line number; empty lines are skipped.
 
-An empty file continues where the newest rotated one beside it ends: FILE.1, FILE-20261225, FILE.2.gz.
-So logrotate may move the file or copy and truncate it, whether the exporter runs or not.
+An empty file continues where the newest rotated file next to it ends: FILE.1, FILE-20261225,
+FILE.2.gz. So logrotate may move the file, or copy and truncate it, whether or not the exporter is
+running.
 """
 
 import codecs
@@ -39,27 +40,31 @@ class _Line(msgspec.Struct):
 
 def _end_of(line: bytes) -> SinkEnd:
     """Raises ValueError."""
-    found = msgspec.json.decode(line, type=_Line)
-    return SinkEnd(parse_position(found.position), found.time_ns)
+    parsed = msgspec.json.decode(line, type=_Line)
+    return SinkEnd(parse_position(parsed.position), parsed.time_ns)
 
 
 def _rotated_end(path: Path) -> SinkEnd | None:
     """The last event in the rotated files. Of the compressed ones only the newest is read."""
     stem, suffix = re.escape(path.stem), re.escape(path.suffix)
     pattern = re.compile(rf"({stem}{suffix}[-._]\d[-\d_T]*|{stem}\.\d+{suffix})(\.gz)?")
-    rotated = [one for one in path.parent.iterdir() if pattern.fullmatch(one.name)]
+    rotated = [
+        candidate for candidate in path.parent.iterdir() if pattern.fullmatch(candidate.name)
+    ]
     ends: list[SinkEnd] = []
     has_compressed = False
-    for one in sorted(rotated, key=lambda one: one.stat().st_mtime_ns, reverse=True):
-        is_compressed, last = one.suffix == ".gz", b""
+    for candidate in sorted(
+        rotated, key=lambda candidate: candidate.stat().st_mtime_ns, reverse=True
+    ):
+        is_compressed, last = candidate.suffix == ".gz", b""
         if is_compressed and has_compressed:
             continue
         with (
             suppress(EOFError, zlib.error),
-            (gzip.open if is_compressed else open)(one, "rb") as file,
+            (gzip.open if is_compressed else open)(candidate, "rb") as file,
         ):
             if not is_compressed:
-                file.seek(max(0, one.stat().st_size - 2 * LINE_BYTES_MAX))
+                file.seek(max(0, candidate.stat().st_size - 2 * LINE_BYTES_MAX))
             for line in file:
                 last = line if line.endswith(b"\n") else last
         with suppress(ValueError):
@@ -81,12 +86,12 @@ class JsonLines:
         self._is_open = self._is_within_line = False
         self._end: SinkEnd | None = None
         self._moved_end: SinkEnd | None = None
-        """That of a file which was moved away while it was open, perhaps to another directory."""
+        """The end of a file that was moved while it was open, perhaps to another directory."""
         self._size = self._lines = 0
 
     async def open(self, *, writing: bool) -> None:
         if self._path.exists() and not self._path.is_file():
-            raise OperatorError(f"{self.place} is no ordinary file, so it has no positions.")
+            raise OperatorError(f"{self.place} is not a regular file, so it has no positions.")
         try:
             self._file = self._path.open("a+b", 0) if writing else self._path.open("rb")
         except (FileNotFoundError, NotADirectoryError, PermissionError) as error:
@@ -108,9 +113,9 @@ class JsonLines:
 
     def _size_now(self) -> int:
         """Its size; -1 if the path names another file by now."""
-        found = os.fstat(self._file.fileno())
-        is_same = self._path.exists() and os.path.samestat(found, self._path.stat())
-        return found.st_size if is_same else -1
+        info = os.fstat(self._file.fileno())
+        is_same = self._path.exists() and os.path.samestat(info, self._path.stat())
+        return info.st_size if is_same else -1
 
     # Sink
 

@@ -78,8 +78,8 @@ class Table:
             async with self._connection.transaction():
                 await self._lock()
                 name = self._table.as_string(self._connection)
-                found = await self._connection.execute("SELECT to_regclass(%s)", (name,))
-                if await found.fetchone() == (None,):
+                cursor = await self._connection.execute("SELECT to_regclass(%s)", (name,))
+                if await cursor.fetchone() == (None,):
                     await self._connection.execute(self._sql(CREATE))
                 await self.end()
         except psycopg.ProgrammingError as error:

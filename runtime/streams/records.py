@@ -41,7 +41,7 @@ from ..client.log_ids import LogIds
 from ..errors import OperatorError
 
 Format = Callable[[Event[Any]], object]
-"""A user's own format: bytes, text, or anything that JSON can hold; None leaves the event out."""
+"""A user's own format: bytes, a string, or any JSON value. None skips the event."""
 
 encode_json = msgspec.json.Encoder().encode
 
@@ -55,7 +55,7 @@ def parse_position(text: str) -> Position:
     """Raises ValueError."""
     index, ordinal, number = map(int, text.split("."))
     if not (0 <= index < 1 << 63 and 0 <= ordinal < 1 << 32 and 0 <= number < 1 << 32):
-        raise ValueError(f"{text} is no position")
+        raise ValueError(f"{text} is not a valid position")
     return index, ordinal, number
 
 
@@ -83,7 +83,7 @@ class Record(NamedTuple):
     """What a message broker carries: the line, or exactly what the user's format has made."""
 
     def as_end(self, sequence: int = 0) -> SinkEnd:
-        """The end of a sink that has got this record last."""
+        """The end of a sink whose last record is this one."""
         return SinkEnd(self.position, self.time_ns, sequence)
 
 
@@ -94,7 +94,7 @@ class EventRecords:
     app: App
     format: Format | None = None
     ids: LogIds = field(default=Factory(lambda self: LogIds(self.app), takes_self=True), init=False)
-    """Whoever reads events from a cluster refreshes them before it makes the records."""
+    """The caller refreshes these after reading events and before making the records."""
 
     def __call__(self, event: RawEvent) -> Record | None:
         if event.message_id == POST:
@@ -111,7 +111,7 @@ class EventRecords:
         except Exception as error:
             position = position_text(event.position)
             raise OperatorError(
-                f"Event {position} cannot be exported: {describe_error(error)}. Mend the code, or "
+                f"Event {position} cannot be exported: {describe_error(error)}. Fix the code, or "
                 f"leave the event out with --after {position}."
             ) from error
 
@@ -206,7 +206,7 @@ class Content(NamedTuple):
 
 @define
 class MessageReader:
-    """Reads the messages of a source. It never raises: what it cannot read is set aside."""
+    """Reads the messages of a source. It never raises: an unreadable one is dead-lettered."""
 
     app: App
     parse: Parse | None = None
@@ -235,28 +235,28 @@ class MessageReader:
         return content
 
     def _json(self, data: bytes) -> Content:
-        found = _decode_incoming(data.removeprefix(codecs.BOM_UTF8))
-        if found.post is not None:
-            return Content(post=found.post, sender=found.sender)
-        routes = self._routes.get(found.message) or self._renamed.get(found.message, [])
+        incoming = _decode_incoming(data.removeprefix(codecs.BOM_UTF8))
+        if incoming.post is not None:
+            return Content(post=incoming.post, sender=incoming.sender)
+        routes = self._routes.get(incoming.message) or self._renamed.get(incoming.message, [])
         if len(routes) != 1:
             raise ValueError(
-                f'"message" is {found.message!r}, and has to name one of {", ".join(self._routes)}'
+                f'"message" is {incoming.message!r}, and has to name one of {", ".join(self._routes)}'
             )
         cls: Any = routes[0].message
         key_type: Any = None if routes[0].actor.is_keyless else routes[0].actor.key
-        text, fields = found.fields, _decode_fields(found.fields)
-        if found.version not in (None, routes[0].versions.current):
-            text = encode_json(routes[0].versions.lift(found.version or 0, fields))
+        text, fields = incoming.fields, _decode_fields(incoming.fields)
+        if incoming.version not in (None, routes[0].versions.current):
+            text = encode_json(routes[0].versions.lift(incoming.version or 0, fields))
             fields = _decode_fields(text)
-        _refuse_unknown(cls, fields, found.message)
+        _refuse_unknown(cls, fields, incoming.message)
         try:
-            key = msgspec.json.decode(found.key, type=key_type)
+            key = msgspec.json.decode(incoming.key, type=key_type)
         except msgspec.ValidationError as error:
             raise ValueError(f'"key": {error}') from None
         command = json_values.decode_json(text, cls)
         if not NESTING.isdisjoint(map(type, fields.values())):
-            _refuse_unknown_within(command, fields, found.message)
+            _refuse_unknown_within(command, fields, incoming.message)
         return self._command(key, command)
 
     def _command(self, key: Key | None, command: object) -> Content:
@@ -285,7 +285,7 @@ def _field_names(cls: type) -> frozenset[str] | None:
 
 
 def _refuse_unknown(cls: type, given: dict[str, Any], path: str) -> None:
-    """msgspec ignores a field that the class lacks, but whoever wrote it meant something by it."""
+    """Reject fields that the class lacks. msgspec ignores them, but the sender meant something."""
     names = _field_names(cls)
     if names is not None and not names.issuperset(given):
         raise ValueError(f"{path} has no field {min(given.keys() - names)}")

@@ -155,9 +155,9 @@ class RedisStream:
         ids: list[str] = [id.decode() for id, _ in entries]
         gaps: set[int] = set()
         if not earlier:  # All that the stream lacks came before its first entry.
-            gone = added - info["length"]
-            gaps |= {0} if self._after and gone > self._ordinal else set()
-            ordinal = gone
+            trimmed = added - info["length"]
+            gaps |= {0} if self._after and trimmed > self._ordinal else set()
+            ordinal = trimmed
         else:
             ordinal = self._ordinal
         if numbers_of(deleted) > numbers_of(self._after or (ids[0] if ids else last)):

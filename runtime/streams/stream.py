@@ -1,7 +1,8 @@
 """What exporter and importer need of a stream, and which kind of stream an address names.
 
-Another kind is a file with a class that has these methods, and a line in KINDS. The class raises
-OperatorError where a person has to act, and one of its `errors` where connecting again may help.
+To add a kind, write a file with a class that has these methods, and a line in KINDS. The class
+raises OperatorError when an operator has to act, and one of its `errors` when reconnecting may
+help.
 """
 
 import asyncio
@@ -19,7 +20,7 @@ from .address import with_environment
 from .records import Record
 
 BATCH_MAX = 1_000
-"""The most records of one write, and messages of one read. JetStream takes no more at once."""
+"""The maximum records per write, and messages per read. JetStream accepts no more at once."""
 TIMEOUT_S = 10.0
 STREAM_NAME = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.:-]{0,99}")
 
@@ -76,16 +77,18 @@ class Stream(Protocol):
     """Where it is, without a password."""
 
     async def open(self, *, writing: bool) -> None:
-        """Connect; for writing, make the stream if it is not there."""
+        """Connect. For writing, create the stream if it does not exist."""
 
     async def close(self) -> None:
-        """Let go of what `open` has got, also if that failed halfway."""
+        """Release what `open` acquired, even if it failed halfway."""
 
 
 class Sink(Stream, Protocol):
     async def end(self) -> SinkEnd | None:
-        """The last record that it has got; None if it has got none. Where that record has expired,
-        its position is BEFORE_ALL or its time 0."""
+        """The last record in the sink; None if it never had one.
+
+        If that record has expired, its position is BEFORE_ALL or its time is 0.
+        """
 
     async def append(self, records: Sequence[Record], after: SinkEnd | None) -> SinkEnd:
         """Write the records durably, if the sink ends at `after`; else raise SinkMoved. A failure
@@ -103,8 +106,11 @@ class Source(Stream, Protocol):
         ...
 
     async def seek(self, position: str, ordinal: int) -> bytes | None:
-        """Go behind the message with this position and ordinal, or to the start for "". Returns that
-        message; None if it has expired. Raises ConnectionError if the stream is not that long."""
+        """Seek past the message with this position and ordinal, or to the start for "".
+
+        Returns that message, or None if it has expired. Raises ConnectionError if the stream is
+        shorter.
+        """
 
     async def read(self, *, to_end: bool) -> list[Message]:
         """The next messages; none if there are none now. `to_end`: nobody is writing any more."""
@@ -141,7 +147,7 @@ def stream_at(address: str, name: str, *, readable: bool = False) -> Any:
 
 
 def short_name(text: str) -> str:
-    """A text as the name of a hold or a source. Of a long one, a checksum and the end remain."""
+    """A string as the name of a hold or a source. A long one becomes a checksum and its end."""
     whole = text.encode(errors="backslashreplace")
     if len(whole) <= STREAM_NAME_BYTES_MAX:
         return whole.decode()
@@ -173,7 +179,7 @@ def number_of(position: str) -> int:
 
 
 def numbers_of(position: str) -> tuple[int, ...]:
-    """What orders the positions of any source."""
+    """A sort key for the positions of any source."""
     return tuple(map(int, position.split("-")))
 
 

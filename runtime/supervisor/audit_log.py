@@ -1,8 +1,8 @@
-"""The audit log: which token made each operator's request that this replica received, and which
-requests were refused for their token's role. One JSON object on each line.
+"""The audit log: which token made each operator request that this replica received, and which
+requests were refused because of their token's role. One JSON object per line.
 
-The file is opened for each write, so it can be rotated. Refusals go to a file of their own, so that
-no client can push out what operators did.
+The file is opened for each write, so it can be rotated. Refusals go to a separate file, so that no
+client can push operators' actions out of the log.
 """
 
 import json
@@ -15,7 +15,7 @@ from ...actors.protocol.plain_text import one_line
 
 AUDIT_NAME, REFUSED_NAME = "audit.jsonl", "refused.jsonl"
 FILE_BYTES_MAX = 8 << 20
-"""A larger file gets the suffix .1, in place of the one that had it."""
+"""A larger file is rotated to the suffix .1, replacing the previous one."""
 
 
 def write_audit(directory: Path, records: list[dict[str, Any]]) -> Iterator[tuple[str, str]]:

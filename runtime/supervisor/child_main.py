@@ -1,8 +1,8 @@
 """The main function of gateway, consensus, journal and logic.
 
-Each process maps the rings of its role and no others, reports that to the supervisor, and runs until
-it is told to stop. If an operator must fix something, the process reports one sentence and ends; a bug ends it
-with a traceback.
+Each process maps only the rings of its role, reports that to the supervisor, and runs until it is
+told to stop. If an operator must fix something, the process reports a message and exits; a bug
+makes it exit with a traceback.
 
 Only the gateway handles SIGTERM: it drains. All four ignore SIGINT, which only the supervisor
 handles. If the supervisor dies, the kernel kills all four.
@@ -79,24 +79,24 @@ class ProcessContext:
         os.write(self.reports, json.dumps(facts).encode() + b"\n")
 
 
-def main(role: str, given: dict[str, Any]) -> int:
+def main(role: str, spec: dict[str, Any]) -> int:
     """Run one process of a replica."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     signal.signal(signal.SIGTERM, signal.SIG_IGN)
-    config = ReplicaConfig.from_json(json.dumps(given["config"]))
+    config = ReplicaConfig.from_json(json.dumps(spec["config"]))
     setproctitle(f"leftfold: {role} {_shown(config.directory)}")
     context = ProcessContext(
         config,
         load_identity(config.directory),
-        given["generation"],
-        given["reports"],
-        given["eventfd"],
-        given["memory"],
-        given["position"],
-        given["port"],
-        given["resp_port"],
-        given["snapshot_socket"],
-        given["crashed_queries"],
+        spec["generation"],
+        spec["reports"],
+        spec["eventfd"],
+        spec["memory"],
+        spec["position"],
+        spec["port"],
+        spec["resp_port"],
+        spec["snapshot_socket"],
+        spec["crashed_queries"],
     )
     try:
         return RUN[role](context)
@@ -119,7 +119,7 @@ def _attach(context: ProcessContext, role: str) -> tuple[shared_memory.Attachmen
 
 
 def _shown(path: Path) -> str:
-    """A path as UTF-8, which names of files need not be."""
+    """A path as UTF-8, even if the file name is not valid UTF-8."""
     return os.fsencode(path).decode(errors="replace")
 
 
@@ -137,7 +137,7 @@ def _stop_when_told() -> Callable[[], bool]:
     return lambda: bool(received)
 
 
-# Each function imports the code of its own process. Most of it is there already: see MODULES.
+# Each function imports the code of its own process. Most of it is already loaded: see MODULES.
 
 
 def _run_gateway(context: ProcessContext) -> int:
@@ -226,7 +226,7 @@ def _peers(
     certificates: "Certificates | None",
     descriptors: "PythonSockets",
 ) -> "Peers | None":
-    """Return the connections to the other replicas, or None without an address for replicas."""
+    """Return the connections to the other replicas, or None without a peer address."""
     from ..gateway.listeners import listen, listening_place
     from ..gateway.peers.handshake import NAMES_FOLLOW, RAFT_LINK, Hello
     from ..gateway.peers.links import Peers
@@ -235,7 +235,7 @@ def _peers(
     config, identity = context.config, context.identity
     if not config.peer_address:
         return None
-    # What clients on other machines can use: a name, if there is one.
+    # Advertise an address that clients on other machines can use, preferably a name.
     serving, port = str(clients.getsockname()[0]), int(clients.getsockname()[1])
     if is_unspecified(config.host):
         serving = host_of(config.peer_address)
@@ -418,7 +418,7 @@ def _run_logic(context: ProcessContext) -> int:
             seed,
             content,
             position=position.words,
-            figures=figures,
+            figures=handler_metrics,
             warn=warn,
             load=loader.load,
         )
@@ -426,7 +426,7 @@ def _run_logic(context: ProcessContext) -> int:
             machine.name_build(first)
         return machine
 
-    # The handler does nothing, but with it SIGCHLD ends a wait.
+    # The handler does nothing, but it lets SIGCHLD interrupt a wait.
     signal.signal(signal.SIGCHLD, lambda number, frame: None)
     if loader.unkept:
         context.report(
@@ -437,14 +437,16 @@ def _run_logic(context: ProcessContext) -> int:
         )
     elif loader.omitted:
         named = ", ".join(loader.omitted[:3]) + ", …" * (len(loader.omitted) > 3)
-        said = f"The log has no room for the app's data files {named}: a replay reads those that are there then."
-        context.report({"notice": said})
+        notice = f"The log has no room for the app's data files {named}: a replay reads those that are there then."
+        context.report({"notice": notice})
     gc.disable()  # Logic collects between entries, never inside a handler.
     attachment, counters = _attach(context, LOGIC)
-    figures = counters.words["handlers"] if recording.is_recording() else None
+    handler_metrics = counters.words["handlers"] if recording.is_recording() else None
     spin = spin_ns(config.placement, LOGIC)
     process = Logic(
-        Machine(app, limits, seed, position=position.words, figures=figures, load=loader.load),
+        Machine(
+            app, limits, seed, position=position.words, figures=handler_metrics, load=loader.load
+        ),
         loader.offered,
         check,
         rebuild,

@@ -1,7 +1,7 @@
 """Count how often one command has crashed logic. After the third crash, park the replica.
 
 The count is in the file `crashes.json`. After each crash the replica restarts and applies the
-command again, so without a limit it would restart for ever. A parked replica does not start until
+command again, so without a limit it would restart forever. A parked replica does not start until
 the operator decides: skip the command, or remove a cause outside the app's code and retry. A fixed
 handler does not help, since each entry is applied by the build that the log names for it.
 """
@@ -16,13 +16,15 @@ from .stalls import message_name
 CRASHES_MAX = 3
 
 
-def count(directory: Path, place: dict[str, Any]) -> str | None:
-    """Count a crash in the command at `place`. Return a sentence if the replica must be parked."""
+def count(directory: Path, position: dict[str, Any]) -> str | None:
+    """Count a crash in the command at `position`. Return a message if the replica must be parked."""
     record = _read(directory)
-    same = record is not None and all(record.get(key) == place[key] for key in ("index", "ordinal"))
+    same = record is not None and all(
+        record.get(key) == position[key] for key in ("index", "ordinal")
+    )
     times = int(record["times"]) + 1 if record is not None and same else 1
-    _path(directory).write_text(json.dumps(place | {"times": times}))
-    return _sentence(place) if times >= CRASHES_MAX else None
+    _path(directory).write_text(json.dumps(position | {"times": times}))
+    return _sentence(position) if times >= CRASHES_MAX else None
 
 
 def refuse_if_parked(directory: Path) -> None:
@@ -44,16 +46,16 @@ def note_ready(directory: Path, applied: int) -> None:
         forget(directory)
 
 
-def _sentence(place: dict[str, Any]) -> str:
-    where = f"{place['index']}.{place['ordinal']}"
-    if not place["message"]:
+def _sentence(position: dict[str, Any]) -> str:
+    where = f"{position['index']}.{position['ordinal']}"
+    if not position["message"]:
         return (
-            f"Parked: entry {place['index']}, which puts another build of the app in force, ended the logic process "
+            f"Parked: entry {position['index']}, which activates another build of the app, ended the logic process "
             f"{CRASHES_MAX} times. Start with --retry if there was too little memory, or start all replicas with the old "
             f"code and --skip {where} to leave it out."
         )
     return (
-        f"Parked: the command at {where} ({message_name(place)}) ended the logic process {CRASHES_MAX} times. "
+        f"Parked: the command at {where} ({message_name(position)}) ended the logic process {CRASHES_MAX} times. "
         f"Start each parked replica with --skip {where} to leave it out. A fixed handler applies only to later commands; "
         "start with --retry only if the cause was outside the app's code, such as a library or too little memory."
     )

@@ -1,8 +1,8 @@
 """Starts the four processes of a replica from one Python interpreter.
 
-To start Python and to import leftfold takes most of the time of a start. So it is done once: the
-template (template.py) imports what the four need, forks them and ends, and the kernel makes them
-children of the supervisor. They share the memory of what was imported.
+Starting Python and importing leftfold takes most of the startup time, so it is done once. The
+template (template.py) imports what the four need, forks them and exits, and the kernel reparents
+them to the supervisor. They share the memory of the imported modules.
 """
 
 import json
@@ -26,7 +26,7 @@ SYS_PIDFD_OPEN = 434
 
 
 def pidfd_open(pid: int) -> int:
-    """`os.pidfd_open`. A Python that was built with old kernel headers lacks it, as conda-forge's do."""
+    """`os.pidfd_open`, which Pythons built with old kernel headers lack, such as conda-forge's."""
     if hasattr(os, "pidfd_open"):
         return os.pidfd_open(pid)
     import ctypes
@@ -54,7 +54,7 @@ class ForkedProcess:
         return self.returncode
 
     def wait(self, timeout: float | None = None) -> int:
-        """Wait for the end, and return the exit code. Raises subprocess.TimeoutExpired."""
+        """Wait for it to exit, and return the exit code. Raises subprocess.TimeoutExpired."""
         if self.poll() is None and timeout is not None:
             ended = pidfd_open(self.pid)
             try:
@@ -63,7 +63,7 @@ class ForkedProcess:
             finally:
                 os.close(ended)
         if self.returncode is None:
-            # The kernel may tell us a moment after the end, if a debugger has to be told first.
+            # The kernel may report the exit late, if it has to notify a debugger first.
             _, status = os.waitpid(self.pid, 0)
             self.returncode = os.waitstatus_to_exitcode(status)
         return self.returncode
@@ -74,7 +74,7 @@ class ForkedProcess:
             os.kill(self.pid, number)
 
     def kill(self) -> None:
-        """End the process at once."""
+        """Kill the process immediately."""
         self.send_signal(signal.SIGKILL)
 
 
@@ -85,7 +85,7 @@ def fork_processes(
 
     Raises OperatorError if Python itself cannot start.
     """
-    descriptors = {each for given in processes.values() for each in given["descriptors"]}
+    descriptors = {each for spec in processes.values() for each in spec["descriptors"]}
     adopt_orphans(True)
     try:
         template = subprocess.Popen(
@@ -97,10 +97,10 @@ def fork_processes(
             pass_fds=tuple(descriptors),
             start_new_session=True,
         )
-        told, errors = template.communicate()
+        output, errors = template.communicate()
     finally:
         adopt_orphans(False)
-    pids = [int(pid) for pid in told.split()]
+    pids = [int(pid) for pid in output.split()]
     if template.returncode or len(pids) != len(processes):
         for pid in pids:
             ForkedProcess(pid).kill()

@@ -1,8 +1,8 @@
-"""Tells systemd that a replica is ready, that it stops, and that its supervisor lives: sd_notify(3).
+"""Tells systemd that a replica is ready or stopping, and that it is alive: sd_notify(3).
 
-Without NOTIFY_SOCKET nothing is sent. Sending never waits and never fails; what the socket did not
-take is sent with the next turn of the supervisor. The watchdog covers the supervisor alone, which
-restarts the four processes itself.
+Without NOTIFY_SOCKET nothing is sent. Sending never blocks and never fails; whatever the socket did
+not accept is sent in the supervisor's next loop iteration. The watchdog covers only the supervisor,
+which restarts the four processes itself.
 """
 
 import contextlib
@@ -28,7 +28,7 @@ class Notifier:
 
     @classmethod
     def from_environment(cls) -> "Notifier":
-        """As the service manager has asked for."""
+        """The notifier that the service manager's variables ask for."""
         address = os.environ.get("NOTIFY_SOCKET", "")
         timeout_us, pid = os.environ.get("WATCHDOG_USEC", ""), str(os.getpid())
         watched = timeout_us.isdecimal() and os.environ.get("WATCHDOG_PID", pid) == pid
@@ -47,7 +47,7 @@ class Notifier:
         self.turn()
 
     def turn(self) -> None:
-        """Send what is due. The supervisor calls this in each turn of its loop."""
+        """Send what is due. The supervisor calls this in each iteration of its loop."""
         if not self.address:
             return
         if self.ping_s and time.monotonic() >= self._due_s:

@@ -1,4 +1,4 @@
-"""Finds a command or a query that does not end, and a query that has crashed logic.
+"""Detects a command or a query that hangs, and a query that has crashed logic.
 
     a command   after its budget, its stack is reported; after STUCK_BUDGETS the replica counts as
                 stuck, until the command ends or an operator skips it
@@ -35,7 +35,7 @@ IGNORED_MS_MIN = 1_000
 STACK_S = 1.0
 TAKEN_S = 2.0
 SENT_S = 0.2
-"""The time that the gateway gets to send an answer that it has taken."""
+"""How long the gateway gets to send an answer that it has read."""
 KEY_SHOWN_MAX = 64
 
 
@@ -63,10 +63,10 @@ class Stalls:
     def poll(self, now_s: float, send_signal: Callable[[int], None], *, served: bool) -> None:
         """Call this several times a second."""
         config, running = self.config, self.running
-        place, query = seen = running.running(), running.query_number()
+        position, query = seen = running.running(), running.query_number()
         self._running_s += min(now_s - self._polled_s, STEP_S_MAX)
         self._polled_s = now_s
-        if seen != self._seen or place is None:
+        if seen != self._seen or position is None:
             self._seen, self._running_s, self._has_stack, self.stuck = seen, 0.0, False, None
             self._interrupted_ms = 0.0
             return
@@ -117,8 +117,8 @@ class Stalls:
         if not self._interrupted_ms:
             self._interrupted_ms = running_ms
             self.running.words[OVERDUE] = query
-            said = f"{self._query()} has run for more than {budget_ms} ms, and is interrupted."
-            self.observer("warning", {"sentence": said})
+            warning = f"{self._query()} has run for more than {budget_ms} ms, and is interrupted."
+            self.observer("warning", {"sentence": warning})
         is_ignored = running_ms >= self._interrupted_ms + max(budget_ms, IGNORED_MS_MIN)
         send_signal(signal.SIGKILL if is_ignored else signal.SIGUSR2)
 
@@ -131,18 +131,18 @@ class Stalls:
         return f"The query for key {shown} ({message_name(self.facts())})"
 
     def logic_died(self, status: int, memory: shared_memory.SharedMemory, generation: int) -> None:
-        """If a query has ended logic, name it, answer it, and remember it."""
+        """If a query has crashed logic, report it, answer it, and remember it."""
         running = self.running
         query = running.query_number()
         has_run_long = self._seen[1] == query and self._running_s >= SUSPECT_S
         if not query or (status == -signal.SIGKILL and not has_run_long):
             return
         self.crashed_queries.append(fingerprint(running.query))
-        said = (
+        warning = (
             f"{self._query()} has ended the logic process. It is answered with an error, and this "
             "replica refuses it until its next start."
         )
-        self.observer("warning", {"sentence": said})
+        self.observer("warning", {"sentence": warning})
         # Logic is gone, so `egress` still has only one producer (I2).
         attachment = memory.attach(LOGIC, generation)
         why = "the query has crashed the replica's logic process"
@@ -161,6 +161,6 @@ class Stalls:
 
 
 def message_name(facts: dict[str, Any]) -> str:
-    """The message of a command or query, for people."""
+    """The message of a command or query, in human-readable form."""
     name = facts.get("name")
     return f"{name + ', ' if name else ''}message {facts['message']}"

@@ -1,19 +1,19 @@
 """The supervisor creates the shared memory, starts the four processes, and restarts them.
 
-If one of the four ends unexpectedly, the supervisor kills the others and waits until all have
-ended. Then it starts all four again, with new shared memory and a new generation number. They
-recover from disk; nothing in shared memory is used again (I11). That memory has no name, so no crash
-can leave it behind.
+If one of the four exits unexpectedly, the supervisor kills the others and waits until all are gone.
+Then it restarts all four, with new shared memory and a new generation number. They recover from
+disk; nothing in shared memory is reused (I11). That memory has no name, so no crash can leak it.
 
-If a process reports a fatal error (a failed fsync, a full disk, a port in use), the replica ends
+If a process reports a fatal error (a failed fsync, a full disk, a port in use), the replica exits
 and is not restarted. If the same command crashes logic three times, the replica is parked
-(crash_counter.py). Consensus may ask for a restart, after a skip or a repair. What the four print, such as tracebacks, comes to the supervisor through a pipe
-and goes on as events: nobody outside can make them wait. The supervisor publishes the replica's status in `replica.json`, which it
+(crash_counter.py). Consensus may ask for a restart, after a skip or a repair. What the four print,
+such as tracebacks, reaches the supervisor through a pipe and is passed on as events, so no outside
+reader can block them. The supervisor publishes the replica's status in `replica.json`, which it
 replaces atomically.
 
-A normal stop drains the replica: it answers the commands that it has accepted; then it takes a
-snapshot, so that the next start replays nothing; then the journal marks its end. A second signal or
-a time-out skips the remaining steps. Nothing is lost then, since the log has all commands.
+A graceful shutdown drains the replica: it answers the commands that it has accepted, takes a
+snapshot so that the next start replays nothing, and has the journal mark its end. A second signal
+or a timeout skips the remaining steps. Nothing is lost then, since the log has all commands.
 """
 
 import contextlib
@@ -53,16 +53,16 @@ from .sd_notify import Notifier
 from .stalls import Stalls
 
 Observer = Callable[[str, dict[str, Any]], None]
-"""A function that the supervisor calls with (event, facts). The events are starting, restoring,
-replaying, ready, role, snapshot, warning, notice, handler_failed, quarantined, died,
-overrun, draining,
-snapshotting, output, parked and stopped. It must not wait for anybody."""
+"""A function that the supervisor calls with (event, fields). The events are starting, restoring,
+replaying, ready, role, snapshot, warning, notice, handler_failed, quarantined, died, overrun,
+draining, snapshotting, output, parked and stopped. It must not block.
+"""
 
 WATCH_S = 0.1
 KILL_WAIT_S = 10.0
 RESTARTS_IN_ROW_MAX = 8
 REPAIRS_IN_ROW_MAX = 3
-"""If the replay still differs after so many snapshots from peers, the cause is still there."""
+"""If the replay still differs after this many snapshots from peers, the cause persists."""
 INHERITED = ("PATH", "PYTHONPATH", "HOME", "TMPDIR", "VIRTUAL_ENV", "LD_LIBRARY_PATH")
 """The environment variables that the four processes inherit, besides LEFTFOLD_RECORDING
 (runtime/metrics/recording.py)."""
@@ -82,7 +82,7 @@ MEASURED_S_MIN = 0.2
 
 @define
 class ProgressRate:
-    """Computes the rate of a long task and the time that it still needs, since the first report."""
+    """Computes the rate of a long task since its first report, and the remaining time."""
 
     began_s: float = field(default=0.0, init=False)
     began_at: int | None = field(default=None, init=False)
@@ -110,7 +110,7 @@ class Child:
     """What it prints, on stdout and stderr."""
     buffer: bytes = b""
     printed: bytes = b""
-    """The begin of a line that it has not ended."""
+    """The start of an unfinished line."""
 
     def close(self) -> None:
         """Close the descriptors. The process must have ended."""
@@ -155,7 +155,7 @@ class Supervisor:
     progress_rate: ProgressRate = field(factory=ProgressRate, init=False)
     lock: int = field(default=-1, init=False)
     position: int = field(default=-1, init=False)
-    """The descriptor of what `running_command` maps: logic writes it, also where the disk is full."""
+    """The descriptor of the memory that `running_command` maps, writable even on a full disk."""
     running_command: RunningCommand = field(init=False)
     stalls: Stalls = field(init=False)
     restart: bool = field(default=False, init=False)
@@ -267,26 +267,26 @@ class Supervisor:
             self._fork(identity, ends)
 
     def _fork(self, identity: Identity, ends: dict[str, int]) -> None:
-        """Start the four processes. `ends` are their sockets for snapshots."""
-        handed: dict[str, dict[str, Any]] = {}
-        own: dict[str, tuple[int, int]] = {}
-        given: list[int] = []
+        """Start the four processes. `ends` are their snapshot sockets."""
+        specs: dict[str, dict[str, Any]] = {}
+        parent_ends: dict[str, tuple[int, int]] = {}
+        child_ends: list[int] = []
         try:
             for name in PROCESSES:
                 (reading, writing), (output, printing) = os.pipe(), os.pipe()
-                own[name] = reading, output
-                given += (writing, printing)
-                handed[name] = self._handed(name, writing, printing, ends.get(name, -1))
-            forked = fork_processes(handed, _clean_environment(identity.hash_seed))
+                parent_ends[name] = reading, output
+                child_ends += (writing, printing)
+                specs[name] = self._process_spec(name, writing, printing, ends.get(name, -1))
+            forked = fork_processes(specs, _clean_environment(identity.hash_seed))
         except BaseException:
-            for descriptor in (each for pair in own.values() for each in pair):
+            for descriptor in (each for pair in parent_ends.values() for each in pair):
                 os.close(descriptor)
             raise
         finally:
-            for descriptor in given:
+            for descriptor in child_ends:
                 os.close(descriptor)
         for name, process in forked.items():
-            reading, output = own[name]
+            reading, output = parent_ends[name]
             os.set_blocking(reading, False)
             os.set_blocking(output, False)
             child = Child(name, process, pidfd_open(process.pid), reading, output)
@@ -294,10 +294,10 @@ class Supervisor:
             for descriptor in (child.pidfd, child.reports, child.output):
                 self.selector.register(descriptor, selectors.EVENT_READ, child)
 
-    def _handed(
+    def _process_spec(
         self, name: str, writing: int, printing: int, snapshot_socket: int
     ) -> dict[str, Any]:
-        """What a process is told, and the descriptors that it inherits."""
+        """The arguments of a process, and the descriptors that it inherits."""
         assert self.memory is not None
         memory = self.memory.descriptors(name)
         passed = [writing, printing, self.lock, self.memory.eventfd, self.position]
@@ -321,12 +321,11 @@ class Supervisor:
     # Watching
 
     def _watch(self) -> str | None:
-        """Watch the processes. Return the name of one that ended unexpectedly, or None after a
-        stop or for a restart."""
+        """Watch the processes. Return the name of one that died, or None for a stop or restart."""
         draining = drained = False
         idle_sync = acknowledged.IdleSync(self.config.directory)
         deadline = float("inf")
-        look_at = 0.0
+        check_at = 0.0
         while True:
             self.notifier.turn()
             for key, _ in self.selector.select(WATCH_S):
@@ -347,9 +346,8 @@ class Supervisor:
                         continue
                     self._read_reports(child)
                     self._read_output(child)
-                    if (
-                        self.failure is None
-                    ):  # After a fatal report there is no restart, and the report says enough.
+                    # After a fatal report there is no restart, and the report says enough.
+                    if self.failure is None:
                         status = child.process.wait()
                         if child.name == LOGIC:
                             assert self.memory is not None
@@ -374,8 +372,8 @@ class Supervisor:
                 return None
             if drained and self.snapshotting:
                 self._show_snapshot_progress()
-            if now >= look_at:
-                look_at = now + WATCH_S
+            if now >= check_at:
+                check_at = now + WATCH_S
                 self.placement.look()
                 idle_sync.poll(now)
             stuck = self.stalls.stuck
@@ -387,8 +385,8 @@ class Supervisor:
         """Report the progress of the last snapshot, which is all that the stop still waits for."""
         if self.state != "snapshotting":
             self._publish("snapshotting", index=self.snapshotting)
-        found = Counters.read(self.config.directory / "counters")[JOURNAL].counters
-        written = found["snapshot_written_bytes"]
+        counters = Counters.read(self.config.directory / "counters")[JOURNAL].counters
+        written = counters["snapshot_written_bytes"]
         self.observer("snapshotting", {"index": self.snapshotting, "bytes": written})
 
     def _close_journal(self) -> None:
@@ -424,8 +422,8 @@ class Supervisor:
                 lines.append(child.printed)
                 child.printed = b""
             for line in lines:
-                said = line.decode(errors="backslashreplace")
-                self.observer("output", {"process": child.name, "line": said})
+                text = line.decode(errors="backslashreplace")
+                self.observer("output", {"process": child.name, "line": text})
             if not data:
                 with contextlib.suppress(KeyError):
                     self.selector.unregister(child.output)
@@ -465,7 +463,7 @@ class Supervisor:
             case {"settled": _}:
                 self.settled = True
             case {"ready": facts}:
-                # What logic said of the replay was written earlier, but to another pipe.
+                # Logic's reports on the replay were written earlier, but to another pipe.
                 self._read_reports(self.children[LOGIC])
                 self.recovered = facts
                 self._serve()
@@ -490,7 +488,9 @@ class Supervisor:
                 raise AssertionError(f"{child.name} reported {report}")
 
     def _restart(self, sentence: str, failure: str | None) -> None:
-        """Start a new generation. After a repair there is a `failure` for when that is no use."""
+        """Start a new generation. A repair passes the `failure` to report if repairs do not
+        help.
+        """
         if self.restart:
             return
         self.restart = True
@@ -512,10 +512,10 @@ class Supervisor:
         self._publish("ready", **facts)
         self.observer("ready", {**facts, "address": self.address})
 
-    # Ending
+    # Stopping
 
     def _end_all(self) -> None:
-        """Kill the processes that still run, and wait until all have ended."""
+        """Kill the remaining processes, and wait until all have exited."""
         try:
             for child in self.children.values():
                 if child.process.poll() is None:
@@ -539,7 +539,7 @@ class Supervisor:
                 self.memory = None
 
     def _count_crash(self, died: str) -> str | None:
-        """Return the sentence that parks the replica, or None if it may restart."""
+        """Return the message that parks the replica, or None if it may restart."""
         if died != LOGIC or not self.running_command.applying():
             return None
         return crash_counter.count(self.config.directory, self.stalls.facts())

@@ -1,8 +1,8 @@
-"""The template of a replica's four processes: it imports what they need, forks them, and ends.
+"""The template of a replica's four processes: it imports what they need, forks them, and exits.
 
-The supervisor starts it as a program of its own (forked_process.py). Each fork goes on in
-child_main.py. Nothing is imported here before garbage collection is off: collections would take a
-fifth of the time of the imports, and find nothing.
+The supervisor starts it as a separate program (forked_process.py). Each fork continues in
+child_main.py. Nothing is imported here until garbage collection is off: collections would take a
+fifth of the import time, and find nothing.
 """
 
 import gc
@@ -37,36 +37,36 @@ def fork_all() -> None:
     for name in MODULES:
         importlib.import_module(f"leftfold.runtime.{name}")
     gc.freeze()  # So collections do not copy the pages that the processes share.
-    descriptors = {each for given in processes.values() for each in given["descriptors"]}
+    descriptors = {each for spec in processes.values() for each in spec["descriptors"]}
     template = os.getpid()
     pids: list[int] = []
-    for role, given in processes.items():
+    for role, spec in processes.items():
         pid = os.fork()
         if not pid:
             gc.enable()
-            _begin(given, descriptors, template)
-            _end(role, given)
+            _begin(spec, descriptors, template)
+            _end(role, spec)
         pids.append(pid)
     os.write(1, " ".join(map(str, pids)).encode())
     os._exit(0)
 
 
-def _begin(given: dict[str, Any], descriptors: set[int], template: int) -> None:
-    """Keep one process's descriptors alone, and wait until the supervisor is the parent."""
+def _begin(spec: dict[str, Any], descriptors: set[int], template: int) -> None:
+    """Close the other processes' descriptors, and wait until the supervisor is the parent."""
     from ...shm import die_with_parent
 
     os.setsid()
     for standard in (1, 2):
-        os.dup2(given["printing"], standard)
-    for descriptor in descriptors - set(given["descriptors"]):
+        os.dup2(spec["printing"], standard)
+    for descriptor in descriptors - set(spec["descriptors"]):
         os.close(descriptor)
-    os.close(given["printing"])
+    os.close(spec["printing"])
     while os.getppid() == template:
         time.sleep(0.0005)
-    die_with_parent(given["supervisor"])
+    die_with_parent(spec["supervisor"])
 
 
-def _end(role: str, given: dict[str, Any]) -> NoReturn:
+def _end(role: str, spec: dict[str, Any]) -> NoReturn:
     """Run main(), and exit without the interpreter's cleanup.
 
     The cleanup unmaps the rings in no particular order, while C still has pointers into them. The
@@ -77,7 +77,7 @@ def _end(role: str, given: dict[str, Any]) -> NoReturn:
 
     status = 1
     try:
-        status = main(role, given)
+        status = main(role, spec)
     except BaseException:  # noqa: BLE001 - any exception is printed
         traceback.print_exc()
     finally:

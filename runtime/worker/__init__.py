@@ -1,4 +1,4 @@
-"""The worker: a process of its own and a client of the replicas, which runs effects.
+"""The worker: a separate process that runs effects, as a client of the replicas.
 
 process.py          leases effects, calls their functions, and reports how they ended
 slots.py            shares the concurrency between effect classes and hosts

@@ -1,8 +1,8 @@
 """Runs effects: asks the cluster which are ready, leases them, and reports each result or error.
 
-A worker keeps nothing: it may be killed at any time, and its effects go to another one when their
-leases end. It looks for work with a query, so an idle worker writes nothing to the log. The cluster
-decides on pauses and on giving up (actors/machine/effects.py).
+A worker is stateless: it may be killed at any time, and its effects go to another one when their
+leases expire. It polls for work with a query, so an idle worker writes nothing to the log. The
+cluster decides on backoff and on giving up (actors/machine/effects.py).
 """
 
 import asyncio
@@ -41,7 +41,7 @@ Function = Callable[[Any, str], Any]
 JITTER = 0.25
 """Pauses vary by this share, so that effects which failed together are not retried together."""
 IDS_S = 1.0
-"""How often a worker with newer code than the cluster's asks whether its effects have got ids."""
+"""How often a worker with newer code than the cluster's checks whether its effects have ids."""
 _in_function = contextvars.ContextVar("in_function", default=False)
 
 
@@ -66,7 +66,9 @@ class Worker:
 
     def __attrs_post_init__(self) -> None:
         self._ids = LogIds(self.app)
-        self._by_class = {self.app.messages[id]: one for id, one in self.functions.items()}
+        self._by_class = {
+            self.app.messages[id]: function for id, function in self.functions.items()
+        }
         self._slots = Slots(self.concurrency, {}, self.concurrency_per_host)
 
     async def _number(self) -> None:
@@ -82,8 +84,8 @@ class Worker:
         }
         unknown = ", ".join(cls.__name__ for cls in ids if cls not in known.values())
         if unknown and unknown != self._unknown:
-            said = f"The cluster's app has no {unknown} yet: waiting for a build that does."
-            self.cluster.report("warning", said)
+            warning = f"The cluster's app has no {unknown} yet: waiting for a build that does."
+            self.cluster.report("warning", warning)
         self._unknown = unknown
 
     async def run(self) -> None:
@@ -95,8 +97,8 @@ class Worker:
         except asyncio.CancelledError:
             self._collect()
             if self._attempts:
-                said = f"Waiting for {len(self._attempts)} effects; Ctrl-C again stops at once."
-                self.cluster.report("info", said)
+                notice = f"Waiting for {len(self._attempts)} effects; Ctrl-C again stops at once."
+                self.cluster.report("info", notice)
                 lease_s = max(options_of(self.app.messages[id]).lease_s for id in self.functions)
                 await asyncio.wait(self._attempts, timeout=lease_s)
             raise
@@ -119,20 +121,20 @@ class Worker:
             )
             taken = [*slots.take(ready.groups or [ReadyGroup(0, "", ready.keys)])]
             leases = await asyncio.gather(
-                *(self.cluster.ask(LeaseEffect(one.key)) for one in taken)
+                *(self.cluster.ask(LeaseEffect(candidate.key)) for candidate in taken)
             )
             for slot, lease in zip(taken, leases, strict=True):
                 if lease.effect is None:
                     slots.release(slot)
                     continue
                 if slots.by_key[slot.key] > 1:
-                    said = f"An earlier attempt of {self._name(lease.effect)} has not ended."
-                    self.cluster.report("warning", said)
+                    warning = f"An earlier attempt of {self._name(lease.effect)} has not ended."
+                    self.cluster.report("warning", warning)
                 self._attempts[asyncio.create_task(self._attempt(lease.effect))] = slot
             await poll.wait(found_work=bool(taken))
 
     def _collect(self) -> None:
-        """Forget the attempts that have ended. Raises what keeps the worker from going on."""
+        """Forget the finished attempts. Raises any error that must stop the worker."""
         for task in [task for task in self._attempts if task.done()]:
             self._slots.release(self._attempts.pop(task))
             if not task.cancelled():
@@ -152,8 +154,8 @@ class Worker:
         self.finished += done.changed
         if not done.changed:
             cls = self.app.messages.get(outcome.message_id, type(None))
-            said = f"{self._name(pending)} had ended when its {cls.__name__} came."
-            self.cluster.report("warning", said)
+            warning = f"{self._name(pending)} had ended when its {cls.__name__} came."
+            self.cluster.report("warning", warning)
 
     async def _outcome(self, pending: PendingEffect) -> Outcome:
         _in_function.set(True)
@@ -175,8 +177,8 @@ class Worker:
         why, permanent = redact(describe_error(error)), isinstance(error, PermanentError)
         how = "permanently in" if permanent else "in"
         line = self._line_of(pending, error)
-        said = f"{self._name(pending)} failed {how} attempt {pending.attempts}: {why}{line}"
-        self.cluster.report("warning", said)
+        warning = f"{self._name(pending)} failed {how} attempt {pending.attempts}: {why}{line}"
+        self.cluster.report("warning", warning)
         retry = options_of(self.app.messages[pending.message_id]).retry
         pause_ns = retry.pause_ns(pending.attempts) * random.uniform(1 - JITTER, 1)
         if isinstance(error, RetryAfter):
@@ -198,8 +200,10 @@ class Worker:
 
 
 async def _call(function: Function, effect: object, key: str) -> object:
-    """A coroutine is cancelled when its lease ends. A thread cannot be: it keeps its place among the
-    attempts, and its result still counts if it is the first."""
+    """Call an effect's function. A coroutine is cancelled when its lease expires.
+
+    A thread cannot be: it keeps its slot, and its result is still used if it is the first.
+    """
     if inspect.iscoroutinefunction(function):
         result = function(effect, key)
     else:

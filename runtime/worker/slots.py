@@ -16,7 +16,7 @@ from ...actors.protocol.system_requests import ReadyGroup
 SAME_EFFECT_MAX = 2
 """Attempts of one effect at a time, so that one whose thread always hangs cannot take all slots."""
 FULL_HOSTS_MAX = 400
-"""So many fit into a request."""
+"""The most that fit in a request."""
 
 
 class Slot(NamedTuple):
@@ -24,7 +24,7 @@ class Slot(NamedTuple):
 
     key: str
     message_id: int
-    """0 if the cluster is of a release that does not say."""
+    """0 if the cluster's release does not report it."""
     host: str
 
 
@@ -43,11 +43,11 @@ class Slots:
     _by_host: Counter[str] = field(factory=Counter[str], init=False)
 
     def open_classes(self) -> list[int]:
-        """Those of which another effect may begin."""
+        """The classes for which another effect may start."""
         return [id for id in self.limits if self._free_for(id) > 0]
 
     def full_hosts(self) -> list[str]:
-        """Those for which no further effect may begin."""
+        """The hosts for which no further effect may start."""
         free = self.total - self.used
         return [host for host in self._by_host if not self._admits(host, free)][:FULL_HOSTS_MAX]
 

@@ -71,9 +71,9 @@ class WebhookSender:
         headers["Idempotency-Key"] = key
         if keys := self.secrets.keys_for(url):
             signed = f"{key}.{now}.".encode() + body
-            signatures = (base64.b64encode(hmac.digest(one, signed, "sha256")) for one in keys)
+            signatures = (base64.b64encode(hmac.digest(item, signed, "sha256")) for item in keys)
             headers["webhook-id"], headers["webhook-timestamp"] = key, now
-            headers["webhook-signature"] = " ".join(f"v1,{one.decode()}" for one in signatures)
+            headers["webhook-signature"] = " ".join(f"v1,{item.decode()}" for item in signatures)
         # Built here and not by the client, which would add the cookies of earlier responses.
         return httpx.Request(effect.method, url, content=body, headers=headers)
 

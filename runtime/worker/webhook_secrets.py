@@ -47,7 +47,7 @@ def signing_keys(text: str, where: str = SECRET_VARIABLE) -> Keys:
 
 @define(eq=False)
 class Secrets:
-    """Making one raises OperatorError if the file cannot be used."""
+    """The secrets for all receivers. Creating it raises OperatorError if the file is unusable."""
 
     default: Keys = ()
     path: Path | None = None

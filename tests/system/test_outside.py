@@ -169,7 +169,7 @@ def test_a_dropped_hold_and_a_bad_message_are_shown_also_after_a_restart(tmp_pat
             "DROPPED, since more than 1048576 bytes of events waited; no event is lost yet"
             in status
         )
-        assert "2 set aside, last 2: insufficient funds" in status
+        assert "2 dead-lettered, last 2: insufficient funds" in status
         at = ("--connect", f"127.0.0.1:{running.port}")
         (hold,) = json.loads(typed("streams", *at, "--json"))["holds"]
         assert "no hold" in typed("streams", *at, "--release", hold, "--forget", "file in.jsonl")
@@ -372,10 +372,10 @@ def test_an_operator_lists_corrects_retries_and_discards_dead_letters(tmp_path, 
         at = ("--connect", f"127.0.0.1:{running.port}")
         assert "No dead letters are pending" in typed("dead-letters", *at)
         assert (
-            typed("import", LEDGER, *at, "--from", "in.jsonl", "--once").count("is set aside")
+            typed("import", LEDGER, *at, "--from", "in.jsonl", "--once").count("is dead-lettered")
             == 152
         )
-        assert "152 dead letters wait" in typed("streams", *at)
+        assert "152 dead letters are pending" in typed("streams", *at)
         assert "151: message 151: ValueError: PayOut has no field sent" in typed(
             "dead-letters", *at
         )

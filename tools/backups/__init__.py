@@ -1,6 +1,6 @@
 """A series of backups in a folder or in S3.
 
-series.py     what the name of a backup says; which ones are kept, and which one a restore takes
+series.py     backup names, retention, and which backup a restore uses
 stores.py     the folder or the bucket: list, put, get, remove
 schedule.py   when a backup is due, and on which replica
 beside.py     runs the schedule as a child of `leftfold run`

@@ -34,5 +34,5 @@ def backup_sidecar(arguments: list[str], report: OnEvent) -> Sidecar:
             sentence = f"The backup process {fields['reason']}; restarting in {RESTART_S:.0f} s."
             report("warning", {"sentence": sentence})
 
-    # Verifying a backup holds a second copy of the state, which must not cost the replica its life.
+    # Verifying a backup needs a second copy of the state, which must not get the replica killed.
     return Sidecar(["backup", *arguments], translate, restart_s=RESTART_S, expendable=True)

@@ -1,10 +1,10 @@
 """When a backup is due, and on which replica.
 
-Time is cut into periods, the same on all machines. A replica takes a backup when its turn in a period
-has come and the store has none of that period. Followers have their turns first, by their ids, and the
-leader last: with a shared store it works only if no follower did. There is no lock, so replicas that
-start together may each take one. A replica that serves nobody takes none, since
-its old state would displace newer ones.
+Time is divided into periods, the same on all machines. A replica takes a backup when its turn in a
+period has come and the store has none for that period. Followers go first, in order of id, and the
+leader last, so with a shared store it only acts if no follower did. There is no lock, so replicas
+that start together may each take one. A replica that is not serving takes none, since its stale
+state would displace newer backups.
 """
 
 import re
@@ -25,21 +25,21 @@ from .stores import Store
 UNITS_S = {"s": 1, "m": 60, "h": 3_600, "d": 86_400}
 FOLLOWER_TURNS = 7
 TURNS = 30
-"""A period has so many turns: with 1h, each replica has two minutes before the next one begins."""
+"""The number of turns in a period: with 1h, each replica gets a two-minute head start."""
 LOOK_S = 1.0
 RETRY_S = 300.0
 ELECTION_S = 10.0
-"""For so long a replica may serve nobody before that is worth a warning."""
+"""How long a replica may be out of service before that deserves a warning."""
 
 
 def parse_period(text: str) -> int:
-    """The seconds of a text such as 1h. Raises OperatorError."""
-    found = re.fullmatch(r"([1-9]\d{0,5})([smhd])", text)
-    if found is None:
+    """Parse an interval such as 1h into seconds. Raises OperatorError."""
+    parts = re.fullmatch(r"([1-9]\d{0,5})([smhd])", text)
+    if parts is None:
         raise OperatorError(
-            f"{text!r} is no time between backups: write a number with s, m, h or d, as in 1h."
+            f"{text!r} is not a valid backup interval: write a number with s, m, h or d, as in 1h."
         )
-    return int(found[1]) * UNITS_S[found[2]]
+    return int(parts[1]) * UNITS_S[parts[2]]
 
 
 @define
@@ -71,12 +71,12 @@ class Schedule:
         self._save(now_s)
 
     def run(self) -> NoReturn:
-        """Go on until the process is interrupted, whatever fails."""
+        """Run until the process is interrupted, whatever fails."""
         while True:
             time.sleep(self.look(time.time()))
 
     def look(self, now_s: float) -> float:
-        """Take a backup if one is due; returns the seconds until the next look."""
+        """Take a backup if one is due, and return the seconds until the next check."""
         try:
             self._take_if_due(now_s)
         except OperatorError as error:
@@ -106,7 +106,7 @@ class Schedule:
         stored = backups_among(self.store.sizes(), identity.cluster_id.hex())
         self._note_newest(stored, now_s)
         record = self._record_at(now_s)
-        if not any(one.taken.timestamp() // self.every_s == period for one in stored):
+        if not any(backup.taken.timestamp() // self.every_s == period for backup in stored):
             record.last_s, record.last_entry = now_s, self.take()
             self._failed = None
         if self._failed != period:  # Another replica's backup does not hide this one's failure.
@@ -122,7 +122,7 @@ class Schedule:
 
     def _note_newest(self, stored: list[StoredBackup], now_s: float) -> None:
         """A backup that a wrong clock has dated in the future must not look fresh forever."""
-        dated = [one for one in stored if one.taken.timestamp() < now_s + self.every_s]
+        dated = [backup for backup in stored if backup.taken.timestamp() < now_s + self.every_s]
         record = self._record_at(now_s)
         record.last_s = dated[-1].taken.timestamp() if dated else None
         record.last_entry = dated[-1].last if dated else None

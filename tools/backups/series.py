@@ -1,9 +1,9 @@
-"""A series of backups: their names, which of them are kept, and which one a restore takes.
+"""A series of backups: their names, their retention, and which one a restore uses.
 
     20261223T140000.125Z_from_20261223T125958.031Z_entry_1042_cluster_5d1c…e6a7_replica_2.tar
 
-The name says all that is needed to choose, so a series has no index that two writers could damage.
-Files with other names, and backups of other clusters, never expire. Backups are ordered by
+The name holds everything needed to choose one, so a series has no index that two writers could
+corrupt. Files with other names, and backups of other clusters, never expire. Backups are ordered by
 their last entry, since a machine's clock may be wrong. Nothing here does I/O.
 """
 
@@ -22,7 +22,7 @@ NAME = re.compile(
     rf"{TIME}_from_{TIME}_entry_([1-9]\d*)_cluster_([0-9a-f]{{32}})_replica_([1-9]\d*)\.tar"
 )
 PERIODS = {"": "%F %T.%f", "h": "%F %H", "d": "%F", "w": "%G %V", "mo": "%Y %m", "y": "%Y"}
-"""The units of --keep. Two times are in the same period if they are the same in its format."""
+"""The units of --keep. Two times are in the same period if its format renders them alike."""
 
 
 @frozen
@@ -45,15 +45,20 @@ class StoredBackup:
 
 
 def backups_among(names: Iterable[str], cluster: str = "") -> list[StoredBackup]:
-    """The backups of the clusters whose ids begin so: cluster by cluster, the oldest first."""
-    found: list[StoredBackup] = []
+    """The backups whose cluster id has this prefix, grouped by cluster, oldest first."""
+    backups: list[StoredBackup] = []
     for name in names:
         if (parts := NAME.fullmatch(name)) and parts[4].startswith(cluster):
             with suppress(ValueError):
                 taken, begins = datetime.fromisoformat(parts[1]), datetime.fromisoformat(parts[2])
-                found.append(StoredBackup(taken, begins, int(parts[3]), parts[4], int(parts[5])))
-    first_taken = {one.cluster: one.taken for one in sorted(found, key=_log_order, reverse=True)}
-    return sorted(found, key=lambda one: (first_taken[one.cluster], one.cluster, _log_order(one)))
+                backups.append(StoredBackup(taken, begins, int(parts[3]), parts[4], int(parts[5])))
+    first_taken = {
+        backup.cluster: backup.taken for backup in sorted(backups, key=_log_order, reverse=True)
+    }
+    return sorted(
+        backups,
+        key=lambda backup: (first_taken[backup.cluster], backup.cluster, _log_order(backup)),
+    )
 
 
 def _log_order(backup: StoredBackup) -> tuple[int, datetime, int]:
@@ -62,39 +67,41 @@ def _log_order(backup: StoredBackup) -> tuple[int, datetime, int]:
 
 @frozen
 class Retention:
-    """Which backups are kept: for each (count, unit), the newest in each of the last periods that have
-    one. So a time without backups lets none expire. Without a rule all are kept."""
+    """Which backups are kept: for each (count, unit), the newest of each of the last periods.
+
+    Only periods with a backup count, so an outage expires nothing. Without rules, all are kept.
+    """
 
     rules: tuple[tuple[int, str], ...] = ()
 
     @classmethod
     def parse(cls, text: str) -> "Retention":
-        """Read a text such as 24h,7d,4w. Raises OperatorError."""
+        """Parse a policy such as 24h,7d,4w. Raises OperatorError."""
         rules: list[tuple[int, str]] = []
         for part in () if text == "all" else text.split(","):
-            found = re.fullmatch(r"([1-9]\d{0,5})([a-z]*)", part.strip())
-            if found is None or found[2] not in PERIODS:
+            match = re.fullmatch(r"([1-9]\d{0,5})([a-z]*)", part.strip())
+            if match is None or match[2] not in PERIODS:
                 raise OperatorError(
                     f"{text!r} does not say which backups to keep: write numbers with h, d, w, mo or y, as in "
                     "24h,7d,4w; a number alone for the newest ones; or all."
                 )
-            rules.append((int(found[1]), found[2]))
+            rules.append((int(match[1]), match[2]))
         return cls(tuple(rules))
 
     def expired(self, backups: Sequence[StoredBackup]) -> list[StoredBackup]:
-        """Those backups of one cluster that no rule keeps."""
+        """The backups of one cluster that no rule keeps."""
         kept = set[StoredBackup]() if self.rules else set(backups)
         for count, unit in self.rules:
             newest: dict[str, StoredBackup] = {}
-            for one in sorted(backups, key=_log_order, reverse=True):
-                newest.setdefault(one.taken.strftime(PERIODS[unit]), one)
+            for backup in sorted(backups, key=_log_order, reverse=True):
+                newest.setdefault(backup.taken.strftime(PERIODS[unit]), backup)
             kept.update(list(newest.values())[:count])
-        return [one for one in backups if one not in kept]
+        return [backup for backup in backups if backup not in kept]
 
 
 def choose(backups: Sequence[StoredBackup], moment: int | datetime | None) -> StoredBackup:
-    """The backup that holds a moment, or else the last one before it. Raises OperatorError."""
-    clusters = sorted({one.cluster for one in backups})
+    """The backup that covers a moment, or else the last one before it. Raises OperatorError."""
+    clusters = sorted({backup.cluster for backup in backups})
     if len(clusters) > 1:
         raise OperatorError(
             f"There are backups of the clusters {', '.join(clusters)}: name one with --cluster."
@@ -102,20 +109,20 @@ def choose(backups: Sequence[StoredBackup], moment: int | datetime | None) -> St
     if moment is None:
         return backups[-1]
     if isinstance(moment, int):
-        return next((one for one in backups if one.last >= moment), backups[-1])
+        return next((backup for backup in backups if backup.last >= moment), backups[-1])
     # `begins` is log time, which no single wrong clock can spoil.
-    reaching = [one for one in backups if one.begins <= moment]
+    reaching = [backup for backup in backups if backup.begins <= moment]
     if not reaching:
-        begins = local_text(min(one.begins for one in backups))
+        begins = local_text(min(backup.begins for backup in backups))
         raise OperatorError(
             f"No backup reaches back to {local_text(moment)}: name a time after {begins}."
         )
-    # The later of two: a follower may not have had the entries of its last moments.
+    # Prefer the later one: a follower may have lacked the last entries before its backup.
     return reaching[-1]
 
 
 def local_text(at: datetime) -> str:
-    """A time as this machine's clock shows it."""
+    """Format a time in this machine's time zone."""
     return f"{at.astimezone():%Y-%m-%d %H:%M:%S %Z}"
 
 
@@ -123,5 +130,5 @@ def describe_backup(fields: dict[str, Any]) -> str:
     """The log message for a backup that was added to a series."""
     return (
         f"Backup up to entry {fields['last']} in {fields['target']}: {fields['bytes']:,} bytes, "
-        f"folded to state {fields['state_digest']}; {len(fields['removed'])} expired."
+        f"replayed to state {fields['state_digest']}; {len(fields['removed'])} expired."
     )

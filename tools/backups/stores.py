@@ -1,8 +1,8 @@
 """Where a series of backups is kept: a folder, or s3://BUCKET/PREFIX.
 
-A file is listed only when it is complete, and `put` returns only after it has read the file back.
-Every failure is an OperatorError. The address of S3, credentials and retries are left to boto3, which
-takes them from AWS_ENDPOINT_URL, AWS_ACCESS_KEY_ID and its other usual places.
+A file is listed only when it is complete, and `put` returns only after reading the file back. Every
+failure is an OperatorError. The S3 endpoint, credentials and retries are left to boto3, which reads
+AWS_ENDPOINT_URL, AWS_ACCESS_KEY_ID and its other usual sources.
 """
 
 import hashlib
@@ -30,11 +30,11 @@ class Store(Protocol):
     """Files by name."""
 
     def sizes(self) -> dict[str, int]:
-        """The bytes of each file."""
+        """The size of each file."""
         ...
 
     def put(self, source: Path, name: str) -> None:
-        """Store a file durably, and compare it."""
+        """Store a file durably, and verify it."""
         ...
 
     def get(self, name: str, scratch: Path) -> Path:
@@ -47,7 +47,7 @@ class Store(Protocol):
 
 
 def require_store(place: str) -> None:
-    """Raise OperatorError if this can never be a store, without asking it."""
+    """Raise OperatorError if this is not a valid store, without contacting it."""
     if place.startswith(S3):
         if redact(place) != place:
             raise OperatorError(
@@ -80,19 +80,19 @@ class Folder:
     path: Path
 
     def sizes(self) -> dict[str, int]:
-        """The bytes of each file."""
+        """The size of each file."""
         found: dict[str, int] = {}
         with self._errors():
             for path in self.path.iterdir() if self.path.exists() else ():
                 try:
                     found[path.name] = path.stat().st_size
-                except FileNotFoundError:  # Another replica has let it expire.
+                except FileNotFoundError:  # Another replica has just expired it.
                     continue
         return found
 
     def put(self, source: Path, name: str) -> None:
         """Copy, sync, compare, and rename."""
-        # Locks of directories do not reach other machines, which may share this folder.
+        # Directory locks are invisible to other machines, which may share this folder.
         writer = self.path / os.uname().nodename
         with self._errors():
             create_directory(self.path)
@@ -126,21 +126,21 @@ class Folder:
 
 @frozen
 class Bucket:
-    """A store in a service that speaks S3."""
+    """A store in an S3-compatible service."""
 
     bucket: str
     prefix: str
 
     def sizes(self) -> dict[str, int]:
-        """The bytes of each object."""
+        """The size of each object."""
         with self._client() as client:
             pages = client.get_paginator("list_objects_v2").paginate(
                 Bucket=self.bucket, Prefix=self.prefix, Delimiter="/"
             )
             return {
-                one["Key"].removeprefix(self.prefix): one["Size"]
+                item["Key"].removeprefix(self.prefix): item["Size"]
                 for page in pages
-                for one in page.get("Contents", ())
+                for item in page.get("Contents", ())
             }
 
     def put(self, source: Path, name: str) -> None:
@@ -168,7 +168,7 @@ class Bucket:
 
     @contextmanager
     def _client(self) -> Generator[Any]:
-        """A new client each time, so that a renewed file of credentials counts without a restart."""
+        """A new client each time, so that renewed credentials take effect without a restart."""
         boto3, errors = import_module("boto3"), import_module("botocore.exceptions")
         failures: tuple[type[Exception], ...] = (
             errors.BotoCoreError,
@@ -188,8 +188,10 @@ class Bucket:
 
 
 def _s3_config() -> Any:
-    """From 1.36 on boto3 adds checksums that many services besides Amazon's refuse. `put` compares the
-    whole file anyway. A user's own variable takes precedence."""
+    """Turn off the checksums that boto3 adds since 1.36, which many non-Amazon services reject.
+
+    `put` compares the whole file anyway. A user's own variable takes precedence.
+    """
     config = import_module("botocore.config").Config
     options = ("request_checksum_calculation", "response_checksum_validation")
     return config(

@@ -1,7 +1,7 @@
-"""What brings a cluster onto machines.
+"""Files for deploying a cluster.
 
 files.py        fills in the templates for systemd, Compose and Kubernetes
-templates/      in which @name stands for a value
+templates/      the templates, in which @name is a placeholder
 Containerfile   the image; it needs no filling in, so it also builds from a clone
-wheels.py       `make wheel`: builds the wheels, and tries them
+wheels.py       `make wheel`: builds the wheels, and tests them
 """

@@ -1,7 +1,8 @@
-"""The files of a deployment, filled in: for systemd, Compose or Kubernetes.
+"""Renders the files of a deployment for systemd, Compose or Kubernetes.
 
-All three start a replica by `leftfold run` with a leftfold.toml, with TLS and tokens. Names are checked
-before they go into a file. Making the secrets, and writing, is left to tools/commands/deploy.py.
+All three start a replica with `leftfold run` and a leftfold.toml, using TLS and tokens. Names are
+validated before they go into a file. tools/commands/deploy.py creates the secrets and writes the
+files.
 """
 
 import json
@@ -19,19 +20,19 @@ from ...runtime.replica.host_address import address_text, host_and_port
 HERE = Path(__file__).parent
 IMAGE_USER = 10001
 LABEL = re.compile(r"[a-z]([a-z0-9-]{0,29}[a-z0-9])?")
-"""What is valid as the name of a user, a unit, a host and a service alike."""
+"""Names that are valid for a user, a unit, a host and a service alike."""
 FROM_VARIABLES = "# Each replica has its address and its certificate in LEFTFOLD_* variables."
 
 
 class FileTemplate(Template):
-    """With @name, since $ has a meaning in all of these files."""
+    """Uses @name as its placeholder, since $ is special in all of these files."""
 
     delimiter = "@"
 
 
 @frozen
 class Deployment:
-    """A new cluster of an app. Its methods give the text of each file by its path."""
+    """A new cluster of an app. Its methods return the text of each file, by path."""
 
     app: str
     name: str
@@ -44,7 +45,7 @@ class Deployment:
             raise OperatorError(f"{self.app!r} does not name an app: write module:attribute.")
         if not LABEL.fullmatch(self.name):
             raise OperatorError(
-                f"{self.name!r} cannot name a service: give --name with up to 31 small letters, digits and hyphens."
+                f"{self.name!r} cannot name a service: give --name with up to 31 lowercase letters, digits and hyphens."
             )
         for host in self.hosts:
             host_and_port(address_text((host, 7800)))
@@ -52,7 +53,7 @@ class Deployment:
                 raise OperatorError(f"{host} was given twice: name each machine once.")
         if self.backup and not re.fullmatch(r"(s3://|/)[\w./=+-]+", self.backup):
             raise OperatorError(
-                f"{self.backup!r} is no place for backups: write s3://BUCKET/PREFIX, or an absolute path without spaces."
+                f"{self.backup!r} is not a valid backup location: write s3://BUCKET/PREFIX, or an absolute path without spaces."
             )
 
     def systemd(self) -> dict[str, str]:
@@ -89,7 +90,7 @@ class Deployment:
         """A StatefulSet with what it needs, for `kubectl apply -k`."""
         if not re.fullmatch(r"[a-z0-9]([a-z0-9-]*[a-z0-9])?", namespace):
             raise OperatorError(
-                f"{namespace!r} is no namespace: use small letters, digits and hyphens."
+                f"{namespace!r} is not a valid namespace: use lowercase letters, digits and hyphens."
             )
         keys = "\n".join(
             f"      - certificates/{host}.{kind}" for host in self.hosts for kind in ("pem", "key")

@@ -2,10 +2,11 @@
 
     python3 tools/deployment/wheels.py FOLDER
 
-They are built from the source archive by the oldest Python, whose stable ABI the later ones have too;
-auditwheel names the oldest glibc that they run with. Each Python that is found installs this machine's
-wheel from the folder alone, and runs the README's bank. What cannot be built or tried is said. This
-program needs the standard library alone, since it runs before leftfold is installed.
+The oldest supported Python builds them from the source archive, since later ones share its stable
+ABI; auditwheel tags them with the oldest glibc that they run on. Each Python that is found installs
+this machine's wheel from the folder alone, and runs the README's bank. Anything that cannot be
+built or tested is reported. This program uses only the standard library, since it runs before
+leftfold is installed.
 """
 
 import json
@@ -25,7 +26,7 @@ EXTRAS = "[s3,prometheus]"
 
 
 def main(folder: Path) -> None:
-    """Build and try the wheels; exits with a sentence if something fails."""
+    """Build and test the wheels. Exits with a message if something fails."""
     if sys.platform != "linux":
         sys.exit(
             "leftfold's wheels are built on Linux: elsewhere, use tools/deployment/Containerfile."
@@ -60,8 +61,8 @@ def main(folder: Path) -> None:
 def find_python(version: str) -> Path | None:
     """An interpreter of this version, from the PATH or from pyenv."""
     pyenv = Path(os.environ.get("PYENV_ROOT", Path.home() / ".pyenv"))
-    found = [shutil.which(f"python{version}"), *pyenv.glob(f"versions/{version}.*/bin/python")]
-    for python in filter(None, found):
+    candidates = [shutil.which(f"python{version}"), *pyenv.glob(f"versions/{version}.*/bin/python")]
+    for python in filter(None, candidates):
         # pyenv puts programs on the PATH for versions that are not selected, and these fail.
         ran = subprocess.run([python, "-c", "import ensurepip"], capture_output=True, check=False)
         if ran.returncode == 0:
@@ -114,7 +115,7 @@ def build(tools: Path, source: Path, machine: str, folder: Path) -> Path | None:
 
 
 def fetch_dependencies(tools: Path, wheel: Path, machine: str) -> None:
-    """Put the wheels that this one depends on beside it, for a C library as old as its own."""
+    """Download this wheel's dependencies next to it, for a C library as old as its own."""
     tags = wheel.stem.rpartition("-")[2].split(".")
     if glibc := re.search(r"manylinux_2_(\d+)", wheel.name):
         tags += [f"manylinux_2_{minor}_{machine}" for minor in range(int(glibc[1]), 16, -1)]
@@ -155,7 +156,9 @@ def try_bank(python: Path, wheel: Path, place: Path) -> None:
         try:
             assert replica.stdout is not None
             events = map(json.loads, replica.stdout)
-            port = next((one["address"][1] for one in events if one["event"] == "ready"), None)
+            port = next(
+                (event["address"][1] for event in events if event["event"] == "ready"), None
+            )
             if port is None:
                 sys.exit(f"The bank does not start with {python}: see above.")
             (place / "client.py").write_text(files["client.py"].replace("7700", str(port)))
@@ -167,7 +170,7 @@ def try_bank(python: Path, wheel: Path, place: Path) -> None:
 
 
 def run(*command: str | Path, **variables: str) -> str:
-    """What a program prints; exits with all its output if it fails."""
+    """Return a program's stdout. If it fails, exit with all its output."""
     ran = subprocess.run(
         command, env=os.environ | variables, capture_output=True, text=True, check=False
     )

@@ -1,12 +1,12 @@
-"""A replica's figures, read from its mapped counters, for people and for other tools.
+"""A replica's metrics, read from its memory-mapped counters, for people and for other tools.
 
 sample.py             one reading, and the window between two
 handler_times.py      how often each handler was called, and how long it took
-hops.py               the way of one entry through the processes of a cluster
-tables.py             the figures as tables in a terminal
+hops.py               the path of one entry through the processes of a cluster
+tables.py             the metrics as tables in a terminal
 percentile_curves.py  percentile curves, in a terminal and as SVG
 hdr_histogram.py      histograms in the formats of HdrHistogram
-prometheus.py         the figures as Prometheus wants them
+prometheus.py         the metrics in Prometheus's format
 alerts.yml            alert rules for Prometheus, each with its heading in docs/operations/monitoring.md
 dashboard.json        a dashboard for Grafana
 flame_graph.py        stacks of the processes, seen by py-spy

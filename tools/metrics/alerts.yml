@@ -9,21 +9,21 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "The replica at {{ $labels.instance }} does not run."
+          summary: "The replica at {{ $labels.instance }} is not running."
           runbook: docs/operations/monitoring.md#leftfolddown
       - alert: LeftfoldNotReady
         expr: leftfold_up == 1 and leftfold_ready == 0
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "The replica at {{ $labels.instance }} runs, and has not served clients for 10 minutes."
+          summary: "The replica at {{ $labels.instance }} is running, but has not served clients for 10 minutes."
           runbook: docs/operations/monitoring.md#leftfoldnotready
       - alert: LeftfoldNoLeader
         expr: max by (job) (leftfold_leads) == 0
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "The cluster {{ $labels.job }} has no leader and accepts no command."
+          summary: "The cluster {{ $labels.job }} has no leader and accepts no commands."
           runbook: docs/operations/monitoring.md#leftfoldnoleader
       - alert: LeftfoldStartsAgainAndAgain
         expr: increase(leftfold_starts_total[15m]) > 2
@@ -41,7 +41,7 @@ groups:
         expr: max by (job) (leftfold_parked and leftfold_up == 1) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} timers or results of {{ $labels.job }} have failed, and wait for a retry."
+          summary: "{{ $value }} timers or results of {{ $labels.job }} have failed, and are waiting for a retry."
           runbook: docs/operations/monitoring.md#leftfoldtimersparked
       - alert: LeftfoldActorsQuarantined
         expr: leftfold_logic_quarantined > 0
@@ -88,7 +88,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "One sync in a hundred takes {{ $value | humanizeDuration }} on {{ $labels.instance }}."
+          summary: "The p99 sync latency is {{ $value | humanizeDuration }} on {{ $labels.instance }}."
           runbook: docs/operations/monitoring.md#leftfolddiskslow
       - alert: LeftfoldReplicaBehind
         expr: >-

@@ -1,8 +1,7 @@
-"""Where the processes of a replica spend their time, by function: py-spy reads their stacks from
-outside.
+"""Where a replica's processes spend their time, by function, as sampled by py-spy.
 
-A replica runs without py-spy. Where it is missing, or is not allowed to read the stacks (it needs
-the right to ptrace), the reason is given as a sentence in place of the graph.
+py-spy is optional. If it is missing, or may not read the stacks (it needs ptrace permission), the
+reason is shown instead of the graph.
 """
 
 import shutil
@@ -36,7 +35,7 @@ class Flames:
 
     @classmethod
     def start(cls, pids: Mapping[str, int], seconds: float, place: Path) -> "Flames":
-        """Observe each of the processes for so many seconds; the results go to files in `place`."""
+        """Sample each process for `seconds`, writing the results to files in `place`."""
         program = find()
         if program is None:
             return cls({}, place)
@@ -80,14 +79,15 @@ class Flames:
 
 
 def find() -> str | None:
-    """Where py-spy is installed: beside this Python, or on the path."""
-    beside = Path(sys.executable).with_name("py-spy")
-    return str(beside) if beside.exists() else shutil.which("py-spy")
+    """Where py-spy is installed: next to this Python, or on the PATH."""
+    sibling = Path(sys.executable).with_name("py-spy")
+    return str(sibling) if sibling.exists() else shutil.which("py-spy")
 
 
 def tree_of(text: str) -> dict[str, Any]:
-    """Lines of `frame;frame;frame count` as one tree. A node has a name, a value (its own samples
-    and all below) and children.
+    """Build a tree from lines of `frame;frame;frame count`.
+
+    A node has a name, children, and a value: its own samples plus those of its descendants.
     """
     root: dict[str, Any] = {"name": "all", "value": 0, "children": {}}
     for line in text.splitlines():
@@ -113,9 +113,9 @@ def _why(errors: str, code: int) -> str:
             "py-spy is not allowed to read the processes: profile as root, or allow ptrace (in a container "
             "--cap-add SYS_PTRACE, else kernel.yama.ptrace_scope)."
         )
-    said = " ".join(errors.split())[-300:]
+    detail = " ".join(errors.split())[-300:]
     return (
-        f"py-spy found no stacks (code {code}): {said}"
-        if said
+        f"py-spy found no stacks (code {code}): {detail}"
+        if detail
         else "The process slept all the time."
     )

@@ -1,10 +1,10 @@
 """How often each handler was called in a window, and how long it took.
 
-Logic counts every call, and times the first calls of each handler and then about one in 32
-(actors/machine/handler_times.c). A timed call stands for those before it, so the time of all calls
-is an estimate with the error of a sample. It is the handler's own time: decoding, encoding and keeping the reply are not part of it,
-nor are the handlers of messages that it sends, which have rows of their own. The app gives the
-names; where it cannot be imported, ids are shown.
+Logic counts every call. It times the first calls of each handler, and then about one in 32
+(actors/machine/handler_times.c). A timed call stands for those before it, so the total is an
+estimate with sampling error. It is the handler's self time, which excludes decoding, encoding,
+storing the reply, and the handlers that it calls, which have their own rows. The names come from
+the app; if it cannot be imported, ids are shown.
 """
 
 from attrs import define, frozen
@@ -32,7 +32,7 @@ class HandlerTime:
     each_ns: float | None
     """None: no call was timed yet."""
     share: float
-    """Of all time in the window, or of all handlers' where there is no window."""
+    """The fraction of the window, or of all handlers' time if there is no window."""
     calls_per_s: float | None
 
 
@@ -71,13 +71,13 @@ class HandlerNames:
 
 
 def measure_handlers(window: Window, names: HandlerNames) -> list[HandlerTime]:
-    """The handlers that were called, those with the most time first."""
+    """The handlers that were called, sorted by total time, longest first."""
     whole = handler_counts(window.after)
     before = {} if window.before is window.after else handler_counts(window.before)
     rows: list[tuple[int, int, float | None]] = []
     for id, (calls, timed, timed_ns) in whole.items():
         was = before.get(id, (0, 0, 0))
-        if calls < was[0]:  # The file is that of a new start.
+        if calls < was[0]:  # The replica has restarted.
             was = (0, 0, 0)
         if calls == was[0]:
             continue
@@ -88,7 +88,7 @@ def measure_handlers(window: Window, names: HandlerNames) -> list[HandlerTime]:
         rows.append((id, calls - was[0], each))
     all_ns = sum(calls * (each or 0.0) for _, calls, each in rows)
     span_ns = window.seconds * 1e9 or all_ns
-    found = [
+    times = [
         HandlerTime(
             *names.of_message(id),
             calls,
@@ -98,18 +98,19 @@ def measure_handlers(window: Window, names: HandlerNames) -> list[HandlerTime]:
         )
         for id, calls, each in rows
     ]
-    return sorted(found, key=lambda one: (-one.share, -one.calls, one.message))
+    return sorted(times, key=lambda time: (-time.share, -time.calls, time.message))
 
 
 def handler_counts(reading: Reading) -> dict[int, tuple[int, int, int]]:
-    """(calls, those until the last timed one, their time in ns) by message id; id 0: all handlers
-    without a row of their own.
+    """By message id: (calls, calls up to the last timed one, their time in ns).
+
+    Id 0 stands for all handlers without their own row.
     """
     logic = reading.roles.get(LOGIC)
     words = () if logic is None else logic.words.get(WORDS, ())
-    found: dict[int, tuple[int, int, int]] = {}
+    counts: dict[int, tuple[int, int, int]] = {}
     for at in range(0, len(words), HANDLER_WORDS):
         id, calls, timed, timed_ns = (words[at + word] for word in range(HANDLER_WORDS))
         if calls:
-            found[id] = (calls, timed, timed_ns)
-    return found
+            counts[id] = (calls, timed, timed_ns)
+    return counts

@@ -22,7 +22,7 @@ DIGITS = 2
 HALF_BITS = 7
 """128 buckets for each power of two, from 256 on."""
 HIGHEST = 2**43
-"""Ours end at 2^42; a greater maximum counts there."""
+"""Ours end at 2^42; a larger maximum is clamped to this."""
 
 HEADER = struct.Struct(">iiiiqqd")
 WRAPPER = struct.Struct(">ii")
@@ -47,29 +47,27 @@ def encode(histogram: HistogramSnapshot) -> bytes:
 
 
 def write(file: TextIO, intervals: Iterable[Interval], began_s: float) -> None:
-    """Write a log with one line for each interval that counted something; `began_s` is wall-clock
-    time.
-    """
+    """Write a log with one line for each non-empty interval. `began_s` is wall-clock time."""
     file.write("#[Histogram log format version 1.3]\n")
     file.write(f"#[StartTime: {began_s:.3f} (seconds since epoch)]\n")
     file.write(
         '"StartTimestamp","Interval_Length","Interval_Max","Interval_Compressed_Histogram"\n'
     )
-    for one in intervals:
-        if one.histogram.count:
+    for interval in intervals:
+        if interval.histogram.count:
             file.write(
-                f"Tag={one.name},{one.start_s:.3f},{one.seconds:.3f},"
-                f"{one.histogram.max / 1e6:.3f},{encode(one.histogram).decode()}\n"
+                f"Tag={interval.name},{interval.start_s:.3f},{interval.seconds:.3f},"
+                f"{interval.histogram.max / 1e6:.3f},{encode(interval.histogram).decode()}\n"
             )
 
 
 def _counts(histogram: HistogramSnapshot) -> dict[int, int]:
     """Counts by index of an HdrHistogram."""
-    found: dict[int, int] = {}
+    counts: dict[int, int] = {}
     for last, count in histogram.counted():
         index = _index(min(last, histogram.max, HIGHEST))
-        found[index] = found.get(index, 0) + count
-    return found
+        counts[index] = counts.get(index, 0) + count
+    return counts
 
 
 def _index(value: int) -> int:
@@ -79,22 +77,22 @@ def _index(value: int) -> int:
 
 def _payload(counts: dict[int, int]) -> bytes:
     """Counts as zigzag varints; a run of zeros is its length, negative."""
-    found = bytearray()
+    payload = bytearray()
     following = 0
     for index in sorted(counts):
         if index > following:
-            found += _varint(following - index)
-        found += _varint(counts[index])
+            payload += _varint(following - index)
+        payload += _varint(counts[index])
         following = index + 1
-    return bytes(found)
+    return bytes(payload)
 
 
 def _varint(number: int) -> bytes:
     """ZigZag LEB128 in at most nine bytes, the ninth with all of its bits."""
     left = number << 1 if number >= 0 else (-number << 1) - 1
-    found = bytearray()
-    while left > 0x7F and len(found) < 8:
-        found.append(left & 0x7F | 0x80)
+    encoded = bytearray()
+    while left > 0x7F and len(encoded) < 8:
+        encoded.append(left & 0x7F | 0x80)
         left >>= 7
-    found.append(left)
-    return bytes(found)
+    encoded.append(left)
+    return bytes(encoded)

@@ -1,8 +1,8 @@
-"""The way of one entry through the processes of a cluster, from their rings' trails.
+"""The path of one entry through the processes of a cluster, from their rings' trails.
 
 It begins when the leader's gateway has read the entry's first command, and ends when it has the
-reply. Replicas on other machines have other clocks: there, the leader's directory alone shows when the
-entry left and when it was acknowledged.
+reply. Replicas on other machines have different clocks, so there only the leader's directory shows
+when the entry left and when it was acknowledged.
 """
 
 from bisect import bisect_left
@@ -32,7 +32,7 @@ FOLLOWER_STEPS = {
     "send": ("gateway", "answers the leader"),
 }
 LATE_NS = 1_000_000_000
-"""A follower that is later than this has caught up in another way, or has another clock."""
+"""A follower that is later than this has caught up by other means, or has a different clock."""
 BAR_WIDTH = 16
 
 
@@ -63,45 +63,45 @@ class Trails:
             at_ns = self.sequenced_ns[index]
             at = bisect_left(rows, at_ns, key=lambda row: row.taken_ns)
             near = rows[max(0, at - 1) : at + 1]
-            found = min(near, key=lambda row: abs(row.taken_ns - at_ns), default=None)
+            match = min(near, key=lambda row: abs(row.taken_ns - at_ns), default=None)
         else:
             at = bisect_left(rows, index, key=lambda row: row.number)
-            found = rows[at] if at < len(rows) else None
-        return found if at or len(rows) < hop_times.ROWS - 1 else None
+            match = rows[at] if at < len(rows) else None
+        return match if at or len(rows) < hop_times.ROWS - 1 else None
 
     def span_ns(self, index: int) -> tuple[int, int] | None:
-        """The beginning and the end of the way of an entry that this replica has sequenced."""
+        """The start and end time of an entry that this replica sequenced."""
         if index not in self.sequenced_ns:
             return None
         first, applied, last = (self.row_of(ring, index) for ring in ("ingress", "apply", "egress"))
         if not (first and applied and last) or first.taken_ns > applied.taken_ns:
             return None
-        # The reply to a command that was sent again has the first index, and so no row of its own.
+        # The reply to a resent command carries the original index, and so has no row of its own.
         if last.number != index and self.sequenced_ns.get(index + 1, inf) > applied.released_ns:
             return None
         return first.written_ns or first.taken_ns, last.released_ns
 
 
 def read_trails(directories: Iterable[Path]) -> list[Trails]:
-    """Of those replicas that have any."""
-    found: list[Trails] = []
+    """The trails of the replicas that have any."""
+    trails: list[Trails] = []
     for directory in directories:
         try:
             processes = Counters.read(directory / "counters").values()
-            words = {name: table for one in processes for name, table in one.words.items()}
+            words = {name: table for process in processes for name, table in process.words.items()}
             rows = {
                 ring: hop_times.rows_in(words[hop_times.words_name_of(ring)])
                 for ring in hop_times.RINGS
             }
         except (OSError, ShmError, KeyError):
             continue
-        found.append(Trails(directory, rows, entry_times.sequenced_ns(words)))
-    return found
+        trails.append(Trails(directory, rows, entry_times.sequenced_ns(words)))
+    return trails
 
 
 def hops_of(replicas: Sequence[Trails], index: int) -> list[Hop]:
-    """The hops of an entry in the order of time; none if they are no longer known."""
-    spans = {span: one for one in replicas if (span := one.span_ns(index))}
+    """The hops of an entry in chronological order; empty if they are no longer known."""
+    spans = {span: trails for trails in replicas if (span := trails.span_ns(index))}
     if not spans:
         return []
     begin_ns, end_ns = max(spans)  # A later leader may have given the index to another entry.
@@ -117,8 +117,8 @@ def hops_of(replicas: Sequence[Trails], index: int) -> list[Hop]:
 
 
 def by_duration(replicas: Sequence[Trails]) -> list[tuple[int, int]]:
-    """(nanoseconds, index) of the entries whose way is known, the quickest first."""
-    spans = ((one.span_ns(index), index) for one in replicas for index in one.sequenced_ns)
+    """(nanoseconds, index) of the entries whose path is known, fastest first."""
+    spans = ((trails.span_ns(index), index) for trails in replicas for index in trails.sequenced_ns)
     return sorted((span[1] - span[0], index) for span, index in spans if span)
 
 
@@ -129,6 +129,6 @@ def waterfall(hops: Sequence[Hop]) -> Table:
     for hop in hops:
         begin, end = (ns * BAR_WIDTH // end_ns for ns in (hop.at_ns, hop.at_ns + hop.took_ns))
         bar = ("." * begin + "#" * (end + 1 - begin)).ljust(BAR_WIDTH, ".")
-        said = f"{hop.replica}: {hop.process} {hop.step}"
-        table.add_row(format_ns(hop.at_ns), format_ns(hop.took_ns), bar, said)
+        label = f"{hop.replica}: {hop.process} {hop.step}"
+        table.add_row(format_ns(hop.at_ns), format_ns(hop.took_ns), bar, label)
     return table

@@ -1,8 +1,7 @@
-"""Percentile curves: how long things take, by how rare that is; in a terminal, and as SVG.
+"""Latency percentile curves, in a terminal and as SVG.
 
-The axes are those of HdrHistogram's plots. To the right, each step leaves a tenth of the values (90
-%, 99 %, 99.9 %); upwards is time, by powers of ten. So the slowest values get as much space as the
-others.
+The axes are those of HdrHistogram's plots. Each step to the right adds a nine (90%, 99%, 99.9%),
+and the time axis is logarithmic, so the tail gets as much space as the rest.
 """
 
 import math
@@ -22,7 +21,7 @@ PERCENTS = (50.0, 90.0, 99.0, 99.9, 99.99, 99.999)
 
 @frozen
 class Curve:
-    """What was measured under a name: nanoseconds, sorted."""
+    """A named series of measurements: nanoseconds, sorted."""
 
     name: str
     values: Sequence[int] = field(repr=False)
@@ -32,7 +31,7 @@ class Curve:
         return self.values[min(len(self.values) - 1, int(len(self.values) * percent / 100))]
 
     def figures(self) -> dict[str, float]:
-        """Its figures in microseconds."""
+        """Its percentiles in microseconds."""
         percents = shown_percents(len(self.values))
         return {
             "count": len(self.values),
@@ -56,7 +55,7 @@ class PlotScale:
 
     @classmethod
     def of(cls, curves: Sequence[Curve]) -> "PlotScale":
-        """A scale that holds all curves, to the right as far as there are values."""
+        """A scale that fits all curves, and extends as far right as there are values."""
         count = max(len(curve.values) for curve in curves)
         least = min(curve.values[0] for curve in curves)
         most = max(curve.values[-1] for curve in curves)

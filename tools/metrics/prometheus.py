@@ -1,9 +1,9 @@
-"""A replica's figures as Prometheus wants them: base units, counters that never fall while the
-replica runs, and histograms whose `le` includes its bound.
+"""A replica's metrics by Prometheus's conventions: base units, counters that never decrease while
+the replica runs, and histograms whose `le` is inclusive.
 
-Histograms are cut below powers of two, where their own buckets end (shm/histogram.h), so no count
-is estimated. A metric keeps its name for ever. Where another name follows Prometheus' conventions
-better, both are there: see `BESIDE`.
+Histogram bounds lie just below powers of two, where our own buckets end (shm/histogram.h), so no
+count is estimated. A metric keeps its name forever. Where another name fits the conventions better,
+both are exported: see `BESIDE`.
 """
 
 import shutil
@@ -37,7 +37,7 @@ HELP = {
         "connections": "Clients that are connected.",
         "sessions": "Sessions that have a connection.",
         "subscriptions": "Subscriptions to events.",
-        "output_bytes": "Bytes that wait for clients to read them.",
+        "output_bytes": "Bytes waiting for clients to read them.",
         "accepted": "Connections that clients opened.",
         "closed": "Connections of clients that were closed.",
         "errors": "Connections closed with an error.",
@@ -52,29 +52,29 @@ HELP = {
         "peers_linked": "Other replicas that this one is connected to.",
         "peer_messages_in": "Messages from other replicas.",
         "peer_messages_out": "Messages to other replicas.",
-        "peer_dropped_in": "Messages from other replicas that found no room.",
-        "peer_dropped_out": "Messages to other replicas that found no room.",
+        "peer_dropped_in": "Messages from other replicas dropped because a ring was full.",
+        "peer_dropped_out": "Messages to other replicas dropped because a queue was full.",
         "peer_refused": "Connections of other replicas that were refused.",
         "bulk_pauses": "How often another replica had to wait with snapshots or old entries.",
         "tls_failed": "TLS handshakes of clients that failed.",
-        "certificate_end_s": "When the TLS certificate ends, in seconds since 1970; 0 without TLS.",
+        "certificate_end_s": "When the TLS certificate expires, as a Unix timestamp; 0 without TLS.",
         "pauses": "How often clients had to wait because the replica was busy.",
-        "turns": "Turns of the event loop.",
+        "turns": "Iterations of the event loop.",
         "latency_ns": "From a command's arrival to its reply.",
     },
     CONSENSUS: {
-        "commands": "Commands that were put into the log.",
-        "refused": "Commands refused: by a replica that does not lead, or for lack of disk space.",
-        "entries": "Entries that were put into the log.",
-        "commit_index": "The last entry that a majority has.",
-        "applied_index": "The last entry that the handlers are known to have had.",
+        "commands": "Commands that were appended to the log.",
+        "refused": "Commands refused: by a non-leader, or for lack of disk space.",
+        "entries": "Entries that were appended to the log.",
+        "commit_index": "The last entry that is durable on a quorum.",
+        "applied_index": "The last entry known to be applied.",
         "term": "Raft's term.",
         "snapshot_index": "The entry of the newest snapshot.",
         "log_first_index": "The first entry that is kept.",
         "role": "0 follower, 1 pre-candidate, 2 candidate, 3 leader.",
-        "leader": "The replica that leads; 0 if none is known.",
-        "sequenced_to_durable_ns": "From an entry's place in the log until it is on disk.",
-        "sequenced_to_applied_ns": "From an entry's place in the log until the handlers have run.",
+        "leader": "The leader's id; 0 if none is known.",
+        "sequenced_to_durable_ns": "From sequencing an entry until it is on disk.",
+        "sequenced_to_applied_ns": "From sequencing an entry until it is applied.",
         "entry_bytes": "Sizes of entries.",
     },
     JOURNAL: {
@@ -84,33 +84,33 @@ HELP = {
         "durable_index": "The last entry on this disk.",
         "segments": "Files of the log.",
         "disk_bytes": "Size of log and snapshots on disk.",
-        "snapshot_written_bytes": "What is written of the next snapshot.",
+        "snapshot_written_bytes": "Bytes written so far of the next snapshot.",
         "write_ns": "How long a write to the log took.",
         "fsync_ns": "How long an fdatasync took.",
         "batch_bytes": "Sizes of writes to the log.",
     },
     LOGIC: {
         "entries": "Entries that were applied.",
-        "applied_index": "The last entry that the handlers had.",
+        "applied_index": "The last entry that was applied.",
         "waits_for_space": "How often the handlers had to wait for the gateway.",
-        "snapshots": "Snapshots that were begun.",
+        "snapshots": "Snapshots that were started.",
         "quarantined": "Actors that refuse commands because the replicas disagreed about them.",
         "broken_invariants": "Invariants of the app that did not hold in the last snapshot.",
         "apply_ns": "How long an entry took in the handlers.",
-        "fork_ns": "How long the handlers stood still for a snapshot.",
+        "fork_ns": "How long the handlers were paused for a snapshot.",
     },
 }
 EVERYWHERE = {
     "parked_ns": "How long the process slept.",
     "awake_ns": "How long the process worked between two sleeps.",
-    "gc_ns": "Collections of Python's garbage.",
+    "gc_ns": "How long a garbage collection took.",
     "ingress_claim_ns": "How long it took to write a batch into the ring.",
 }
 OF_RINGS = {
     "wait_ns": "How long the oldest bytes in the ring had waited.",
     "service_ns": "How long a batch of the ring was worked on.",
     "batch_bytes": "How much was taken from the ring at once.",
-    "fill_bytes": "How much was in the ring when it was looked at.",
+    "fill_bytes": "How much was in the ring when it was polled.",
     "used_bytes": "How much is in the ring.",
 }
 UP_AND_DOWN = {
@@ -120,31 +120,31 @@ UP_AND_DOWN = {
     *("term", "role", "leader", "segments", "disk_bytes", "snapshot_written_bytes", "quarantined"),
     "certificate_end_s",
 }
-"""Counters that go up and down. So do those that end in _used_bytes."""
+"""The counters that are really gauges, as are those that end in _used_bytes."""
 BESIDE = {
     (GATEWAY, "bytes_in"): "leftfold_gateway_received_bytes",
     (GATEWAY, "bytes_out"): "leftfold_gateway_sent_bytes",
     (JOURNAL, "bytes"): "leftfold_journal_written_bytes",
 }
-"""Second names, with the unit at the end."""
+"""Aliases with the unit at the end."""
 
 
 def help_of(process: str, name: str) -> str:
-    """What a counter or a histogram says."""
-    if found := HELP[process].get(name) or EVERYWHERE.get(name):
-        return found
+    """The help text of a counter or a histogram."""
+    if text := HELP[process].get(name) or EVERYWHERE.get(name):
+        return text
     ring = next((ring.name for ring in RINGS if name.startswith(f"{ring.name}_")), "")
     return OF_RINGS.get(name.removeprefix(f"{ring}_"), f"{name} of {process}.")
 
 
 @define(eq=False)
 class Collector:
-    """Reads the figures at each scrape."""
+    """Reads the metrics at each scrape."""
 
     directory: Path
 
     def collect(self) -> "Iterator[Metric]":
-        """All figures as they are now."""
+        """The current values of all metrics."""
         from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
 
         try:
@@ -152,7 +152,7 @@ class Collector:
         except OperatorError:
             reading = None
         alive = reading is not None and reading.alive
-        yield GaugeMetricFamily("leftfold_up", "Whether the replica runs.", int(alive))
+        yield GaugeMetricFamily("leftfold_up", "Whether the replica is running.", int(alive))
         if reading is None:
             return
         cpu = CounterMetricFamily(
@@ -171,18 +171,18 @@ class Collector:
 
 
 def _state(reading: Reading) -> "Iterator[Metric]":
-    """What alerts ask first. A dead replica neither serves nor leads."""
+    """The metrics that alerts check first. A dead replica is neither ready nor the leader."""
     from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
 
     ready = reading.alive and reading.state == "ready"
     leads = ready and reading.counter(CONSENSUS, "role") == LEADER
     knows = ready and reading.counter(CONSENSUS, "leader") > 0
     yield GaugeMetricFamily("leftfold_ready", "Whether the replica serves clients.", int(ready))
-    yield GaugeMetricFamily("leftfold_leads", "Whether the replica leads.", int(leads))
+    yield GaugeMetricFamily("leftfold_leads", "Whether the replica is the leader.", int(leads))
     yield GaugeMetricFamily("leftfold_leader_known", "Whether there is a leader.", int(knows))
     yield CounterMetricFamily(
         "leftfold_starts",
-        "How often the replica's processes were started, in all its time.",
+        "How often the replica's processes were started, over its lifetime.",
         reading.status["generation"],
     )
     disk = shutil.disk_usage(reading.directory)
@@ -236,14 +236,15 @@ def _rings(reading: Reading) -> "Iterator[Metric]":
 
 
 def _doorbells(reading: Reading) -> "Iterator[Metric]":
-    """Each count by its own name, and all together as `leftfold_doorbell_total`, whose sum means
-    nothing."""
+    """Each count under its own name, and all in `leftfold_doorbell_total`, which is not
+    summable.
+    """
     from prometheus_client.core import CounterMetricFamily
 
-    says = "How the processes wait: see doorbell.h."
-    together = CounterMetricFamily("leftfold_doorbell", says, labels=["process", "what"])
+    help_text = "How the processes wait: see doorbell.h."
+    together = CounterMetricFamily("leftfold_doorbell", help_text, labels=["process", "what"])
     for at, what in enumerate(DOORBELL):
-        alone = CounterMetricFamily(f"leftfold_doorbell_{what}", says, labels=["process"])
+        alone = CounterMetricFamily(f"leftfold_doorbell_{what}", help_text, labels=["process"])
         for process, snapshot in reading.roles.items():
             words = snapshot.words.get("doorbell", ())
             if at < len(words):
@@ -310,14 +311,12 @@ def _histograms(reading: Reading) -> "Iterator[Metric]":
 
 
 def buckets_of(histogram: HistogramSnapshot, bits: range, unit: int) -> list[tuple[str, float]]:
-    """(upper bound in units, how many values do not exceed it), below each power of two; the last
-    has all of them.
-    """
+    """(upper bound in units, cumulative count) below each power of two, ending with +Inf."""
     bounds = [(1 << bit) - 1 for bit in bits]
     within = [0] * len(bounds)
     for last, count in histogram.counted():
         for at, bound in enumerate(bounds):
             if last <= bound:
                 within[at] += count
-    found = [(repr(bound / unit), float(n)) for bound, n in zip(bounds, within, strict=True)]
-    return [*found, ("+Inf", float(histogram.count))]
+    buckets = [(repr(bound / unit), float(n)) for bound, n in zip(bounds, within, strict=True)]
+    return [*buckets, ("+Inf", float(histogram.count))]

@@ -1,9 +1,8 @@
-"""All figures of a replica at one moment, and what happened between two moments: for `stat`, `top`,
-`profile` and `metrics`.
+"""Readings of a replica's metrics, and windows between two, for `stat`, `top` and others.
 
-They come from the mapped counters in the replica's directory, from replica.json and from /proc. So
-a reading costs the replica nothing, and works for a dead one too, without its CPU time. The figures
-of a window are the differences of two readings.
+They come from the memory-mapped counters in the replica's directory, from replica.json and from
+/proc. So a reading costs the replica nothing, and works for a dead one too, except for its CPU
+time. The metrics of a window are the differences between two readings.
 """
 
 import time
@@ -20,12 +19,12 @@ from ...shm import HistogramSnapshot, Snapshot
 from ..replicas.status_file import FINAL_STATES, is_leftfold, read_counters
 
 PERCENTS = (("p50", 50.0), ("p90", 90.0), ("p99", 99.0), ("p999", 99.9))
-NO_FIGURES = HistogramSnapshot(0, 0, 0, ())
+EMPTY_HISTOGRAM = HistogramSnapshot(0, 0, 0, ())
 
 
 @frozen
 class Hop:
-    """One step of a command's way through the processes, and the histograms that time it."""
+    """One step of a command's path through the processes, and the histograms that time it."""
 
     name: str
     process: str
@@ -42,7 +41,7 @@ HOPS = (
     Hop("applied", LOGIC, "apply_wait_ns", "apply_service_ns", "handled"),
     Hop("gateway out", GATEWAY, "egress_wait_ns", "egress_service_ns", "given to connections"),
 )
-"""A command's way through the replica, in order; times are those of batches."""
+"""A command's path through the replica, in order. The times are per batch."""
 
 WHOLE = (
     ("in to out", GATEWAY, "latency_ns"),
@@ -54,7 +53,7 @@ WHOLE = (
 
 @frozen
 class Reading:
-    """All figures at one moment."""
+    """All metrics at one moment."""
 
     directory: Path
     at_ns: int
@@ -65,7 +64,7 @@ class Reading:
 
     @property
     def alive(self) -> bool:
-        """Whether the replica runs."""
+        """Whether the replica is running."""
         return "supervisor" in self.cpu_ns
 
     @property
@@ -78,8 +77,8 @@ class Reading:
         """One histogram; an empty one if there is none of this name."""
         snapshot = self.roles.get(process)
         if snapshot is None or name is None:
-            return NO_FIGURES
-        return snapshot.histograms.get(name, NO_FIGURES)
+            return EMPTY_HISTOGRAM
+        return snapshot.histograms.get(name, EMPTY_HISTOGRAM)
 
     def counter(self, process: str, name: str) -> int:
         """One counter; 0 if there is none of this name."""
@@ -98,8 +97,7 @@ def take_reading(directory: Path) -> Reading:
 
 
 def cpu_of(pid: int) -> int | None:
-    """The CPU time of a leftfold process in ns, with that of threads that have ended; None if it is
-    gone."""
+    """The CPU time of a leftfold process in ns, including exited threads; None if it is gone."""
     if not is_leftfold(pid):
         return None
     try:
@@ -113,9 +111,7 @@ def cpu_of(pid: int) -> int | None:
 
 @frozen
 class Window:
-    """What happened between two readings; with the same reading twice, what happened since the
-    counters were made.
-    """
+    """What happened between two readings; with the same reading twice, since startup."""
 
     before: Reading
     after: Reading
@@ -148,8 +144,8 @@ class Window:
         return max(0, spent - before) / (self.after.at_ns - self.before.at_ns) * 100
 
     def awake_percent(self, process: str) -> float | None:
-        """The share of the time in which the process was not parked: CPU time, and waits for the
-        disk or a core.
+        """The percentage of time that the process was running, or waiting for the disk or a
+        core.
         """
         if not self.seconds:
             return None
@@ -166,12 +162,12 @@ class Window:
 
     def _doorbell(self, process: str, name: str) -> int:
         word = DOORBELL.index(name)
-        found = [
+        counts = [
             reading.roles[process].words["doorbell"][word]
             for reading in (self.before, self.after)
             if process in reading.roles and "doorbell" in reading.roles[process].words
         ]
-        return max(0, found[1] - found[0]) if len(found) == 2 else 0
+        return max(0, counts[1] - counts[0]) if len(counts) == 2 else 0
 
 
 def figures_of(histogram: HistogramSnapshot) -> dict[str, float]:
@@ -185,9 +181,7 @@ def figures_of(histogram: HistogramSnapshot) -> dict[str, float]:
 
 
 def report_of(window: Window) -> dict[str, Any]:
-    """Everything as plain values: since the counters were made and, for a live replica, over the
-    window.
-    """
+    """Everything as plain values: since startup and, for a live replica, over the window."""
     after = window.after
     limits = TransportLimits()
     return {
@@ -200,7 +194,7 @@ def report_of(window: Window) -> dict[str, Any]:
         "window_s": round(window.seconds, 3),
         "processes": {name: _process(window, name) for name in PROCESSES},
         "hops": [_hop(window, hop) for hop in HOPS],
-        "whole": {name: _times(window, process, figure) for name, process, figure in WHOLE},
+        "whole": {name: _times(window, process, metric) for name, process, metric in WHOLE},
         "rings": [
             {
                 "name": row.name,
@@ -230,7 +224,7 @@ def _process(window: Window, name: str) -> dict[str, Any]:
         if window.seconds
         else {},
         "doorbell": dict(zip(DOORBELL, snapshot.words.get("doorbell", ()), strict=False)),
-        "histograms": {figure: _times(window, name, figure) for figure in snapshot.histograms},
+        "histograms": {metric: _times(window, name, metric) for metric in snapshot.histograms},
     }
 
 
@@ -244,12 +238,12 @@ def _hop(window: Window, hop: Hop) -> dict[str, Any]:
 
 
 def _times(window: Window, process: str, name: str) -> dict[str, Any]:
-    """The percentiles since the counters were made and, if there is a window, over the window."""
-    found: dict[str, Any] = figures_of(window.after.histogram(process, name))
+    """The percentiles since startup and, if there is a window, over the window."""
+    summary: dict[str, Any] = figures_of(window.after.histogram(process, name))
     if window.seconds:
-        found["window"] = figures_of(window.histogram(process, name))
-    return found
+        summary["window"] = figures_of(window.histogram(process, name))
+    return summary
 
 
-def _rounded(figure: float | None) -> float | None:
-    return None if figure is None else round(figure, 1)
+def _rounded(value: float | None) -> float | None:
+    return None if value is None else round(value, 1)

@@ -1,6 +1,6 @@
-"""The figures of a window as tables in a terminal: for `stat` and `top`.
+"""The metrics of a window as terminal tables, for `stat` and `top`.
 
-Each table has a narrow form with fewer columns, for terminals of 80: no figure is cut there.
+Each table has a narrow form with fewer columns, so that 80 columns truncate no number.
 """
 
 from collections.abc import Sequence
@@ -26,7 +26,7 @@ BATCHED = (
 )
 """The counters that are shown as rates."""
 NAME_CHARACTERS = 30
-"""The most of a name in a narrow table."""
+"""The maximum length of a name in a narrow table."""
 
 
 def headline(window: Window) -> Text:
@@ -35,7 +35,7 @@ def headline(window: Window) -> Text:
     status = after.status
     lines = [f"{status['app']} in {after.directory}: {after.state}"]
     if not after.alive:
-        lines[0] += "; these are its figures since its last start"
+        lines[0] += "; these are its metrics since its last start"
     if status.get("error"):
         lines.append(str(status["error"]))
     lines.extend(failure_lines(status.get("failures")))
@@ -71,9 +71,7 @@ def processes_table(window: Window, *, wide: bool = True) -> Table:
 
 
 def hops_table(window: Window, *, wide: bool = True) -> Table:
-    """A command's way through the processes: the waiting and service times of each hop, and times
-    across several hops.
-    """
+    """A command's path: the wait and service time of each hop, and times across several hops."""
     if wide:
         waiting, serving = (
             ("wait p50", "p99", "p99.9", "max"),
@@ -88,21 +86,19 @@ def hops_table(window: Window, *, wide: bool = True) -> Table:
         serves = window.histogram(hop.process, hop.serves)
         where = [hop.process] if wide else []
         table.add_row(hop.name, *where, f"{serves.count:,}", *waits, *_spread(serves)[shown])
-    for name, process, figure in (
+    for name, process, metric in (
         *WHOLE,
         ("write", JOURNAL, "write_ns"),
         ("fsync", JOURNAL, "fsync_ns"),
     ):
-        whole = window.histogram(process, figure)
+        whole = window.histogram(process, metric)
         where, waits = ([process], [""] * 4) if wide else ([], [""] * 2)
         table.add_row(name, *where, f"{whole.count:,}", *waits, *_spread(whole)[shown])
     return table
 
 
 def rings_table(window: Window, *, wide: bool = True) -> Table:
-    """Each ring that carried anything: how full it was when its consumer looked, and how much was
-    taken at once.
-    """
+    """Each ring that was used: its fill level when polled, and its batch sizes."""
     if wide:
         figures = ("now", "fill p50", "p99", "max", "batch p50", "p99", "max")
         table = _table("ring", "from → to", figures=figures)
@@ -133,13 +129,13 @@ def handlers_table(
     share = "of the time" if window.seconds else "of all handlers"
     message = ["message"] if wide else []
     table = _table("handler", *message, figures=("calls", "calls/s", "each", share))
-    for one in measure_handlers(window, names)[:shown]:
+    for handler in measure_handlers(window, names)[:shown]:
         table.add_row(
-            *((one.handler, one.message) if wide else (_shortened(one),)),
-            f"{one.calls:,}",
-            "-" if one.calls_per_s is None else f"{one.calls_per_s:,.0f}",
-            "-" if one.each_ns is None else format_ns(one.each_ns),
-            f"{one.share:.1%}",
+            *((handler.handler, handler.message) if wide else (_shortened(handler),)),
+            f"{handler.calls:,}",
+            "-" if handler.calls_per_s is None else f"{handler.calls_per_s:,.0f}",
+            "-" if handler.each_ns is None else format_ns(handler.each_ns),
+            f"{handler.share:.1%}",
         )
     return table
 
@@ -153,9 +149,9 @@ def _table(*headings: str, figures: Sequence[str]) -> Table:
     return table
 
 
-def _shortened(one: HandlerTime) -> str:
-    """The handler's name, or the message's if there is none; its end says the most."""
-    name = one.message if one.handler == "-" else one.handler
+def _shortened(handler: HandlerTime) -> str:
+    """The handler's name, or else the message's, shortened to its more informative end."""
+    name = handler.message if handler.handler == "-" else handler.handler
     return name if len(name) <= NAME_CHARACTERS else f"…{name[1 - NAME_CHARACTERS :]}"
 
 
@@ -166,8 +162,8 @@ def _sizes(histogram: HistogramSnapshot) -> tuple[int, int, int]:
 def _spread(histogram: HistogramSnapshot) -> list[str]:
     if not histogram.count:
         return ["-"] * 4
-    found = (histogram.p50, histogram.p99, histogram.p999, histogram.max)
-    return [format_ns(value) for value in found]
+    values = (histogram.p50, histogram.p99, histogram.p999, histogram.max)
+    return [format_ns(value) for value in values]
 
 
 def _time(histogram: HistogramSnapshot, percent: float) -> str:

@@ -23,29 +23,29 @@ def take_snapshot(client: AdminClient, directory: Path | None) -> dict[str, Any]
     index: int = begun["index"]
     expected: int = before["file_bytes"]
     with progress("writing", expected, "bytes") as advance:
-        found = _status(client)
-        while found["index"] < index:
-            if found["running"] != index:
-                why = found["failure"] or "the replica was restarted meanwhile"
+        status = _status(client)
+        while status["index"] < index:
+            if status["running"] != index:
+                why = status["failure"] or "the replica was restarted meanwhile"
                 raise OperatorError(f"The snapshot of entry {index} failed: {why}.")
             advance(_written(directory))
             time.sleep(POLL_S)
-            found = _status(client)
+            status = _status(client)
     seconds = time.monotonic() - began_s
     return {
         "index": index,
-        "bytes": found["file_bytes"],
+        "bytes": status["file_bytes"],
         "seconds": round(seconds, 3),
         "new": begun["new"],
     }
 
 
 def _status(client: AdminClient) -> dict[str, Any]:
-    found: dict[str, Any] = msgspec.json.decode(client.control(CONTROL_STATUS).body)
-    return found["snapshot"]
+    status: dict[str, Any] = msgspec.json.decode(client.control(CONTROL_STATUS).body)
+    return status["snapshot"]
 
 
 def _written(directory: Path | None) -> int:
-    """How much of the file is written; 0 if that is not known here."""
+    """The bytes written so far; 0 if that is unknown here."""
     roles = {} if directory is None else take_sample(directory).roles
     return roles["journal"].counters.get("snapshot_written_bytes", 0) if "journal" in roles else 0

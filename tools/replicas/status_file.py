@@ -1,5 +1,4 @@
-"""What a replica's directory says about it: the state that its supervisor recorded, and the
-counters that its processes write.
+"""Reads a replica's directory: the state that its supervisor recorded, and its counters.
 
 Reading them costs the replica nothing, and works after a kill -9 too.
 """
@@ -13,14 +12,12 @@ from ...shm import Counters, ShmError, Snapshot
 
 DEFAULT_DIRECTORY = Path("leftfold-data")
 FINAL_STATES = ("stopped", "failed", "parked")
-"""The states of a replica that ended by itself. If a replica is gone in any other state, it was
-killed.
-"""
+"""The states of a replica that exited by itself. One that is gone in any other state was killed."""
 
 
 @frozen
 class Sample:
-    """All figures at one moment."""
+    """All metrics at one moment."""
 
     at_s: float
     roles: dict[str, Snapshot]

@@ -1,6 +1,6 @@
-"""An operator's questions about effects, holds and sources, and the answers as sentences.
+"""An operator's queries about effects, holds and sources, and their results as text.
 
-Unlike a worker's client, this one waits for a moment only, and then says what is wrong.
+Unlike a worker's client, this one waits only briefly before it reports an error.
 """
 
 from collections.abc import Generator, Iterator
@@ -25,9 +25,11 @@ DEFAULT_ADDRESS = "127.0.0.1:7700"
 @contextmanager
 def system_client(addresses: str) -> Generator[BlockingClient]:
     """A client whose errors are OperatorError."""
-    given = Credentials.from_environment()
+    credentials = Credentials.from_environment()
     try:
-        client = BlockingClient.connect(addresses, authority=given.authority, token=given.token)
+        client = BlockingClient.connect(
+            addresses, authority=credentials.authority, token=credentials.token
+        )
     except ValueError as error:
         raise OperatorError(f"--connect: {error}.") from None
     try:
@@ -38,7 +40,7 @@ def system_client(addresses: str) -> Generator[BlockingClient]:
 
 
 def overview_facts(overview: Overview) -> dict[str, Any]:
-    """As plain values."""
+    """The overview as plain values."""
     holds = {
         name: {
             "position": position_text(hold.position),
@@ -57,7 +59,7 @@ def overview_facts(overview: Overview) -> dict[str, Any]:
 
 
 def overview_lines(facts: dict[str, Any]) -> Iterator[str]:
-    """For people. `facts` has those of `overview_facts`, or None for each."""
+    """The result of `overview_facts` in human-readable form. Each value may be None."""
     if facts["effects"]:
         yield f"effects: {facts['effects']} wait for their result; `leftfold effects` lists them"
     for name in facts["holds"] or ():
@@ -71,11 +73,11 @@ def overview_lines(facts: dict[str, Any]) -> Iterator[str]:
     for name in facts["sources"] or ():
         source = facts["sources"][name]
         line = (
-            f"source {name!r}: {source['taken']} taken, up to {source['position']}; "
-            f"{source['returned']} returned, {source['set_aside']} set aside"
+            f"source {name!r}: {source['taken']} imported, up to {source['position']}; "
+            f"{source['returned']} returned, {source['set_aside']} dead-lettered"
         )
         for letter in source["dead_letters"][-1:]:
             line += f", last {letter['position']}: {one_line(letter['reason'])}"
         yield line
         if count := source["dead_letters_waiting"]:
-            yield f"    {count} dead letters wait; `leftfold dead-letters` lists and retries them"
+            yield f"    {count} dead letters are pending; `leftfold dead-letters` lists and retries them"

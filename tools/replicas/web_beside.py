@@ -24,7 +24,7 @@ def web_sidecar(
 ) -> Sidecar:
     """A web server, not yet started. `report` gets its events as a replica's notices and warnings.
 
-    It reads [web] of the config file itself, which has the port if none is given.
+    It reads [web] from the config file itself, including the port if none is given.
     """
 
     def translate(event: str, fields: dict[str, Any]) -> None:

@@ -1,8 +1,8 @@
-"""Shows events from a thread of its own, so that whoever runs the replica never waits for its reader.
+"""Shows events from a background thread, so that a replica never waits for its output's reader.
 
-A terminal may be stopped with Ctrl-S, a pipe's reader may hang, a log's disk may be full. Then events
-are kept, up to EVENTS_MAX; later ones are lost, and their number is told as soon as there is a reader
-again. A stream that is closed or full costs the lines that were written meanwhile, and nothing else.
+A terminal may be paused with Ctrl-S, a pipe's reader may hang, and a log's disk may be full. Up to
+EVENTS_MAX events are then queued. Later ones are dropped, and their number is reported once there
+is a reader again. A closed or full stream loses only the lines written in the meantime.
 """
 
 import os
@@ -17,15 +17,15 @@ from attrs import define, field
 
 EVENTS_MAX = 1024
 END_S = 2.0
-"""How long the end waits for a reader."""
+"""How long `end` waits for a reader."""
 
 Show = Callable[[str, dict[str, Any], float], None]
-"""Shows (event, facts, time of day in seconds). It may raise OSError."""
+"""Shows (event, fields, Unix time). It may raise OSError."""
 
 
 @define(eq=False)
 class BackgroundOutput:
-    """Takes events, and calls `show` with each."""
+    """Queues events, and calls `show` with each."""
 
     show: Show
     _events: deque[tuple[str, dict[str, Any], float]] = field(
@@ -40,7 +40,7 @@ class BackgroundOutput:
         threading.Thread(target=self._run, name="output", daemon=True).start()
 
     def put(self, event: str, facts: dict[str, Any]) -> None:
-        """Take an event. Never waits."""
+        """Queue an event. Never blocks."""
         with self._changed:
             if len(self._events) >= EVENTS_MAX:
                 self._lost += 1
@@ -52,8 +52,10 @@ class BackgroundOutput:
             self._changed.notify_all()
 
     def end(self) -> None:
-        """Wait for a moment until everything is shown. If it is not by then, nobody reads: what
-        this program still writes goes nowhere, so that it can end."""
+        """Wait briefly until everything is shown.
+
+        After that, assume that nobody is reading, and discard further output so that we can exit.
+        """
         with self._changed:
             self._ended = True
             self._changed.notify_all()
@@ -75,5 +77,5 @@ class BackgroundOutput:
                 event = self._events.popleft()
             try:
                 self.show(*event)
-            except (OSError, ValueError):  # Closed or full. A later line may find room again.
+            except (OSError, ValueError):  # Closed or full. A later line may succeed.
                 pass

@@ -1,8 +1,8 @@
-"""The consoles for people: as wide as the terminal or, in a pipe or a file, as wide as the text.
+"""Consoles that are as wide as the terminal or, in a pipe or a file, as wide as the text.
 
-Lines that are broken at a guessed width would be lost for grep and awk. Text is shown as it is: no
-brackets are taken for rich's markup, and no control characters reach the terminal, since many texts
-hold what a stranger chose (actors/protocol/plain_text.py).
+Wrapping lines at a guessed width would break grep and awk. Text is shown literally: brackets are
+not rich's markup, and no control characters reach the terminal, since much of the text is untrusted
+(actors/protocol/plain_text.py).
 """
 
 import sys
@@ -17,14 +17,14 @@ COLUMNS_WITHOUT_TERMINAL = 10_000
 
 
 class PlainConsole(Console):
-    """rich's console, for texts that others chose."""
+    """A rich console that is safe for untrusted text."""
 
     def __init__(self, **options: Any) -> None:
         plain: dict[str, Any] = {"highlight": False, "markup": False, "emoji": False}
         super().__init__(**plain | options)
 
     def render_str(self, text: str, **options: Any) -> Text:
-        """What is printed, and what is in the cells of tables."""
+        """Escape everything that is printed, including table cells."""
         return super().render_str(several_lines(text), **options)
 
 

@@ -1,11 +1,11 @@
-"""Lines of a log: each begins with its time, in UTC.
+"""Log lines, each with a timestamp in UTC.
 
-Where journald takes the output, it writes the time itself; then each line begins with its level, as
-in `<4>`, by which `journalctl -p warning` finds it (sd-daemon(3)).
+journald adds its own timestamps, so there each line begins with its level instead, as in `<4>`,
+which `journalctl -p warning` filters on (sd-daemon(3)).
 
-Output that goes to a file follows its rotation, without a signal: to a new file of the same name
-(logrotate's `create`), or to the start of the emptied one (`copytruncate`). When to rotate and how
-many files to keep is left to logrotate.
+Output to a file follows log rotation without a signal: to a new file of the same name (logrotate's
+`create`), or to the start of the truncated one (`copytruncate`). When to rotate and how many files
+to keep is left to logrotate.
 """
 
 import contextlib
@@ -25,13 +25,13 @@ ERROR, WARNING, NOTICE, INFO = 3, 4, 5, 6
 
 
 def is_journal(stream: TextIO) -> bool:
-    """Whether this stream is the socket of journald that systemd has named."""
+    """Whether this stream is the journald socket that systemd named in the environment."""
     named = os.environ.get("JOURNAL_STREAM", "")
     try:
-        found = os.fstat(stream.fileno())
+        info = os.fstat(stream.fileno())
     except (OSError, ValueError):
         return False
-    return named == f"{found.st_dev}:{found.st_ino}"
+    return named == f"{info.st_dev}:{info.st_ino}"
 
 
 def _file_of(stream: TextIO) -> Path | None:
@@ -43,7 +43,7 @@ def _file_of(stream: TextIO) -> Path | None:
 
 
 def _follow_rotation(descriptor: int, file: Path) -> None:
-    """Go to the end of the file that has this name now. Until there is one, the old one serves."""
+    """Seek to the end of the file that now has this name. Until there is one, keep the old file."""
     with contextlib.suppress(OSError):
         named = file.lstat()
         if stat.S_ISREG(named.st_mode) and not os.path.samestat(named, os.fstat(descriptor)):
@@ -60,7 +60,7 @@ def time_text(at_s: float) -> str:
 
 @frozen
 class LogLines:
-    """Writes to one stream without a buffer, so that nothing is left behind where a write fails."""
+    """Writes to one stream unbuffered, so that a failed write leaves nothing behind."""
 
     stream: TextIO
     journal: bool
@@ -85,7 +85,7 @@ class LogLines:
         """Write a text as it is. Raises OSError."""
         try:
             descriptor = self.stream.fileno()
-        except (OSError, ValueError):  # It is no file, but a test's.
+        except (OSError, ValueError):  # Not a real file, as in tests.
             self.stream.write(text)
             return
         errors = self.stream.errors or "strict"

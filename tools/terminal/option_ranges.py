@@ -1,7 +1,6 @@
-"""The numbers that an option takes. They are checked before a command does anything.
+"""The valid ranges of numeric options. They are checked before a command does anything.
 
-A number outside of the range, or one that is no number (nan), is answered with one sentence that
-names the range.
+A number outside the range, or NaN, is rejected with a message that gives the range.
 """
 
 from typing import Annotated, Any
@@ -14,7 +13,7 @@ DAY_S = 86_400.0
 
 @frozen
 class Range:
-    """From `least` to `most`, both included."""
+    """From `least` to `most`, inclusive."""
 
     least: float
     most: float

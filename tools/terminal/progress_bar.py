@@ -1,8 +1,7 @@
-"""Progress of work that takes a while, on stderr: a bar on a terminal, otherwise a line every few
-seconds.
+"""Shows progress on stderr: a bar on a terminal, and otherwise a line every few seconds.
 
-Work that is done within a second shows nothing. Rate and time left are estimated from what was done
-so far. If the total is not known it is 0, and no time left is shown.
+Work that finishes within a second shows nothing. The rate and remaining time are estimated from the
+progress so far. An unknown total is 0, and then no remaining time is shown.
 """
 
 import contextlib
@@ -23,7 +22,7 @@ PLAIN_EVERY_S = 5.0
 UNITS = (("G", 1e9), ("M", 1e6), ("k", 1e3))
 
 Advance = Callable[[int], None]
-"""Called with how much is done by now."""
+"""Called with the amount done so far."""
 
 
 @contextlib.contextmanager
@@ -83,7 +82,7 @@ class ProgressBar:
         self.next_s = self.began_s + (PLAIN_EVERY_S if plain else QUIET_S)
 
     def advance(self, done: int) -> None:
-        """Report how much is done by now."""
+        """Report the amount done so far."""
         now_s = time.monotonic()
         if now_s < self.next_s:
             return
@@ -94,21 +93,21 @@ class ProgressBar:
             return
         rate = done / (now_s - self.began_s)
         total = f" of {format_count(self.total)}" if self.total else ""
-        said = f"{format_count(done)}{total} {self.unit}"
+        text = f"{format_count(done)}{total} {self.unit}"
         if rate >= 1:
-            said += f", {format_count(rate)} {self.unit}/s"
+            text += f", {format_count(rate)} {self.unit}/s"
         left = f", {max(0, self.total - done) / rate:.0f} s left" if rate and self.total else ""
         if not sys.stderr.isatty():
-            print(f"{self.what}: {said}{left}", file=sys.stderr, flush=True)
+            print(f"{self.what}: {text}{left}", file=sys.stderr, flush=True)
             self.next_s = now_s + PLAIN_EVERY_S
             return
-        self.bar.show(f"{self.what}: {said}{left}", done, self.total)
+        self.bar.show(f"{self.what}: {text}{left}", done, self.total)
         self.next_s = now_s + 0.1
 
 
-def format_count(figure: float) -> str:
+def format_count(value: float) -> str:
     """A number with about three digits."""
     for letter, factor in UNITS:
-        if figure >= factor:
-            return f"{figure / factor:.4g}{letter}"
-    return f"{figure:.0f}"
+        if value >= factor:
+            return f"{value / factor:.4g}{letter}"
+    return f"{value:.0f}"

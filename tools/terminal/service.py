@@ -1,7 +1,7 @@
-"""Runs a worker, an exporter or an importer in the foreground: its output, and its end.
+"""Runs a worker, an exporter or an importer in the foreground, and handles output and shutdown.
 
-Each line has a time, or is a JSON object; nobody waits for a reader of them. Ctrl-C, SIGTERM and a
-closed terminal cancel the work, which ends the command with code 0, or 130 under --once.
+Each line has a timestamp, or is a JSON object; output never blocks. Ctrl-C, SIGTERM and a closed
+terminal cancel the work, and the command exits with code 0, or 130 with --once.
 """
 
 import asyncio
@@ -26,7 +26,7 @@ class Service:
     """The output of one command, and its client of the cluster."""
 
     def __init__(self, addresses: str, *, as_json: bool, once: bool = False) -> None:
-        """`once`: the work has an end, so it is a failure not to reach it."""
+        """With `once`, the work is finite, and not finishing it is a failure."""
         self._once = once
         self._as_json = as_json
         self._lines = LogLines.to(sys.stdout)
@@ -39,37 +39,39 @@ class Service:
     def __exit__(self, *raised: object) -> None:
         self._output.end()
 
-    def report(self, level: str, sentence: str, **figures: object) -> None:
+    def report(self, level: str, sentence: str, **fields: object) -> None:
         """Write a line."""
-        self._output.put(level, {"text": sentence, **figures})
+        self._output.put(level, {"text": sentence, **fields})
 
     def run(
         self,
         work: Callable[[], Coroutine[Any, Any, None]],
         progress: str,
-        figures: Callable[[], dict[str, Any]],
+        counts: Callable[[], dict[str, Any]],
     ) -> None:
-        """Do the work. Write `progress` with the figures when they have changed, and at the end."""
+        """Do the work. Print `progress`, formatted with `counts`, when they change and at the
+        end.
+        """
 
         def tell() -> None:
-            self.report("info", progress.format(**figures()), **figures())
+            self.report("info", progress.format(**counts()), **counts())
 
         async def tell_changes() -> None:
             while True:
-                before = figures()
+                before = counts()
                 await asyncio.sleep(PROGRESS_S)
-                if figures() != before:
+                if counts() != before:
                     tell()
 
         async def main() -> bool:
             async with self.cluster:
-                task, telling = asyncio.create_task(work()), asyncio.create_task(tell_changes())
+                task, reporter = asyncio.create_task(work()), asyncio.create_task(tell_changes())
                 for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
                     if signal.getsignal(number) is not signal.SIG_IGN:  # As under nohup.
                         asyncio.get_running_loop().add_signal_handler(number, task.cancel)
                 with suppress(asyncio.CancelledError):
                     await task
-                telling.cancel()
+                reporter.cancel()
             return task.cancelled()
 
         is_cancelled = asyncio.run(main())
@@ -79,7 +81,10 @@ class Service:
 
     def _show(self, level: str, facts: dict[str, Any], at_s: float) -> None:
         if level == "lost":
-            level, facts = "warning", {"text": f"{facts['events']} lines found no reader."}
+            level, facts = (
+                "warning",
+                {"text": f"{facts['events']} lines were dropped: nobody was reading."},
+            )
         if self._as_json:
             line = json.dumps({"time": time_text(at_s), "level": level, **facts})
             self._lines.write_plain(line + "\n")

@@ -1,5 +1,7 @@
-"""SIGTERM, as service managers send it, ends a command as Ctrl-C does: the command stops what it
-started and removes what it made. For the main thread only, where Python handles signals.
+"""Makes SIGTERM, which service managers send, stop a command as Ctrl-C does.
+
+The command then stops what it started and cleans up. Main thread only, since Python handles signals
+there.
 """
 
 import asyncio
@@ -31,7 +33,7 @@ def sigterm_as_interrupt() -> contextlib.AbstractContextManager[None]:
 
 
 def run_until_sigterm(work: Coroutine[Any, Any, T]) -> T:
-    """As `asyncio.run`. SIGTERM cancels the work; KeyboardInterrupt follows once the loop is closed.
+    """Like `asyncio.run`, but SIGTERM cancels the work and then raises KeyboardInterrupt.
 
     An exception from the signal handler would break whichever task or callback is running. A second
     SIGTERM changes nothing, since a service manager and a parent process may each send one.

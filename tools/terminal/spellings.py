@@ -28,16 +28,17 @@ def respell(cli: App, arguments: Sequence[str]) -> list[str]:
         return list(arguments)
     parameters = apps[-1].assemble_argument_collection()
     declared = {name for parameter in parameters for name in parameter.names}
-    positional = [one.field_info.name for one in parameters if one.is_positional_only()]
+    positional = [
+        argument.field_info.name for argument in parameters if argument.is_positional_only()
+    ]
     words, verbatim = list(arguments[len(chain) : end]), arguments[end:]
     for parameter, spellings in POSITIONAL.items():
         own = next((name for name in spellings if name in declared), None)
         if own is not None:
             words = [_renamed(word, spellings, own) for word in words]
         elif parameter in positional and (value := _take(words, spellings)):
-            if (
-                value.startswith("-") or value in apps[-1]
-            ):  # It would pass for an option or a command.
+            # Otherwise it would be taken for an option or a command.
+            if value.startswith("-") or value in apps[-1]:
                 value = f"./{value}"
             if positional[0] == parameter:
                 words.insert(0, value)

@@ -1,8 +1,8 @@
 """Makes the standard streams safe to write to, whoever started this program.
 
-A closed one is opened on /dev/null: otherwise the next file that is opened would take its place, and
-get the output. Text that the terminal's encoding lacks is written as JSON escapes it, `\\u20ac`, so
-that JSON stays valid.
+A closed one is opened on /dev/null; otherwise the next file to be opened would get its descriptor,
+and the output with it. Characters that the terminal's encoding lacks are written as JSON escapes,
+such as `\\u20ac`, so that JSON stays valid.
 """
 
 import codecs
@@ -13,14 +13,14 @@ ESCAPED = "leftfold-escaped"
 
 
 def escape(error: UnicodeError) -> tuple[str, int]:
-    """An error handler of `codecs`: the characters that cannot be encoded, as \\uXXXX each."""
+    """A `codecs` error handler that writes each unencodable character as \\uXXXX."""
     assert isinstance(error, UnicodeEncodeError)
     units = error.object[error.start : error.end].encode("utf-16-be", "surrogatepass").hex()
     return "".join(f"\\u{units[at : at + 4]}" for at in range(0, len(units), 4)), error.end
 
 
 def prepare_streams() -> None:
-    """Prepare stdin, stdout and stderr. To be called before anything opens a file."""
+    """Prepare stdin, stdout and stderr. Call this before anything opens a file."""
     codecs.register_error(ESCAPED, escape)
     for descriptor, name in enumerate(("stdin", "stdout", "stderr")):
         try:

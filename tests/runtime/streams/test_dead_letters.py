@@ -162,7 +162,7 @@ def test_an_older_cluster_version_keeps_its_snapshot_and_each_is_reported(tmp_pa
     job.cluster.fold.apply(EntryKind.UPGRADE, BuildRecord("", 5).encode())
     run(job.importer())
 
-    assert sum("is set aside" in line for line in job.cluster.said) == 250
+    assert sum("is dead-lettered" in line for line in job.cluster.said) == 250
     assert b"tracking" not in b"".join(job.cluster.fold.machine.snapshot())
 
 

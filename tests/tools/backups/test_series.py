@@ -129,14 +129,14 @@ def test_one_follower_takes_the_backup_and_the_leader_only_if_none_can(
     [
         ("backup data b --keep 0h", "which backups to keep"),
         ("backup data b --keep 5m", "which backups to keep"),
-        ("backup data b --every 1", "no time between backups"),
+        ("backup data b --every 1", "not a valid backup interval"),
         ("backup data b --every 1h", "not the directory of a replica"),
         ("backup data b.tar --keep 1", "cannot hold a series"),
         ("backup data ftp://b", "cannot hold a series"),
         ("backup data s3://id:a/secret@b", "without keys"),
         ("backup data ftp://ann:secret@b", "'ftp://...@b' cannot"),
         ("restore b.tar", "Name the new replica's directory"),
-        ("run counters:first --backup b --backup-every often", "no time between backups"),
+        ("run counters:first --backup b --backup-every often", "not a valid backup interval"),
     ],
 )
 def test_wrong_options_write_nothing(

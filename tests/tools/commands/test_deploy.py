@@ -91,10 +91,10 @@ def test_renewed_certificates_are_in_the_folder_that_a_container_mounts() -> Non
     ("arguments", "said"),
     [
         ("systemd bank.py", "module:attribute"),
-        ("systemd bank:app --name Bank", "small letters"),
+        ("systemd bank:app --name Bank", "lowercase letters"),
         ("systemd bank:app --host a --host a", "twice"),
-        ("systemd bank:app --host a/b", "is no address"),
-        ("systemd bank:app --host a:7800", "is no address"),
+        ("systemd bank:app --host a/b", "is not a valid replica address"),
+        ("systemd bank:app --host a:7800", "is not a valid replica address"),
         ("systemd bank:app --host ca", "choose another for the replica"),
         ("systemd bank:app --backup here", "absolute path"),
         ("compose bank:app --host a", "--name"),

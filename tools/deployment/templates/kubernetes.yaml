@@ -29,7 +29,7 @@ metadata:
 spec:
   serviceName: "@name"
   replicas: 3
-  # The cluster begins when all three are there.
+  # The cluster forms once all three are up.
   podManagementPolicy: Parallel
   minReadySeconds: 10
   selector:

@@ -285,7 +285,10 @@ def test_the_name_of_a_replica_is_looked_up_at_each_connection() -> None:
     ["box", "a b:7700", "10.0.0.300:7700", "127.0.0.1", "127.0.0.1:x", "127.0.0.1:70000", ":1", ""],
 )
 def test_a_peer_without_a_valid_address_is_reported_to_the_operator(address: str) -> None:
-    with cluster((1,)) as running, pytest.raises(OperatorError, match="is no address of a replica"):
+    with (
+        cluster((1,)) as running,
+        pytest.raises(OperatorError, match="is not a valid replica address"),
+    ):
         running.start(1, addresses={2: address})
 
 
