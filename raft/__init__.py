@@ -1,24 +1,24 @@
-"""Raft as a value machine: inputs in, one `Ready` out, and no I/O in between.
+"""Sans-IO Raft: inputs go in, one `Ready` comes out.
 
 core.py               the state machine: elections, replication, commit, reads, snapshots, members
-ready.py              what it asks the shell to do, and the shell's contract
-config.py             one replica's id, times and limits
+ready.py              the work it hands to the shell, and the shell's contract
+config.py             one replica's id, timeouts and limits
 role.py               follower, candidate, leader
 membership.py         who belongs to the cluster, and how that may change
 log.py                which term each index has, and the recent bodies
 progress.py           what a leader knows about one peer
-repair.py             when a replica that lost its disk, or a part of its log, counts again
+repair.py             when a replica that lost log entries or its disk may vote again
 snapshot_transfer.py  the transfer of a snapshot to one peer
-bulk_steps.py         many steps of replication at once, which a shell has carried out itself
-quorum.py             majorities, as arithmetic
+bulk_steps.py         the state exchanged with a shell that replicates on its own fast path
+quorum.py             quorum arithmetic
 messages.py           entries, hard state, and the messages between replicas
-observer.py           what an observer is told
-errors.py             what ends a replica
+observer.py           the events reported to an observer
+errors.py             fatal errors
 
 The shell (leftfold.runtime's consensus process) owns the clock, the rings and this loop:
 
     raft = Raft(config, hard_state, Log(first, last, last_term, boundaries, last_time_ns),
-                configurations=…)           # of the snapshot, and of the log behind it
+                configurations=…)           # of the snapshot, and of the log after it
     raft.snapshot_taken(Stored(index, term, size))
     while True:
         for what in wait_for_inputs():      # ticks, messages, clients, journal, logic
@@ -41,7 +41,7 @@ The shell (leftfold.runtime's consensus process) owns the clock, the rings and t
                 raft.start_term(max(raft.log.last_time_ns, wall_clock_ns()))
 """
 
-from .bulk_steps import Hearing, PeerStretch, Stretch
+from .bulk_steps import FastPathState, Hearing, PeerActivity, PeerState, PeerStretch, Stretch
 from .config import Config
 from .core import OWN_DISK_TIMEOUTS, Raft, Received
 from .errors import (
@@ -70,7 +70,7 @@ from .messages import (
     TimeoutNow,
     is_bulk,
 )
-from .observer import Happening, Observation, Observer
+from .observer import EventKind, Happening, Observation, Observer
 from .progress import Progress, ProgressState
 from .quorum import majority
 from .ready import NOTHING, Fetch, FetchChunk, Persist, Read, Ready, Restart, SnapshotChunk
@@ -91,6 +91,8 @@ __all__ = [
     "ConfigurationUnreadable",
     "Damage",
     "Entry",
+    "EventKind",
+    "FastPathState",
     "Fetch",
     "FetchChunk",
     "Happening",
@@ -106,6 +108,8 @@ __all__ = [
     "Observation",
     "Observer",
     "Packed",
+    "PeerActivity",
+    "PeerState",
     "PeerStretch",
     "Persist",
     "Progress",

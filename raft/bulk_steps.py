@@ -1,30 +1,30 @@
-"""Many steps of a core in one: replication while nothing else changes, which a shell has carried
-out itself, for example in C.
+"""The state that the core exchanges with a shell's fast path, which runs steady-state replication
+on its own, for example in C.
 
-The shell tells the core afterwards, with one call, `Raft.stretch`, in place of many. The core must
-then be in the state that it would be in after any number of these calls:
+Afterwards the shell reports the result with a single call to `Raft.import_state`. That must leave
+the core in the same state as some sequence of these calls would:
 
     propose(kind, body, time_ns)     accepted, of a kind that has no meaning for Raft
     persisted(sequence), applied(index)
     step(message)                    an AppendEntriesReply that accepts, or a HeartbeatReply, of
                                      this term, from a peer that has been sent the whole log, on the
-                                     ordinary flow, and is not under repair
-    tick()                           while its own disk is not late, and, where an election time-out
-                                     ends, a majority has answered since the last one
+                                     regular flow, and is not under repair
+    tick()                           while its own disk is not late, and, when an election timeout
+                                     expires, a majority has answered since the last one
     read_index(context)              of the only member of a cluster, answered with the next ready()
     ready() until NOTHING            after each batch of them
 
-from a moment at which `Raft.is_steady`. For a follower, from a moment at which
-`Raft.follows_steadily`, after these:
+starting when `Raft.is_steady` holds. For a follower, starting when `Raft.follows_steadily` holds,
+the calls are:
 
     step(AppendEntries)              of its leader, of this term, that begins where the log ends,
                                      with entries of this term and of kinds that have no meaning for
                                      Raft
     step(Heartbeat)                  of its leader, of this term
-    tick()                           that does not end the election time-out
+    tick()                           that does not reach the election timeout
     persisted(sequence), applied(index), ready() until NOTHING
 
-For these steps the shell does all that ready.py demands for each `Ready`.
+During these steps the shell must honor the contract in ready.py.
 """
 
 from collections.abc import Mapping, Sequence
@@ -36,7 +36,7 @@ from .messages import Entry
 
 
 @define
-class PeerStretch:
+class PeerState:
     """The progress of one peer that has been sent the whole log; see progress.py."""
 
     match: int
@@ -46,7 +46,7 @@ class PeerStretch:
 
 
 @define
-class Hearing:
+class PeerActivity:
     """When a peer last answered; see progress.py."""
 
     active: bool
@@ -55,16 +55,16 @@ class Hearing:
 
 
 @define
-class Stretch:
-    """See the head of this file. Each number is that at the end; `Raft.standing()` returns those at
-    the beginning."""
+class FastPathState:
+    """The values at the end of a fast-path run; `Raft.export_state()` returns those at its
+    start."""
 
     packed: Packed | None
     """The entries that were appended and that logic has applied, if there are any."""
     entries: Sequence[Entry]
-    """Those that were appended behind them."""
+    """The entries appended after those."""
     sequence: int
-    """Of the last write that was given to the journal."""
+    """The sequence number of the last write submitted to the journal."""
     given_commit: int
     """The commit index that the last write, or one before it, contains."""
     persisted: int
@@ -78,17 +78,23 @@ class Stretch:
     """The last index that was handed out in `Ready.apply`."""
     applied: int
     round: int
-    """Of reads: one for each batch with a call of read_index."""
+    """The read round, which advances once per batch that calls read_index."""
     replies: Sequence[tuple[int, int]] = ()
     """(sequence, index) of a follower's acknowledgements that wait for a write."""
     election_elapsed: int = 0
-    """Ticks, like the next."""
+    """In ticks, as is `heartbeat_elapsed`."""
     heartbeat_elapsed: int = 0
     awaited: int = 0
     """The entry that a leader's own disk should have by the next tick."""
     awaited_ticks: int = 0
     """For how many ticks its disk has been late."""
-    peers: Mapping[int, PeerStretch] = Factory(dict[int, PeerStretch])
-    """A leader's: those that had been sent the whole log when it began."""
-    hearing: Mapping[int, Hearing] = Factory(dict[int, Hearing])
-    """A leader's: all of them."""
+    peers: Mapping[int, PeerState] = Factory(dict[int, PeerState])
+    """Leader only: the peers that had been sent the whole log when the run began."""
+    hearing: Mapping[int, PeerActivity] = Factory(dict[int, PeerActivity])
+    """Leader only: the activity of every peer."""
+
+
+# The names under which these were released.
+Stretch = FastPathState
+PeerStretch = PeerState
+Hearing = PeerActivity

@@ -1,7 +1,7 @@
 """The Raft state machine: one replica's term, vote, log, commit index and membership.
 
-Pure: the same configuration, the same recovered state and the same calls in the same order give the
-same `Ready`s. There is no clock (time is `tick()`), no I/O, and no randomness but the seed's.
+Deterministic: the same configuration, recovered state and sequence of calls produce the same
+`Ready`s. There is no clock (time is `tick()`), no I/O, and no randomness beyond the seed.
 Section numbers are those of the Raft paper, extended version; "thesis" is Ongaro's dissertation.
 
     in                                          out: ready() -> Ready
@@ -12,41 +12,39 @@ Section numbers are those of the Raft paper, extended version; "thesis" is Ongar
     persisted(sequence)       writes synced     term_to_start, role_changed,
     applied(index)            entries applied   membership, repaired           to the shell
     fetched(peer, entries)    entries read from the journal
-    fetched_chunk(peer, …)    a piece of a snapshot, likewise
+    fetched_chunk(peer, …)    a snapshot chunk read from the journal
     snapshot_taken(stored)    this replica has written a snapshot of its own
     compacted(first)          the journal has discarded all entries before `first`
     snapshot_received(…)      a snapshot from the leader is complete, checked and durable
-    snapshot_refused(index)   it is damaged
-    change(change)            the operator asks for other members
-    transfer(target)          the operator asks for another leader
+    snapshot_refused(index)   that snapshot is corrupt
+    change(change)            the operator requests a membership change
+    transfer(target)          the operator requests a leadership transfer
 
-Inputs only change memory. What is to be done about them is returned by `ready()`, which the shell,
-the program around this core, calls after each batch of inputs; ready.py has its contract. All that
-has gathered since the last call is returned together: one write, one AppendEntries per peer, one
-round of heartbeats for all queries.
+Inputs only change memory. The resulting work is returned by `ready()`, which the shell (the program
+around this core) calls after each batch of inputs; see ready.py for the contract. Work is batched
+between calls: one write, one AppendEntries per peer, and one heartbeat round for all queries.
 
 * The only voter of a cluster skips both waiting and pre-vote: its first tick makes it a candidate.
 * A candidate requests votes, and counts its own, only when its vote *and its whole log* are
   durable: voters compare their log with the candidate's, which must therefore survive a crash.
-* A leader sends entries while its own disk still works (thesis §10.2.1), and counts itself
-  towards the commit index only for what its disk has confirmed.
+* A leader replicates entries in parallel with its own disk write (thesis §10.2.1), and counts
+  itself toward the commit quorum only for entries that are durable on its disk.
 * The term's first entry needs a time, and the core has no clock. So a new leader does not append it
   by itself: `Ready.term_to_start` asks the shell to call `start_term(time_ns)`; the shell's log
-  time then goes on from that time. Until then `propose` and `read_index` refuse. The leader sends
+  time then continues from that time. Until then `propose` and `read_index` refuse. The leader sends
   heartbeats meanwhile.
 * `Ready.apply` names entries that are committed *and durable here*, so a shell can always read them
   back from its own journal, and logic never applies what this disk does not have. A leader whose
   disk takes long to write what is committed transfers leadership to a replica whose disk has it.
-* A configuration counts while it is in the log, committed or not (§6). So this replica remembers
-  each one that its log holds, and those that a truncation may bring back. Entries of that kind
-  need no clock: they carry the log time of the entry before them.
-* A replica that lost a part of its log, or its whole disk, follows and is sent what it lacks like
-  any that is behind. Until the rule of repair.py is met it neither votes, nor campaigns, nor
-  counts.
-* A founder whose disk is empty cannot tell whether the cluster is new or its disk was lost. So it
-  is treated as one that lost its disk, and votes only for a candidate whose log is empty too. And a
-  replica with an empty log needs the pre-votes of all founders to campaign: while one of them has
-  entries, or may have, no cluster is founded. So a new cluster begins once all founders are there.
+* A configuration takes effect as soon as it is in the log, committed or not (§6). A replica
+  therefore remembers every configuration in its log, including those that a truncation could
+  reinstate. Configuration entries need no clock: they reuse the previous entry's log time.
+* A replica that lost part of its log, or its whole disk, catches up like any lagging follower.
+  Until the rule in repair.py is met, it does not vote, campaign or count toward a quorum.
+* An initial member with an empty disk cannot tell a new cluster from a lost disk. It assumes the
+  latter, and votes only for a candidate whose log is also empty. Such a candidate needs pre-votes
+  from all initial members, so no cluster is bootstrapped while any of them has, or might have,
+  entries. A new cluster therefore starts only once all its initial members are up.
 
 Invariant: applied <= applying <= min(commit, durable) <= last (I6).
 """
@@ -58,7 +56,7 @@ from collections.abc import Sequence
 
 from attrs import define, frozen
 
-from .bulk_steps import Stretch
+from .bulk_steps import FastPathState
 from .config import Config
 from .errors import ProtocolViolation, StateLost
 from .log import Log
@@ -79,7 +77,7 @@ from .messages import (
     RequestVoteReply,
     TimeoutNow,
 )
-from .observer import Happening, Observation, Observer
+from .observer import EventKind, Observation, Observer
 from .progress import Progress, ProgressState
 from .quorum import Quorum, agreed, lost, won
 from .ready import NOTHING, Fetch, FetchChunk, Persist, Read, Ready, Restart, SnapshotChunk
@@ -88,12 +86,12 @@ from .role import CANDIDATE, FOLLOWER, LEADER, PRE_CANDIDATE
 from .snapshot_transfer import Incoming, Stored, checksum
 
 OWN_DISK_TIMEOUTS = 4
-"""For so many election time-outs a leader's disk may keep a committed entry waiting."""
+"""How many election timeouts a committed entry may wait for the leader's own disk."""
 
 
 @frozen
 class Received:
-    """A snapshot that came in chunks and proved whole: what its header says."""
+    """The header of a snapshot that was received in chunks and verified."""
 
     index: int
     term: int
@@ -104,7 +102,7 @@ class Received:
 
 @define
 class _Write:
-    """A Persist that the journal has not confirmed. `last` falls if a later one truncates."""
+    """A Persist that the journal has not confirmed. `last` drops if a later one truncates."""
 
     sequence: int
     hard_state: HardState
@@ -137,9 +135,9 @@ class Raft:
     """One replica. Not thread-safe, not re-entrant.
 
     `hard_state` and `log` are what the journal recovered *and has synced*. `applied` is the index
-    of the snapshot that logic starts from. `configurations` are those of the snapshot and of the
-    log behind it, each with its index, in order; before them, `config` counts. `damage` is what
-    the journal noted (ready.py).
+    of the snapshot that logic starts from. `configurations` lists those of the snapshot and of the
+    log after it, in order, each with its index; before the first, `config` applies. `damage` is the
+    journal's record of lost entries (ready.py).
     """
 
     def __init__(
@@ -158,8 +156,8 @@ class Raft:
         self.config = config
         self.log = log
         self.role = FOLLOWER
-        # A write that tore may have left entries of a term and not that term's hard state. What
-        # the hard state would have said was promised to nobody, so the vote is free.
+        # A torn write may have left a term's entries without its hard state. Nothing in that hard
+        # state was promised to anyone, so this replica is free to vote.
         last_term = log.last_term if damage is None else max(log.last_term, damage.last_term)
         torn = hard_state.term < last_term
         self.term = last_term if torn else hard_state.term
@@ -167,10 +165,10 @@ class Raft:
         self.leader_id = 0
         self.commit = max(min(hard_state.commit, log.last), applied)
         self._repair = None if damage is None else Repair(damage)
-        self._observer: Observer | None = None  # What was recovered is no event.
+        self._observer: Observer | None = None  # Recovery emits no events.
         self._random = random.Random(config.seed * 1_000_003 + config.id)
 
-        # The configurations that the log and its snapshot hold, by index; the last one counts.
+        # The configurations that the log and its snapshot hold, by index; the last one is active.
         founded = Membership(voters=config.voters, learners=config.learners)
         self._configurations = [(0, founded), *configurations]
         indexes = [index for index, _ in self._configurations]
@@ -190,9 +188,9 @@ class Raft:
         self._votes: dict[int, bool] = {}
         # The term that the last pre-campaign asked about.
         self._asked_term = 0
-        # In whose campaign this replica agreed to vote, by the term. What it agreed to before its
-        # disk was emptied does not count.
-        self._consents: dict[int, int] = {}
+        # The term for which each candidate was granted a pre-vote. Only pre-votes granted since
+        # this start are valid, because the disk may have been wiped before it.
+        self._pre_votes_granted: dict[int, int] = {}
         self._election_elapsed = 0
         self._heartbeat_elapsed = 0
         self._election_timeout = self._draw_election_timeout()
@@ -202,13 +200,13 @@ class Raft:
         self._term_start_index = 0
         self._transfer_target = 0
         self._transfer_sent = False
-        # What was committed before this leader's own disk had it, and for how long it has waited.
+        # The committed index that this leader's own disk still lacks, and for how many ticks.
         self._awaited = 0
         self._awaited_ticks = 0
         self._reads: deque[_PendingRead] = deque()
         self._round = 0
 
-        # Durability: what the journal has, what it has been given, what it has not been given.
+        # Durability: what the journal has synced, what is submitted, and what is still to submit.
         self._durable_hard_state = hard_state
         self._durable_last = log.last
         self._given_hard_state = hard_state
@@ -221,10 +219,10 @@ class Raft:
         self._persisted = 0
         self._writes: deque[_Write] = deque()
 
-        # Snapshots: the newest of this replica's own, and the one that its leader sends.
+        # Snapshots: the newest local one, and the one being received from the leader.
         self._stored: Stored | None = None
         self._incoming: Incoming | None = None
-        # Did the leader's log go on behind its last AppendEntries?
+        # Whether the leader's log extended past its last AppendEntries.
         self._catching_up = False
 
         # Logic: what it has applied, what it has been given, and the sizes in between.
@@ -233,7 +231,7 @@ class Raft:
         self._unapplied: deque[tuple[int, int]] = deque()
         self._unapplied_bytes = 0
 
-        # Effects that wait for ready(), and whether there can be any.
+        # Output pending for ready(), and whether there may be any.
         self._touched = True
         self._send_now: list[Message] = []
         self._send_waiting: deque[tuple[int, Message]] = deque()
@@ -244,10 +242,10 @@ class Raft:
         self._shown = (self.role, self.term, self.leader_id)
         self._shown_membership = self.membership
         if self._repair is not None and self._repair.may_be_emptied:
-            self._look_whether_repaired(self._repair)
+            self._check_repaired(self._repair)
         self._observer = observer
 
-    # What a shell may read.
+    # Read-only state for the shell.
 
     @property
     def id(self) -> int:
@@ -266,7 +264,7 @@ class Raft:
 
     @property
     def unapplied_bytes(self) -> int:
-        """The size of the bodies of all entries behind it."""
+        """The total body size of the entries after the applied index."""
         return self._unapplied_bytes
 
     @property
@@ -292,38 +290,36 @@ class Raft:
 
     @property
     def is_damaged(self) -> bool:
-        """Has this replica lost entries, or its whole disk, and does it not count again yet? See
-        repair.py."""
+        """Is this replica still under repair after losing entries or its disk? See repair.py."""
         return self._repair is not None
 
     @property
     def waits_to_count(self) -> bool:
-        """Has this replica, whose disk was empty, received the leader's whole log, and waits for a
-        commit without it?"""
+        """Has this replica, which started with an empty disk, received the leader's whole log, and
+        is it now waiting for a commit made without it?"""
         repair = self._repair
         return repair is not None and repair.may_be_emptied and repair.leader_end is not None
 
     @property
     def is_founding(self) -> bool:
-        """Does this replica wait for all founders, because it knows of no log that the cluster
-        has?"""
+        """Is this replica waiting for all initial members, to bootstrap the cluster?"""
         others = self.membership.electors - {self.id}
         return not (self.log.last or self.leader_id) and self._may_campaign() and bool(others)
 
     @property
     def is_catching_up(self) -> bool:
-        """Is this replica so far behind that its leader sends it the log in bulk? Then the
-        configurations that it finds there are old ones."""
+        """Is this replica so far behind that the leader sends it the log in bulk? If so, the
+        configurations it sees may be outdated."""
         return self._catching_up
 
     def membership_at(self, index: int) -> Membership:
-        """The configuration that counted once the log had reached `index`: a snapshot's own."""
+        """The configuration that was active at `index`, which a snapshot there records."""
         assert self.log.first - 1 <= index <= self.log.last, index
         position = bisect_right(self._configurations, index, key=lambda known: known[0]) - 1
         return self._configurations[position][1]
 
     def needed_from(self) -> int:
-        """The first entry that some peer which answers still needs; the log's end + 1 if none does.
+        """The first entry that a responsive peer still needs, or last + 1 if there is none.
 
         While the journal keeps the log from here on, none of these peers needs a snapshot.
         """
@@ -351,21 +347,21 @@ class Raft:
                 self._campaign()
             return
         if self.role is CANDIDATE and self._durable_hard_state.term < self.term:
-            # This election waits for this replica's own disk; another term would wait for it too.
+            # This election is waiting for the local disk, and a new term would wait too.
             return
         self._election_elapsed += 1
         if self._election_elapsed >= self._election_timeout:
             self._pre_campaign()
 
     def step(self, message: Message) -> None:
-        """A peer's message has arrived. Any may be lost, late, repeated or out of order."""
+        """A peer's message has arrived. Any may be lost, delayed, duplicated or reordered."""
         if message.target != self.id:
             raise ProtocolViolation(
                 f"A message for replica {message.target} reached replica {self.id}."
             )
         self._touched = True
         if self._observer is not None:
-            self._observe(Happening.MESSAGE, message=message)
+            self._observe(EventKind.MESSAGE, message=message)
         if message.term > self.term and not self._accept_higher_term(message):
             return
         if message.term < self.term:
@@ -392,10 +388,10 @@ class Raft:
                 self._on_install_snapshot_reply(message)
 
     def start_term(self, time_ns: int, body: bytes = b"", *more: bytes) -> int:
-        """Append the new leader's first entry (§8), as Ready.term_to_start asks. Its index.
+        """Append the new leader's first entry (§8) on Ready.term_to_start; return its index.
 
-        No limit applies: without this entry nothing of earlier terms commits (§5.4.2). The core
-        does not read the body; `more` go into entries of their own behind it.
+        No limit applies: entries from earlier terms cannot commit without this one (§5.4.2). The
+        core does not read the body. Each item of `more` becomes a further entry.
         """
         assert self.role is LEADER and not self._term_start_index
         self._term_start_index = self._append_own(TERM_START, body, time_ns)
@@ -412,10 +408,10 @@ class Raft:
         """Append an entry, and return its index. The shell may repeat a TERM_START; the first one
         of a term is start_term()'s.
 
-        None: not leader (yet), handing over to another leader, or too much unapplied; `refusal()`
-        says it in words, and `leader_id` whom to ask instead.
+        Returns None if this replica is not (yet) the leader, is transferring leadership, or has too
+        much unapplied. `refusal()` explains which, and `leader_id` says whom to ask instead.
 
-        `time_ns` is log time and never goes back within a log; the shell sees to that.
+        `time_ns` is log time; the shell must ensure that it never decreases within a log.
         """
         assert kind != CONFIGURATION, "change() is for these"
         if not self._term_start_index or self._transfer_target:
@@ -431,11 +427,13 @@ class Raft:
         config = self.config
         if self.role is not LEADER:
             leader = f"replica {self.leader_id} leads" if self.leader_id else "no leader is known"
-            return Refused(f"Replica {self.id} does not lead; {leader}.")
+            return Refused(f"Replica {self.id} is not the leader; {leader}.")
         if not self._term_start_index:
             return Refused(f"Replica {self.id} has only just won term {self.term}.")
         if self._transfer_target:
-            return Refused(f"Replica {self.id} hands over to replica {self._transfer_target}.")
+            return Refused(
+                f"Replica {self.id} is transferring leadership to replica {self._transfer_target}."
+            )
         behind = self.log.last - self._applied
         if behind >= config.unapplied_entries_max:
             return Refused(f"{behind} entries are not applied yet.")
@@ -444,7 +442,7 @@ class Raft:
         return None
 
     def change(self, change: Change) -> int | Refused:
-        """Begin a change of the members (§6). The index of its first entry, or why not.
+        """Start a membership change (§6). Returns the index of its first entry, or a refusal.
 
         It is done when `membership` is as asked for and `membership_index` is committed.
         """
@@ -453,8 +451,8 @@ class Raft:
             assert refusal is not None
             return refusal
         if self.commit < max(self._term_start_index, self.membership_index):
-            # §5.4.2 for configurations: one of an earlier term might still come back.
-            return Refused("The change before this one, or this term, is not committed yet.")
+            # §5.4.2 for configurations: one from an earlier term could still be reinstated.
+            return Refused("The previous change, or this term's first entry, is not committed yet.")
         changed = self.membership.changed(change)
         if isinstance(changed, Refused):
             return changed
@@ -466,13 +464,14 @@ class Raft:
             )
             if not won((changed.voters,), heard | {self.id}):
                 return Refused(
-                    f"Of the voters that would remain, {sorted(changed.voters)}, no majority is "
-                    f"heard by their leader: the cluster could not go on."
+                    f"The leader cannot reach a majority of the voters that would remain, "
+                    f"{sorted(changed.voters)}: the cluster would lose its quorum."
                 )
         return self._append_configuration(changed)
 
     def read_index(self, context: int) -> bool:
-        """Ask when the query batch `context` may run (thesis §6.4). False: not leader, or full.
+        """Request a linearizable read for batch `context` (thesis §6.4). Returns False if this
+        replica is not the leader, or too many reads are pending.
 
         It will see everything that was in the leader's log at this call, so a client sees its own
         commands. The answer comes as `Ready.reads`; if the role changes first, it never comes.
@@ -486,10 +485,11 @@ class Raft:
         return True
 
     def transfer(self, target: int) -> bool:
-        """Hand leadership to `target` (thesis §3.10). False: not leader, or it cannot take it.
+        """Transfer leadership to `target` (thesis §3.10). Returns False if this replica is not the
+        leader, or the target is not eligible.
 
-        Proposals are refused until it has taken over, or an election time-out has passed; then
-        this leader goes on as before.
+        Proposals are rejected until the target takes over. If it has not done so within an election
+        timeout, this leader resumes.
         """
         if not self._term_start_index or target not in self.membership.voters - {self.id}:
             return False
@@ -500,14 +500,13 @@ class Raft:
         self._transfer_target = target
         self._election_elapsed = 0
         for progress in self._peers.values():
-            progress.active = True  # The timer starts again, and with it the count of active peers.
+            progress.active = True  # The quorum check restarts along with the timer.
         return True
 
     def best_transfer_target(self, excluded: frozenset[int] = frozenset()) -> int:
-        """The voter that can take over soonest: one that answers, with the most of the log. 0 if
-        there is none.
+        """The voter that can take over soonest: responsive, with the longest log. 0 if none.
 
-        Only a leader can say. A voter under repair cannot take over.
+        Valid only on a leader. A voter under repair is not eligible.
         """
         able = [
             (self._is_heard(peer), self._peers[peer].match, -peer)
@@ -528,9 +527,9 @@ class Raft:
             self._undurable_chunk_bytes -= write.chunk_bytes
         assert self._durable_last <= self.log.last
         if self._observer is not None:
-            self._observe(Happening.DURABLE)
+            self._observe(EventKind.DURABLE)
         if self._repair is not None:
-            self._look_whether_repaired(self._repair)
+            self._check_repaired(self._repair)
         if self.role is CANDIDATE and self._durable_hard_state.term == self.term:
             self._count_vote(self.id, granted=True)
         elif self.role is LEADER:
@@ -561,8 +560,7 @@ class Raft:
             self._send_entries(peer, progress, entries)
 
     def fetched_chunk(self, peer: int, index: int, offset: int, chunk: bytes) -> None:
-        """The journal has read what a FetchChunk asked for. No bytes: the file does not exist any
-        more."""
+        """The journal has served a FetchChunk. An empty chunk means that the file is gone."""
         progress = self._peers.get(peer)
         outgoing = None if progress is None else progress.outgoing
         if progress is None or outgoing is None:
@@ -582,8 +580,7 @@ class Raft:
             self._send_chunk(peer, outgoing.snapshot, offset, chunk)
 
     def snapshot_taken(self, stored: Stored) -> None:
-        """This replica's disk has a snapshot, whole, checked and durable, of what it has
-        applied."""
+        """A complete, verified snapshot of applied state is durable on this replica's disk."""
         assert stored.index <= self._applied and stored.size > 0, (stored, self._applied)
         if self._stored is None or stored.index > self._stored.index:
             self._stored = stored
@@ -598,10 +595,10 @@ class Raft:
             self._touched = True
 
     def snapshot_received(self, received: Received) -> bool:
-        """The snapshot that came in chunks is whole, checked, and durable under its final name.
+        """The received snapshot is complete, verified, and durable under its final name.
 
-        True: it is used; `Ready.restore` and `Persist.restart` follow. False: it came too late, and
-        is not used.
+        Returns True if it is installed, in which case `Ready.restore` and `Persist.restart` follow,
+        or False if it arrived too late to be useful.
         """
         incoming, self._incoming = self._incoming, None
         index, term = received.index, received.term
@@ -617,22 +614,21 @@ class Raft:
         self.commit = self._applying = self._restore = index
         self._stored = Stored(index, term, received.size)
         if self._observer is not None:
-            self._observe(Happening.RESTORE, first=index)
+            self._observe(EventKind.RESTORE, first=index)
         if incoming is not None and incoming.source == self.leader_id:
             self._reply_install(incoming.source, index, received.size, done=True)
         return True
 
     def snapshot_refused(self, index: int) -> None:
-        """The snapshot that came in chunks is damaged: it will be sent anew, from its first
-        byte."""
+        """The received snapshot is corrupt; the leader will resend it from the start."""
         if self._incoming is not None and self._incoming.snapshot.index == index:
             self._incoming = None
 
-    # Many usual steps at once, which a shell has carried out without this core (bulk_steps.py).
+    # The fast path: steady-state steps that a shell runs without this core (bulk_steps.py).
 
     @property
     def is_steady(self) -> bool:
-        """Is this a leader with nothing under way but entries, writes and their acknowledgements?
+        """Is this a leader with nothing in flight but entries, writes and their acknowledgements?
 
         A peer may be behind, as long as nothing can be sent to it before it answers.
         """
@@ -663,7 +659,7 @@ class Raft:
 
     @property
     def follows_steadily(self) -> bool:
-        """Is this a follower of a known leader, with nothing under way but entries, writes and its
+        """Is this a follower of a known leader, with nothing in flight but entries, writes and its
         acknowledgements?"""
         durable = self._durable_hard_state
         return (
@@ -703,9 +699,9 @@ class Raft:
             self.config.appends_in_flight_max, self.config.entries_in_flight_bytes_max
         )
 
-    def standing(self) -> Stretch:
-        """The state from which bulk steps begin (bulk_steps.py)."""
-        return Stretch(
+    def export_state(self) -> FastPathState:
+        """The state from which a fast-path run starts (bulk_steps.py)."""
+        return FastPathState(
             None,
             (),
             self._sequence,
@@ -728,25 +724,25 @@ class Raft:
             self._awaited,
             self._awaited_ticks,
             {
-                peer: progress.standing()
+                peer: progress.export_state()
                 for peer, progress in self._peers.items()
                 if progress.keeps_up(self.log.last)
             },
             {peer: progress.hearing() for peer, progress in self._peers.items()},
         )
 
-    def stretch(self, done: Stretch) -> None:
-        """The shell has carried out these steps; see bulk_steps.py.
+    def import_state(self, done: FastPathState) -> None:
+        """Adopt the state in which the shell's fast-path run ended; see bulk_steps.py.
 
-        The result is that of the single steps. Appending to the log, and to what is not applied,
-        commutes with removing from their fronts. Of several acknowledgements only the last matters,
-        whenever it is made. And which bodies leave memory depends on the log's size alone, of which
-        what is not durable is less than the limit.
+        This is equivalent to taking the steps one by one. Appending to the log and to the unapplied
+        queue commutes with removing from their fronts. Only the last of several acknowledgements
+        matters, whenever it is made. Which bodies are evicted depends only on the log's size, and
+        its non-durable part stays below the limit.
         """
         assert self.is_steady or self.follows_steadily
         term, vote = self.term, self.voted_for
-        for peer, gone_on in done.peers.items():
-            self._peers[peer].stretch(gone_on)
+        for peer, peer_state in done.peers.items():
+            self._peers[peer].import_state(peer_state)
         for peer, hearing in done.hearing.items():
             self._peers[peer].was_heard(hearing)
         if done.packed is not None:
@@ -778,17 +774,21 @@ class Raft:
         if self.log.recent_bytes > self.config.recent_bytes_max:
             self.log.drop_bodies_over(self.config.recent_bytes_max, self._durable_last + 1)
 
+    # The names under which these two were released.
+    standing = export_state
+    stretch = import_state
+
     # The output.
 
     def ready(self) -> Ready:
-        """Everything to be done now, handed out once. See ready.py."""
+        """Return all pending work, exactly once. See ready.py."""
         if not self._touched:
             return NOTHING
         leads = self.role is LEADER
         if leads and self._unsettled:
             self._settle_membership()
             leads = self.role is LEADER
-        # First: which bodies are still in memory decides what is sent below, and on which flow.
+        # Evict first: the bodies left in memory decide what is sent below, and on which flow.
         if self.log.recent_bytes > self.config.recent_bytes_max:
             self.log.drop_bodies_over(self.config.recent_bytes_max, self._durable_last + 1)
         if leads:
@@ -848,12 +848,11 @@ class Raft:
         return ready
 
     def _take_released(self) -> tuple[Message, ...]:
-        """The messages whose persist has been reported durable, without those that are void by
-        now."""
+        """The messages whose write is now durable, except those that have become stale."""
         released: list[Message] = []
         while self._send_waiting and self._send_waiting[0][0] <= self._persisted:
             _, message = self._send_waiting.popleft()
-            if self._is_still_meant(message):
+            if self._is_still_valid(message):
                 released.append(message)
         return tuple(released)
 
@@ -868,7 +867,7 @@ class Raft:
         ):
             return None  # A higher commit index alone is no reason to write.
         entries = self.log.entries(first, last) if first <= last else ()
-        assert entries is not None, "what is not durable stays in memory"
+        assert entries is not None, "entries stay in memory until durable"
         # I6: the commit index that is written never passes the entries that are durable already.
         commit = min(self.commit, self._durable_last)
         hard_state = self._given_hard_state
@@ -918,7 +917,7 @@ class Raft:
             reads.append(Read(read.context, read.index))
         return tuple(reads)
 
-    # Sending. No message carries a term, and none makes a promise, before that is durable (I4).
+    # Sending. A message's term, and anything it promises, must be durable before it leaves (I4).
 
     def _hard_state_changed(self) -> bool:
         given = self._given_hard_state
@@ -938,7 +937,7 @@ class Raft:
         )
         self._send_waiting.append((self._sequence + unwritten, message))
 
-    def _is_still_meant(self, message: Message) -> bool:
+    def _is_still_valid(self, message: Message) -> bool:
         """Is a message that waited for the disk still true, and of use?
 
         A promise of a past term is of no use. And a candidate that has found the leader of its term
@@ -968,8 +967,8 @@ class Raft:
     def _answer_lower_term(self, message: Message) -> None:
         """§5.1: a request with a stale term is refused; the refusal carries the newer term.
 
-        The refusal is needed: without it a leader of a lower term would go on, and its followers,
-        which hear it, would ignore this replica's requests for votes for ever.
+        Without the rejection, a stale leader would stay in office, and its followers would ignore
+        this replica's vote requests forever, because they still hear from a leader.
         """
         match message:
             case RequestVote():
@@ -1001,13 +1000,12 @@ class Raft:
         self._term_start_index = 0
         self._stop_transfer()
         if news and self._observer is not None:
-            self._observe(Happening.ROLE)
+            self._observe(EventKind.ROLE)
 
     def _pre_campaign(self) -> None:
         """Thesis §9.6: a pre-vote, so that a replica that cannot win does not raise the term.
 
-        A founder of a new cluster asks about another term each time, so that a late answer does not
-        count.
+        While bootstrapping, each attempt asks about a new term, so that late replies are ignored.
         """
         self.role = PRE_CANDIDATE
         self._asked_term = (self.term if self.log.last else max(self.term, self._asked_term)) + 1
@@ -1015,7 +1013,7 @@ class Raft:
         self._reset_timers()
         self._votes = {}
         if self._observer is not None:
-            self._observe(Happening.ROLE)
+            self._observe(EventKind.ROLE)
         for peer in sorted(self.membership.electors - {self.id}):
             self._send(
                 RequestVote(
@@ -1038,7 +1036,7 @@ class Raft:
         self._reset_timers()
         self._votes = {}
         if self._observer is not None:
-            self._observe(Happening.ROLE)
+            self._observe(EventKind.ROLE)
         for peer in sorted(self.membership.electors - {self.id}):
             self._send(
                 RequestVote(
@@ -1072,9 +1070,9 @@ class Raft:
         self._reset_timers()
         self._round = self._awaited = 0
         self._peers = {}
-        self._meet_peers()
+        self._track_new_peers()
         if self._observer is not None:
-            self._observe(Happening.ROLE)
+            self._observe(EventKind.ROLE)
         self._broadcast_heartbeat()
 
     def _reset_timers(self) -> None:
@@ -1083,12 +1081,12 @@ class Raft:
         self._election_timeout = self._draw_election_timeout()
 
     def _draw_election_timeout(self) -> int:
-        """§5.2: randomised, so that split votes are rare."""
+        """§5.2: randomized, so that split votes are rare."""
         shortest, spread = self.config.election_ticks, self.config.election_spread_ticks
         return shortest + self._random.randrange(shortest if spread is None else spread)
 
     def _hears_leader(self) -> bool:
-        """Within the shortest election time-out, has this replica heard a leader (or is it one)?"""
+        """Is this the leader, or has it heard from one within the minimum election timeout?"""
         return self.leader_id != 0 and self._election_elapsed < self.config.election_ticks
 
     # Votes.
@@ -1101,17 +1099,17 @@ class Raft:
             free = self.voted_for in (0, message.source) and self.leader_id == 0
         # A replica that lost entries cannot tell whether the candidate has those that it had
         # acknowledged.
-        free = free and (self._repair is None or self._may_found_with(message))
+        free = free and (self._repair is None or self._may_bootstrap_with(message))
         granted = free and self.log.is_up_to_date(message.last_index, message.last_term)
         reply_term = message.term if granted else self.term
         reply = RequestVoteReply(self.id, message.source, reply_term, granted, message.pre_vote)
         if granted and message.pre_vote:
-            self._consents[message.source] = message.term
+            self._pre_votes_granted[message.source] = message.term
         elif granted:
             self.voted_for = message.source
             self._reset_timers()
             if self._observer is not None:
-                self._observe(Happening.ROLE)
+                self._observe(EventKind.ROLE)
         self._send(reply, promises=granted and not message.pre_vote)
 
     def _on_request_vote_reply(self, message: RequestVoteReply) -> None:
@@ -1122,8 +1120,7 @@ class Raft:
             self._count_vote(message.source, granted=message.granted)
 
     def _on_timeout_now(self, message: TimeoutNow) -> None:
-        """The leader transfers leadership to this replica: campaign at once, and say that the
-        leader asked for it."""
+        """Campaign at once, flagging the election as a leadership transfer."""
         asked = self.role is FOLLOWER and self.leader_id == message.source
         if asked and self._repair is None and self._may_campaign():
             self._campaign(transfer=True)
@@ -1131,7 +1128,7 @@ class Raft:
     # The follower's log.
 
     def _follow(self, message: AppendEntries | Heartbeat | InstallSnapshot) -> None:
-        """A message of this term's leader: follow it (§5.2)."""
+        """Follow the sender, which is this term's leader (§5.2)."""
         if self.role is LEADER or self.leader_id not in (0, message.source):
             raise ProtocolViolation(
                 f"Term {self.term} has two leaders, {self.leader_id} and {message.source}."
@@ -1161,14 +1158,14 @@ class Raft:
         self._reply_append(message, success=True, index=last)
         if self._repair is not None:
             self._repair.compare(message)
-            self._look_whether_repaired(self._repair)
+            self._check_repaired(self._repair)
 
     def _check_committed(self, message: AppendEntries) -> None:
         """Leader completeness (§5.4.3): no leader contradicts what is committed here.
 
-        One that does was elected with the vote of a replica that had forgotten what it promised,
-        for example because its directory was replaced by an old copy. To follow it would change
-        what clients were told.
+        A leader that does was elected by a replica that forgot its promises, for example because
+        its directory was replaced with an old copy. Following it would change results that clients
+        have already seen.
         """
         named = [(message.prev_index, message.prev_term)]
         named += [(entry.index, entry.term) for entry in message.entries]
@@ -1190,17 +1187,17 @@ class Raft:
         return self.log.recent_bytes > self.config.recent_bytes_max
 
     def _accept_entries(self, message: AppendEntries) -> None:
-        """§5.3: skip what is there, remove what conflicts, append the rest.
+        """§5.3: skip entries already present, remove conflicting ones, and append the rest.
 
-        Entries that do not conflict must stay, also those behind the last entry of this message:
-        the message may be late, and they may be acknowledged already.
+        Entries that do not conflict must stay, even those after the end of this message: it may be
+        a delayed one, and they may already have been acknowledged.
         """
         index, term = message.prev_index, max(message.prev_term, 1)
         for entry in message.entries:
             if entry.index != index + 1 or not term <= entry.term <= message.term:
                 raise ProtocolViolation(
                     f"Replica {message.source} sent entry {entry.index} of term {entry.term} "
-                    f"behind entry {index} of term {term}, in term {message.term}."
+                    f"after entry {index} of term {term}, in term {message.term}."
                 )
             index, term = entry.index, entry.term
         for position, entry in enumerate(message.entries):
@@ -1225,9 +1222,9 @@ class Raft:
         while self._unapplied and self._unapplied[-1][0] >= first:
             self._unapplied_bytes -= self._unapplied.pop()[1]
         if self._observer is not None:
-            self._observe(Happening.TRUNCATE, first=first)
+            self._observe(EventKind.TRUNCATE, first=first)
         if self.membership_index >= first:
-            # §6: the configuration that counts is the latest in the log, and that one is gone.
+            # §6: the latest configuration in the log is the active one, and it was just removed.
             while self._configurations[-1][0] >= first:
                 self._configurations.pop()
             self._adopt_membership()
@@ -1241,7 +1238,7 @@ class Raft:
             if entry.kind == CONFIGURATION:
                 self._configurations.append((entry.index, Membership.decode(entry.body)))
         if self._observer is not None:
-            self._observe(Happening.APPEND, first=entries[0].index)
+            self._observe(EventKind.APPEND, first=entries[0].index)
         if self._configurations[-1][0] > self.membership_index:
             self._adopt_membership()
 
@@ -1260,9 +1257,9 @@ class Raft:
         if self._repair is None:
             self._commit_to(min(message.commit, self.log.last))
         elif not self._repair.compared:
-            # The leader still counts on entries that this replica acknowledged before it lost them.
-            # What is left of the log may end with entries that had been replaced by those that are
-            # lost: only an AppendEntries tells which of them are the leader's.
+            # The leader still relies on entries that this replica acknowledged and then lost. The
+            # surviving log may end in entries that the lost ones had overwritten, and only an
+            # AppendEntries can show which of them match the leader's.
             last, last_term = self.log.last, self.log.last_term
             self._send(
                 AppendEntriesReply(
@@ -1279,12 +1276,12 @@ class Raft:
         if index > self.commit:
             self.commit = index
             if self._observer is not None:
-                self._observe(Happening.COMMIT)
+                self._observe(EventKind.COMMIT)
 
-    # The follower's repair, and the snapshots that it is sent.
+    # Follower repair, and receiving snapshots.
 
-    def _look_whether_repaired(self, repair: Repair) -> None:
-        """Count again, if the rule of repair.py allows it."""
+    def _check_repaired(self, repair: Repair) -> None:
+        """Rejoin the quorum if the rule in repair.py allows it."""
         durable = self._durable_last
         if not repair.is_over(
             term=self.term,
@@ -1314,7 +1311,7 @@ class Raft:
         if incoming is None or (incoming.source, incoming.snapshot) != (source, snapshot):
             older = incoming is not None and incoming.leader_term == message.term
             if older and incoming is not None and snapshot.index < incoming.snapshot.index:
-                return  # Late: this leader sends a newer snapshot by now.
+                return  # Stale: this leader has moved on to a newer snapshot.
             self._incoming = incoming = Incoming(source, snapshot, message.term)
         incoming.leader_term = message.term
         if message.chunk and not self._take_chunk(message, incoming):
@@ -1322,11 +1319,10 @@ class Raft:
         self._reply_install(source, snapshot.index, incoming.received)
 
     def _take_chunk(self, message: InstallSnapshot, incoming: Incoming) -> bool:
-        """Give this piece to the journal, if it is the next one, undamaged, and there is room for
-        it."""
+        """Pass this chunk to the journal if it is the next one, is intact, and fits."""
         snapshot, chunk = incoming.snapshot, message.chunk
         if message.offset < incoming.received:
-            return False  # Repeated: it has been answered, or will be once it is durable.
+            return False  # A duplicate: it has been answered, or will be once it is durable.
         end = message.offset + len(chunk)
         expected = checksum(snapshot.index, snapshot.term, snapshot.size, message.offset, chunk)
         if (
@@ -1356,7 +1352,7 @@ class Raft:
         self._send(reply, promises=not refused)
 
     def _restart_log(self, received: Received, *, keep_suffix: bool) -> None:
-        """Let the log begin behind the snapshot. `keep_suffix`: the entries that follow it stay."""
+        """Restart the log after the snapshot. With `keep_suffix`, later entries are kept."""
         index = received.index
         behind = [known for known in self._configurations if known[0] > index and keep_suffix]
         self._configurations = [(index, received.membership), *behind]
@@ -1393,9 +1389,9 @@ class Raft:
             membership.outgoing or membership.joining or self.id not in membership.voters
         )
         if self.role is LEADER:
-            self._meet_peers()
+            self._track_new_peers()
         if membership is not before and self._observer is not None:
-            self._observe(Happening.MEMBERSHIP, first=self.membership_index)
+            self._observe(EventKind.MEMBERSHIP, first=self.membership_index)
 
     def _may_campaign(self) -> bool:
         """Is this replica a voter, or was it one before a configuration that may not be committed
@@ -1405,37 +1401,35 @@ class Raft:
         one that has C_new, and then no other can be elected.
         """
         if self._is_elector or self._repair is not None:
-            return self._is_elector or self._may_found
+            return self._is_elector or self._may_bootstrap
         undecided = self.membership_index > self.commit and len(self._configurations) > 1
         return undecided and self.id in self._configurations[-2][1].electors
 
     @property
-    def _may_found(self) -> bool:
-        """Is this a founder with an empty log, which may found a new cluster?"""
+    def _may_bootstrap(self) -> bool:
+        """Is this an initial member with an empty log, which may bootstrap the cluster?"""
         repair = self._repair
         founder = self.id in self.membership.electors
         return repair is not None and repair.may_be_emptied and not self.log.last and founder
 
-    def _may_found_with(self, message: RequestVote) -> bool:
-        """Such a founder grants a pre-vote to a founder whose log is empty too, and then its vote
-        to the same one.
+    def _may_bootstrap_with(self, message: RequestVote) -> bool:
+        """While bootstrapping, grant a pre-vote only to a candidate whose log is also empty, and a
+        vote only to a candidate that was granted that pre-vote.
 
-        It must have granted the pre-vote since it started: those from before its disk was emptied
-        do not count.
+        The pre-vote must date from this start: any from before the disk was wiped are void.
         """
-        if not self._may_found or message.last_index:
+        if not self._may_bootstrap or message.last_index:
             return False
-        return message.pre_vote or self._consents.get(message.source) == message.term
+        return message.pre_vote or self._pre_votes_granted.get(message.source) == message.term
 
     def _forget_configurations(self) -> None:
-        """Forget the configurations that the log's compaction has made useless: all before the one
-        in force at its start."""
+        """After compaction, drop all configurations before the one active at the log's start."""
         first = self.log.first
         while len(self._configurations) > 1 and self._configurations[1][0] < first:
             del self._configurations[0]
 
-    def _meet_peers(self) -> None:
-        """Begin to send to members that are new. `_dismiss` ends it for those that were removed."""
+    def _track_new_peers(self) -> None:
+        """Start tracking new members. `_drop_removed_peers` does the reverse."""
         for peer in sorted(self.membership.members - {self.id} - self._peers.keys()):
             self._peers[peer] = Progress(next=self.log.last + 1)
 
@@ -1451,7 +1445,7 @@ class Raft:
         if membership.outgoing:
             self._append_configuration(membership.left())
         elif self.id not in membership.voters:
-            self._leave_office()
+            self._step_down_after_removal()
         elif membership.joining and not self._transfer_target:
             caught_up = {
                 peer
@@ -1461,8 +1455,8 @@ class Raft:
             if caught_up:
                 self._append_configuration(membership.promoted(frozenset(caught_up)))
 
-    def _leave_office(self) -> None:
-        """§6: the leader that is no member "steps down once it has committed the C_new entry".
+    def _step_down_after_removal(self) -> None:
+        """§6: a removed leader "steps down once it has committed the C_new entry".
 
         Its heartbeat tells the others that C_new is committed, and a voter that has the whole log
         may campaign without waiting for a time-out (thesis §4.2.2).
@@ -1473,8 +1467,8 @@ class Raft:
             self._send(TimeoutNow(self.id, target, self.term))
         self._become_follower(self.term, 0)
 
-    def _dismiss(self) -> None:
-        """Stop sending to removed members that have been told so, or do not answer any more."""
+    def _drop_removed_peers(self) -> None:
+        """Stop replicating to removed members that know of their removal or are unresponsive."""
         for peer in sorted(self._peers.keys() - self.membership.members):
             progress = self._peers[peer]
             told = self.commit >= self.membership_index and progress.match >= self.membership_index
@@ -1491,7 +1485,7 @@ class Raft:
             self._stop_transfer()
             active = {peer for peer, progress in self._peers.items() if progress.active}
             if not won(self._quorum, active | {self.id}):
-                # Thesis §6.2: a leader that hears no majority must not go on as one.
+                # Thesis §6.2: a leader that cannot reach a quorum steps down.
                 self._become_follower(self.term, 0)
                 return
             for progress in self._peers.values():
@@ -1503,7 +1497,7 @@ class Raft:
         if self._heartbeat_elapsed >= self.config.heartbeat_ticks:
             self._heartbeat_elapsed = 0
             self._broadcast_heartbeat()
-            self._dismiss()
+            self._drop_removed_peers()
         self._watch_own_disk()
 
     def _watch_own_disk(self) -> None:
@@ -1571,9 +1565,9 @@ class Raft:
             entries = self.log.entries_upto(progress.next, config.append_bytes_max)
             far_behind = entries is None or entries[-1].index < self.log.last
             if progress.in_flight and progress.bulk is not far_behind:
-                # The two flows may overtake each other: change from one to the other when all is
-                # answered. A peer that once kept up stays on the ordinary flow while memory has
-                # what it lacks.
+                # The two flows can overtake each other, so switch only when nothing is in flight. A
+                # peer that was keeping up stays on the regular flow while the entries it needs are
+                # in memory.
                 if progress.bulk or entries is None:
                     return
             else:
@@ -1605,7 +1599,7 @@ class Raft:
         progress.sent(last, sum(len(entry.body) for entry in entries))
 
     def _send_snapshot(self, peer: int, snapshot: Stored) -> None:
-        """Ask the peer how much of the snapshot it has, or fetch the next piece for it."""
+        """Ask the peer how much of the snapshot it has, or fetch the next chunk for it."""
         outgoing = self._peers[peer].outgoing
         assert outgoing is not None
         config = self.config
@@ -1644,9 +1638,8 @@ class Raft:
         retry = self.log.last_index_of_term_at_most(message.hint_term, message.hint_index)
         retry = min(retry, message.hint_index)
         if message.repairing:
-            # The peer's log may end with entries that had been replaced by those that it has lost.
-            # `retry` does not go back beyond the beginning of this log, where the peer may have
-            # another entry.
+            # The peer's log may end in entries that its lost ones had overwritten. `retry` never
+            # goes back past the start of this log, where the peer's entry may differ.
             progress.lost_down_to(min(retry, message.index - 1))
         progress.refused(message.index, retry)
 
@@ -1671,18 +1664,17 @@ class Raft:
                 self.config.appends_in_flight_max, self.config.entries_in_flight_bytes_max
             )
         ):
-            # Not everything sent has been answered: ask what the peer has. And one under repair
-            # must be told where this log ends (repair.py).
+            # Some appends are unacknowledged, so probe the peer. A peer under repair also needs to
+            # learn where this log ends (repair.py).
             self._send_entries(message.source, progress, ())
             if progress.repairing:
                 self._append_for(progress)
 
     def _append_for(self, progress: Progress) -> None:
-        """Append an entry for an emptied peer that has all others, in a cluster where no client
-        writes.
+        """In an idle cluster, append an entry for a wiped peer that has caught up.
 
-        It needs one that is newer than its loss (repair.py). The same configuration once more
-        changes nothing.
+        The peer needs an entry newer than its loss (repair.py). Repeating the current configuration
+        is a no-op.
         """
         end = self.log.last
         is_at_rest = progress.match == end == min(self.commit, self._durable_last)
@@ -1713,8 +1705,8 @@ class Raft:
             outgoing.answered(message.offset)
 
     def _ask_for_snapshot(self, peer: int) -> None:
-        """Ask whether the peer has the snapshot that this log begins behind: an operator may have
-        copied it.
+        """Ask whether the peer has the snapshot that precedes this log, which an operator may have
+        copied to it.
 
         The message is marked as bulk because this log does not end there.
         """
@@ -1739,11 +1731,11 @@ class Raft:
         if index > self.commit and self.log.term_at(index) == self.term:
             self.commit = index
             if self._observer is not None:
-                self._observe(Happening.COMMIT)
+                self._observe(EventKind.COMMIT)
 
     # The observer.
 
-    def _observe(self, what: Happening, *, message: Message | None = None, first: int = 0) -> None:
+    def _observe(self, what: EventKind, *, message: Message | None = None, first: int = 0) -> None:
         if self._observer is None:
             return
         self._observer.observed(

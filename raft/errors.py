@@ -1,22 +1,22 @@
-"""What can go wrong in the core that is not a bug of ours.
+"""Errors in the core that are not our own bugs.
 
     RaftError
     ├── ConfigurationError   the operator's configuration contradicts itself
-    ├── StateLost            what was read back from disk cannot be what was promised from it
+    ├── StateLost            the recovered state lacks something that was promised to be durable
     ├── ProtocolViolation    a peer sent what no correct replica can send
-    └── ConfigurationUnreadable   a configuration in the log is of a later version, or none at all
+    └── ConfigurationUnreadable   a configuration in the log has a newer version, or is malformed
 
-All of them end the replica: none can be repaired by carrying on. Our own bugs are `assert`s.
-"Not leader", "full" and a change of members that cannot be are no errors; they are return values.
+All of them are fatal to the replica. Our own bugs are `assert`s. "Not leader", "full" and an
+invalid membership change are return values, not errors.
 """
 
 
 class RaftError(Exception):
-    """The core cannot go on."""
+    """The core cannot continue."""
 
 
 class ConfigurationError(RaftError):
-    """The configuration contradicts itself; the sentence says where."""
+    """The configuration contradicts itself; the message says where."""
 
 
 class StateLost(RaftError):
@@ -28,4 +28,4 @@ class ProtocolViolation(RaftError):
 
 
 class ConfigurationUnreadable(RaftError):
-    """Who belongs to the cluster stands in bytes that this program cannot read."""
+    """The membership is encoded in a form that this program cannot read."""

@@ -5,12 +5,12 @@
       ├──────────────────────────────────────────┼───────────────────────┤
       boundaries: [(1, t1), (48, t2), (913, t5)]     one pair per term that has entries
 
-Guarantees: `term_at` answers for every retained index and for the one before `first`, whatever
-lies in memory; indexes have no gaps; terms never decrease. Bodies in memory are a suffix of the
-log. Leaves to others: what is durable, committed or applied (core.py), and the bytes on disk.
+Guarantees: `term_at` works for every retained index and for the one before `first`, whether or not
+the body is in memory; indexes have no gaps; terms never decrease. The bodies in memory are a suffix
+of the log. core.py tracks what is durable, committed and applied; the shell owns the disk.
 
-Entries that a shell has replicated by itself are appended packed (bulk_steps.py). Most of them are
-never read again, so they are unpacked only when one is, and leave memory together.
+Entries replicated on the shell's fast path are appended in packed form (bulk_steps.py). Most are
+never read again, so a pack is unpacked only on demand, and is evicted as a unit.
 """
 
 from bisect import bisect_right
@@ -25,7 +25,7 @@ from .messages import Entry
 
 @frozen
 class Packed:
-    """Entries `first` … `last`, at least one, in the shell's own form. They go on in the log's last
+    """Entries `first` … `last` (at least one) in the shell's encoding, all in the log's last
     term."""
 
     first: int
@@ -88,7 +88,7 @@ class Log:
         return tuple(zip(self._starts, self._terms, strict=True))
 
     def term_at(self, index: int) -> int | None:
-        """The term of the entry at `index`; 0 at index 0; None where the log does not reach."""
+        """The term of the entry at `index`; 0 at index 0; None outside the log."""
         if index == 0:
             return 0
         if index > self.last or index < self.first - 1:
@@ -190,7 +190,7 @@ class Log:
     def drop_bodies_over(self, bytes_max: int, keep_from: int) -> None:
         """Forget the oldest bodies until at most `bytes_max` remain, but none from `keep_from`.
 
-        Packed ones go together, so fewer may remain.
+        A pack is evicted as a unit, so fewer may remain.
         """
         while self.recent_bytes > bytes_max and self._recent_first < keep_from:
             packed = self._oldest_packed()
@@ -217,7 +217,7 @@ class Log:
         self.last_time_ns = time_ns
 
     def _oldest_packed(self) -> Packed | None:
-        """What the oldest body in memory is packed with, if it is."""
+        """The pack that holds the oldest body in memory, if any."""
         oldest = self._packed[0] if self._packed else None
         return oldest if oldest is not None and oldest.first == self._recent_first else None
 
@@ -226,7 +226,7 @@ class Log:
         del self._recent[index]
 
     def _entry(self, index: int) -> Entry:
-        """One that is in memory."""
+        """Return an entry that is in memory, unpacking it if necessary."""
         entry = self._recent.get(index)
         if entry is not None:
             return entry

@@ -1,26 +1,24 @@
-"""Who belongs to the cluster: the configuration of §6 of the paper, as a value, and what may become
-of it.
+"""Cluster membership: the configuration of §6 of the paper as a value, and its valid changes.
 
                       add            promote, once it has caught up          remove
     (a new id)  ────────────► LEARNER ─────────────► VOTER          LEARNER ────────► (gone)
-                              takes entries,         counts         VOTER   ────────► (gone)
-                              counts nowhere
+                              gets entries,          votes           VOTER   ────────► (gone)
+                              does not vote
 
-Every change is an entry of the log. One that changes the voters goes through a joint configuration
-(`outgoing` are the old voters): until that is left again, every decision needs a majority of the
-old voters *and* one of the new. So any number of voters may be exchanged at once.
+Every change is a log entry. A change of voters goes through a joint configuration (`outgoing` holds
+the old voters), during which every decision needs a majority of the old voters *and* of the new.
+Any number of voters can therefore be replaced at once.
 
     {1 2 3}  ── C_old,new: voters {1 2 4}, outgoing {1 2 3} ──►  ── C_new: voters {1 2 4} ──►
 
-A configuration counts from the moment it is *in* a replica's log, committed or not (§6: "a server
-always uses the latest configuration in its log"), and no longer when it is removed from it. The
-leader appends C_new by itself, once C_old,new is committed.
+A configuration is active from the moment it is *in* a replica's log, committed or not (§6: "a
+server always uses the latest configuration in its log"), and is rolled back if it is truncated. The
+leader appends C_new automatically once C_old,new is committed.
 
-Guarantees: one change at a time, and none but from a configuration that is whole; a new member
-begins as a learner; an id is never used twice, since a directory that was lost has lost its votes.
-What is refused comes back as a sentence. Leaves to others: when a learner has caught up
-(progress.py), and when a change is committed (core.py). Addresses are bytes that only the shell
-reads.
+Guarantees: one change at a time, and never from a joint configuration; a new member starts as a
+learner; an id is never reused, because a lost directory has lost its votes. A rejected change
+returns a message. progress.py decides when a learner has caught up, and core.py when a change is
+committed. Addresses are opaque bytes that only the shell reads.
 
 Encoded, little-endian:
     0  u16 version (1) | u16 members | u32 0 | u64 highest id ever used
@@ -57,34 +55,33 @@ def _by_id(
 
 @frozen
 class Refused:
-    """What was asked for was not begun; the sentence says why, to an operator or a client."""
+    """A request was rejected; `sentence` tells the operator or client why."""
 
     sentence: str
 
 
 @frozen(kw_only=True)
 class Change:
-    """What an operator asks for. `add` begins as learners; `promote` waits until they have caught
-    up.
+    """An operator's request. `add` adds learners; `promote` waits until they have caught up.
 
-    `remove` does not wait. To exchange a voter that is alive, add and promote the new one first.
+    `remove` does not wait. To replace a live voter, add and promote the new one first.
     """
 
     add: tuple[tuple[int, bytes], ...] = field(default=(), converter=_by_id)
     promote: frozenset[int] = field(default=frozenset(), converter=_ids)
     remove: frozenset[int] = field(default=frozenset(), converter=_ids)
-    # Members whose address is another one now.
+    # Members whose address has changed.
     move: tuple[tuple[int, bytes], ...] = field(default=(), converter=_by_id)
 
 
 @frozen(kw_only=True)
 class Membership:
-    """One configuration. Joint while `outgoing` has anybody."""
+    """One configuration. It is joint while `outgoing` is not empty."""
 
     voters: frozenset[int] = field(default=frozenset(), converter=_ids)
     outgoing: frozenset[int] = field(default=frozenset(), converter=_ids)
     learners: frozenset[int] = field(default=frozenset(), converter=_ids)
-    # Learners that become voters by themselves once they have caught up.
+    # Learners that become voters automatically once they have caught up.
     joining: frozenset[int] = field(default=frozenset(), converter=_ids)
     addresses: tuple[tuple[int, bytes], ...] = field(default=(), converter=_by_id)
     last_id: int = 0
@@ -97,12 +94,12 @@ class Membership:
 
     @property
     def electors(self) -> frozenset[int]:
-        """Everybody who counts in a decision."""
+        """Every member that votes, in either half of a joint configuration."""
         return self.voters | self.outgoing
 
     @property
     def members(self) -> frozenset[int]:
-        """Everybody who is sent the log."""
+        """Every member that receives the log."""
         return self.voters | self.outgoing | self.learners
 
     @property
@@ -111,12 +108,12 @@ class Membership:
         return (self.voters, self.outgoing) if self.outgoing else (self.voters,)
 
     def address(self, id: int) -> bytes:
-        """Where the shell finds a member; empty if nobody said so."""
+        """A member's address, or empty if none is recorded."""
         return dict(self.addresses).get(id, b"")
 
     def changed(self, change: Change) -> "Membership | Refused":
         """The configuration that the change leads to, joint if the voters change."""
-        sentence = self._why_not(change)
+        sentence = self._rejection_reason(change)
         if sentence:
             return Refused(sentence)
         voters = self.voters - change.remove
@@ -129,7 +126,7 @@ class Membership:
             addresses={**dict(self.addresses), **dict(change.add), **dict(change.move)},
             last_id=max(self.last_id, *(id for id, _ in change.add), 0),
         )
-        changed = changed._without_strangers()
+        changed = changed._without_stale_addresses()
         return Refused("Nothing would change.") if changed == self else changed
 
     def promoted(self, ids: frozenset[int]) -> "Membership":
@@ -146,7 +143,7 @@ class Membership:
     def left(self) -> "Membership":
         """C_new: the joint configuration without the old voters."""
         assert self.outgoing
-        return evolve(self, outgoing=frozenset[int]())._without_strangers()
+        return evolve(self, outgoing=frozenset[int]())._without_stale_addresses()
 
     def encode(self) -> bytes:
         """The body of a CONFIGURATION entry."""
@@ -164,7 +161,7 @@ class Membership:
 
     @classmethod
     def decode(cls, body: bytes) -> "Membership":
-        """The configuration that `encode` gave these bytes. Raises ConfigurationUnreadable."""
+        """The inverse of `encode`. Raises ConfigurationUnreadable."""
         if len(body) >= 2 and int.from_bytes(body[:2], "little") > VERSION:
             version = int.from_bytes(body[:2], "little")
             raise ConfigurationUnreadable(
@@ -177,7 +174,7 @@ class Membership:
             membership = None
         if membership is None or membership.encode() != body:
             raise ConfigurationUnreadable(
-                f"{len(body)} bytes are no configuration of a cluster: {body[:24].hex()}…"
+                f"{len(body)} bytes are not a valid cluster configuration: {body[:24].hex()}…"
             )
         return membership
 
@@ -211,11 +208,11 @@ class Membership:
             last_id=last_id,
         )
 
-    def _without_strangers(self) -> "Membership":
+    def _without_stale_addresses(self) -> "Membership":
         kept = tuple((id, where) for id, where in self.addresses if id in self.members and where)
         return evolve(self, addresses=kept)
 
-    def _why_not(self, change: Change) -> str:
+    def _rejection_reason(self, change: Change) -> str:
         added = frozenset(id for id, _ in change.add)
         moved = frozenset(id for id, _ in change.move)
         used = sorted(id for id in added if id <= self.last_id)
@@ -224,16 +221,16 @@ class Membership:
         both = sorted(change.remove & (added | change.promote | moved))
         longest = max((len(where) for _, where in change.add + change.move), default=0)
         if self.outgoing:
-            return "A change of the members is under way; ask again when it is done."
+            return "A membership change is in progress; try again when it is done."
         if used:
             return (
                 f"Replica id {used[0]} has been used, and none is used twice: what it promised may "
                 f"be lost. The next free id is {self.last_id + 1}."
             )
         if unknown:
-            return f"Replica {unknown[0]} is no member."
+            return f"Replica {unknown[0]} is not a member."
         if voting:
-            return f"Replica {voting[0]} is a voter already."
+            return f"Replica {voting[0]} is already a voter."
         if both:
             return f"Replica {both[0]} cannot be removed and kept in one change."
         if not self.voters - change.remove:

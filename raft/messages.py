@@ -1,21 +1,21 @@
-"""What Raft stores and what replicas say to each other, under the paper's names.
+"""What Raft stores and what replicas send each other, under the paper's names.
 
-These are plain values: no behaviour, no encoding (runtime encodes them), and none inherits from
+These are plain values: no behavior, no encoding (runtime encodes them), and none inherits from
 another; receivers match on the type. Indexes and terms start at 1; 0 means "none", and so does
 replica id 0. Every message carries `source`, `target` and the sender's `term`.
 
 Departures from the paper's figures, for the sake of disks, queries and repair:
 
-* `Heartbeat` is a message of its own, so that it never waits behind entries or a disk. Its
-  `round` counts batches of reads (§6.4 of the thesis); the reply returns it.
+* `Heartbeat` is a separate message, so that it never waits behind entries or a disk. Its `round`
+  numbers batches of reads (thesis §6.4), and the reply echoes it.
 * A refused `AppendEntries` is answered with the index *and* the term where the follower's log
   may still agree, so that the leader steps back over a whole term at once (end of §5.3).
 * `InstallSnapshot` with an empty chunk asks how much of the snapshot the follower has
   (snapshot_transfer.py).
-* A replica under repair says so in its replies, and does not count (repair.py).
+* A replica under repair flags its replies, and does not count toward a quorum (repair.py).
 
-Two flows: `is_bulk` names the messages that may be long and many. A shell sends them on a
-connection of their own per peer, in order among themselves, so that they delay no heartbeat.
+There are two flows. `is_bulk` identifies messages that can be large and numerous. A shell sends
+those in order on a separate connection per peer, so that they never delay a heartbeat.
 """
 
 from typing import Final
@@ -28,14 +28,14 @@ TERM_START: Final = 1
 CONFIGURATION: Final = 4
 """Kind of the entry that changes the membership (§6); its body is `Membership.encode()`.
 
-These two are the kinds that this package gives a meaning to; others are numbers that it carries."""
+This package interprets only these two kinds; all others are opaque numbers."""
 
 
 @define(unsafe_hash=True)
 class Entry:
     """One position of the log. `body` is opaque; `time_ns` is the log time that it carries.
 
-    One is made for each batch: not frozen, which costs 0.5 µs. Nobody changes it.
+    Treat it as immutable. It is not frozen because that would cost 0.5 µs per batch.
     """
 
     index: int
@@ -44,7 +44,7 @@ class Entry:
     kind: int
     body: bytes
     note: int = 0
-    """48 bits of the shell's own, as opaque as the body."""
+    """48 opaque bits for the shell's use."""
 
 
 @define(unsafe_hash=True)
@@ -66,8 +66,8 @@ class RequestVote:
     """A candidate asks for a vote in `term`, or with `pre_vote` whether it would get one.
 
     A pre-vote names the term that the candidate would campaign in, which is one above its own.
-    `transfer` says that the leader itself asked for this election, so that the rule "do not
-    disturb a leader that is heard" does not apply.
+    `transfer` means that the leader requested this election, so voters should not ignore it just
+    because they have a live leader.
     """
 
     source: int
@@ -94,8 +94,8 @@ class RequestVoteReply:
 class AppendEntries:
     """Entries that follow (prev_index, prev_term), and how far the leader has committed.
 
-    `bulk`: the target is far behind, and this is part of its catching up. Without it and without
-    entries, the leader's log ends at prev_index.
+    `bulk`: the target is far behind and catching up. A message with neither `bulk` nor entries
+    means that the leader's log ends at prev_index.
     """
 
     source: int
@@ -115,8 +115,8 @@ class AppendEntriesReply:
     Otherwise `index` is the refused prev_index, and (`hint_index`, `hint_term`) the highest
     position of the follower's log that may still agree with the leader's.
 
-    `repairing`: the source lost entries that it may have acknowledged before. The leader goes on
-    sending, and does not count it.
+    `repairing`: the source lost entries that it may have acknowledged. The leader keeps replicating
+    to it, but does not count it toward a quorum.
     """
 
     source: int
@@ -153,10 +153,10 @@ class HeartbeatReply:
 
 @frozen
 class InstallSnapshot:
-    """A piece of the snapshot that ends at (last_index, last_term) and has `size` bytes.
+    """A chunk of the `size`-byte snapshot that ends at (last_index, last_term).
 
-    `checksum` is transfer.checksum() of the piece. `done`: it is the last one. An empty piece that
-    is not the last asks how much of this snapshot the target has.
+    `checksum` comes from snapshot_transfer.checksum(). `done` marks the last chunk. An empty chunk
+    that is not the last asks how much of this snapshot the target has.
     """
 
     source: int
@@ -173,10 +173,10 @@ class InstallSnapshot:
 
 @frozen
 class InstallSnapshotReply:
-    """The source's snapshot of `last_index` is durable at the sender of this up to byte `offset`.
+    """The snapshot at `last_index` is durable at the source up to byte `offset`.
 
-    `done`: the sender's log holds or continues all up to `last_index`. `refused`: a piece could not
-    be used, being damaged or not the next one; `offset` then says nothing.
+    `done`: the source has everything up to `last_index`, in its log or a snapshot. `refused`: a
+    chunk was corrupt or out of order, and `offset` is meaningless.
     """
 
     source: int

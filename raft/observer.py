@@ -1,14 +1,13 @@
-"""What an observer of a replica is told: the steps of the algorithm, in the order in which they
-happen.
+"""The events reported to a replica's observer: the steps of the algorithm, in order.
 
     MESSAGE     a peer's message, before it is handled
     DURABLE     the disk has confirmed writes; before anything that waited for them is sent
     APPEND      entries `first` … last were added to the log
     TRUNCATE    entries from `first` on were removed from it
-    COMMIT      the commit index has risen
-    ROLE        role, term or vote is another one
-    MEMBERSHIP  another configuration counts: appended, rolled back, or from a snapshot
-    RESTORE     the log now starts behind a snapshot that was received
+    COMMIT      the commit index has advanced
+    ROLE        the role, term or vote has changed
+    MEMBERSHIP  the active configuration has changed: appended, rolled back, or from a snapshot
+    RESTORE     the log now starts after a received snapshot
 
 Enough to check a trace of real replicas against a specification of Raft. A replica without an
 observer pays one comparison for each.
@@ -24,8 +23,8 @@ from .messages import Message
 from .role import Role
 
 
-class Happening(Enum):
-    """See the head of this file."""
+class EventKind(Enum):
+    """The kind of step; see the module docstring."""
 
     MESSAGE = "message"
     DURABLE = "durable"
@@ -41,7 +40,7 @@ class Happening(Enum):
 class Observation:
     """One step, and the replica's state just after it (before it, for MESSAGE)."""
 
-    what: Happening
+    what: EventKind
     id: int
     term: int
     voted_for: int
@@ -55,8 +54,12 @@ class Observation:
 
 
 class Observer(Protocol):
-    """Is told of each step at once. It must not call the replica."""
+    """Receives each step synchronously. It must not call back into the replica."""
 
     def observed(self, observation: Observation) -> None:
         """One step has happened."""
         ...
+
+
+# The name under which it was released.
+Happening = EventKind

@@ -9,18 +9,18 @@
 
 PROBE      one AppendEntries at a time, until the leader knows where the two logs agree.
 REPLICATE  `next` runs ahead of the replies, up to a window of messages and bytes.
-SNAPSHOT   the peer needs a snapshot before the entries that this log begins with. It is sent the
-           leader's newest one (snapshot_transfer.py). A leader that knows of none asks the peer,
-           with every heartbeat that it answers, whether it has one: an operator may have copied it.
+SNAPSHOT   the peer needs entries that were compacted away, so it is sent the leader's newest
+           snapshot (snapshot_transfer.py). A leader without one asks the peer after each heartbeat
+           reply whether it has one: an operator may have copied it there.
 
-A peer that is far behind is sent its entries on the bulk flow, in order, and none on the other
-flow until all of those are answered: two flows must not overtake each other.
+A peer that is far behind gets its entries in order on the bulk flow, and none on the regular flow
+until all of those are acknowledged: the two flows must not overtake each other.
 
 A learner that is to become a voter catches up in rounds (thesis §4.2.1): a round ends when the
 peer has what the leader had at its start. Once a round takes no longer than an election time-out,
-the peer has caught up: a leader's fall just after its promotion would cost no more than that.
+the peer has caught up: losing the leader right after the promotion would cost no more than that.
 
-Invariant: match < next. `match` never falls within a term (a durable promise, I4), unless the
+Invariant: match < next. `match` never decreases within a term (a durable promise, I4), unless the
 peer lost entries and says so.
 """
 
@@ -29,7 +29,7 @@ from enum import Enum
 
 from attrs import Factory, define
 
-from .bulk_steps import Hearing, PeerStretch
+from .bulk_steps import PeerActivity, PeerState
 from .snapshot_transfer import Outgoing, Stored
 
 
@@ -48,28 +48,28 @@ class Progress:
     next: int
     match: int = 0
     state: ProgressState = ProgressState.PROBE
-    # PROBE: a probe is under way; the next waits for an answer or for the heartbeat's.
+    # PROBE: a probe is in flight; the next waits for its reply or for a heartbeat reply.
     probe_sent: bool = False
     # REPLICATE: (last index, bytes) of each AppendEntries that is unanswered.
     in_flight: deque[tuple[int, int]] = Factory(deque[tuple[int, int]])
     in_flight_bytes: int = 0
-    # A journal read for this peer is under way (Ready.fetch).
+    # A journal read for this peer is in progress (Ready.fetch).
     fetching: bool = False
     # What is in flight went out on the bulk flow.
     bulk: bool = False
-    # SNAPSHOT: the snapshot that is on its way.
+    # SNAPSHOT: the transfer in progress.
     outgoing: Outgoing | None = None
-    # It has answered since the leader last checked that a majority does.
+    # The peer has replied since the leader's last quorum check.
     active: bool = False
-    # It has answered in this term; and for how many ticks it has not.
+    # Whether it has replied in this term, and the ticks since its last reply.
     spoken: bool = False
     silent_ticks: int = 0
-    # It lost entries, or its disk, and does not count yet (repair.py).
+    # It lost entries or its disk, and does not count toward a quorum yet (repair.py).
     repairing: bool = False
-    # And the end of this leader's log that it was last told.
+    # During repair: the leader's last index as the peer was last told it.
     told_end: int = 0
-    # A learner that joins: what ends the present round, how long it takes, and how the last one
-    # went.
+    # For a joining learner: the index that ends the current catch-up round, the round's duration so
+    # far, and whether the previous round was fast enough.
     round_goal: int = 0
     round_ticks: int = 0
     caught_up: bool = False
@@ -94,9 +94,9 @@ class Progress:
             self.in_flight_bytes += size
 
     def accepted(self, index: int) -> bool:
-        """The peer has all entries up to `index`. Returns whether it had fewer before."""
+        """The peer has all entries up to `index`. Returns whether `match` advanced."""
         while self.in_flight and self.in_flight[0][0] <= index:
-            self._land()
+            self._pop_in_flight()
         news = index > self.match
         self.match = max(self.match, index)
         self.next = max(self.next, self.match + 1)
@@ -119,7 +119,7 @@ class Progress:
         return True
 
     def keeps_up(self, last: int) -> bool:
-        """Has it been sent all entries up to `last`, on the ordinary flow, without a gap?"""
+        """Has it been sent all entries up to `last`, on the regular flow, without a gap?"""
         return (
             self.state is ProgressState.REPLICATE
             and self.next == last + 1
@@ -127,27 +127,30 @@ class Progress:
             and not self.fetching
         )
 
-    def standing(self) -> PeerStretch:
-        """The numbers with which many steps at once begin (bulk_steps.py)."""
-        return PeerStretch(self.match, self.next, self.round, tuple(self.in_flight))
+    def export_state(self) -> PeerState:
+        """The state from which a fast-path run starts (bulk_steps.py)."""
+        return PeerState(self.match, self.next, self.round, tuple(self.in_flight))
 
-    def hearing(self) -> Hearing:
-        """Likewise, for a peer that may be behind."""
-        return Hearing(self.active, self.spoken, self.silent_ticks)
+    def hearing(self) -> PeerActivity:
+        """The peer's activity, which the fast path also tracks for lagging peers."""
+        return PeerActivity(self.active, self.spoken, self.silent_ticks)
 
-    def stretch(self, done: PeerStretch) -> None:
-        """Take the numbers with which many steps at once ended (bulk_steps.py)."""
+    def import_state(self, done: PeerState) -> None:
+        """Adopt the state in which a fast-path run ended (bulk_steps.py)."""
         self.match, self.next, self.round = done.match, done.next, done.round
         self.in_flight = deque(done.in_flight)
         self.in_flight_bytes = sum(size for _, size in done.in_flight)
 
-    def was_heard(self, done: Hearing) -> None:
-        """Likewise."""
+    # The names under which these two were released.
+    standing = export_state
+    stretch = import_state
+
+    def was_heard(self, done: PeerActivity) -> None:
+        """Adopt the peer's activity from a fast-path run."""
         self.active, self.spoken, self.silent_ticks = done.active, done.spoken, done.silent_ticks
 
     def lost_down_to(self, index: int) -> None:
-        """The peer is under repair, and of what it had accepted it has entries up to `index` at
-        most."""
+        """The peer is under repair, and retains its accepted entries only up to `index` at most."""
         self.match = min(self.match, index)
 
     def heard(self) -> None:
@@ -158,12 +161,12 @@ class Progress:
         """
         self.probe_sent = False
         if self.in_flight:
-            self._land()
+            self._pop_in_flight()
         if self.outgoing is not None:
             self.outgoing.heard()
 
     def spoke(self) -> None:
-        """Any reply of this term."""
+        """Record any reply in this term."""
         self.active = self.spoken = True
         self.silent_ticks = 0
 
@@ -172,8 +175,7 @@ class Progress:
         return self.spoken and self.silent_ticks < ticks_max
 
     def is_silent(self, ticks_max: int) -> bool:
-        """Has it not answered for `ticks_max` ticks? A peer that has never answered is given as
-        long."""
+        """Has it been silent for `ticks_max` ticks? A new peer gets the same grace period."""
         return self.silent_ticks >= ticks_max
 
     def tick(self) -> None:
@@ -181,7 +183,7 @@ class Progress:
         self.silent_ticks += 1
 
     def tick_round(self, last: int, ticks_max: int) -> None:
-        """A learner that joins, while the leader's log ends at `last`: is this round over?"""
+        """Advance a joining learner's catch-up round; the leader's log ends at `last`."""
         if not self.round_goal:
             self.round_goal = last
             return
@@ -197,7 +199,7 @@ class Progress:
         self._enter(ProgressState.SNAPSHOT)
         self.outgoing = None if stored is None else Outgoing(stored)
 
-    def _land(self) -> None:
+    def _pop_in_flight(self) -> None:
         self.in_flight_bytes -= self.in_flight.popleft()[1]
 
     def _enter(self, state: ProgressState) -> None:

@@ -1,9 +1,9 @@
-"""Majorities, as pure arithmetic over "who has which number".
+"""Quorum arithmetic.
 
-A quorum is a tuple of *halves*, each a set of voters: one half in ordinary times, two while the
-membership changes (§6: agreement "requires separate majorities from both the old and new
-configurations"). A decision needs a majority of every half. Commit index, confirmed read round,
-votes and the leader's own check that it still has followers are all questions to this file.
+A quorum is a tuple of *halves*, each a set of voters: normally one, and two during a membership
+change (§6: agreement "requires separate majorities from both the old and new configurations"). A
+decision needs a majority of every half. The commit index, read confirmation, elections and the
+leader's quorum check all use these functions.
 
     voter     1   2   3   4   5
     match    12   9  11   7   9      sorted: 12 11 9 9 7
@@ -16,7 +16,7 @@ Quorum = tuple[frozenset[int], ...]
 
 
 def majority(size: int) -> int:
-    """How many of `size` voters decide."""
+    """The size of a majority of `size` voters."""
     return size // 2 + 1
 
 
@@ -36,6 +36,6 @@ def won(quorum: Quorum, granted: Collection[int]) -> bool:
 
 
 def lost(quorum: Quorum, refused: Collection[int]) -> bool:
-    """Can `won` no longer come true, whatever those say who are not in `refused`?"""
+    """Is `won` now impossible, however those outside `refused` vote?"""
     everyone = frozenset[int]().union(*quorum)
     return not won(quorum, everyone.difference(refused))

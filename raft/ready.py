@@ -1,18 +1,17 @@
-"""What the core wants done: the only way out of it. And the contract of the shell that does it.
+"""The core's only output, and the contract of the shell that executes it.
 
-`Raft.ready()` returns one `Ready` with everything there is to do. Each is handed out once and must
-be carried out whole; what it asks for is not repeated, and without another input there is none. Its
-field names are invariant I4, "persist before promise":
+`Raft.ready()` returns one `Ready` with all pending work. Each is returned once and must be executed
+in full: nothing is requested twice, and there is no new work without new input. Its field names
+reflect invariant I4, "persist before promise":
 
-    send_now             promises nothing that is not durable already: send it while the disk still
-                         writes
+    send_now             promises only what is already durable: send it during the disk write
     persist              hand to the journal; when it is durable, call Raft.persisted(sequence)
     send_after_persist   promises that had to wait for a persist; that persist has been reported
                          durable, so send them like the others
 
-The core keeps a promise back until `persisted` covers it. A shell therefore cannot break I4 by
-sending in the wrong order, only by calling `persisted` too early. (The two kinds of message stay
-apart so that a test can hold each promise against the disk.)
+The core holds a promise back until `persisted` covers it. A shell therefore cannot break I4 by
+sending in the wrong order, only by calling `persisted` too early. (The two kinds of message are
+kept apart so that tests can check each promise against the disk.)
 
 Why `persisted` takes a sequence and not (term, index): an acknowledgement must say *which write*
 is durable, not what it held. A vote alone moves no index. And a log can hold (1, 5), lose it to
@@ -23,35 +22,35 @@ several (group commit) is fine.
 
 The shell's contract
 --------------------
-**Start.** Hand over what the disk holds *and has synced*: the hard state; the log's bounds and
-table of terms; `applied`, the index of the newest whole snapshot; as `configurations` that
-snapshot's membership with its index, then every CONFIGURATION entry behind it, in order. A snapshot
-at (S, T) whose term the log does not show at S replaces the log: it starts at S + 1. Then tell the
-core of that snapshot with `snapshot_taken`.
+**Start.** Pass in what the disk holds *and has synced*: the hard state; the log's bounds and term
+table; `applied`, the index of the newest complete snapshot; and `configurations`, which is that
+snapshot's membership and index followed by every later CONFIGURATION entry, in order. If the log
+does not have term T at index S, a snapshot at (S, T) replaces it, and the log starts at S + 1. Then
+report that snapshot with `snapshot_taken`.
 
-**Messages.** Any may be lost, repeated, late. What `is_bulk` names goes out on a flow of its own
-per peer; within each flow the order should be kept, between the two it need not.
+**Messages.** Any may be lost, duplicated or delayed. Those that `is_bulk` selects use a separate
+flow per peer. Order should be preserved within each flow, but need not be between them.
 
-**Snapshots of its own.** `snapshot_taken(Stored)` once a file is whole, checked and durable; then
+**Local snapshots.** Call `snapshot_taken(Stored)` once a file is verified and durable; then
 `compacted(first)` when the journal discards all entries before `first`, which must not pass that
 snapshot's index + 1 and should not pass `needed_from()`. A snapshot of index I carries
 `membership_at(I)`.
 
-**Snapshots from the leader.** Chunks come in `Persist.chunks`, in order; the one at offset 0 begins
-a new file, whatever was there. After the chunk that is `done`, check the file; if it is whole and
-under its final, durable name: `snapshot_received(…)`, else `snapshot_refused(index)`. If the core
-then takes it, `Ready.restore` says so, before any `apply` of the same or a later Ready: logic
-forgets its state and takes it from that file; then `applied(index)`. And `Persist.restart` tells
-the journal where its log goes on. A crash between the two is covered by the rule at "Start". For
+**Snapshots from the leader.** Chunks arrive in order in `Persist.chunks`; offset 0 always starts a
+new file. After the `done` chunk, verify the file. If it is intact and durable under its final name,
+call `snapshot_received(…)`; otherwise call `snapshot_refused(index)`. If the core installs it,
+`Ready.restore` is set, and precedes any `apply` in the same or a later Ready: logic replaces its
+state from that file, and the shell calls `applied(index)`. `Persist.restart` tells the journal
+where its log continues. The rule under "Start" covers a crash between the two. For
 `Ready.fetch_chunks`, read the file and call `fetched_chunk`.
 
-**Members.** `Ready.membership` is the configuration that counts from now on: whom to connect to,
-and where. `change(…)` begins a change; all further entries of it come by themselves. A replica that
-`membership` does not name any more, once commit has reached `membership_index`, is to be stopped.
+**Members.** `Ready.membership` is the newly active configuration: whom to connect to, and where.
+`change(…)` starts a change, and the core appends its remaining entries. Stop a replica that is no
+longer in `membership` once the commit index reaches `membership_index`.
 
-**Damage.** A log with unreadable entries, with others behind them, is handed over up to the first
-of those, with `Damage`. The journal keeps a durable note of the damage, and gives it again at every
-start, until `Ready.repaired`.
+**Damage.** If the log has unreadable entries in the middle, pass in the part before the first of
+them, along with `Damage`. The journal records the damage durably, and reports it at every start
+until `Ready.repaired`.
 """
 
 from attrs import define, frozen
@@ -74,10 +73,10 @@ class SnapshotChunk:
 
 @frozen
 class Restart:
-    """The journal's log goes on behind a snapshot of (index, term).
+    """The journal's log continues after a snapshot at (index, term).
 
-    Everything up to `index` goes, and without `keep_suffix` everything else too. Should the journal
-    then hold nothing, it goes on at index + 1.
+    Everything up to `index` is discarded, and so is the rest unless `keep_suffix` is set. If that
+    leaves the journal empty, it continues at index + 1.
     """
 
     index: int
@@ -110,7 +109,7 @@ class Read:
     """The query batch `context` may run once everything up to `index` is applied.
 
     `index` has been handed out in `Ready.apply` of this Ready or an earlier one, so a shell that
-    carries out `apply` before `reads` on one ring need not compare indexes.
+    executes `apply` before `reads` on one ring need not compare indexes.
     """
 
     context: int
@@ -121,8 +120,8 @@ class Read:
 class Fetch:
     """Entries for `peer` that are no longer in memory: read them, call Raft.fetched(...).
 
-    Read from `first` on as many as `bytes_max` of bodies allow, but at least one; the rest is
-    asked for again. All of them are durable, so the journal has them.
+    Read from `first`, up to `bytes_max` of bodies but at least one entry; the core will request the
+    rest. All of them are durable, so the journal has them.
     """
 
     peer: int
@@ -147,9 +146,9 @@ class FetchChunk:
 
 @define
 class Ready:
-    """See the head of this file. NOTHING, the only empty one that `ready()` gives, is false.
+    """See the module docstring. NOTHING, the only empty Ready that `ready()` returns, is falsy.
 
-    One is made for each batch, twice. So it is not frozen, which costs 1.5 µs; nobody changes it.
+    Treat it as immutable. It is not frozen because that costs 1.5 µs, twice per batch.
     """
 
     send_now: tuple[Message, ...] = ()
@@ -162,14 +161,14 @@ class Ready:
     # Role, term or known leader differ from the Ready before.
     role_changed: bool = False
     # This replica leads and its term has no TERM_START yet: call Raft.start_term(time_ns).
-    # Said in every Ready until it is done, so it cannot be missed.
+    # Set in every Ready until that happens, so it cannot be missed.
     term_to_start: bool = False
     # Before `apply`: logic takes its state from the received snapshot of this index.
     restore: int | None = None
     fetch_chunks: tuple[FetchChunk, ...] = ()
-    # The configuration that counts from now on, if it is another one.
+    # The newly active configuration, if it has changed.
     membership: Membership | None = None
-    # This replica counts again (repair.py). Remove the durable note of the damage.
+    # Repair is complete (repair.py). Remove the durable record of the damage.
     repaired: bool = False
 
     def __bool__(self) -> bool:

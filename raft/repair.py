@@ -1,52 +1,50 @@
-"""When a replica that lost a part of its log, or its whole disk, counts again.
+"""When a replica that lost part of its log, or its whole disk, may rejoin the quorum.
 
-Until then it follows, is sent what it lacks, and says `repairing` in its replies: it does not vote,
-does not campaign, and its leader counts none of its acknowledgements, because it may have made
-promises that it does not remember.
+Until then it follows, catches up, and sets `repairing` in its replies. It does not vote or
+campaign, and the leader ignores its acknowledgements when committing, because it may have made
+promises that it no longer remembers.
 
-**A damaged log.** Term and vote are known, and so is how far the log had gone (`Damage`). The
-replica counts once it has an entry of its leader's term, and, if it had acknowledged entries in
-that term, has them all again. What it acknowledged in earlier terms is in that leader's log (leader
+**A damaged log.** The term and vote are known, and so is where the log ended (`Damage`). The
+replica rejoins once it has an entry from its leader's term and has recovered any entries that it
+acknowledged in that term. What it acknowledged in earlier terms is in that leader's log (leader
 completeness, §5.4.3).
 
-**An emptied disk.** Nothing is known: such a replica starts like a founder of a new cluster. The
-rule:
+**A wiped disk.** Nothing is known, so the replica starts like an initial member of a new cluster.
+The rule is:
 
-    An emptied member counts again once its leader has committed, without it, an entry that is newer
-    than the loss, and it has that entry on its disk.
+    A wiped member rejoins once its leader has committed, without it, an entry that is newer than
+    the loss, and that entry is on the member's disk.
 
-Why that is enough. Let W be that entry, T the term of its leader, and M the majority that W was
-committed with; the emptied member is not in M.
-* What the lost disk had acknowledged in T or before lies before W, so M has what was committed of
-  it.
-* What it had voted in T or before elects nobody any more: all of M are in term T, or a later one.
-* What it had promised in a later term, a vote or an acknowledgement, it had promised to a replica
-  that was a candidate of that term before the disk was lost. That replica's log does not contain W,
-  since a candidate appends nothing. So nobody in M votes for it. And it had not been elected
-  before: then one of M would have voted for it, and would not have accepted W. So it never leads in
-  that term.
+Why this is safe: let W be that entry, T its leader's term, and M the majority that committed W. The
+wiped member is not in M.
+* Whatever the lost disk acknowledged in T or earlier precedes W, so M has the committed part.
+* Its votes in T or earlier can no longer elect anyone: all of M are in term T or later.
+* Any vote or acknowledgement in a later term went to a replica that became that term's candidate
+  before the disk was lost. A candidate appends nothing, so its log lacks W, and nobody in M will
+  vote for it. Nor was it elected earlier: a member of M would have voted for it, and would then
+  have rejected W. So it never leads in that term.
 * A member of M may lose its disk later. By the same rule it has W, or what was committed after it,
   on its disk again before it votes.
 
-The rule does not ask who the members are. The leader commits W by the configuration that is in
-force (§6), and a deposed leader cannot commit, whatever has become of the members since: there may
-be more of them, or others, or a joint configuration that this replica has never received, and
-removed members that do not know it may still answer. It would not be enough to ask the members for
-their terms: in a cluster of five, a member that has answered may vote afterwards, for a candidate
-that has a vote from the lost disk.
+The rule does not depend on who the members are. The leader commits W under the active configuration
+(§6), and a deposed leader cannot commit, however the membership has changed since: there may be
+more members, different ones, or a joint configuration that this replica never received, and members
+unaware of their removal may still reply. Asking the members for their terms would not be enough: in
+a cluster of five, one could reply and then vote for a candidate that holds a vote from the lost
+disk.
 
-The price is that it takes a majority without the emptied members. Where two of three disks are
-lost, or one of two, none of them counts again.
+The cost is that repair needs a majority without the wiped members. If two disks of three are lost,
+or one of two, none of them can rejoin.
 
-How the replica recognises W. A leader that has nothing more to send sends an AppendEntries without
-entries, and its log ends there. If that message fits the log here, it was sent after the loss,
-since an empty log refuses what was sent to the one before. So an entry that the same leader appends
-behind that end is newer than the loss; and the leader does not count this replica, so when its
-commit index passes that end, it does so without this replica. Where no client writes, the leader
-appends its configuration once more (core.py).
+How the replica recognizes W: a leader with nothing left to send sends an empty AppendEntries, which
+marks the end of its log. If that message matches the local log, it was sent after the loss, because
+an empty log rejects messages meant for the previous one. Any entry that the same leader appends
+after that point is therefore newer than the loss. The leader does not count this replica, so when
+its commit index passes that point, it does so without this replica. In an idle cluster, the leader
+appends its configuration again (core.py).
 
-Leaves to others: votes, replies and the log, and how a new cluster is founded (core.py). A founder
-that has voted there had lost nothing.
+core.py handles votes, replies, the log and bootstrapping. An initial member that voted during
+bootstrap has lost nothing.
 """
 
 from attrs import define, frozen
@@ -56,9 +54,9 @@ from .messages import AppendEntries
 
 @frozen
 class Damage:
-    """Entries from `first` on are lost, and the log had gone on to (`last`, `last_term`).
+    """Entries from `first` on are lost; the log used to end at (`last`, `last_term`).
 
-    A `last_term` of 0: the disk may have been emptied. Nobody here knows how far the log had gone,
+    A `last_term` of 0 means that the disk may have been wiped: it is unknown where the log ended,
     or whether there ever was one.
     """
 
@@ -72,24 +70,23 @@ class Repair:
     """What a replica under repair has received since it started. See the head of this file."""
 
     damage: Damage
-    # Since this term's leader began to lead: has one of its AppendEntries fitted the log here?
+    # Whether an AppendEntries from this term's leader has matched the local log.
     compared: bool = False
-    # And where did its log end when it first said so?
+    # Where the leader's log ended when it first reported that.
     leader_end: int | None = None
 
     @property
     def may_be_emptied(self) -> bool:
-        """Did this replica start with an empty disk, and does it not know yet whether there ever
-        was anything on it?"""
+        """Did this replica start with an empty disk that may once have held data?"""
         return not self.damage.last_term
 
     def forget_leader(self) -> None:
-        """The term has risen: the next leader's log may have ended elsewhere when the disk was
+        """The term has advanced: the next leader's log may have ended elsewhere when the disk was
         lost."""
         self.compared, self.leader_end = False, None
 
     def compare(self, message: AppendEntries) -> None:
-        """This AppendEntries of the present leader fitted the log here."""
+        """Record that this AppendEntries from the current leader matched the local log."""
         self.compared = True
         if self.leader_end is None and not message.entries and not message.bulk:
             self.leader_end = message.prev_index
@@ -97,8 +94,8 @@ class Repair:
     def is_over(
         self, *, term: int, commit: int, durable: int, durable_term: int | None, vote: int
     ) -> bool:
-        """Does this replica count again? `durable` is the last entry on its disk, `vote` the vote
-        there."""
+        """May this replica rejoin the quorum? `durable` and `vote` are the last index and the vote
+        on its disk."""
         if self.may_be_emptied:
             end = self.leader_end
             return vote != 0 or (end is not None and end < min(commit, durable))

@@ -1,19 +1,17 @@
-"""What a replica is to its cluster at a moment (figure 4 of the paper, with the pre-vote of §9.6 of
-the thesis).
+"""A replica's role (figure 4 of the paper, plus pre-vote from §9.6 of the thesis).
 
             times out               would win             wins
 FOLLOWER ─────────────► PRE_CANDIDATE ───────► CANDIDATE ───────► LEADER
     ▲                        │                     │                │
     └────────────────────────┴─────────────────────┴────────────────┘
-      a message of a leader or of a higher term; or a leader hears no quorum, or has removed itself
+      on a message from a leader or a higher term, or when a leader loses quorum or is removed
 """
 
 from enum import Enum
 
 
 class Role(Enum):
-    """See the picture at the head of this file. Learners, and replicas that were removed, stay
-    followers."""
+    """See the diagram above. Learners and removed replicas always stay followers."""
 
     FOLLOWER = "follower"
     PRE_CANDIDATE = "pre-candidate"
@@ -22,5 +20,4 @@ class Role(Enum):
 
 
 FOLLOWER, PRE_CANDIDATE, CANDIDATE, LEADER = Role
-"""The same by themselves: a member of an Enum that is looked up in its class costs a tenth of a
-microsecond."""
+"""Module-level aliases, because looking up an Enum member on its class costs 0.1 µs."""

@@ -1,20 +1,19 @@
-"""A snapshot on its way from a leader to one peer: in pieces, each acknowledged, resumed at a byte.
+"""Snapshot transfer from a leader to one peer, in acknowledged chunks, resumable at any byte.
 
     leader                                    follower
     PROBE      (no bytes) ────────────────►   "durable here: up to byte n"
     n known   ◄────────────────────────────
-    pieces from n on, a window of them ───►   writes them in order, answers when they are durable
+    chunks from n on, a window of them ───►   writes them in order, answers when they are durable
                ◄──── up to byte m ─────────
-    a piece is missing or damaged             "refused": back to PROBE
-    nothing is heard of for two heartbeats: back to PROBE
+    a chunk is missing or corrupt             "refused": back to PROBE
+    no progress for two heartbeats: back to PROBE
 
-A probe asks at which byte to go on, so a lost message costs one probe, and a connection that broke
-resumes where it was. The window bounds what is unanswered (I10). Each piece has a checksum, seeded
-with where it belongs, so that neither a flipped bit nor a piece of another snapshot gets through;
-the file as a whole is checked by the shell.
+A probe asks where to resume, so a lost message costs one probe, and a broken connection picks up
+where it left off. The window bounds the bytes in flight (I10). Each chunk's checksum is seeded with
+its position, which catches both flipped bits and chunks of another snapshot. The shell verifies the
+file as a whole.
 
-Leaves to others: which snapshot, when, and the messages (core.py); files and their bytes (the
-shell).
+core.py chooses the snapshot and sends the messages; the shell owns the files.
 """
 
 from struct import Struct
@@ -28,14 +27,13 @@ _PLACE = Struct("<QQQQ")
 
 
 def checksum(index: int, term: int, size: int, offset: int, chunk: bytes) -> int:
-    """The checksum of the piece at `offset` of the snapshot (index, term) of `size` bytes."""
+    """The checksum of the chunk at `offset` of the snapshot (index, term) of `size` bytes."""
     return crc32(chunk, crc32(_PLACE.pack(index, term, size, offset)))
 
 
 @frozen
 class Stored:
-    """A whole, checked snapshot on this replica's disk: the index that it ends at, and its
-    bytes."""
+    """A complete, verified snapshot on the local disk: its last index and term, and its size."""
 
     index: int
     term: int
@@ -51,7 +49,7 @@ class Outgoing:
     next: int = 0
     probing: bool = True
     probe_sent: bool = False
-    # The offset of the piece that is being read (Ready.fetch_chunks); one at a time.
+    # The offset of the chunk that is being read (Ready.fetch_chunks); one at a time.
     fetching: int | None = None
     quiet_heartbeats: int = 0
 
@@ -75,14 +73,12 @@ class Outgoing:
         self.quiet_heartbeats = 0
 
     def refused(self) -> None:
-        """The peer could not use a piece: ask how much it has, and ignore the answers to what is in
-        flight."""
+        """The peer rejected a chunk: probe again, and ignore replies to the chunks in flight."""
         if not self.probing:
             self.probing, self.probe_sent = True, False
 
     def heard(self) -> None:
-        """The peer answered a heartbeat. If it acknowledges no piece meanwhile, a message was
-        lost."""
+        """The peer answered a heartbeat. If it acknowledges no chunks, a message was lost."""
         self.quiet_heartbeats += 1
         if self.probing:
             self.probe_sent = False
@@ -93,10 +89,10 @@ class Outgoing:
 
 @define
 class Incoming:
-    """The follower's side: how much of which snapshot it has taken in, in order."""
+    """The follower's side: how much of which snapshot it has received, in order."""
 
     source: int
     snapshot: Stored
-    # The leader's term when it last sent a piece; an older leader's pieces do not count.
+    # The leader's term when it last sent a chunk; chunks from older leaders are ignored.
     leader_term: int
     received: int = 0

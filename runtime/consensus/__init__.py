@@ -1,29 +1,28 @@
-"""Process 2 of a replica: Raft between the rings. Begin with process.py.
+"""Process 2 of a replica: runs Raft over the rings. Start with process.py.
 
-process.py            one turn: what came in, what Raft decided, what follows from it
-startup.py            makes Raft and all parts from what was on disk
+process.py            the main loop: read the inputs, step Raft, execute its output
+startup.py            builds Raft and the other components from the recovered state
 ingress.py            when commands are taken from the gateway, and how many
 ingress_split.py      separates commands from queries and operators' requests
 proposals.py          the commands that a leader has put into the log and logic has not applied
-log_clock.py          keeps a leader's log time at the time of day
+log_clock.py          keeps a leader's log time in step with the wall clock
 member_clocks.py      compares the clocks of the replicas, and finds a wrong one
 queries.py            queries and subscriptions, which are not in the log; refusals
-journal_writes.py     gives the journal what it must write, and knows what is durable
+journal_writes.py     submits writes to the journal, and tracks what is durable
 logic_feed.py         gives logic committed entries, queries and snapshots
 peer_messages.py      Raft's messages to and from the other replicas
 snapshot_schedule.py  when a snapshot is due
-log_compaction.py     snapshots taken, the log behind them discarded, and what happens on a full
-                      disk
-disk_handover.py      hands the leadership over when the leader's disk is full or slow
-standstill.py         tells the operator that nothing can be committed, or nobody elected
-upgrades.py           when another build of the application comes into force
-state_repair.py       replaces a state that the replay has shown to be wrong, or stops the replica
+log_compaction.py     takes snapshots, compacts the log, and handles a full disk
+disk_handover.py      transfers leadership when the leader's disk is full or slow
+standstill.py         warns the operator when commits or elections are stalled
+upgrades.py           decides when a new build of the application takes effect
+state_repair.py       replaces state that failed the replay check, or stops the replica
 idle_digest.py        when an idle leader records the digest of its last replies
 skips.py              leaves out commands that an operator has skipped
-member_addresses.py   updates the list of members when one comes back at another address
+member_addresses.py   updates the membership when a member returns at a new address
 admin_requests.py     operators' requests: status, snapshot, leader, members
-admin_replies.py      the answers to them
+admin_replies.py      the replies to those requests
 raft_trace.py         writes each step of Raft as a JSON line, for tests and debugging
-divergence/           whether the replicas still agree
-fast_path/            ordinary turns in C
+divergence/           detects replicas that diverge
+fast_path/            the common case of the main loop, in C
 """

@@ -1,9 +1,7 @@
-"""Answers to operators' requests. They are kept until `send` has room, so consensus never waits for
-it (I12).
+"""Replies to admin requests, queued until `send` has room so that consensus never blocks (I12).
 
-A request (CONTROL) is like a query: it has a number in its session and a body of JSON, and is not
-in the log. An answer is an ANSWER slot: JSON, or the reason for a refusal with the status of a
-rejection.
+Like a query, a request (CONTROL) has a number within its session and bypasses the log. Its body is
+JSON. The reply is an ANSWER slot holding either JSON or, with a rejected status, the reason.
 """
 
 import json

@@ -1,11 +1,10 @@
-"""Carries out operators' requests (CONTROL): status, snapshot, another leader, other members,
-another build, a skip.
+"""Executes admin requests (CONTROL): status, snapshot, leadership transfer, membership change,
+upgrade and skip.
 
-Requests and answers are JSON. Where only the leader can do what is asked, other replicas refuse
-with a sentence that names the leader. A change of the members is answered when it has begun;
-`members` with `list` shows when it is complete. Only the request for a new member is answered when
-the change is committed: a deposed leader may lose the change, and the next leader then gives the
-same id to another replica.
+Requests and replies are JSON. A follower rejects leader-only requests with a message that names the
+leader. A membership change is answered as soon as it starts; `members` with `list` shows when it is
+complete. The exception is adding a member, which is answered only on commit: a deposed leader may
+lose the change, and its successor would then give the same id to another replica.
 """
 
 import json
@@ -54,10 +53,10 @@ class AdminRequests:
     log_clock: LogClock
     skips: Skips | None = None
     added: Addition | None = field(default=None, init=False)
-    """The one that is not committed yet. Raft refuses another change until then."""
+    """The addition that is not committed yet. Until it is, Raft rejects other changes."""
 
     def carry_out(self, control: slots.Control, digest: int) -> bytes | None:
-        """Carry out a request and answer it, or refuse it with the reason.
+        """Execute a request and answer it, or refuse it with the reason.
 
         Returns the body of an UPGRADE entry that the leader must propose, or None.
         """
@@ -85,12 +84,11 @@ class AdminRequests:
                 facts |= {"clock": self.log_clock.facts()}
                 self.admin_replies.answer(control, self.feed.fed, facts)
             case _:
-                self._refuse(control, f"This replica knows no control {control.operation}.")
+                self._refuse(control, f"This replica does not support control {control.operation}.")
         return None
 
     def upgrade(self, control: slots.Control) -> bytes | None:
-        """Put another build in force: the one before this one (`back`), or the one that all voters
-        offer (`now`)."""
+        """Activate the previous build (`back`), or the one that all voters offer (`now`)."""
         if self.raft.role is not Role.LEADER:
             self._refuse(control, self._not_leader())
             return None
@@ -128,11 +126,11 @@ class AdminRequests:
             return
         target = target or self.raft.best_transfer_target()
         if target == self.raft.id:
-            self._refuse(control, f"Replica {target} leads already.")
+            self._refuse(control, f"Replica {target} is already the leader.")
         elif not target:
             self._refuse(control, "There is no other voter that could take over now.")
         elif not self.raft.transfer(target):
-            why = "it is no voter, or is being repaired"
+            why = "it is not a voter, or is being repaired"
             self._refuse(control, f"Replica {target} cannot take over now: {why}.")
         else:
             facts = {"from": self.raft.id, "to": target, "term": self.raft.term}
@@ -152,7 +150,7 @@ class AdminRequests:
             change = self._change(operation, request)
         except (OperatorError, ValueError, TypeError, KeyError) as error:
             why = str(error).removesuffix(".")
-            self._refuse(control, f"That is no change of the members: {why}.")
+            self._refuse(control, f"Invalid membership change: {why}.")
             return
         self.answer_added()
         index = self.raft.change(change)
@@ -166,7 +164,7 @@ class AdminRequests:
             self.admin_replies.answer(control, self.feed.fed, facts)
 
     def answer_added(self) -> None:
-        """Tell the id of a new member once nobody else can get it, or that it was not added."""
+        """Report a new member's id once it is committed, or report that the addition was lost."""
         added, raft = self.added, self.raft
         if added is None:
             return
@@ -245,7 +243,7 @@ class AdminRequests:
 
     def _change(self, operation: str, request: dict[str, Any]) -> Change:
         membership, known = self.raft.membership, self.peers.addresses()
-        # The founders' addresses enter the log with the first change, for those who join.
+        # The first change records the initial members' addresses in the log, for joining replicas.
         unnamed = {
             id: known[id].encode()
             for id in membership.members
@@ -257,7 +255,7 @@ class AdminRequests:
             host_and_port(address)
             if not self.peers.may_list(address):
                 raise ValueError(
-                    "a member runs a leftfold that knows no names: upgrade it, or use an IP address"
+                    "a member runs a leftfold without host name support: upgrade it, or use an IP address"
                 )
             promote = {id} if request.get("promote", True) else set[int]()
             return Change(add={id: address.encode()}, promote=promote, move=unnamed)

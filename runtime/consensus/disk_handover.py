@@ -1,11 +1,10 @@
-"""Hands the leadership over when the leader's disk hurts the clients: when it is full, or much slower
-than another voter's.
+"""Transfers leadership when the leader's disk is full, or much slower than another voter's.
 
-Logic applies an entry only once the replica's own disk has it, so every client waits for the
-leader's disk, however good the others are. Each replica measures the syncs of its journal and tells
-the others (member_clocks.py). A disk counts as slow if its syncs took SLOWER_TIMES as long as the
-other's, and SLOWER_NS longer, for SLOW_WINDOWS in a row. A disk that does not answer at all is
-Raft's matter (OWN_DISK_TIMEOUTS).
+Logic applies an entry only once it is on the local disk, so every client waits for the leader's
+disk, however fast the others are. Each replica measures its journal's sync latency and reports it
+to its peers (member_clocks.py). A disk is slow if its syncs take SLOWER_TIMES as long as another's,
+and SLOWER_NS longer, for SLOW_WINDOWS in a row. Raft itself handles a disk that hangs
+(OWN_DISK_TIMEOUTS).
 
 If no other voter is better off, the leader stays.
 """
@@ -25,8 +24,7 @@ SLOW_WINDOWS = 3
 SLOWER_TIMES = 4
 SLOWER_NS = 50_000_000
 AGAIN_NS = 10_000_000_000
-"""The pause before the next attempt, if the other did not take over or a later leader is this one
-again."""
+"""The delay before another attempt, if the transfer failed or leadership came back."""
 
 
 @define(eq=False)
@@ -59,7 +57,9 @@ class DiskHandover:
         if now_ns < self._again_ns:
             return
         if self.members.full:
-            others = {id: said for id, said in self.members.known.items() if not said.full}
+            others = {
+                id: condition for id, condition in self.members.known.items() if not condition.full
+            }
             self._hand_over(frozenset(others), "The disk of this replica is full", now_ns)
         elif self._slow_windows >= SLOW_WINDOWS:
             best_ns = min(self.members.known[id].sync_ns for id in faster)
@@ -70,7 +70,7 @@ class DiskHandover:
             self._hand_over(faster, why, now_ns)
 
     def _measure(self) -> bool:
-        """Take up how long the last syncs took. Returns whether there were any."""
+        """Update the mean sync latency. Returns whether there were any new syncs."""
         found = self.syncs.snapshot()
         since = found if self._before is None else found.since(self._before)
         self._before = found
@@ -83,11 +83,11 @@ class DiskHandover:
         own_ns = self.members.sync_ns
         return frozenset(
             id
-            for id, said in self.members.known.items()
-            if said.sync_ns
-            and not said.full
-            and own_ns > SLOWER_TIMES * said.sync_ns
-            and own_ns > said.sync_ns + SLOWER_NS
+            for id, condition in self.members.known.items()
+            if condition.sync_ns
+            and not condition.full
+            and own_ns > SLOWER_TIMES * condition.sync_ns
+            and own_ns > condition.sync_ns + SLOWER_NS
         )
 
     def _hand_over(self, to: frozenset[int], why: str, now_ns: int) -> None:

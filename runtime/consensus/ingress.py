@@ -3,12 +3,12 @@
 A command is taken only while `persist` and `apply` have room for its entry; otherwise it stays in
 the ring.
 
-While the disk is syncing, commands gather in the ring. An entry costs every process a turn, and one
-that is proposed meanwhile would only wait for the disk. So a leader takes what is in the ring,
-queries included, when its disk is done, when there are GATHERED_BYTES, or at its next housekeeping,
-and is not woken for less (`ring_want` in shm/ring.h). While logic is BEHIND_ENTRIES_MAX entries or
-BEHIND_BYTES_MAX behind, the leader takes nothing before housekeeping: logic catches up sooner with
-few long entries. After a slow sync it waits for the clients that it has just answered
+While the disk is syncing, commands accumulate in the ring: each entry costs every process a loop
+iteration, and one proposed now would only wait for the disk. So a leader reads the ring, queries
+included, only when the sync finishes, when it holds GATHERED_BYTES, or at the next housekeeping,
+and is not woken for less (`ring_want` in shm/ring.h). While logic lags by BEHIND_ENTRIES_MAX
+entries or BEHIND_BYTES_MAX, the leader reads nothing until housekeeping, because logic catches up
+faster with a few large entries. After a slow sync it waits for the clients that it just answered
 (fast_path/group_commit.h). fast_path/leader_turns.c follows the same rules.
 """
 
@@ -119,7 +119,7 @@ class Ingress:
         if full or (refusal is None and raft.refusal(entry_room) is not None):
             self.feed.ring.has_room(
                 2 * frame_bytes_max
-            )  # Once asked, the ring wakes us when it has.
+            )  # Asking makes the ring wake us when there is room.
             return None
         refused_max = None
         if refusal is not None:

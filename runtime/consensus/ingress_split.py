@@ -1,9 +1,9 @@
 """Splits the content of `ingress` into the body of the next entry, queries, and operators' requests
 (CONTROL).
 
-One call of C does this for the whole ring, so Python looks at no single command. If the body must
-not become an entry, one more call makes a refusal for each of its slots, so that no client waits
-for an answer that never comes.
+A single C call does this for the whole ring, so Python never touches individual commands. If the
+body cannot become an entry, a second call builds a rejection for each of its slots, so that no
+client is left waiting.
 """
 
 from typing import TYPE_CHECKING
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 COMMAND_BYTES_MIN = 40
 GATHERED_BYTES = 64 * 1024
 """While a leader's disk is syncing, `ingress` must hold this much before the leader proposes
-another entry: each entry costs every process a turn."""
+another entry: each entry costs every process an iteration."""
 BEHIND_ENTRIES_MAX = 64
 BEHIND_BYTES_MAX = 1024 * 1024
 """While logic lacks this many entries, or bodies of this size, commands stay in `ingress`: logic
@@ -48,7 +48,7 @@ NOTHING = IngressSplit(b"", 0, b"", b"", 0, False)
 
 @define
 class IngressSplitter:
-    """Splits the content of `ingress`. It keeps its buffers, so that a turn allocates only the
+    """Splits the content of `ingress`. It keeps its buffers, so that a call allocates only the
     result."""
 
     limits: TransportLimits
@@ -120,7 +120,7 @@ class Refusal:
 
     @classmethod
     def of(cls, reason: int, sentence: str, slot_bytes_max: int) -> "Refusal":
-        """A refusal with as much of the sentence as fits one slot."""
+        """A refusal with as much of the message as fits one slot."""
         room = min(slot_bytes_max - REFUSED_BYTES - 8, TEXT_BYTES_MAX)
         return cls(reason, sentence.encode()[:room].decode(errors="ignore").encode())
 

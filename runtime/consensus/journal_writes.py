@@ -1,4 +1,4 @@
-"""Sends Raft's writes to the journal, and tells which of them are durable (I4).
+"""Sends Raft's writes to the journal, and tracks which of them are durable (I4).
 
 Raft must know which write is durable, and (term, index) does not identify it: a vote changes no
 index, and an index can be written, truncated and written again. So consensus and the journal both
@@ -21,7 +21,7 @@ from ..protocol.slots import pieces
 from ..protocol.transfer_slots import StoreChunk, pack_restart, pack_store_chunk
 
 WAITING_SHARE = 2
-"""The share of the ring's capacity that may wait here before more is refused: a half."""
+"""Up to 1 / WAITING_SHARE of the ring's capacity may queue here before more is refused."""
 
 
 @define(eq=False)
@@ -51,7 +51,7 @@ class JournalWrites:
         return self.waiting_bytes > self.ring.capacity // WAITING_SHARE
 
     def room(self) -> int:
-        """How many bytes the ring takes now."""
+        """How many bytes the ring can accept now."""
         return 0 if self.waiting else self.ring.free()
 
     def persist(self, persist: Persist) -> None:
@@ -82,7 +82,7 @@ class JournalWrites:
         self.writes.append((self.handed_bytes, persist.sequence))
 
     def write(self, run: bytes) -> None:
-        """Hand over a run of slots; what finds no room waits."""
+        """Submit a run of slots, queuing whatever does not fit."""
         self.handed_bytes += len(run)
         if not self.waiting and len(run) <= self.ring.capacity // 4 and self.ring.write(run):
             return
@@ -98,7 +98,7 @@ class JournalWrites:
         return entry_slot(entry, tag)
 
     def flush(self) -> int:
-        """Hand over what waits, as far as there is room. Returns how many pieces."""
+        """Submit as much of the queue as fits. Returns the number of pieces."""
         done = 0
         while self.waiting and self.ring.write(self.waiting[0]):
             self.waiting_bytes -= len(self.waiting.popleft())

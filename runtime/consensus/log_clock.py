@@ -1,8 +1,7 @@
-"""Keeps a leader's log time at the time of day, and says when the two differ.
+"""Keeps a leader's log time in step with the wall clock, and reports when they differ.
 
-What follows the other's pace, and how fast, is in replica/clock.py. A leap forward of more than
-LEAP_NS is written into the log as the start of a term is: as time that has not passed, so that no
-session expires by it.
+replica/clock.py defines how log time is adjusted. A forward jump of more than LEAP_NS is logged
+like the start of a term, as time that did not elapse, so that it expires no sessions.
 """
 
 from collections.abc import Callable
@@ -14,7 +13,7 @@ from ..replica.clock import LogTime
 from .member_clocks import MemberClocks, duration
 
 LEAP_NS = 1_000_000_000
-"""Also the least difference between log time and clock that the operator is told of."""
+"""Also the smallest skew between log time and the clock that is reported."""
 LONG_GAP_NS = 30 * 86_400 * 1_000_000_000
 
 
@@ -48,12 +47,12 @@ class LogClock:
         self.time = None
 
     def leap_ns(self) -> int:
-        """How far log time must go forward at once, if that has to be in the log; else 0."""
+        """The size of a forward jump in log time that must be logged, or 0."""
         ahead_ns = self.ahead_ns()
         return -ahead_ns if ahead_ns < -LEAP_NS else 0
 
     def follow(self) -> None:
-        """Bring log time to the time of day, or nearer to it."""
+        """Move log time to the wall clock, or toward it."""
         assert self.time is not None
         leap_ns = self.leap_ns()
         self.time.follow(self.clocks.clock.monotonic_ns(), self.clocks.wall())
@@ -63,14 +62,14 @@ class LogClock:
         self._tell()
 
     def ahead_ns(self) -> int:
-        """How far log time is ahead of the time of day; less than 0 if it is behind."""
+        """How far log time is ahead of the wall clock; negative if it is behind."""
         if self.time is None:
             return 0
         now_ns = self.clocks.clock.monotonic_ns()
         return self.clocks.wall().ahead_ns(self.time.at(now_ns))
 
     def sentence(self) -> str:
-        """That log time is ahead, and for how long; empty if it is not."""
+        """A message saying that log time is ahead, and for how long; empty if it is not."""
         ahead_ns = self.ahead_ns()
         if ahead_ns <= LEAP_NS:
             return ""
@@ -89,7 +88,7 @@ class LogClock:
         }
 
     def _tell(self) -> None:
-        """Tell the operator once that log time is ahead, and once that it is not any more."""
+        """Report once when log time gets ahead, and once when it is back in step."""
         sentence = self.sentence()
         if sentence and not self._told:
             self._told = True

@@ -1,13 +1,13 @@
 """Keeps the log short, and the disk from filling up: requests snapshots, and discards entries.
 
 When a snapshot is due (snapshot_schedule.py), consensus tells logic to write one after the last
-entry that logic was given. Once the journal has verified it, the entries are discarded, in memory
-and on disk, that no snapshot and no reachable replica needs.
+entry it was given. Once the journal has verified it, entries that no snapshot or reachable replica
+needs are discarded, in memory and on disk.
 
-While the disk has no room, commands are refused with the journal's sentence, timers wait, and
-snapshots are taken so that the log can be shortened. Timers wait because an app may cause thousands
-of TIME entries a second. A single TIME entry is written if the second snapshot needs an index of
-its own.
+While the disk is full, commands are rejected with the journal's message, timers are paused, and
+snapshots are taken so that the log can be compacted. Timers pause because an app can cause
+thousands of TIME entries a second. One TIME entry is written if the second snapshot needs an index
+of its own.
 
 A clean stop takes its snapshot last, after the last answer. A second signal skips it: the log has
 everything.
@@ -48,11 +48,11 @@ class LogCompaction:
     counters: Counters
     report: Callable[[dict[str, Any]], None]
     sizes: dict[int, int] = field(factory=dict[int, int], init=False)
-    """The sizes of the content of received snapshots, by index, until Raft has them restored."""
+    """The content sizes of received snapshots, by index, until Raft asks to restore them."""
     asker: slots.Control | None = field(default=None, init=False)
     """The operator's request for a snapshot that is not answered yet."""
     refusal: Refusal | None = field(default=None, init=False)
-    """The sentence with which commands are refused while the disk is nearly full."""
+    """The rejection that commands get while the disk is nearly full."""
     make_room_ns: int = field(default=0, init=False)
     """When the next attempt to make room is due."""
 
@@ -100,7 +100,7 @@ class LogCompaction:
         return evolve(membership, addresses=where).encode()
 
     def snapshot_ended(self, state: slots.SnapshotState) -> None:
-        """Note how a snapshot ended that logic was told to write."""
+        """Handle the outcome of a snapshot that logic was told to write."""
         requested = self.snapshots.ended(state)
         if requested is None:
             return
@@ -118,7 +118,7 @@ class LogCompaction:
         self.report({"snapshot": state.index, "bytes": state.file_bytes, "seconds": seconds})
 
     def received(self, found: ReceivedSnapshot) -> None:
-        """Note how a snapshot ended that the leader sent."""
+        """Handle the outcome of receiving a snapshot from the leader."""
         if found.why:
             self.report({"warning": f"The leader's snapshot of entry {found.index}: {found.why}."})
             self.raft.snapshot_refused(found.index)
@@ -152,7 +152,7 @@ class LogCompaction:
         self.counters.counters["log_first_index"].set(keep_from)
         return 1
 
-    # Room
+    # Disk space
 
     def take_room(self, tag: int, sentence: str, slot_bytes_max: int) -> None:
         """The journal reports whether the disk has room."""
@@ -187,8 +187,8 @@ class LogCompaction:
 
 
 def share_of(leads: bool, id: int, followers: list[int]) -> float:
-    """The factor by which a replica lets its log grow beyond the limit before it takes a snapshot:
-    another one for each replica."""
+    """The factor by which a replica lets its log exceed the limit before a snapshot. It differs
+    between replicas."""
     if leads or id not in followers:
         return 1.5
     return 1.0 + 0.4 * followers.index(id) / len(followers)

@@ -3,11 +3,11 @@ snapshots to restore.
 
 Entries come from Raft's memory. Older ones (for the replay after a start, or for a replica that was
 far behind) are requested from the journal, ahead of time, so that journal and logic work at the
-same time. A query follows once logic has been given all entries that its answer must reflect. What
-finds no room in `apply` is tried again in a later turn (I12).
+same time. A query follows once logic has all the entries that its answer must reflect. Anything
+that does not fit in `apply` is retried in a later iteration (I12).
 
-A replica that does not lead marks the entries SILENT: logic puts out nothing for them, unless a
-client has subscribed to this replica.
+A follower marks entries SILENT, so that logic emits nothing for them, unless a client has
+subscribed to this replica.
 """
 
 from collections import deque
@@ -22,7 +22,7 @@ from .snapshot_schedule import SnapshotSchedule
 
 READ_AHEAD_ENTRIES = 8192
 ENTRIES_MAX = 1024
-"""The most entries that one turn takes from memory."""
+"""The most entries that one iteration takes from memory."""
 
 
 @define(eq=False)
@@ -50,8 +50,7 @@ class LogicFeed:
     restoring: int = field(default=0, init=False)
     """The index of that snapshot, until logic has restored it; 0 if there is none."""
     has_subscribers: bool = field(default=False, init=False)
-    """Whether a client has subscribed to this replica. Then logic puts out events, whoever
-    leads."""
+    """Whether a client has subscribed here. If so, logic emits events even on a follower."""
 
     is_catching_up: bool = field(default=True, init=False)
     """Whether this replica does not serve yet. Then logic checks the digests in the entries."""
@@ -59,7 +58,7 @@ class LogicFeed:
     def __attrs_post_init__(self) -> None:
         self.asked_through = self.fed
 
-    # Notes about what logic will be given
+    # Bookkeeping
 
     def proposed(self, body_bytes: int) -> None:
         """Note that this replica has proposed an entry of this size."""
@@ -84,7 +83,7 @@ class LogicFeed:
         if index >= self.restoring:
             self.restoring = 0
 
-    # Giving
+    # Feeding logic
 
     @property
     def pending(self) -> bool:

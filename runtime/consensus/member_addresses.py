@@ -1,11 +1,11 @@
-"""Keeps the addresses in the list of members right, while members come back with others.
+"""Keeps the membership's addresses current when members return at new ones.
 
-Each replica tells those that it is linked with where it listens (runtime/gateway/peers/handshake.py).
-Where that differs from the list, which is in the log, the leader proposes the list with the new
-address, and so all others learn it.
+Each replica tells its linked peers where it listens (runtime/gateway/peers/handshake.py). If that
+differs from the membership in the log, the leader proposes the new address, so that everyone learns
+it.
 
-A replica that was started at another address and finds no leader says so, once: perhaps all members
-have moved, and none can find another.
+A replica that starts at a new address and finds no leader reports that once: all the members may
+have moved, and be unable to find each other.
 """
 
 from collections.abc import Callable
@@ -17,7 +17,7 @@ from ...raft import Change, Raft, Refused, Role
 from .peer_messages import PeerMessages
 
 LOST_NS = 3_000_000_000
-"""After so long without a leader, a replica with a new address says what to do."""
+"""How long a replica with a new address waits for a leader before it advises the operator."""
 
 
 @define(eq=False)
@@ -33,7 +33,7 @@ class MemberAddresses:
     _told: bool = field(default=False, init=False)
 
     def look(self, now_ns: int) -> None:
-        """Correct the list if this replica leads, or say that it cannot find the others."""
+        """On the leader, update the addresses. Elsewhere, report when the peers are unreachable."""
         raft = self.raft
         if raft.role is Role.LEADER:
             self._correct()
@@ -49,19 +49,19 @@ class MemberAddresses:
 
     def _correct(self) -> None:
         raft, known = self.raft, self.peers.addresses()
-        said = {**self.peers.listens, raft.id: self.own}
+        reported = {**self.peers.listens, raft.id: self.own}
         moved = {
-            id: said[id]
-            for id in raft.membership.members & said.keys()
-            if said[id] and said[id] != known.get(id)
+            id: reported[id]
+            for id in raft.membership.members & reported.keys()
+            if reported[id] and reported[id] != known.get(id)
         }
         if not moved or not all(map(self.peers.may_list, moved.values())):
             return
-        # The founders' addresses enter the log with the first change.
+        # The first change records the initial members' addresses in the log.
         named = {id: where.encode() for id, where in (known | moved).items()}
         change = Change(move={id: named[id] for id in raft.membership.members & named.keys()})
         if isinstance(raft.change(change), Refused):
-            return  # Another change is under way: the next look tries again.
+            return  # Another change is in progress; retry at the next poll.
         for id, where in moved.items():
             before = f", and no longer at {known[id]}" if id in known else ""
             self.report({"notice": f"Replica {id} is at {where}{before}."})

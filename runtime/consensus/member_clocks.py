@@ -1,16 +1,14 @@
-"""Compares the clocks of the members, so that one wrong clock is found and does no harm.
+"""Compares the members' clocks, so that a single wrong clock is detected and does no harm.
 
-Each replica asks the others for their wall clocks, every ASK_NS (protocol/condition.py), and knows
-from the answers how far each is from its own. The time of day is what the clock in the middle says.
-So a leader whose own clock is wrong goes by those of the others, and everybody can tell which clock
-is wrong. With only two clocks that differ nobody can: then the time of day lies between them, and
-log time goes on as it was. A replica that is alone, or whose peers are too old to answer, goes by
-its own clock.
+Every ASK_NS, each replica asks its peers for their wall clocks (protocol/condition.py) and computes
+their offsets from its own. The median is taken as the true time, so a leader with a wrong clock
+follows the others, and every replica can tell which clock is wrong. With only two clocks that
+disagree there is no telling: the true time is taken to lie between them, and log time continues
+unadjusted. A replica that is alone, or whose peers are too old to reply, uses its own clock.
 
-When its own clock is set, or the machine has slept, a replica asks again before it believes its
-clock.
+After its clock is stepped or the machine wakes from sleep, a replica asks again before trusting it.
 
-The same answers say how the others' disks are (disk_handover.py).
+The same replies carry the peers' disk health (disk_handover.py).
 """
 
 from collections.abc import Callable, Mapping
@@ -32,16 +30,16 @@ SET_NS = 100_000_000
 """A wall clock that moved by more than this against the monotonic clock was set, or the machine has
 slept."""
 SETTLES_NS = 1_000_000_000
-"""How long the answers may take after that."""
+"""How long to wait for replies after that."""
 FOREVER_NS = 1 << 62
 UNANSWERED_MAX = 30
-"""After so many questions without an answer a replica's clock does not count any more."""
+"""A replica's clock is ignored after this many unanswered requests."""
 REMEDY = "set the clock right, and let a time service such as chrony keep it."
 
 
 @define(eq=False)
 class MemberClocks:
-    """The other members' clocks and disks, as far as they have said how these are."""
+    """The other members' clocks and disk health, as last reported."""
 
     raft: Raft
     clock: Clock
@@ -51,7 +49,7 @@ class MemberClocks:
     report: Callable[[dict[str, Any]], None]
     sync_ns: int = field(default=0, init=False)
     full: bool = field(default=False, init=False)
-    """How this replica's own disk is, for its answers."""
+    """This replica's disk health, for its replies."""
     known: dict[int, Condition] = field(factory=dict[int, Condition], init=False)
     """The last answer of each replica."""
     ahead_ns: dict[int, int] = field(factory=dict[int, int], init=False)
@@ -59,7 +57,7 @@ class MemberClocks:
     _unanswered: dict[int, int] = field(factory=dict[int, int], init=False)
     _ask_again_ns: int = field(default=0, init=False)
     _settled_ns: int = field(default=0, init=False)
-    """Until when this replica's own clock is not believed, since it was set."""
+    """Until when the local clock is distrusted, after being stepped."""
     _base_ns: int | None = field(default=None, init=False)
     _told: str = field(default="", init=False)
 
@@ -92,17 +90,19 @@ class MemberClocks:
         if offer is not None and offer.rules:
             self.send(self._condition(replica, self.clock.monotonic_ns(), answers=False))
 
-    def received(self, said: Condition) -> None:
+    def received(self, condition: Condition) -> None:
         """Answer a question, or note an answer."""
-        if not said.answers:
-            self.send(self._condition(said.source, said.asked_ns, answers=True))
+        if not condition.answers:
+            self.send(self._condition(condition.source, condition.asked_ns, answers=True))
             return
         now_ns = self.clock.monotonic_ns()
-        took_ns = now_ns - said.asked_ns
-        self.known[said.source] = said
-        self._unanswered[said.source] = 0
+        took_ns = now_ns - condition.asked_ns
+        self.known[condition.source] = condition
+        self._unanswered[condition.source] = 0
         if 0 <= took_ns <= SLOW_ANSWER_NS:
-            self.ahead_ns[said.source] = said.wall_ns + took_ns // 2 - self.clock.wall_ns()
+            self.ahead_ns[condition.source] = (
+                condition.wall_ns + took_ns // 2 - self.clock.wall_ns()
+            )
             if self._others() <= self.ahead_ns.keys():
                 self._settled_ns = 0
 
@@ -113,10 +113,10 @@ class MemberClocks:
             raft.id, target, raft.term, asked_ns, wall_ns, self.sync_ns, self.full, answers
         )
 
-    # What follows from the answers
+    # Conclusions from the replies
 
     def wall(self) -> WallTime:
-        """The time of day, by the clocks of all voters that are known."""
+        """The wall-clock time according to all voters whose clocks are known."""
         own_ns = self.clock.wall_ns()
         if self.clock.monotonic_ns() < self._settled_ns and self.raft.log.last_time_ns:
             return WallTime(0, FOREVER_NS)
@@ -158,7 +158,7 @@ class MemberClocks:
         return frozenset(self.raft.membership.electors - {self.raft.id})
 
     def _tell(self) -> None:
-        """The leader tells of every wrong clock, the others of their own."""
+        """The leader reports every wrong clock; other replicas report only their own."""
         sentence = self.sentence()
         subject = ",".join(map(str, sorted(self.wrong()))) or sentence[:1]
         if sentence and self.raft.role is not Role.LEADER and self.raft.id not in self.wrong():
@@ -170,7 +170,7 @@ class MemberClocks:
 
 
 def duration(ns: int) -> str:
-    """A length of time for people, as in `8 h 0 min`."""
+    """Format a duration, as in `8 h 0 min`."""
     seconds = round(ns / 1e9)
     if seconds < 1:
         return f"{ns / 1e6:.0f} ms"

@@ -65,7 +65,7 @@ class PeerMessages:
     clocks: MemberClocks = field(init=False)
     """Startup sets it: it sends its questions through this object."""
     repair: "StateRepair" = field(init=False)
-    """Likewise."""
+    """Also set by Startup."""
     odd_notice: Odd | None = field(default=None, init=False)
     """The leader's message that this replica differs from the others."""
     ordinals_wanted: int = field(default=0, init=False)
@@ -105,15 +105,14 @@ class PeerMessages:
         return founders | {id: where for id, where in named.items() if where}
 
     def may_list(self, address: str) -> bool:
-        """Whether all linked replicas can read this address: those up to c87f290 know no names."""
+        """Whether all linked replicas support this address; the first release needs an IP."""
         return is_numeric(host_of(address)) or all(offer.rules for offer in self.offers.values())
 
     def announce_members(self, offer: BuildOffer | None = None) -> None:
-        """Tell the gateway to which replicas it must connect, and what this one offers, unless it
-        knows.
+        """Tell the gateway which replicas to connect to and what this one offers, if changed.
 
-        A replica that lacks entries keeps to the list with which it began: those that it finds on
-        its way through the log are old, and their addresses may be others' by now.
+        A replica that is catching up keeps its initial list: the memberships it passes in the log
+        are outdated, and their addresses may have been reassigned.
         """
         offer = self.offer = offer or self.offer
         if not offer.build:

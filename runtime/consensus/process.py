@@ -1,15 +1,15 @@
-"""The consensus process: Raft between the rings. The leader's order is the order of all commands.
+"""The consensus process: runs Raft over the rings. The leader decides the order of all commands.
 
-`leftfold.raft` makes every decision of Raft. This file has the order of a turn, and the log time.
-`Startup` (startup.py) makes the process once the journal and logic have reported what they start
-with; the other files of this folder are its parts. It never waits for room in a ring (I12).
+`leftfold.raft` makes all Raft decisions; this file holds the main loop and log time. `Startup`
+(startup.py) builds the process from the other files in this folder, once the journal and logic have
+reported their initial state. It never waits for room in a ring (I12).
 
 A leader that steps down refuses the commands that it has proposed and not seen applied, and the
 queries that wait. Clients send them again to the next leader under the same numbers; a command that
 was committed after all is applied only once (I9).
 
 Recovery: the state of the newest snapshot goes from the journal to logic, then the entries after
-it. Ordinary turns are done in C, by fast_path/; Python does all others.
+it. The common case runs in C (fast_path/), and everything else in Python.
 """
 
 import os
@@ -68,9 +68,9 @@ REPORT_NS = 100_000_000
 READ_RUN_BYTES = 1024 * 1024
 INPUTS = ("read", "persisted", "applied", "receive", "bulk_receive", "ingress")
 READ, PERSISTED, APPLIED, RECEIVE, BULK_RECEIVE, INGRESS = (1 << at for at in range(len(INPUTS)))
-"""The rings that consensus reads, and the bit of each in one look at all of them."""
+"""The rings that consensus reads, and each one's bit in the readiness mask."""
 ORDINARY = PERSISTED | APPLIED | INGRESS
-"""After a turn with these inputs only, nothing is left to do until a ring announces it."""
+"""After an iteration with only these inputs, there is no work until a ring signals some."""
 NEVER_NS = 1 << 63
 QUIET_HEARTBEATS = 3
 TERM_BYTES_MAX = 4096
@@ -139,13 +139,13 @@ class Consensus:
     idle_digest: IdleDigest = field(init=False)
     hand_over_until_ns: int = field(default=0, init=False)
 
-    # From the start to the stop
+    # Lifecycle
     serve_from: int | None = field(default=None, init=False)
     """The last entry that a leader writes when it starts its term, skips included. It serves
     clients once this entry is applied."""
     skips_given: bool = field(default=False, init=False)
     log_seen: tuple[int, int] = field(default=(-1, 0), init=False)
-    """The last index of a follower that does not serve yet, and since when it is that."""
+    """The last index of a follower that is not serving yet, and when it last changed."""
     serving: bool = field(default=False, init=False)
     draining: bool = field(default=False, init=False)
     """Whether the gateway takes no more commands: this replica stops once everything is
@@ -153,15 +153,14 @@ class Consensus:
     drained: bool = field(default=False, init=False)
     settled: bool = field(default=False, init=False)
 
-    # The turn
+    # The main loop
     inputs: Inputs = field(init=False)
     apply: Producer = field(init=False)
     send: Producer = field(init=False)
     no_room: bool = field(default=False, init=False)
-    """Whether this turn left an input in its ring, since there was no room for what follows from
-    it."""
+    """Whether this iteration left input in a ring for lack of room for its output."""
     more: bool = field(default=True, init=False)
-    """Whether the last turn may have left something to do that no ring announces."""
+    """Whether the last iteration may have left work that no ring will signal."""
     next_tick_ns: int = field(default=0, init=False)
     next_housekeeping_ns: int = field(default=0, init=False)
     next_report_ns: int = field(default=0, init=False)
@@ -182,10 +181,10 @@ class Consensus:
         self.watched_serving = (*inputs, *outputs)
 
     def work(self) -> int:
-        """Run one turn: take what is in the rings, and carry out what follows from it.
+        """Run one iteration: read the rings, and execute the resulting work.
 
-        A single command needs three turns, so it pays for each call here three times. Therefore a
-        part that has something to do only at certain times is called only after a comparison.
+        A single command takes three iterations, so it pays for every call here three times.
+        Components with only occasional work are therefore guarded by a cheap check.
         """
         self.no_room = False
         ready = self.inputs.ready()
@@ -208,7 +207,7 @@ class Consensus:
             self.peers.is_asked and self.serving and not self._is_alone
         )
         if housekeeping:
-            self._keep_house(now_ns)
+            self._housekeeping(now_ns)
         # Housekeeping takes whatever is in `ingress`: operators must get an answer even while the
         # disk or logic hangs.
         takes_all = housekeeping or self.skips.is_stalled
@@ -217,7 +216,7 @@ class Consensus:
             done += self._take_ingress(now_ns)
         if now_ns >= self.timer_due_ns:
             done += self._propose_time(now_ns)
-        done += self._carry_out()
+        done += self._process_ready()
         pending = self.feed.pending
         if pending or self.draining or not self.skips_given:
             done += self._feed(now_ns)
@@ -235,7 +234,7 @@ class Consensus:
         self.more = rare or bool(ready & ~ORDINARY) or (pending and self.feed.pending)
         return done
 
-    def _keep_house(self, now_ns: int) -> None:
+    def _housekeeping(self, now_ns: int) -> None:
         self._keep_time(now_ns)
         if not self._is_alone:
             if self.serving:  # Before that, a difference is this replica's to repair.
@@ -424,7 +423,7 @@ class Consensus:
         """Put an entry into the log, and return its index. The caller has checked that this replica
         leads and may propose."""
         assert self.log_time is not None
-        # `now_ns` may be older than a term that this turn has started.
+        # `now_ns` may be older than a term that this iteration has started.
         time_ns = max(self.log_time.at(now_ns), self.raft.log.last_time_ns)
         note = 0
         if self.records_outputs:
@@ -441,7 +440,7 @@ class Consensus:
         return self.leader and self.serving and not held
 
     def _propose_time(self, now_ns: int) -> int:
-        """Put the time into the log, because the moment has come that logic waits for."""
+        """Propose a TIME entry, because logic's deadline has arrived."""
         if (
             not self._may_propose_time()
             or self.time_entry > self.applied_index
@@ -459,7 +458,7 @@ class Consensus:
                 self._propose_time(now_ns)
 
     def _settle_difference(self, now_ns: int) -> None:
-        """Put the entry into the log that settles a difference between replicas."""
+        """Propose the entry that resolves a divergence between replicas."""
         settlement = self.divergence.settlement
         if settlement.entries and self._may_propose_time():
             kind, body = settlement.entries[0]
@@ -471,7 +470,7 @@ class Consensus:
         return self.propose(EntryKind.SKIP, body, now_ns) if can else None
 
     def _upgrade(self, now_ns: int) -> None:
-        """Put the build that all voters offer in force, if it is another one."""
+        """Activate the build that all voters offer, if it is not the active one."""
         if self._is_alone or not self._may_propose_time():
             return
         body = self.upgrades.due(now_ns)
@@ -480,8 +479,8 @@ class Consensus:
             self._propose_entropy(now_ns)
 
     def _tell_whom_to_link(self) -> None:
-        """Let replicas with other code link only while the log has the sources of the build in
-        force. A replica that starts does not know that yet, and leaves it to the others."""
+        """Allow links to replicas with different code only while the log has the active build's
+        sources. A starting replica does not know that yet, and defers to its peers."""
         upgrades, offer = self.upgrades, self.peers.offer
         presumed = not self.serving and bool(upgrades.offered.sources)
         has_sources = upgrades.in_force.has_sources or presumed
@@ -502,7 +501,7 @@ class Consensus:
 
     # Raft's decisions
 
-    def _carry_out(self) -> int:
+    def _process_ready(self) -> int:
         done = 0
         while (ready := self.raft.ready()) is not NOTHING:
             done += 1
@@ -558,8 +557,8 @@ class Consensus:
         """Refuse the proposed commands that logic has not applied, and the queries that wait:
         clients send them to the next leader."""
         self.divergence.stepped_down()
-        # Whoever leads again while it stops was handed the leadership back, since the others stop
-        # too: it keeps it.
+        # A draining replica that is re-elected got leadership back because its peers are stopping
+        # too, so it keeps it.
         self.hand_over_until_ns = 1 if self.draining and self.hand_over_until_ns else 0
         self.leader = self.queries.leads = False
         self.log_clock.stop()
@@ -601,15 +600,15 @@ class Consensus:
         return self.raft.follow_up(EntryKind.TIME, os.urandom(KEY_BYTES), time_ns)
 
     def _names_of_build(self) -> list[bytes]:
-        """The bodies of the entries that start a term, if they put no other build in force."""
+        """The bodies of the entries that start a term, if they activate no new build."""
         names = [self.build.text.encode()]
         if len(self.build.names) > 1:
-            # Releases up to c87f290 take the last text that they read as the name of the build.
+            # The first release takes the last string that it reads as the build's name.
             names.append(self.build.first_text().encode())
         return names
 
     def _keep_time(self, now_ns: int) -> None:
-        """Compare the clocks, and bring a leader's log time to the time of day."""
+        """Compare the clocks, and keep a leader's log time in step with the wall clock."""
         self.log_clock.clocks.look()
         if self.log_time is None or not self.leader:
             return
@@ -688,7 +687,7 @@ class Consensus:
             check = (lambda: self.propose(EntryKind.CHECK, b"", now_ns)) if can else None
             last = self.raft.log.last
             if not self.divergence.checked(check, self.feed.fed):
-                return self.raft.log.last - last  # The next turn sends the CHECK, if there is one.
+                return self.raft.log.last - last  # The next iteration sends any CHECK.
         return self.compaction.take_snapshot(now_ns)
 
     def _make_room(self, now_ns: int) -> int:

@@ -1,7 +1,7 @@
 """The entries with clients' commands that a leader has proposed and logic has not applied.
 
 A leader that steps down refuses these commands. Clients send them again to the next leader under
-the same numbers, and a command that was committed after all is answered with its kept reply (I9).
+the same numbers, and a command that was committed after all is answered with its cached reply (I9).
 This file also measures how long each entry took until it was durable, and until it was applied.
 """
 

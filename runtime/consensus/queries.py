@@ -75,8 +75,8 @@ class Queries:
     def _subscribe(self, slot: memoryview) -> None:
         """Subscribe a client at this replica.
 
-        The answer has the events so far, and later events are sent as they come. So a client is
-        refused as long as logic puts out no events.
+        The reply holds past events, and later ones are streamed. The subscription is therefore
+        rejected while logic is not emitting events.
         """
         run = bytes(slot) + bytes(-len(slot) % 8)
         if self.feed.is_silent:

@@ -8,9 +8,9 @@ consensus writes the file itself, and waits for it. It is the only file that con
 
     t_ns what id term vote role commit last durable [first] [voters outgoing learners] [message]
 
-`what` is a `Happening` of raft/observer.py, or `start`; a start also has `terms`, the (first index,
-term) of each term in the log. A message has its type and fields; of an entry only index, term, kind
-and the CRC-32 of the body are written, of a chunk its length.
+`what` is an `EventKind` of raft/observer.py, or `start`; a start also has `terms`, the (first
+index, term) of each term in the log. A message has its type and fields; of an entry only index,
+term, kind and the CRC-32 of the body are written, of a chunk its length.
 """
 
 import json
@@ -22,7 +22,7 @@ from typing import Any
 import attrs
 from attrs import define
 
-from ...raft import Entry, Happening, Membership, Message, Observation
+from ...raft import Entry, EventKind, Membership, Message, Observation
 from ..errors import OperatorError
 from ..protocol import slots
 from ..replica.clock import Clock
@@ -64,7 +64,7 @@ class RaftTrace:
         }
         if observation.first:
             facts["first"] = observation.first
-        if observation.what is Happening.MEMBERSHIP:
+        if observation.what is EventKind.MEMBERSHIP:
             facts |= _members(observation.membership)
         if observation.message is not None:
             facts["message"] = _fields(observation.message)

@@ -1,5 +1,4 @@
-"""Leaves commands out that an operator has skipped, without any help from a logic process that may
-be stuck in one of them.
+"""Skips commands at an operator's request, without relying on logic, which may be stuck in one.
 
 Logic must know of a skip before it is given the command. So it is told all skips in the log before
 the replay, and later ones as soon as they are appended. If it was given the command already, the
@@ -56,12 +55,12 @@ class Request:
     term: int
     stopped_ns: int = 0
     index: int = 0
-    """Of its SKIP entry, once that is proposed."""
+    """The index of its SKIP entry, once proposed."""
 
 
 @define(eq=False)
 class Skips:
-    """The skips that logic knows of, and the request that is being carried out."""
+    """The skips that logic knows of, and the request in progress."""
 
     raft: Raft
     feed: LogicFeed
@@ -88,7 +87,7 @@ class Skips:
             assert written, "logic has not been given any entry yet"
 
     def persisting(self, persist: Persist) -> None:
-        """Raft changes the log."""
+        """Track skips through a change that Raft makes to the log."""
         cut, snapshot = persist.truncate_from, self.feed.snapshots.taken
         if cut is not None and any(
             cut <= at and index > snapshot for (index, _), at in self.known.items()

@@ -7,8 +7,8 @@ clock. In a cluster each replica waits for a different amount beyond that, the l
 largest, so that not all fork at once.
 
 There is one snapshot at a time, from the request until the journal has verified it or reported a
-failure. After a failure the next one waits for as much log again: what failed once mostly fails
-again, and costs a fork each time.
+failure. After a failure, the next attempt waits for the same amount of log again: a failure tends
+to repeat, and each attempt costs a fork.
 """
 
 from attrs import define, field

@@ -1,9 +1,9 @@
 """Warns the operator when the cluster can commit nothing or elect no leader, and says which
 replicas are missing and what to do.
 
-Raft waits silently for as long as a majority of the voters is unreachable, or has lost its disks.
-After STANDSTILL_NS each replica that notices this reports it, once, until there is progress again.
-What a new cluster waits for is reported by process.py.
+Raft waits silently for as long as a majority of the voters are unreachable or have lost their
+disks. After STANDSTILL_NS, each replica that notices reports it once per stall. process.py reports
+what a new cluster is waiting for.
 """
 
 from collections.abc import Callable
@@ -45,8 +45,7 @@ class Standstill:
             self.report({"warning": f"{why} {REMEDY.format(voters)}"})
 
     def _why(self) -> str:
-        """The reason why there is no progress, as far as this replica knows; empty if none is
-        needed or it is still possible."""
+        """Why progress is blocked, as far as this replica knows; empty if it is not."""
         raft = self.raft
         if raft.role is Role.LEADER:
             lacking = self._lacking() if raft.commit < raft.log.last else []

@@ -1,13 +1,11 @@
-"""Starts consensus: waits for the first messages of journal and logic, and makes Raft and the parts
-around it from them.
+"""Starts consensus: builds Raft and its components from the first messages of journal and logic.
 
 The journal reports what was on disk (RECOVERED), and logic the build of the app that the replica was
 started with (BUILD). No term is started, and nothing is replayed, before both are known. Raft starts
 with the state that was last synced, and with the newest snapshot.
 
-Raft's limits follow from those of the rings: what may be in flight to a peer fits that peer's
-`persist`, if it was started with the same limits, and a piece of a snapshot fits every ring on its
-way.
+Raft's limits derive from the ring sizes: what may be in flight to a peer fits in its `persist`
+(given the same limits), and a snapshot chunk fits in every ring on its path.
 """
 
 import os
@@ -64,8 +62,7 @@ CHUNK_BYTES = 128 * 1024
 
 @define(eq=False)
 class Startup:
-    """Runs in place of `Consensus` until that is made; it has the same methods for the duty
-    cycle."""
+    """Stands in for `Consensus` in the duty cycle until that has been built."""
 
     config: ReplicaConfig
     clock: Clock
@@ -115,7 +112,7 @@ class Startup:
         return tuple(self.consumers[name] for name, waiting in waits if waiting)
 
     def sleep_ns(self) -> int:
-        """The longest sleep there is: each message wakes the process."""
+        """Sleep as long as possible, since every message wakes the process."""
         return PARK_NS_MAX
 
     def _first(self, ring: str, expected: int) -> bytes:
@@ -131,7 +128,7 @@ class Startup:
         return first
 
     def _make(self, recovered: slots.Recovered, offered: BuildRecord) -> Consensus:
-        """Make all parts of consensus, each with the parts that it uses."""
+        """Build the components of consensus, and wire them together."""
         config, identity, counters, report = self.config, self.identity, self.counters, self.report
         apply, send = self.producers["apply"], self.producers["send"]
         config = evolve(config, skip=skips_to_write(config.skip, recovered))
@@ -246,8 +243,8 @@ class Startup:
         )
 
     def _founders(self) -> Mapping[int, str]:
-        """The addresses at which the cluster's founders listen for replicas. A replica that started
-        alone is its own founder."""
+        """The peer addresses of the initial members. A replica that started alone is the only
+        one."""
         if self.identity.founders or self.identity.joining or not self.config.peer_address:
             return self.identity.founders
         return {self.identity.replica_id: self.config.peer_address}

@@ -1,4 +1,4 @@
-"""Replaces a state that the replay has shown to be wrong by a peer's snapshot, or stops the replica.
+"""Replaces state that failed the replay check with a peer's snapshot, or stops the replica.
 
 Logic reports that its outputs are not the acknowledged ones (runtime/logic/replay_digests.py). The
 log is intact, so the replica still votes and acknowledges entries, but it serves nobody. Once it
@@ -97,8 +97,8 @@ class StateRepair:
                 f"{self.verdict.sentence} The snapshot of replica {part.source} cannot be stored: "
                 f"{received.why}. Fix that, and start this replica again."
             )
-        said = f"Restarting from the snapshot of entry {part.index} of replica {part.source}."
-        self.report({"restart": said, "unless_repeated": self._remedy()})
+        message = f"Restarting from the snapshot of entry {part.index} of replica {part.source}."
+        self.report({"restart": message, "unless_repeated": self._remedy()})
         return True
 
     @property

@@ -1,12 +1,12 @@
-"""Decides when another build of the application comes into force.
+"""Decides when a new build of the application takes effect.
 
-Each replica *offers* the build that it was started with. The build *in force* applies the entries,
-on all replicas, and the log says which it is (actors/protocol/build_record.py). Once all voters offer the
-same build, their leader proposes an UPGRADE entry with it. So new code comes into use when the last
-voter was restarted with it, at one entry for all.
+Each replica *offers* the build that it was started with. The *active* build applies the entries on
+all replicas, and is recorded in the log (actors/protocol/build_record.py). Once all voters offer
+the same build, the leader proposes an UPGRADE entry for it. New code therefore takes effect at the
+same entry everywhere, after the last voter has been restarted with it.
 
-The leader does not propose again what an operator has taken back, or what could not take up the
-state. If the voters offer another build when a term starts, its first entry names it.
+The leader does not re-propose a build that an operator rolled back, or that failed to load the
+state. If the voters offer a new build when a term starts, the term's first entry names it.
 """
 
 from collections.abc import Callable, Mapping
@@ -21,13 +21,13 @@ from ..protocol.build_offer import BuildOffer
 from ..protocol.build_slots import BuildInForce
 
 DIFFERENT_NS = 10_000_000_000
-"""How long the voters may offer different builds before the leader says so: the time of a few
-restarts."""
+"""How long the voters may offer different builds before the leader reports it; enough for a rolling
+restart."""
 
 
 @define(eq=False)
 class Upgrades:
-    """The builds that the replicas offer, and the one that is in force."""
+    """The builds that the replicas offer, and the active one."""
 
     raft: Raft
     offered: BuildRecord
@@ -36,7 +36,7 @@ class Upgrades:
     """What the linked replicas offer (peer_messages.py)."""
     report: Callable[[dict[str, Any]], None]
     in_force: BuildInForce = field(factory=BuildInForce, init=False)
-    """As logic has said last."""
+    """The active build, as last reported by logic."""
     proposed: int = field(default=0, init=False)
     """The last entry of this leader that may change the build: an UPGRADE, or the start of its term.
     Until logic has applied it, `in_force` may be out of date."""
@@ -48,21 +48,21 @@ class Upgrades:
         return evolve(self.offered, rules=rules).encode()
 
     def offers_of_voters(self) -> dict[int, BuildOffer]:
-        """What each voter offers, this replica included; nothing is known of one that is away."""
+        """What each voter offers, including this one; empty for a voter that is unreachable."""
         offered = self.offered
         own = BuildOffer(Build.read(offered.names), offered.rules, bool(offered.sources))
         known = {**self.offers, self.raft.id: own}
         return {id: known.get(id, BuildOffer()) for id in sorted(self.raft.membership.electors)}
 
     def at_term_start(self, *, is_alone: bool) -> bytes | None:
-        """The body of the entry that starts a term, if that puts the offered build in force."""
+        """The body of the entry that starts a term, if that activates the offered build."""
         rules = self._rules_of_all()
         if rules is None:
             return None
         return self.record(rules) if is_alone or self._is_wanted(rules) else None
 
     def _is_wanted(self, rules: int) -> bool:
-        """Whether the offered build has to come into force, or only its data files or newer rules."""
+        """Whether the offered build, its data files or a newer cluster version needs activating."""
         in_force = self.in_force
         if any(map(self.offered.is_called, (in_force.withdrawn, in_force.refused))):
             return False
@@ -83,7 +83,7 @@ class Upgrades:
         return self.record(rules) if self._is_wanted(rules) else None
 
     def refusal(self, *, back: bool) -> str:
-        """Why an operator cannot have the build changed now; empty if he can."""
+        """Why an operator cannot change the build now; empty if the change is allowed."""
         if self.proposed > self.raft.applied_index:
             return "Another build may be coming into force just now: try again in a moment."
         if back and not self.in_force.has_previous:
@@ -99,7 +99,7 @@ class Upgrades:
         return self.record(self._rules_of_all() or self.offered.rules)
 
     def _rules_of_all(self) -> int | None:
-        """The newest rules that all voters know, if they offer the same build."""
+        """The newest cluster version that all voters support, if they offer the same build."""
         offers = self.offers_of_voters()
         own = offers[self.raft.id]
         if any(not one.rules or not one.build.is_surely(own.build) for one in offers.values()):
@@ -107,7 +107,7 @@ class Upgrades:
         return min(one.rules for one in offers.values())
 
     def _tell_differences(self, now_ns: int) -> None:
-        """Say once that voters offer another build than the one in force, if that lasts."""
+        """Report once if voters keep offering a build other than the active one."""
         offers = self.offers_of_voters().values()
         builds = [one.build for one in offers if one.build]
         in_force = Build.read(self.in_force.names) or builds[0]

@@ -14,11 +14,11 @@ from leftfold.raft import (
     NOTHING,
     AppendEntries,
     AppendEntriesReply,
+    FastPathState,
     Heartbeat,
     HeartbeatReply,
     Packed,
     Raft,
-    Stretch,
 )
 
 SEEDS = 400
@@ -46,11 +46,11 @@ class Steps:
         if choice == 0 and raft.refusal(300) is None:
             raft.propose(0, rng.randbytes(rng.randrange(300)), raft.log.last_time_ns + 1)
         elif choice == 1:
-            known = [write for write, *_ in raft.standing().writes]
+            known = [write for write, *_ in raft.export_state().writes]
             if known:
                 raft.persisted(rng.choice(known))
         elif choice == 2:
-            raft.applied(rng.randint(raft.applied_index, raft.standing().applying))
+            raft.applied(rng.randint(raft.applied_index, raft.export_state().applying))
         elif choice == 3 and self.unsaid:
             message = self.unsaid.pop(rng.randrange(len(self.unsaid)))
             raft.step(message)
@@ -85,15 +85,15 @@ class Steps:
 
 def is_quiet(raft: Raft) -> bool:
     """Whether the next tick only counts time, so that it may be one of the steps."""
-    now = raft.standing()
+    now = raft.export_state()
     heard = 1 + sum(hearing.active for hearing in now.hearing.values())
     ends = now.election_elapsed + 1 >= raft.config.election_ticks
     return now.durable >= now.awaited and not (ends and 2 * heard <= 1 + len(now.hearing))
 
 
-def stretch_between(before: Raft, after: Raft) -> Stretch:
+def stretch_between(before: Raft, after: Raft) -> FastPathState:
     """The report of a fast path that had made these steps."""
-    found = after.standing()
+    found = after.export_state()
     entries = after.log.entries(before.log.last + 1, after.log.last)
     assert entries is not None
     packed = [entry for entry in entries if entry.index <= after.applied_index]
@@ -127,7 +127,7 @@ def test_reporting_many_steps_at_once_gives_the_same_state_as_each_step(size):
                 break
             if steps.raft.log.entries(before.log.last + 1, steps.raft.log.last) is None:
                 break  # They have left memory, and are nobody's to say.
-            before.stretch(stretch_between(before, steps.raft))
+            before.import_state(stretch_between(before, steps.raft))
             assert state_of(before) == state_of(steps.raft), f"seed {seed}"
             compared += 1
     assert compared > SEEDS

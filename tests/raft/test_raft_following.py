@@ -81,7 +81,7 @@ class Follower:
 
     def tick(self, rng: random.Random) -> None:
         raft = self.raft
-        if raft.standing().election_elapsed + 1 < raft.election_timeout:
+        if raft.export_state().election_elapsed + 1 < raft.election_timeout:
             raft.tick()
 
     def apply(self, rng: random.Random) -> None:
@@ -117,9 +117,9 @@ def test_a_follower_that_reports_many_steps_at_once_has_the_same_state(
             continue  # It has asked for votes.
         step_by_step.taken.clear()
         step_by_step.steps(rng, rng.randrange(30))
-        there = step_by_step.raft.standing()
+        there = step_by_step.raft.export_state()
         there.entries = step_by_step.taken
-        at_once.raft.stretch(there)
+        at_once.raft.import_state(there)
         went_on += bool(step_by_step.taken)
         assert state_of(step_by_step.raft) == state_of(at_once.raft), f"seed {seed}"
 
@@ -170,7 +170,7 @@ def test_the_fast_path_starts_only_if_all_waiting_answers_are_acknowledgements()
     raft.step(append(TERM, 1, TERM, entry(2, TERM)))
     raft.ready()
     assert raft.follows_steadily
-    assert raft.standing().replies == [(1, 2)]
+    assert raft.export_state().replies == [(1, 2)]
     raft.step(InstallSnapshot(LEADER, 1, TERM, 0, 0, 9, 0, 0, b"", False))
     raft.ready()
     assert not raft.follows_steadily

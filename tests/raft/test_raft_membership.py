@@ -94,11 +94,11 @@ def test_a_later_version_is_named() -> None:
         (Change(move={2: b"b"}), "Nothing would change"),
         (Change(add={3: b""}), "id 3 has been used.*next free id is 6"),
         (Change(add={4: b""}), "id 4 has been used"),
-        (Change(remove=[9]), "Replica 9 is no member"),
-        (Change(promote=[9]), "Replica 9 is no member"),
-        (Change(move={9: b"x"}), "Replica 9 is no member"),
-        (Change(promote=[2]), "Replica 2 is a voter already"),
-        (Change(add={6: b""}, remove=[6]), "Replica 6 is no member|Replica 6 cannot be"),
+        (Change(remove=[9]), "Replica 9 is not a member"),
+        (Change(promote=[9]), "Replica 9 is not a member"),
+        (Change(move={9: b"x"}), "Replica 9 is not a member"),
+        (Change(promote=[2]), "Replica 2 is already a voter"),
+        (Change(add={6: b""}, remove=[6]), "Replica 6 is not a member|Replica 6 cannot be"),
         (Change(promote=[5], remove=[5]), "Replica 5 cannot be removed and kept"),
         (Change(remove=[1, 2, 3]), "at least one voter"),
         (Change(add={id: b"" for id in range(6, 100)}), "at most 64 members"),
@@ -150,7 +150,7 @@ def test_learners_that_caught_up_become_voters_together() -> None:
 
 
 def test_a_new_replica_starts_without_knowing_the_other_members() -> None:
-    with pytest.raises(ConfigurationError, match="learns from the leader"):
+    with pytest.raises(ConfigurationError, match="must not list any members"):
         Config(id=4, voters=[1], joining=True)
 
 
@@ -359,7 +359,9 @@ def test_only_a_leader_changes_the_members_and_not_while_it_hands_over() -> None
     handing = raft.change(Change(add={4: b""}))
 
     assert isinstance(refused, Refused) and "no leader is known" in refused.sentence
-    assert isinstance(handing, Refused) and "hands over to replica 2" in handing.sentence
+    assert (
+        isinstance(handing, Refused) and "transferring leadership to replica 2" in handing.sentence
+    )
 
 
 def test_voters_that_would_leave_no_majority_that_is_heard_are_not_removed() -> None:
@@ -372,7 +374,9 @@ def test_voters_that_would_leave_no_majority_that_is_heard_are_not_removed() -> 
     removing_live = raft.change(Change(remove=[2]))
     removing_dead = raft.change(Change(remove=[3]))
 
-    assert isinstance(removing_live, Refused) and "no majority is heard" in removing_live.sentence
+    assert (
+        isinstance(removing_live, Refused) and "cannot reach a majority" in removing_live.sentence
+    )
     assert removing_dead == 2
 
 

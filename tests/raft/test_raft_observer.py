@@ -9,7 +9,7 @@ from leftfold.raft import (
     AppendEntriesReply,
     Config,
     Entry,
-    Happening,
+    EventKind,
     HardState,
     Heartbeat,
     Membership,
@@ -30,7 +30,7 @@ class Notes:
     def observed(self, observation: Observation) -> None:
         self.seen.append(observation)
 
-    def take(self) -> list[Happening]:
+    def take(self) -> list[EventKind]:
         seen, self.seen = [each.what for each in self.seen], []
         return seen
 
@@ -41,7 +41,7 @@ def test_a_leader_reports_its_election_and_each_step_of_an_entry() -> None:
     lead(raft, 2)
     take(raft)
     roles = [
-        (each.role, each.term, each.voted_for) for each in notes.seen if each.what is Happening.ROLE
+        (each.role, each.term, each.voted_for) for each in notes.seen if each.what is EventKind.ROLE
     ]
     assert roles == [
         (Role.PRE_CANDIDATE, 0, 0),
@@ -58,10 +58,10 @@ def test_a_leader_reports_its_election_and_each_step_of_an_entry() -> None:
 
     last = notes.seen[-1]
     assert [each.what for each in notes.seen] == [
-        Happening.APPEND,
-        Happening.DURABLE,
-        Happening.MESSAGE,
-        Happening.COMMIT,
+        EventKind.APPEND,
+        EventKind.DURABLE,
+        EventKind.MESSAGE,
+        EventKind.COMMIT,
     ]
     assert (notes.seen[0].first, notes.seen[0].last, notes.seen[0].durable) == (2, 2, 1)
     assert notes.seen[2].commit == 0, "a message, before it is handled"
@@ -76,30 +76,30 @@ def test_a_follower_reports_its_leader_and_entries() -> None:
     raft.step(RequestVote(2, 1, 2, 1, 1))
     take(raft)
     assert notes.take() == [
-        Happening.MESSAGE,
-        Happening.ROLE,
-        Happening.ROLE,
-        Happening.DURABLE,
+        EventKind.MESSAGE,
+        EventKind.ROLE,
+        EventKind.ROLE,
+        EventKind.DURABLE,
     ], "a term, a vote, and both durable before the vote is sent"
 
     four = Membership(voters=[1, 2, 3], learners=[4])
     raft.step(append(2, 1, 1, Entry(2, 2, 2, CONFIGURATION, four.encode()), commit=1))
     assert notes.take() == [
-        Happening.MESSAGE,
-        Happening.APPEND,
-        Happening.MEMBERSHIP,
-        Happening.COMMIT,
+        EventKind.MESSAGE,
+        EventKind.APPEND,
+        EventKind.MEMBERSHIP,
+        EventKind.COMMIT,
     ]
     raft.step(append(3, 1, 1, entry(2, 3)))
     assert notes.take() == [
-        Happening.MESSAGE,
-        Happening.ROLE,
-        Happening.TRUNCATE,
-        Happening.MEMBERSHIP,
-        Happening.APPEND,
+        EventKind.MESSAGE,
+        EventKind.ROLE,
+        EventKind.TRUNCATE,
+        EventKind.MEMBERSHIP,
+        EventKind.APPEND,
     ]
     raft.snapshot_received(Received(9, 3, 9, 1, four))
-    assert notes.take() == [Happening.MEMBERSHIP, Happening.RESTORE]
+    assert notes.take() == [EventKind.MEMBERSHIP, EventKind.RESTORE]
 
 
 def test_recovering_the_log_is_not_reported() -> None:
@@ -118,7 +118,7 @@ def test_a_durable_write_is_reported_before_the_messages_that_waited_for_it() ->
 
     raft.persisted(ready.persist.sequence)
 
-    assert notes.seen[-1].what is Happening.DURABLE and notes.seen[-1].durable == 2
+    assert notes.seen[-1].what is EventKind.DURABLE and notes.seen[-1].durable == 2
     assert raft.ready().send_after_persist
 
 
@@ -175,5 +175,5 @@ def test_removed_entries_are_not_reported_as_durable() -> None:
     notes = Notes()
     raft_with([1, 1], observer=notes).step(append(2, 1, 1, entry(2, 2)))
 
-    (truncation,) = [one for one in notes.seen if one.what is Happening.TRUNCATE]
+    (truncation,) = [one for one in notes.seen if one.what is EventKind.TRUNCATE]
     assert (truncation.last, truncation.durable) == (1, 1)

@@ -405,7 +405,7 @@ def test_a_peer_that_needs_what_is_gone_is_asked_until_it_has_a_snapshot() -> No
     ("wrong", "sentence"),
     [
         ({"voters": []}, "at least one voter"),
-        ({"id": 4}, "no member"),
+        ({"id": 4}, "not a member"),
         ({"id": 0, "voters": [0]}, "start at 1"),
         ({"learners": [1]}, "not both"),
         ({"heartbeat_ticks": 0}, "at least one tick"),

@@ -262,7 +262,7 @@ def test_voters_are_not_removed_while_the_rest_is_being_repaired() -> None:
 
     refused = raft.change(Change(remove=[3]))
 
-    assert isinstance(refused, Refused) and "no majority is heard" in refused.sentence
+    assert isinstance(refused, Refused) and "cannot reach a majority" in refused.sentence
 
 
 def test_alone_there_is_nobody_to_repair_it() -> None:

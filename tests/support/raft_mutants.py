@@ -171,8 +171,8 @@ MUTANTS = (
     Mutant(
         "a removed leader leads on",
         "core.py",
-        "        elif self.id not in membership.voters:\n            self._leave_office()",
-        "        elif not membership.voters:\n            self._leave_office()",
+        "        elif self.id not in membership.voters:\n            self._step_down_after_removal()",
+        "        elif not membership.voters:\n            self._step_down_after_removal()",
     ),
     Mutant(
         "a removed replica that alone holds C_new stays silent",
@@ -243,7 +243,7 @@ MUTANTS = (
     Mutant(
         "a damaged replica votes",
         "core.py",
-        "free = free and (self._repair is None or self._may_found_with(message))",
+        "free = free and (self._repair is None or self._may_bootstrap_with(message))",
         "free = bool(free)",
         in_episodes=True,
     ),
@@ -276,8 +276,8 @@ MUTANTS = (
     Mutant(
         "an emptied replica votes for whom it cannot judge",
         "core.py",
-        "if not self._may_found or message.last_index:",
-        "if not self._may_found:",
+        "if not self._may_bootstrap or message.last_index:",
+        "if not self._may_bootstrap:",
     ),
     Mutant(
         "an emptied replica counts with what was committed before its loss",
@@ -317,7 +317,7 @@ MUTANTS = (
     Mutant(
         "an emptied replica votes for whom its former life agreed with",
         "core.py",
-        "return message.pre_vote or self._consents.get(message.source) == message.term",
+        "return message.pre_vote or self._pre_votes_granted.get(message.source) == message.term",
         "return True",
     ),
     Mutant(

@@ -11,7 +11,7 @@ from cluster import cluster
 from replica import wait_until
 from test_cluster import check, load
 
-from leftfold.raft import Happening, Membership, Observation, Role
+from leftfold.raft import EventKind, Membership, Observation, Role
 from leftfold.runtime.consensus.raft_trace import RaftTrace
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.replica.clock import Clock
@@ -129,7 +129,7 @@ def test_a_joint_configuration_is_written_with_both_halves(tmp_path: Path) -> No
     trace = RaftTrace.open(tmp_path / NAME, Clock())
     trace.observed(
         Observation(
-            what=Happening.MEMBERSHIP,
+            what=EventKind.MEMBERSHIP,
             id=1,
             term=2,
             voted_for=1,

@@ -1,9 +1,8 @@
-"""Finds replicas whose outputs or states differ. An actor that made the difference is quarantined; for
-any other one, the replica that differs from the majority stops.
+"""Detects replicas whose outputs or state diverge. If an actor is the cause, it is quarantined;
+otherwise the replica that disagrees with the majority stops.
 
-monitor.py           compares several times a second; a replica that differs stops, a leader hands
-                     over first
-settlement.py        finds the actor that made a difference, and has it quarantined
+monitor.py           compares several times a second, and stops a replica that diverges
+settlement.py        finds the actor that caused a divergence, and has it quarantined
 outputs.py           compares digests of logic's outputs, entry by entry, and decides which replica
                      is right
 state.py             compares digests of the whole state, at CHECK entries

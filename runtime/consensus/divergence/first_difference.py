@@ -6,10 +6,9 @@ Once it is known which entry differs, the leader asks for the digests after each
     leader ◄── OrdinalDigests ── each, in parts, from the outputs that its logic has kept
                                  (runtime/logic/recent_outputs.py)
 
-If a message is lost, the leader asks again. It waits for a replica that does not answer no longer
-than PATIENCE_TICKS; then the verdict names no ordinal. It names none either if the digests of all
-ordinals are equal: then the replicas have differed since before this entry, for example under
-another leader.
+The leader repeats lost requests. If a replica does not reply within PATIENCE_TICKS, the verdict
+names no ordinal. Nor does it if the digests match at every ordinal, which means that the replicas
+diverged before this entry, for example under another leader.
 """
 
 from struct import Struct
@@ -90,8 +89,7 @@ class FirstDifference:
         ordinals.ended = message.last or not ordinals.knows
 
     def forget(self) -> None:
-        """Forget all digests, since the role of this replica has changed or the entry is another
-        one."""
+        """Forget all digests, because the role or the entry has changed."""
         self.index = self._ticks = 0
         self._received.clear()
 

@@ -1,5 +1,5 @@
-"""Compares this replica with the others, and stops it if it differs from the majority, and no actor
-has made the difference (settlement.py).
+"""Compares this replica with its peers, and stops it if it diverges from the majority for a reason
+other than an actor (settlement.py).
 
 Followers send the leader the digest after each entry (outputs.py). At the first difference the
 majority decides which replica is wrong, and the leader asks for that entry's digests command by
@@ -8,10 +8,9 @@ both digests. Before each of its snapshots the leader writes a CHECK entry into 
 replica computes a digest of its whole state, in a child, and the same rule decides (state.py). This
 also finds a fault that has affected no output.
 
-A leader that is wrong first transfers its leadership. If there is no majority, one replica stops that
-differs from the leader, as long as all voters are there. Under the rules of older logs settlement.py
-is not used, and without a majority all replicas stop, the leader last, since its messages to the
-others may be lost.
+A leader that diverges first transfers leadership. If there is no majority but all voters are up,
+one replica that differs from the leader stops. Older cluster versions do not use settlement.py, and
+without a majority all replicas stop. The leader goes last, because its notices may be lost.
 """
 
 from collections.abc import Callable
@@ -46,15 +45,15 @@ class DivergenceMonitor:
     snapshots: SnapshotSchedule
     apply: Producer
     rules: int = field(default=0, init=False)
-    """leftfold's own rules that are in force."""
+    """The active cluster version."""
     settlement: Settlement = field(init=False)
     odd: Verdict | None = field(default=None, init=False)
     """The verdict that this leader differs from the majority. It stops once it has stepped down, or
     after HAND_OVER_NS."""
     hand_over_until_ns: int = field(default=0, init=False)
     suspect: bool = field(default=False, init=False)
-    """Whether this leader differs. It takes nothing from clients while it finds out at which
-    command it does, and hands over."""
+    """Whether this leader has diverged. It accepts no client requests while it locates the command
+    and transfers leadership."""
     urgent: bool = field(default=False, init=False)
     """Whether the replicas are still searching for the command of a difference. Then the next
     comparison follows at the next tick."""
@@ -104,8 +103,8 @@ class DivergenceMonitor:
             self._stop(verdict, now_ns)
 
     def _settle(self) -> Verdict | None:
-        """Settle differences that actors have made. Returns any other one: then one replica stops,
-        and never so many that no majority is left."""
+        """Resolve divergences caused by actors, and return any other. That stops one replica, but
+        never at the cost of the quorum."""
         verdict = self.settlement.look()
         if self.settlement.asks_ordinals:
             self._ask_for_ordinals()

@@ -4,12 +4,12 @@ second.
 Each follower sends the leader its digests as it applies entries, and the leader compares them with
 its own. At the first entry where two differ, the majority of the voters decides: the replica that
 differs stops, and names the entry and both digests. A leader that differs hands over first. Without
-a majority all stop, since nobody can tell which is right.
+a majority, all of them stop, since there is no telling which is right.
 
 A digest covers all outputs up to its entry, so a replica that differed once differs from then on.
 A replica whose state alone differs is found by state.py. The digests of the last WINDOW entries are
 kept; older ones that arrive are ignored. Messages may be lost, and after a change of leader they
-may begin at any entry. So nothing follows from missing digests, and the newest digest is repeated.
+may begin at any entry. Missing digests therefore prove nothing, and the newest digest is repeated.
 """
 
 from struct import Struct
@@ -117,7 +117,7 @@ class OutputChecks:
         """Compare the digests that have arrived. Returns the verdict on the first entry that
         differs, if there are enough digests for one.
 
-        A replica that was told to stop, and has, does not hide a later difference.
+        A replica that has already been stopped does not mask a later divergence.
         """
         for peer, blocks in self.waiting.items():
             while blocks and self._compare(peer, *blocks[0]):
@@ -129,7 +129,7 @@ class OutputChecks:
         return None
 
     def settle(self, index: int) -> None:
-        """From this entry on, the digests of all replicas are equal again, whatever they were."""
+        """Treat all replicas as agreeing again from this entry on."""
         self.base, self.sent_through = index, max(self.sent_through, index - 1)
         self.own.clear()
         for peer, (first, run) in self.differs.items():
@@ -155,7 +155,7 @@ class OutputChecks:
         if last >= self.base + len(self.own) // 4:
             return False
         if peer in self.differs:
-            self._go_on(peer, first, run)
+            self._extend_difference(peer, first, run)
             return True
         skipped = max(0, self.base - first)
         run, first = run[4 * skipped :], first + skipped
@@ -172,7 +172,7 @@ class OutputChecks:
                 break
         return True
 
-    def _go_on(self, peer: int, first: int, run: bytes) -> None:
+    def _extend_difference(self, peer: int, first: int, run: bytes) -> None:
         """Keep more digests of a peer that differs: there may be enough for a verdict only at a
         later entry."""
         begin, kept = self.differs[peer]
@@ -261,7 +261,7 @@ def command_at(entry: Entry, ordinal: int) -> str:
 
 
 def sentence(odd: Odd, command: str = "") -> str:
-    """The sentence that tells the operator why this replica stops."""
+    """The message that tells the operator why this replica stops."""
     where = f"by the end of entry {odd.index}"
     if odd.state:
         where = f"at entry {odd.index}"
@@ -269,12 +269,12 @@ def sentence(odd: Odd, command: str = "") -> str:
         where = f"at index {odd.index}, ordinal {odd.ordinal}"
         where += f", {command}" if command else ""
     if odd.expected == odd.found:
-        what = "hold different states" if odd.state else "have put out different things"
+        what = "hold different states" if odd.state else "have produced different outputs"
         return (
             f"The replicas {what} {where} (here the digest is {odd.found:08x}), and there is no majority that would "
             "say who is right: all stop. `leftfold diff` of two directories shows the command."
         )
-    what = "holds another state than" if odd.state else "has put out something else than"
+    what = "holds different state from" if odd.state else "has produced different output from"
     return (
         f"Replica {odd.target} {what} the majority {where}: its digest there is {odd.found:08x}, theirs "
         f"{odd.expected:08x}. It has stopped; `leftfold diff` of its directory and another's shows the command. Its state "

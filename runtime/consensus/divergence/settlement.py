@@ -1,7 +1,7 @@
-"""Settles a difference that one actor's handler has made, while all replicas go on.
+"""Resolves a divergence caused by one actor's handler, while all replicas keep running.
 
-A handler that depends on a global, an address or a set's order comes to other results on other
-replicas. Clients were answered by the leader, so its results count:
+A handler that depends on a global, a memory address or set order is nondeterministic. Clients saw
+the leader's results, so those take precedence:
 
     difference of outputs ──► first ordinal (first_difference.py) ──► logic names the actor
     difference of states  ──► CHECKs of ever smaller groups       ──► logic names the actor
@@ -9,9 +9,9 @@ replicas. Clients were answered by the leader, so its results count:
     QUARANTINE entry      ──► from there on no replica runs it; all take the leader's state of it
                               (actors/machine/quarantines.py), and the digests are equal again
 
-Then one more CHECK shows whether the actor has given others wrong messages. What no actor has made,
-as differing sessions, is left to monitor.py. Nothing here is urgent or must arrive: whatever is
-lost, or undone by a new leader, is found again.
+One more CHECK then shows whether the actor sent wrong messages to others. Divergences that no actor
+caused, such as differing sessions, are left to monitor.py. Nothing here needs prompt or reliable
+delivery: if a step is lost, or undone by a new leader, the divergence is detected again.
 """
 
 from collections import deque
@@ -56,7 +56,7 @@ class Settlement:
     _tables: set[int] = field(factory=set[int], init=False)
     """The CHECK entries of this leader that asked for a table."""
     _asked: AskCulprit | None = field(default=None, init=False)
-    """What logic was asked and has not answered."""
+    """The pending question to logic."""
     _parts: bytearray = field(factory=bytearray, init=False)
     _ticks: int = field(default=0, init=False)
     """How long the next step has been awaited."""
@@ -69,7 +69,7 @@ class Settlement:
         return waits or self._proposed > self.raft.applied_index
 
     def look(self) -> Verdict | None:
-        """Take the next step. Returns a difference that no actor has made."""
+        """Take the next step. Returns a divergence that no actor caused."""
         self.asks_ordinals = False
         if self.entries or self._proposed > self.raft.applied_index:
             return None
@@ -98,7 +98,7 @@ class Settlement:
         self._proposed = index
 
     def take(self, slot: memoryview) -> None:
-        """Logic says which entry comes next, in parts."""
+        """Receive one part of the next entry to propose from logic."""
         kind, part, is_last = unpack_culprit(slot)
         self._parts += part
         if is_last:
@@ -128,8 +128,8 @@ class Settlement:
         self._ticks = 0
 
     def _place(self, verdict: Verdict) -> Verdict | None:
-        """Find the first ordinal at which a follower differs from this leader, and ask logic whose
-        it is."""
+        """Find the first ordinal at which a follower differs from this leader, and ask logic which
+        actor produced it."""
         own = verdict.found[self.raft.id]
         others = frozenset(id for id, found in verdict.found.items() if found != own)
         found = self.first_difference.place(evolve(verdict, expected=own, odd=others))
@@ -145,7 +145,7 @@ class Settlement:
         return None
 
     def _question(self, verdict: Verdict, first: Place | None) -> AskCulprit | None:
-        """What to ask logic; None if no actor has made this difference."""
+        """What to ask logic; None if no actor caused this divergence."""
         index = verdict.index
         if first is None:
             return AskCulprit(Difference.UNKNOWN, index, 0)
@@ -163,7 +163,7 @@ class Settlement:
         return AskCulprit(kind, index, first.ordinal, command)
 
     def _command_at(self, index: int, ordinal: int) -> bytes:
-        """Head and key of a command; empty if memory does not have it any more."""
+        """A command's header and key, or empty if it is no longer in memory."""
         log = self.raft.log
         entries = log.entries(index, index) if log.first <= index <= log.last else None
         for at, (kind, _, slot) in enumerate(

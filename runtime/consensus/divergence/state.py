@@ -1,6 +1,6 @@
 """Compares the whole state of the replicas, at CHECK entries that the leader puts into the log.
 
-A wrong state is visible in no output until an output depends on it. So the leader proposes a CHECK
+Corrupt state goes unnoticed until an output depends on it. So the leader proposes a CHECK
 before each of its snapshots. Every replica that applies it forks a child that computes a digest of
 the state after that entry (runtime/logic/digest_child.py). Followers send the digest to the leader,
 and the majority decides as it does over outputs (outputs.py). A replica without a digest (its fork

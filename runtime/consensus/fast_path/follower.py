@@ -1,15 +1,15 @@
-"""Hands a follower's state to C for its ordinary turns (follower_turns.h), and takes it back.
+"""Hands a follower's state to the C fast path (follower_turns.h), and takes it back.
 
-`enter` checks that no object with a part in an ordinary turn has anything unusual to do, and copies
-the state to C, including a small number of entries and messages in flight. `leave` copies it back,
-and puts each object into the state that its own methods would have reached.
+`enter` checks that no component has unusual work pending, and copies the state to C, including a
+few in-flight entries and messages. `leave` copies it back, leaving each component as its own
+methods would have.
 """
 
 from typing import TYPE_CHECKING
 
 from attrs import define, evolve, field
 
-from ....raft import Stretch
+from ....raft import FastPathState
 from ....shm import Waiter
 from ..._native import ffi, lib
 from ...protocol import raft_messages, slots
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from ..process import Consensus
 
 RUN_BYTES_MAX = NEW_ENTRIES_BYTES_MAX // 4
-"""The most that a turn takes from one ring."""
+"""The most that one iteration reads from a ring."""
 REFILL_SHARE = 2
 """If logic is far behind, Python gives it more entries once 1 / REFILL_SHARE of `apply` is free."""
 CARRIED_BYTES_MAX = NEW_ENTRIES_BYTES_MAX // 8
@@ -39,8 +39,7 @@ CARRIED_MAX = 64
 
 @define(eq=False)
 class FollowerTurns:
-    """The struct that C works on (follower_turns.h), and the objects whose state it has for a
-    time."""
+    """The struct that C works on (follower_turns.h), and the objects whose state it borrows."""
 
     consensus: "Consensus"
     bell: Waiter
@@ -50,7 +49,7 @@ class FollowerTurns:
     """Objects to which the struct points, which must live as long as it does."""
     _last: int = field(default=0, init=False)
     """The log's end when the run began."""
-    _began: Stretch = field(init=False, repr=False)
+    _began: FastPathState = field(init=False, repr=False)
 
     def __attrs_post_init__(self) -> None:
         consensus = self.consensus
@@ -79,14 +78,14 @@ class FollowerTurns:
     # From Python to C
 
     def enter(self) -> bool:
-        """Give C the state, if the next turn may be an ordinary one."""
+        """Hand the state to C if the next iteration qualifies for the fast path."""
         if not self._may_enter():
             return False
-        standing = self.consensus.raft.standing()
-        if not self._carry(standing):
+        exported = self.consensus.raft.export_state()
+        if not self._carry(exported):
             return False
-        self._began = standing
-        self._give(standing)
+        self._began = exported
+        self._give(exported)
         return True
 
     def _may_enter(self) -> bool:
@@ -103,7 +102,7 @@ class FollowerTurns:
             and not consensus.admin_replies.waiting
             and not peers.unsent_peers
             and not peers.disk_low
-            and not peers.is_asked  # Python tries in each turn to pass the question on to logic.
+            and not peers.is_asked  # Python must forward the question to logic.
             and not journal.waiting
             and bool(journal.repeated)
             and len(journal.writes) <= CARRIED_MAX
@@ -114,11 +113,11 @@ class FollowerTurns:
             and raft.config.recent_bytes_max >= len(self._slots)
         )
 
-    def _carry(self, standing: Stretch) -> bool:
+    def _carry(self, exported: FastPathState) -> bool:
         """Give C the entries, writes and acknowledgements in flight. Returns False if there are too
         many, or if the entries are not in memory."""
         follow, feed, log = self._follow, self.consensus.feed, self.consensus.raft.log
-        if len(standing.replies) > CARRIED_MAX or standing.applying != feed.feedable:
+        if len(exported.replies) > CARRIED_MAX or exported.applying != feed.feedable:
             return False
         self._last = log.last
         follow.refill_bytes = self._refill_bytes() if feed.fed < feed.feedable else 0
@@ -128,8 +127,8 @@ class FollowerTurns:
             return False
         if log.last >= first and not self._carry_entries(first, log.last):
             return False
-        copy_writes(follow.writes, self.consensus.journal, standing)
-        for at, (sequence, index) in enumerate(standing.replies):
+        copy_writes(follow.writes, self.consensus.journal, exported)
+        for at, (sequence, index) in enumerate(exported.replies):
             follow.replies[at].sequence, follow.replies[at].index = sequence, index
         return True
 
@@ -155,7 +154,7 @@ class FollowerTurns:
             self._follow.begins[at] = size
         return True
 
-    def _give(self, standing: Stretch) -> None:
+    def _give(self, exported: FastPathState) -> None:
         follow, consensus = self._follow, self.consensus
         raft, deadline_ns = consensus.raft, consensus.deadline_ns
         follow.id, follow.leader = raft.id, raft.leader_id
@@ -171,18 +170,18 @@ class FollowerTurns:
             "deadline_ns": slots.NO_DEADLINE if deadline_ns is None else deadline_ns,
             "given_bytes": 0,
             "digests_bytes": 0,
-            "elapsed": standing.election_elapsed,
+            "elapsed": exported.election_elapsed,
             "entries": self._last + 1 - follow.first,
             "write_first": 0,
-            "write_count": len(standing.writes),
+            "write_count": len(exported.writes),
             "reply_first": 0,
-            "reply_count": len(standing.replies),
-            **numbers_of(standing),
+            "reply_count": len(exported.replies),
+            **numbers_of(exported),
         }
 
     @property
     def turned(self) -> int:
-        """The number of turns in the last run."""
+        """The number of iterations in the last run."""
         turns: int = self._follow.turns
         return turns
 
@@ -192,13 +191,13 @@ class FollowerTurns:
         return bool(self._follow.refill_bytes)
 
     def run(self, until_ns: int, spin_ns: int) -> int:
-        """Run turns in C. Returns the `follower_reason` why they ended."""
+        """Run the loop in C. Returns the `follower_reason` for leaving it."""
         reason: int = lib.follower_run(self._follow, until_ns, spin_ns)
         assert reason != lib.FOLLOWER_BROKEN, "a ring or the bell refused"
         return reason
 
     def turn(self) -> int:
-        """Run one turn without waiting, for tests."""
+        """Run one iteration without waiting, for tests."""
         reason: int = lib.follower_turn(self._follow, self.consensus.clock.monotonic_ns())
         return reason
 
@@ -214,7 +213,7 @@ class FollowerTurns:
         packed, entries = new_entries(
             self._slots, self._place, self._last + 1, now.last, now.applied
         )
-        raft.stretch(
+        raft.import_state(
             evolve(
                 self._began,
                 packed=packed,
@@ -249,6 +248,6 @@ class FollowerTurns:
         return found
 
     def _place(self, index: int) -> int:
-        """The place where the slot of this entry begins."""
+        """The offset of this entry's slot."""
         place: int = self._follow.begins[index - self._follow.first]
         return place

@@ -1,7 +1,7 @@
-/* See follower_turns.h. A turn does the same, in the same order, as `work` of runtime/consensus/process.py. */
+/* See follower_turns.h. Each iteration mirrors `work` in ../process.py, step for step. */
 #include "follower_turns.h"
 
-/* The places of the numbers in each message, as runtime/protocol/raft_messages.py writes them. */
+/* The offsets of the fields in each message, as runtime/protocol/raft_messages.py writes them. */
 enum { TARGET = 8, SOURCE = 16, TERM = 24 };
 enum { PREV_INDEX = 32, PREV_TERM = 40, APPEND_COMMIT = 48, BULK = 56 };
 enum { HEARTBEAT_COMMIT = 32, ROUND = 40 };
@@ -15,7 +15,7 @@ enum { PERSISTED_AT = 1, APPLIED_AT = 2, RECEIVE_AT = 3 };
 /* A run of slots in a ring. */
 struct run { const uint8_t *slots; uint64_t bytes; };
 
-/* A turn while it is computed: `n` is the state after it. */
+/* An iteration being computed; `n` is the resulting state. */
 struct turn {
     struct follower_turns *f;
     struct follower_numbers n;
@@ -160,7 +160,7 @@ static int take_append(struct turn *t, const uint8_t *slot, uint64_t length)
     if (n->reply_count == FOLLOWER_REPLIES)
         return FOLLOWER_FULL;
     commit_to(n, wire_u64(slot + APPEND_COMMIT));
-    /* I4: the entries of this turn are in the next write. */
+    /* I4: the entries of this iteration are in the next write. */
     f->replies[(n->reply_first + n->reply_count++) % FOLLOWER_REPLIES] =
         (struct follower_reply){n->sequence + (t->appended_bytes != 0), n->last};
     return FOLLOWER_DONE;
@@ -196,8 +196,8 @@ static int take_receive(struct turn *t, struct run run)
     return FOLLOWER_DONE;
 }
 
-/* Compute the output, as `Raft.ready()` would return it: one write, the messages that may be sent, and the entries that
- * logic may be given. */
+/* Compute the output as `Raft.ready()` would: one write, the messages that may be sent, and the
+ * entries that logic may apply. */
 
 static int plan_write(struct turn *t)
 {
@@ -205,7 +205,7 @@ static int plan_write(struct turn *t)
     if (!t->appended_bytes)
         return FOLLOWER_DONE; /* a new commit index alone needs no write */
     if (t->f->now.write_count == FOLLOWER_WRITES)
-        return FOLLOWER_FULL; /* a place that this turn frees must stay unchanged until the turn is certain */
+        return FOLLOWER_FULL; /* do not reuse a freed element until this iteration is final */
     n->given_commit = smaller(n->commit, n->durable); /* I6 */
     n->handed_bytes += t->appended_bytes + WIRE_HARD_STATE_BYTES;
     t->f->writes[(n->write_first + n->write_count++) % FOLLOWER_WRITES] =
@@ -277,7 +277,7 @@ static int plan(struct turn *t, struct run persisted, struct run applied, struct
     return planned;
 }
 
-/* Carry out the turn. */
+/* Execute the iteration. */
 
 static int write_messages(struct turn *t, uint64_t begin, uint64_t end)
 {
@@ -352,7 +352,7 @@ int follower_turn(struct follower_turns *f, int64_t now_ns)
     int planned = plan(&t, persisted, applied, receive, ticks);
     if (planned != FOLLOWER_DONE)
         return planned;
-    /* From here on the turn is done in C. */
+    /* From here on, C is committed to this iteration. */
     int fine = release(f, PERSISTED_AT, persisted) & release(f, APPLIED_AT, applied) & release(f, RECEIVE_AT, receive) & put_out(&t);
     f->now = t.n;
     f->turns++;
@@ -365,7 +365,7 @@ int follower_turn(struct follower_turns *f, int64_t now_ns)
     return fine ? FOLLOWER_DONE : FOLLOWER_BROKEN;
 }
 
-/* A number that changes with every turn that does work; heartbeats and ticks do not count. */
+/* A progress marker that changes whenever real work is done, ignoring heartbeats and ticks. */
 static uint64_t moved(const struct follower_turns *f) { return f->now.last + f->now.persisted + f->now.applied; }
 
 /* Whether the next input may arrive very soon, so that the wait begins with spinning. */

@@ -1,14 +1,14 @@
-/* follower_turns: the ordinary turns of a follower, without Python.
+/* follower_turns: a follower's steady-state loop, in C.
  *
- * While the leader's new entries follow the end of the log, a follower's work is arithmetic. Entries from
- * `receive` go to `persist`, are acknowledged on `send` once they are durable, and go to `apply` once they are
- * committed as well; heartbeats are answered. Only one side has the state at a time: Python hands it over
- * (follower.py, `enter`), C runs turns and waits, and Python takes it back (`leave`) as if it had done every turn
- * itself.
+ * While new entries simply extend the log, a follower's work is arithmetic. Entries from `receive`
+ * go to `persist`, are acknowledged on `send` once durable, and go to `apply` once also committed;
+ * heartbeats are answered. Only one side owns the state at a time: Python hands it over (`enter` in
+ * follower.py), C loops and waits, and Python takes it back (`leave`) as if it had run every
+ * iteration itself.
  *
  * Guarantees:
- * - A turn takes everything that is in `persisted`, `applied` and `receive`, as a turn in Python does, or nothing.
- *   It is computed on a copy of the state, including the room for its output, before anything is taken or written.
+ * - Like Python's, an iteration consumes all of `persisted`, `applied` and `receive`, or nothing.
+ *   It is first computed on a copy of the state, which includes checking for room for its output.
  * - What C does not handle stays in its ring, for Python: another term, source or kind of message; entries that do
  *   not begin where the log ends, or whose kind has a meaning for Raft; a run that is too long. So does everything
  *   while an output has no room.
@@ -21,8 +21,8 @@
  * If logic is far behind, Python gives it the entries from before the run. Then C writes nothing to `apply`, and the
  * run ends when there is enough room again.
  *
- * A tick counts how long the leader has been silent. Python does the tick that ends the election time-out, and
- * everything in an election.
+ * Ticks measure how long the leader has been silent. Python handles the tick that reaches the
+ * election timeout, and the election itself.
  */
 #ifndef CFFI_CDEF
 #pragma once
@@ -33,11 +33,11 @@
 
 #define FOLLOWER_INPUTS 6
 #define FOLLOWER_ENTRIES 4096  /* the most in one run */
-#define FOLLOWER_UNFED 512     /* likewise, if C gives logic none: Python makes an object of each of them */
+#define FOLLOWER_UNFED 512     /* the same when Python feeds logic, since it unpacks each one */
 #define FOLLOWER_WRITES 256    /* the most that the journal has not confirmed */
 #define FOLLOWER_REPLIES 256   /* the most acknowledgements that wait for a write */
 #define FOLLOWER_DIGESTS_BYTES 16384
-#define FOLLOWER_MESSAGES_BYTES 16384 /* the most output to `send` in one turn */
+#define FOLLOWER_MESSAGES_BYTES 16384 /* the most output to `send` in one iteration */
 
 /* The bit of each input ring in the result of `ready_of`, in the order of `inputs`. */
 enum follower_input {
@@ -45,11 +45,11 @@ enum follower_input {
     FOLLOWER_RECEIVE = 8, FOLLOWER_BULK_RECEIVE = 16, FOLLOWER_INGRESS = 32
 };
 
-/* Why a run, or a turn, ended. */
+/* Why a run or an iteration ended. */
 enum follower_reason {
-    FOLLOWER_IDLE = 0,    /* a turn had no input */
-    FOLLOWER_DONE = 1,    /* a turn has handled all input */
-    FOLLOWER_DUE = 2,     /* `until_ns` has come, or the election time-out has ended */
+    FOLLOWER_IDLE = 0,    /* there was no input */
+    FOLLOWER_DONE = 1,    /* all input was handled */
+    FOLLOWER_DUE = 2,     /* `until_ns` or the election timeout was reached */
     FOLLOWER_OTHER = 3,   /* there is something that Python must do */
     FOLLOWER_FULL = 4,    /* there is no room in a ring, or in `struct follower_turns` */
     FOLLOWER_SIGNAL = 5,
@@ -63,7 +63,7 @@ struct follower_write { uint64_t handed_bytes, sequence, last, commit; };
 /* An acknowledgement up to `index` that waits for the write `sequence`. */
 struct follower_reply { uint64_t sequence, index; };
 
-/* The state that a turn changes, with the names of raft/core.py. The whole log was handed to the journal. */
+/* The mutable state, named as in raft/core.py. The whole log has been submitted to the journal. */
 struct follower_numbers {
     uint64_t last, commit;
     uint64_t durable, durable_commit, persisted;
@@ -76,7 +76,7 @@ struct follower_numbers {
     uint32_t digests_bytes;
     uint32_t elapsed;              /* ticks since the last message of the leader */
     uint32_t entries;              /* the number of entries in `slots` */
-    uint32_t write_first, write_count, reply_first, reply_count; /* places in the circular buffers */
+    uint32_t write_first, write_count, reply_first, reply_count; /* positions in the circular buffers */
 };
 
 struct follower_turns {
@@ -86,7 +86,7 @@ struct follower_turns {
     struct ring_end *inputs[FOLLOWER_INPUTS];
     struct ring_end *persist, *apply, *send;
     uint64_t persist_bytes, apply_bytes, send_bytes; /* the capacities of the three rings */
-    uint64_t run_bytes_max;                          /* the most from one input in one turn */
+    uint64_t run_bytes_max;                          /* the most from one input in one iteration */
     uint64_t little_bytes;                           /* after an entry larger than this there is no spinning */
     uint64_t slot_bytes_max;                         /* the longest slot that `persist` and `apply` take */
     uint64_t slots_bytes_max;
@@ -102,7 +102,7 @@ struct follower_turns {
     struct follower_numbers now;
     struct follower_write writes[FOLLOWER_WRITES];
     struct follower_reply replies[FOLLOWER_REPLIES];
-    uint64_t turns;                                  /* how many turns of this run had something to do */
+    uint64_t turns;                                  /* the iterations of this run that did work */
     /* ENTRY slots, one after the other: those that logic lacked when the run began (unless Python gives them to it),
      * and those that have arrived since. */
     uint8_t *slots;
@@ -111,8 +111,8 @@ struct follower_turns {
     uint8_t messages[FOLLOWER_MESSAGES_BYTES];
 };
 
-/* Run one turn, including the tick if it is due. Returns a follower_reason. */
+/* Run one iteration, including the tick if it is due. Returns a follower_reason. */
 int follower_turn(struct follower_turns *following, int64_t now_ns);
 
-/* Run turns and waits until Python must do something, or until `until_ns`. Returns a follower_reason. */
+/* Loop until Python is needed, or until `until_ns`. Returns a follower_reason. */
 int follower_run(struct follower_turns *following, int64_t until_ns, int64_t spin_ns);

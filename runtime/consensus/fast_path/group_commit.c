@@ -2,7 +2,7 @@
 #include "group_commit.h"
 
 enum {
-    SLOW_SYNC_NS = 500000, /* on a quicker disk two groups are better: one keeps the processors busy */
+    SLOW_SYNC_NS = 500000, /* on a faster disk two groups are better: one keeps the CPUs busy */
     WAIT_NS_MAX = 4000000, /* after a longer pause the journal would begin to prepare its files */
     PAUSE_MAX = 63
 };

@@ -1,9 +1,9 @@
 /* group_commit: after a slow sync, the next entry waits a moment for the clients that are being answered.
  *
- * Clients that wait for each answer otherwise fall into two groups, of which one is synced while the other one waits,
- * and each command takes the time of two syncs. So the leader waits until about as many bytes have come as it has just
- * made durable, for at most three quarters of a sync. It never waits for a single client. If the bytes do not come in
- * time, as with clients that send at their own pace, it tries again less and less often.
+ * Otherwise closed-loop clients split into two groups that take turns being synced, and every
+ * command costs two syncs. So the leader waits until about as many bytes have arrived as it just
+ * made durable, for at most three quarters of a sync. It never waits for a single client. If the
+ * bytes do not arrive in time, as with open-loop clients, it backs off exponentially.
  *
  * This decides only when `ingress` is read, so queries wait too. C and Python (../ingress.py) share the
  * struct, because queries among the commands make the leader switch between the two.
@@ -18,11 +18,11 @@ struct group_commit {
     int64_t until_ns; /* the end of the wait; 0: there is none */
     uint64_t bytes;   /* what it waits for */
     uint64_t request_bytes; /* if queries came with the last entry, the mean size of all these requests; else 0 */
-    uint32_t pause, paused; /* how many syncs go without a wait after a vain one, and how many of them are left */
+    uint32_t pause, paused; /* the backoff after a fruitless wait, in syncs, and what remains */
 };
 
-/* A sync has ended, of `count` commands in `bytes`, while `waiting_bytes` of others have come. */
+/* A sync of `count` commands in `bytes` has finished; `waiting_bytes` arrived meanwhile. */
 void group_commit_synced(struct group_commit *group, int64_t now_ns, int64_t sync_ns, uint64_t count, uint64_t bytes,
                          uint64_t waiting_bytes);
-/* How many bytes must be there for the next entry; 0: any. */
+/* How many bytes must be waiting before the next entry is proposed; 0 means any amount. */
 uint64_t group_commit_wanted(struct group_commit *group, int64_t now_ns, uint64_t waiting_bytes);

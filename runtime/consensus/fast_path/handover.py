@@ -1,13 +1,12 @@
-"""Copies state between Python's objects and the structs of C; leader.py and follower.py share it.
+"""Copies state between Python objects and C structs, for leader.py and follower.py.
 
 Writes that the journal has not confirmed are in a circular buffer of `struct leader_write` or
 `struct follower_write`: the bytes handed over, the write's sequence number, and the end of the log
 and the commit index that the write contains.
 
-New entries are ENTRY slots, one after the other. Entries that logic has applied by the end of a run
-are hardly ever read again. So they go into Raft's log as one copy of the bytes, which is unpacked
-only if somebody reads it (raft/log.py): to make thousands of small objects at once would delay all
-clients by milliseconds.
+New entries are consecutive ENTRY slots. Those that logic has applied by the end of a run are rarely
+read again, so they enter Raft's log as one byte string that is unpacked on demand (raft/log.py).
+Creating thousands of small objects at once would stall all clients for milliseconds.
 """
 
 from collections.abc import Callable
@@ -15,7 +14,7 @@ from functools import partial
 from mmap import mmap
 from typing import TYPE_CHECKING
 
-from ....raft import Entry, Packed, Stretch
+from ....raft import Entry, FastPathState, Packed
 from ...protocol import slots
 from ..journal_writes import JournalWrites, entry_in
 
@@ -35,15 +34,15 @@ NUMBERS = (
 """Fields that both structs have, with the names of raft/bulk_steps.py."""
 
 
-def numbers_of(source: "Stretch | CData") -> dict[str, int]:
+def numbers_of(source: "FastPathState | CData") -> dict[str, int]:
     """The numbers that Raft's state and both structs share."""
     return {name: getattr(source, name) for name in NUMBERS}
 
 
-def copy_writes(circle: "CData", journal: JournalWrites, standing: Stretch) -> None:
+def copy_writes(circle: "CData", journal: JournalWrites, exported: FastPathState) -> None:
     """Copy the writes that are not confirmed to the beginning of C's circular buffer."""
     handed = {sequence: handed_bytes for handed_bytes, sequence in journal.writes}
-    for at, (sequence, last, commit) in enumerate(standing.writes):
+    for at, (sequence, last, commit) in enumerate(exported.writes):
         write = circle[at]
         write.handed_bytes, write.sequence = handed[sequence], sequence
         write.last, write.commit = last, commit
@@ -69,8 +68,8 @@ def entry_buffer() -> mmap:
 def new_entries(
     run: memoryview, place: Callable[[int], int], first: int, last: int, applied: int
 ) -> tuple[Packed | None, list[Entry]]:
-    """The entries `first` … `last`: those up to `applied` packed, the others unpacked. `place`
-    tells where in the run an index begins, also for `last + 1`."""
+    """The entries `first` … `last`, packed up to `applied` and unpacked after it. `place` maps an
+    index, including `last + 1`, to its offset in the run."""
     through = min(applied, last)
     if through < first + FEW:
         return None, entries_in(run[place(first) : place(last + 1)])

@@ -1,8 +1,8 @@
-"""Hands a leader's state to C for its ordinary turns (leader_turns.h), and takes it back.
+"""Hands a leader's state to the C fast path (leader_turns.h), and takes it back.
 
-`enter` checks that no object with a part in an ordinary turn has anything unusual to do, and copies
-the state to C, including a small number of entries and messages in flight. `leave` copies it back,
-and puts each object into the state that its own methods would have reached.
+`enter` checks that no component has unusual work pending, and copies the state to C, including a
+few in-flight entries and messages. `leave` copies it back, leaving each component as its own
+methods would have.
 """
 
 from struct import Struct
@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from attrs import define, evolve, field
 
-from ....raft import Hearing, PeerStretch, Stretch, majority
+from ....raft import FastPathState, PeerActivity, PeerState, majority
 from ....shm import Counters, Waiter
 from ..._native import ffi, lib
 from ...metrics.entry_times import ROWS, EntryTimes
@@ -39,8 +39,7 @@ _PAIR = Struct("<QQ")
 
 @define(eq=False)
 class LeaderTurns:
-    """The struct that C works on (leader_state.h), and the objects whose state it has for a
-    time."""
+    """The struct that C works on (leader_state.h), and the objects whose state it borrows."""
 
     consensus: "Consensus"
     bell: Waiter
@@ -50,7 +49,7 @@ class LeaderTurns:
     _slots: "CData" = field(init=False, repr=False)
     _digests: "CData" = field(init=False, repr=False)
     _peer_digests: "CData" = field(init=False, repr=False)
-    _began: Stretch = field(init=False, repr=False)
+    _began: FastPathState = field(init=False, repr=False)
 
     def __attrs_post_init__(self) -> None:
         consensus, limits = self.consensus, self.consensus.config.limits
@@ -121,14 +120,14 @@ class LeaderTurns:
     # From Python to C
 
     def enter(self) -> bool:
-        """Give C the state, if the next turn may be an ordinary one."""
+        """Hand the state to C if the next iteration qualifies for the fast path."""
         consensus = self.consensus
         raft = consensus.raft
         if not self._may_enter() or not self._carry(raft.applied_index + 1):
             return False
         lead, log, feed, journal = self._lead, raft.log, consensus.feed, consensus.journal
-        log_time, standing = consensus.log_time, raft.standing()
-        self._began = standing
+        log_time, exported = consensus.log_time, raft.export_state()
+        self._began = exported
         assert log_time is not None
         lead.unapplied_max = raft.config.unapplied_entries_max
         lead.unapplied_bytes_max = raft.config.unapplied_bytes_max
@@ -136,15 +135,15 @@ class LeaderTurns:
         lead.log_ns, lead.monotonic_ns = log_time.base_log_ns, log_time.base_monotonic_ns
         lead.log_halvings = log_time.halvings
         lead.last_time_ns = log.last_time_ns
-        for name, number in numbers_of(standing).items():
+        for name, number in numbers_of(exported).items():
             setattr(lead, name, number)
         lead.fed = feed.fed
         lead.handed_bytes, lead.repeats = journal.handed_bytes, bool(journal.repeated)
         lead.records_outputs = consensus.records_outputs
         lead.unfed_bytes = feed.unfed_bytes
-        self._give_peers(standing)
-        copy_writes(lead.writes, journal, standing)
-        lead.write_first, lead.write_count = 0, len(standing.writes)
+        self._give_peers(exported)
+        copy_writes(lead.writes, journal, exported)
+        lead.write_first, lead.write_count = 0, len(exported.writes)
         deadline_ns, due_ns = consensus.deadline_ns, consensus.timer_due_ns
         lead.deadline_ns = slots.NO_DEADLINE if deadline_ns is None else deadline_ns
         lead.timer_due_ns = min(due_ns, TIME_MAX)
@@ -153,32 +152,32 @@ class LeaderTurns:
         lead.tick_due_ns, lead.tick_ns = consensus.next_tick_ns, consensus.tick_ns
         lead.heartbeat_ticks = raft.config.heartbeat_ticks
         lead.election_ticks = raft.config.election_ticks
-        lead.heartbeat_elapsed = standing.heartbeat_elapsed
-        lead.election_elapsed = standing.election_elapsed
-        lead.awaited, lead.awaited_ticks = standing.awaited, standing.awaited_ticks
-        lead.round = standing.round
+        lead.heartbeat_elapsed = exported.heartbeat_elapsed
+        lead.election_elapsed = exported.election_elapsed
+        lead.awaited, lead.awaited_ticks = exported.awaited, exported.awaited_ticks
+        lead.round = exported.round
         lead.unwritten_bytes = lead.given_bytes = lead.reads = lead.turns = 0
         lead.digests_first = lead.digests_bytes = lead.peer_digests_bytes = lead.dropped = 0
         return True
 
-    def _give_peers(self, given: Stretch) -> None:
+    def _give_peers(self, given: FastPathState) -> None:
         lead, raft = self._lead, self.consensus.raft
         voters = raft.membership.voters
         lead.peers_count, lead.majority = len(raft.progress), majority(len(voters))
         lead.flights_max = raft.config.appends_in_flight_max
         lead.flight_bytes_max = raft.config.entries_in_flight_bytes_max
         for at, (id, progress) in enumerate(raft.progress.items()):
-            peer, standing, hearing = lead.peers[at], given.peers.get(id), given.hearing[id]
+            peer, exported, hearing = lead.peers[at], given.peers.get(id), given.hearing[id]
             peer.id, peer.votes, peer.match = id, id in voters, progress.match
-            peer.keeps_up = standing is not None
+            peer.keeps_up = exported is not None
             peer.active, peer.spoken = hearing.active, hearing.spoken
             peer.silent_ticks = hearing.silent_ticks
-            if standing is None:
+            if exported is None:
                 continue
-            peer.next, peer.round = standing.next, standing.round
-            peer.flight_first, peer.flight_count = 0, len(standing.in_flight)
+            peer.next, peer.round = exported.next, exported.round
+            peer.flight_first, peer.flight_count = 0, len(exported.in_flight)
             peer.flight_bytes = progress.in_flight_bytes
-            for place, (last, size) in enumerate(standing.in_flight):
+            for place, (last, size) in enumerate(exported.in_flight):
                 flight = peer.flights[place]
                 flight.last, flight.bytes = last, size
 
@@ -254,12 +253,12 @@ class LeaderTurns:
 
     @property
     def turned(self) -> int:
-        """The number of turns in the last run."""
+        """The number of iterations in the last run."""
         turns: int = self._lead.turns
         return turns
 
     def run(self, until_ns: int, spin_ns: int) -> int:
-        """Run turns in C. Returns the `leader_reason` why they ended."""
+        """Run the loop in C. Returns the `leader_reason` for leaving it."""
         reason: int = lib.leader_run(self._lead, until_ns, spin_ns)
         assert reason != lib.LEADER_BROKEN, "a ring or the bell refused"
         return reason
@@ -276,7 +275,7 @@ class LeaderTurns:
         writes = writes_in(lead.writes, lib.LEADER_WRITES, lead.write_first, lead.write_count)
         packed, entries = new_entries(run, self._place, raft.log.last + 1, lead.last, lead.applied)
         self._return_proposals(run)
-        raft.stretch(
+        raft.import_state(
             evolve(
                 self._began,
                 packed=packed,
@@ -338,15 +337,14 @@ class LeaderTurns:
         )
 
     def _place(self, index: int) -> int:
-        """The place where the slot of this entry begins; the entry after the last is allowed
-        too."""
+        """The offset of this entry's slot; also valid for the index after the last."""
         lead = self._lead
         place: int = lead.slots_bytes if index > lead.last else lead.entries[index - lead.first].at
         return place
 
-    def _peers(self) -> dict[int, PeerStretch]:
+    def _peers(self) -> dict[int, PeerState]:
         """The state of the peers that had been sent everything when the run began."""
-        found: dict[int, PeerStretch] = {}
+        found: dict[int, PeerState] = {}
         for at in range(self._lead.peers_count):
             peer = self._lead.peers[at]
             if not peer.keeps_up:
@@ -355,14 +353,14 @@ class LeaderTurns:
             for place in range(peer.flight_first, peer.flight_first + peer.flight_count):
                 flight = peer.flights[place % lib.LEADER_FLIGHTS]
                 flights.append((flight.last, flight.bytes))
-            found[peer.id] = PeerStretch(peer.match, peer.next, peer.round, flights)
+            found[peer.id] = PeerState(peer.match, peer.next, peer.round, flights)
         return found
 
-    def _hearing(self) -> dict[int, Hearing]:
-        """When the leader last received a message of each peer."""
+    def _hearing(self) -> dict[int, PeerActivity]:
+        """When the leader last heard from each peer."""
         peers = [self._lead.peers[at] for at in range(self._lead.peers_count)]
         return {
-            peer.id: Hearing(bool(peer.active), bool(peer.spoken), peer.silent_ticks)
+            peer.id: PeerActivity(bool(peer.active), bool(peer.spoken), peer.silent_ticks)
             for peer in peers
         }
 

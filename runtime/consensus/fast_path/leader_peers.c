@@ -11,7 +11,7 @@ static struct leader_peer *peer_of(struct leader_turns *l, uint64_t id)
     return NULL;
 }
 
-/* A number of a message: target, source, term, then those of its type. */
+/* A field of a message: target, source, term, then those of its type. */
 static uint64_t number(const uint8_t *slot, int at) { return wire_u64(slot + 8 + 8 * at); }
 
 static int numbers_are_ordinary(const uint8_t *slot, int count)

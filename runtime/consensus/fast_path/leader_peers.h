@@ -1,4 +1,4 @@
-/* leader_peers: the part of a leader's ordinary turn that handles the peers' answers and sends them messages. */
+/* leader_peers: the part of a leader's fast path that sends to peers and handles their replies. */
 #ifndef CFFI_CDEF
 #pragma once
 #include "leader_state.h"
@@ -9,7 +9,7 @@ int leader_messages_are_ordinary(struct leader_turns *l, const uint8_t *run, uin
 /* Handle the messages. Returns whether something was sent. */
 int leader_take_messages(struct leader_turns *l, const uint8_t *run, uint64_t bytes);
 
-/* Whether nothing but heartbeats follows from the next tick. */
+/* Whether the next tick would do no more than send heartbeats. */
 int leader_tick_is_quiet(const struct leader_turns *l);
 
 /* Do the tick. Returns whether something was sent. */

@@ -1,4 +1,4 @@
-/* leader_state: the state that a leader's ordinary turns change (leader_turns.h).
+/* leader_state: the state of a leader's fast path (leader_turns.h).
  *
  * leader.py writes the struct when a run in C begins, and reads it when the run ends. The sizes of arrays are numbers,
  * with the constant's name in a comment, since cffi evaluates no expressions.
@@ -28,7 +28,7 @@ enum leader_input {
 /* An entry of this run, or one that was in flight when it began. */
 struct leader_entry {
     uint64_t since_ns;         /* the time of its proposal */
-    uint64_t at;               /* the place of its ENTRY slot in `slots` */
+    uint64_t at;               /* the offset of its ENTRY slot in `slots` */
     uint32_t body_bytes;
     uint32_t count;            /* the number of its commands; 0: no client waits for it */
 };
@@ -87,7 +87,7 @@ struct leader_turns {
     uint64_t sequence, persisted;          /* the numbers of the last write, and of the last durable one */
     uint64_t handed_bytes;
     uint64_t unfed_bytes, unapplied_bytes;
-    uint64_t undurable, undurable_count;   /* the first entry not recorded as durable; how many of clients follow */
+    uint64_t undurable, undurable_count;   /* the first entry not recorded as durable; client entries from there */
     uint64_t write_first, write_count, reached_count;
     uint64_t digest;                       /* the last that logic has reported */
     int64_t deadline_ns, timer_due_ns;     /* the log time that logic waits for, or -1; and when that is by the clock */

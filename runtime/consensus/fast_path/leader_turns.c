@@ -1,18 +1,18 @@
-/* See leader_turns.h. A turn does the same, in the same order, as `work` of runtime/consensus/process.py. */
+/* See leader_turns.h. Each iteration mirrors `work` in ../process.py, step for step. */
 #include "leader_turns.h"
 
 #include "leader_peers.h"
 
 enum {
-    FEED_ENTRIES_MAX = 1024,   /* the most for logic in one turn */
+    FEED_ENTRIES_MAX = 1024,   /* the most for logic in one iteration */
     TAIL_BYTES = WIRE_HARD_STATE_BYTES,
-    TAKE_BYTES = 1024 * 1024   /* the most messages in one turn */
+    TAKE_BYTES = 1024 * 1024   /* the most messages in one iteration */
 };
 static const int64_t PARK_NS_MAX = 100000000;
 static const int ORDINARY = LEADER_PERSISTED | LEADER_APPLIED | LEADER_RECEIVE | LEADER_INGRESS;
 enum { DONE = 0, IDLE = -1, INTERRUPTED = 2 /* the result of a wait that a signal has ended; see shm/waiting.h */ };
 
-/* The input that a turn has found, before it changes anything. */
+/* The input that an iteration has found, before it changes anything. */
 struct found {
     int64_t now_ns;
     uint64_t persisted_bytes, durable_index, durable_bytes;
@@ -37,7 +37,7 @@ static const uint8_t *peek(struct leader_turns *l, struct ring_end *end, uint64_
     return l->calls->data(end) + (found >> 32);
 }
 
-/* Look at the inputs, without taking anything. These functions return 1 if C can handle the whole input. */
+/* Inspect the inputs without consuming them. Each function returns 1 if C can handle it all. */
 
 static int look_at_persisted(struct leader_turns *l, struct found *f)
 {
@@ -198,7 +198,7 @@ static int look_at_ingress(struct leader_turns *l, struct found *f)
     return DONE;
 }
 
-/* Carry out the turn. */
+/* Execute the iteration. */
 
 static void note(uint64_t *times, uint64_t rows, uint64_t index, uint64_t since_ns, uint64_t at_ns)
 {
@@ -399,7 +399,7 @@ static int turn(struct leader_turns *l, int64_t until_ns)
         if (reason != DONE)
             return reason;
     }
-    /* From here on the turn is done in C. */
+    /* From here on, C is committed to this iteration. */
     l->turns++;
     int whole = 1, broken = 0, done = f.queries_bytes != 0;
     if (ready & LEADER_PERSISTED) {
@@ -443,7 +443,7 @@ static int turn(struct leader_turns *l, int64_t until_ns)
     return whole ? DONE : LEADER_FULL;
 }
 
-/* A number that changes with every turn that does work; heartbeats and ticks do not count. */
+/* A progress marker that changes whenever real work is done, ignoring heartbeats and ticks. */
 static uint64_t moved(const struct leader_turns *l) { return l->last + l->persisted + l->applied + l->reads; }
 
 /* Whether the next input may arrive very soon, so that the wait begins with spinning. */

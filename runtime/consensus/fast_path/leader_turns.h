@@ -1,4 +1,4 @@
-/* leader_turns: the ordinary turns of a leader, without Python.
+/* leader_turns: a leader's steady-state loop, in C.
  *
  * While nothing changes in its term, a leader handles a batch by arithmetic. Commands from `ingress` become an entry,
  * which goes to `persist`, and to `send` once for each peer that was sent all entries before it. The journal's reports
@@ -6,19 +6,21 @@
  * and durable go to `apply`, and logic confirms them on `applied`. If the replica is alone, queries go to `apply` at
  * once, as long as logic has been given every proposed entry.
  *
- * Only one side has the state at a time: Python copies it to `struct leader_turns` (leader.py, `enter`), C runs turns
- * and waits, and Python takes it back (`leave`) as if it had done every turn itself.
+ * Only one side owns the state at a time: Python copies it to `struct leader_turns` (`enter` in
+ * leader.py), C loops and waits, and Python takes it back (`leave`) as if it had run every
+ * iteration itself.
  *
  * Guarantees:
- * - C does a whole turn or none: it looks at every ring first. A slot of another type, an unexpected number, a full
+ * - An iteration is all or nothing: C checks every ring first. A slot of another type, an
+ * unexpected number, a full
  *   ring or a timer that is due is left to Python.
  * - C writes the same bytes to the rings that Python would write.
  * - Nothing goes to `apply` that is not committed and durable (I4, I5), and no commit index goes to `persist` that
  *   exceeds the durable entries (I6).
  * - C never waits for room in a ring (I12).
  *
- * C does a tick if nothing but heartbeats follows from it, and a majority has answered. Python does everything else,
- * including housekeeping.
+ * C handles a tick if it only sends heartbeats and a quorum has replied. Python does everything
+ * else, including housekeeping.
  */
 #ifndef CFFI_CDEF
 #pragma once
@@ -31,8 +33,8 @@ enum leader_reason {
     LEADER_OTHER = 2,         /* there is something else that Python must do */
     LEADER_FULL = 3,          /* there is no room in a ring, or in `struct leader_turns` */
     LEADER_SIGNAL = 4,
-    LEADER_BROKEN = 5         /* a ring or the doorbell refused in the middle of a turn */
+    LEADER_BROKEN = 5         /* a ring or the doorbell failed in the middle of an iteration */
 };
 
-/* Run turns and waits until Python must do something, or until `until_ns`. Returns a leader_reason. */
+/* Loop until Python is needed, or until `until_ns`. Returns a leader_reason. */
 int leader_run(struct leader_turns *l, int64_t until_ns, int64_t spin_ns);

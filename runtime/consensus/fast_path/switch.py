@@ -1,21 +1,20 @@
-"""Decides whether the next turns run in C or in Python. Only one of them has the state at a time.
+"""Decides whether the loop runs in C or in Python. Only one of them owns the state at a time.
 
-While nothing changes in a term, consensus handles a batch by arithmetic alone. C does this for many
-turns, including the waits and the quiet ticks: leader_turns.h is for a leader, follower_turns.h for
-a follower. C leaves everything else untouched: a message of another kind, a ring without room,
-housekeeping (five times a second), elections. Then Python takes the state back and does the next
-turn. A Python process that was woken finds its caches cold, so the cost of a single command depends
-above all on how many Python functions it passes.
+In a stable term, consensus handles a batch with arithmetic alone. C does this for many iterations,
+including the waits and uneventful ticks (leader_turns.h, follower_turns.h). It leaves everything
+else untouched: other message kinds, a full ring, housekeeping (five times a second) and elections.
+Python then takes the state back for the next iteration. A freshly woken Python process has cold
+caches, so the latency of a single command depends mostly on how many Python functions it passes
+through.
 
-`enter` and `leave` in leader.py and follower.py have two rules: `enter` succeeds only if nothing
-unusual is going on, and `leave` restores exactly the state that Python's own turns would have
-reached. The tests send two replicas the same input, one of them without C, and compare every byte
-and every field.
+`enter` and `leave` in leader.py and follower.py follow two rules: `enter` succeeds only if nothing
+unusual is in progress, and `leave` restores exactly the state that Python would have reached. The
+tests feed the same input to two replicas, one without C, and compare every byte and field.
 
-If C returns again and again after a turn or two (for commands mixed with queries, or a peer that is
-always behind), Python continues alone for a while: copying the state would cost more than C saves.
+If C keeps returning after an iteration or two (commands mixed with queries, or a peer that always
+lags), Python continues alone for a while, since copying the state would cost more than C saves.
 
-`leftfold run --no-fast-path` leaves every turn to Python, which helps to locate a fault.
+`leftfold run --no-fast-path` runs everything in Python, which helps to isolate a fault.
 """
 
 from attrs import define, field
@@ -26,14 +25,14 @@ from .follower import FollowerTurns
 from .leader import LeaderTurns
 
 SHORT_TURNS = 4
-"""A run in C of fewer turns than this saves less than copying the state costs."""
+"""A run in C of fewer iterations than this does not pay for copying the state."""
 PASSED_MAX = 31
-"""How many occasions in a row Python may pass over at most."""
+"""The most consecutive chances to enter C that Python may skip."""
 
 
 @define(eq=False)
 class FastPath:
-    """Runs ordinary turns in C, between two turns in Python."""
+    """Runs the common case in C, between iterations in Python."""
 
     consensus: Consensus
     bell: Waiter
@@ -42,8 +41,7 @@ class FastPath:
     leader_turns: LeaderTurns = field(init=False)
     follower_turns: FollowerTurns = field(init=False)
     _passed: int = field(default=0, init=False)
-    """How many occasions to use C are passed over after a short run; more after each further short
-    one."""
+    """How many chances to enter C are skipped after a short run; grows with each one."""
     _passing: int = field(default=0, init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -51,8 +49,7 @@ class FastPath:
         self.follower_turns = FollowerTurns(self.consensus, self.bell)
 
     def run(self) -> bool:
-        """Run turns and waits in C for as long as the turns are ordinary. Returns False if Python
-        must do the next turn."""
+        """Run the loop in C for as long as possible. Returns False if C could not be entered."""
         consensus = self.consensus
         if self._passing or not consensus.config.fast_path or consensus.skips.is_stalled:
             self._passing = max(0, self._passing - 1)

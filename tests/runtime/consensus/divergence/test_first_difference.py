@@ -180,7 +180,9 @@ def test_the_leader_compares_the_differing_replicas_with_one_of_the_majority() -
         assert placed is not None and placed.places == {odd: Place(2, 33, 3)}
         told = notice_for(first_difference.raft, placed, odd)
         why = sentence(told, "a turn")
-        assert f"Replica {odd} has put out something else than the majority at index 7, ord" in why
+        assert (
+            f"Replica {odd} has produced different output from the majority at index 7, ord" in why
+        )
         assert "ordinal 2, a turn: its digest there is 00000021, theirs 00000003." in why
 
 
@@ -203,7 +205,7 @@ def test_without_a_majority_every_replica_is_told_the_first_command_that_differs
     assert placed is not None
     assert placed.places == {1: Place(1, 5, 5), 2: Place(1, 5, 5), 3: Place(1, 6, 6)}
     assert (
-        "have put out different things at index 7, ordinal 1 (here the digest is 00000006)"
+        "have produced different outputs at index 7, ordinal 1 (here the digest is 00000006)"
         in sentence(notice_for(first_difference.raft, placed, 3))
     )
 
