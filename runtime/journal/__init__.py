@@ -1,16 +1,17 @@
-"""The journal process, which stores the log and the snapshots on disk. No other process does (I3).
+"""The journal process, which stores the log and the snapshots on disk. No other process touches
+them (I3).
 
-process.py            the process: it reads its rings, writes batches and reports; begin here
+process.py            the process: it reads its rings, writes batches and reports; start here
 journal.py            the log as a directory of segment files, and its recovery at a start
-batch_writer.[ch], .py  writes and syncs ordinary batches in C
+batch_writer.[ch], .py  writes and syncs common-case batches in C
 records.[ch], .py     the format on disk: segment headers, records, and the check of their checksums
 segments.py           the segment files, which are allocated and filled before they are needed
 direct_io.py          writes whole blocks with O_DIRECT
 log_index.py          the positions of the entries on disk, and term, vote and commit
 reader.py             reads entries from disk
 salvage.py            recovers term, vote and the intact part of a damaged log
-snapshot_writer.py    the thread that writes to disk the snapshot that logic's child sends
-snapshot_receiver.py  writes to disk a snapshot that the leader sends
+snapshot_writer.py    the thread that stores the snapshot that logic's child streams
+snapshot_receiver.py  stores a snapshot received from the leader
 snapshot_store.py     the directory of snapshots: which are valid, and which are kept
 disk_space.py         decides when the disk is too full for commands
 crc32.[ch]            the checksum of records

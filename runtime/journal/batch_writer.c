@@ -14,7 +14,7 @@
 
 enum { BLOCK_BYTES = 4096 }; /* as in records.py */
 
-/* Write all parts, usually by one system call, as Python does. Returns 0 or an errno. */
+/* Write all parts, usually in one system call, as Python does. Returns 0 or an errno. */
 static int write_whole(int file, struct iovec *parts, int count, uint64_t offset)
 {
     while (count) {

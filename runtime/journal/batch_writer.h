@@ -1,4 +1,4 @@
-/* batch_writer: the journal's main loop in C, for ordinary batches.
+/* batch_writer: the journal's main loop in C, for the common case.
  *
  * It takes a batch of entries from the ring `persist`, writes it to disk, syncs it, reports it on
  * the ring `persisted`, and sleeps until the next. A batch is ordinary if it is short, continues
@@ -6,8 +6,8 @@
  * ring, and the function returns, so that Python handles it.
  *
  * A batch becomes one record (records.h). Header and body are written by one system call, and then
- * synced. Only after that are the bytes in `persist` released and PERSISTED sent (I4). A write or a
- * sync that fails is not repeated: the caller ends the process.
+ * synced. Only then are the bytes in `persist` released and PERSISTED sent (I4). A failed write or
+ * sync is never retried: the caller exits.
  *
  * batch_writer.py copies the journal's state into struct batch before each call, and back after it.
  * If `persisted` has no space, the caller sends PERSISTED.
@@ -60,7 +60,7 @@ struct batch_limits {
     int64_t quiet_ns;                 /* the time-out of the sleep after a batch */
 };
 
-/* Sleep by doorbell_wait, write the ordinary batch that came, and repeat. Returns the result of the
+/* Sleep in doorbell_wait, write the batch that arrived, and repeat. Returns the result of the
  * last doorbell_wait, which is DOORBELL_READY if there is work for the caller. Errors are a
  * negative errno, BATCH_BROKEN, and BATCH_BELL if doorbell_wait returned an error. */
 int64_t batch_run(struct batch *batch, const struct batch_limits *limits, int64_t spin_ns,

@@ -1,4 +1,4 @@
-"""Python's interface to the C that writes ordinary batches. See batch_writer.h.
+"""Python's interface to the C fast path for batch writes. See batch_writer.h.
 
 The C leaves all other batches in the ring, and journal.py writes them: those that are long, contain
 a request or a truncation, begin a new term, or do not fit into the segment. If a test has replaced
@@ -26,8 +26,8 @@ if TYPE_CHECKING:
 BYTES_MAX = BUFFER_BYTES // 2
 """The longest batch that C writes."""
 QUIET_NS = 5_000_000
-"""For this long after a batch, the journal does only urgent work on the disk. A client that waits
-for each answer sends its next command within this time, which would have to wait for the disk."""
+"""For this long after a batch, the journal does only urgent disk work. A closed-loop client sends
+its next command within this time, and other work would delay it."""
 HISTOGRAMS = ("write_ns", "fsync_ns", "batch_bytes")
 COUNTERS = ("batches", "bytes", "syncs", "durable_index")
 
@@ -46,8 +46,8 @@ class BatchWriter:
     """Whether `persisted` had space for the last PERSISTED."""
     _batch: "CData" = field(init=False, repr=False)
     _limits: "CData" = field(init=False, repr=False)
-    _figures: list[object] = field(factory=list[object], init=False, repr=False)
-    """References that keep the memory mapped into which C writes metrics."""
+    _metrics: list[object] = field(factory=list[object], init=False, repr=False)
+    """References that keep the metrics mapped while C writes to them."""
 
     def __attrs_post_init__(self) -> None:
         batch = self._batch = ffi.new("struct batch *")
@@ -61,11 +61,11 @@ class BatchWriter:
             return
         for name in HISTOGRAMS:
             histogram = self.counters.histograms[name]
-            self._figures.append(histogram)
+            self._metrics.append(histogram)
             setattr(batch, name, ffi.cast("uint64_t *", histogram.words))
         for name in COUNTERS:
             counter = self.counters.counters[name]
-            self._figures.append(counter)
+            self._metrics.append(counter)
             with ffi.from_buffer("uint64_t[]", counter.word) as word:
                 setattr(batch, name, ffi.cast("uint64_t *", word))
 

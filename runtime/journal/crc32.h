@@ -1,6 +1,6 @@
 /* crc32: the CRC-32 of zlib and Ethernet, for the journal's records.
  *
- * With it, the build does not need zlib. On processors with carry-less multiplication it is several
+ * It spares the build a zlib dependency. On CPUs with carry-less multiplication it is several
  * times as fast as zlib.
  */
 #ifndef CFFI_CDEF

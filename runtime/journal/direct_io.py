@@ -1,12 +1,12 @@
-"""Writes to a segment with O_DIRECT, which spares the kernel a copy and the page cache the whole log.
+"""Writes segments with O_DIRECT, which saves a copy and keeps the log out of the page cache.
 
-Such a write begins and ends at a block's boundary, in the file and in memory. So the segment's last,
-partly filled block stays at the beginning of a buffer. A record is copied behind it, and whole blocks
-are written, with zeros at the end. The earlier bytes of the first block are written again unchanged,
-as the page cache would do. batch_writer.c uses the same buffer in the same way.
+Such writes must be block-aligned, both in the file and in memory. The segment's last, partial block
+therefore stays at the start of a buffer. Each record is copied in after it, and whole zero-padded
+blocks are written. The earlier bytes of the first block are rewritten unchanged, just as the page
+cache would do. batch_writer.c uses the same buffer in the same way.
 
-The flag is set on a file that is synced, and all later writes have it: a write through the page cache
-could bring an outdated block back. Where the file system refuses the flag, none has it.
+The flag is set on a synced file and applies to all later writes, since a write through the page
+cache could bring back a stale block. If the file system rejects the flag, no write uses it.
 """
 
 import contextlib
@@ -22,17 +22,17 @@ from .._native import ffi
 from .records import BLOCK_BYTES, Buffer
 
 BUFFER_BYTES = 2 * 1024 * 1024
-"""One huge page, if the kernel has one: the disk then gets a batch in one piece of memory."""
+"""One huge page, if the kernel has one: the disk then gets a batch from contiguous memory."""
 ZEROS = memoryview(mmap.mmap(-1, 128 * 1024, mmap.MAP_PRIVATE, mmap.PROT_READ))
 
 
 def whole_blocks(size: int) -> int:
-    """Round up to a block's boundary."""
+    """Round up to a block boundary."""
     return size + -size % BLOCK_BYTES
 
 
 def huge_pages(size: int = BUFFER_BYTES) -> memoryview:
-    """Memory that begins at a huge page's boundary, and lies on such pages if the kernel has any."""
+    """Allocate memory aligned to a huge page, and backed by huge pages if available."""
     memory = mmap.mmap(-1, size + BUFFER_BYTES, mmap.MAP_PRIVATE)
     with contextlib.suppress(OSError):
         memory.madvise(mmap.MADV_HUGEPAGE)
@@ -50,7 +50,8 @@ class BlockBuffer:
     def adopt(self, file: int, offset: int) -> bool:
         """Set O_DIRECT, and read the block in which the file continues at `offset`.
 
-        False if the file system refuses the flag, or needs larger blocks; the file is as before then.
+        Returns False, leaving the file as it was, if the file system rejects the flag or needs
+        larger blocks.
         """
         flags = fcntl.fcntl(file, fcntl.F_GETFL)
         try:

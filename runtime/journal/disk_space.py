@@ -9,8 +9,8 @@ While space is low, the replica still answers queries and takes snapshots. Timer
 app may set thousands a second, and each needs a TIME entry in the log
 (runtime/consensus/log_compaction.py).
 
-Each change is reported once. Space must rise somewhat above the limit before it counts as enough
-again, so that the state does not change back and forth.
+Each change is reported once. To avoid flapping, free space must rise somewhat above the limit
+before it counts as sufficient again.
 """
 
 import os

@@ -1,22 +1,22 @@
 """The journal: the log on disk, as a directory of segment files.
 
-Each batch is written by one system call, and then synced. No entry counts as persisted
-before that sync (I4). process.py has the loop around this.
+Each batch is written with one system call, and then synced. No entry counts as persisted before
+that sync (I4). The main loop is in process.py.
 
-At a start, the end of the log depends on how the last process ended:
+Recovery depends on how the previous process exited:
 
     It closed the journal, or it was idle when it died.
-        A mark says that everything was synced. The start syncs the directory and the file, and
+        A mark says that everything was synced. Recovery syncs the directory and the file, and
         continues the log there.
     It died after it had written a batch, and there is no mark.
         The batch may be in the page cache only, and after a failed sync the kernel may have marked
-        the pages as clean. So the start writes the batch again, into a new segment, whose header
+        the pages as clean. So recovery writes the batch again, into a new segment, whose header
         ends the old segment before the batch. If the batch is torn, it is dropped in the same way.
     Data that was synced is damaged.
         `open` raises CorruptJournal with file and offset, and changes nothing. But if the replica
         has peers, it keeps the log up to the damage, and gets the rest from them (salvage.py).
 
-The log must fit the newest snapshot:
+The log must be consistent with the newest snapshot:
 
     Entries between the snapshot and the log are missing.
         `open` refuses the journal.
@@ -29,9 +29,8 @@ The log must fit the newest snapshot:
     There is a snapshot, but no journal.
         Term and vote are lost. `open` refuses to create a new journal.
 
-A write or a sync that fails is never repeated: it raises JournalFailed, and the replica stops. Not
-done here: what the entries mean, who may vote, and when old segments are no longer needed
-(`release_before`).
+A failed write or sync is never retried: it raises JournalFailed, and the replica stops. The caller
+decides what entries mean, who may vote, and when old segments can go (`release_before`).
 """
 
 import os
@@ -112,9 +111,9 @@ class Journal:
     _buffer: BlockBuffer = field(factory=BlockBuffer, init=False)
     _opened: bool = field(default=False, init=False)
     torn: str | None = field(default=None, init=False)
-    """A sentence about the torn batch that the start dropped, if there was one."""
+    """A description of the torn batch that recovery dropped, if any."""
     note: Note | None = field(default=None, init=False)
-    """The note of damage that the peers have not repaired yet (salvage.py)."""
+    """The record of damage that the peers have not repaired yet (salvage.py)."""
     _has_peers: Callable[[bytes], bool] = field(default=lambda members: False, init=False)
     _unsynced: bool = field(default=False, init=False)
     _marked: bool = field(default=True, init=False)
@@ -133,10 +132,10 @@ class Journal:
     ) -> "Journal":
         """Open or create the journal in `directory`. On return everything in it is durable.
 
-        `covered` is the newest snapshot; the head of this file says how the log must fit it.
+        `covered` is the newest snapshot; the module docstring says how it is checked.
         `has_peers` gets the newest known membership, or empty bytes for the members at the
         cluster's creation. It returns whether there are peers that can repair this replica.
-        `founding` says that the replica is one of several founders, so that an empty directory may
+        `founding` means that this is one of several initial members, so that an empty directory may
         also be one whose journal was deleted (salvage.py).
 
         Raises OperatorError (CorruptJournal, LostJournal, ForeignJournal, NewerFormat) and
@@ -253,12 +252,12 @@ class Journal:
 
     def prepare(self) -> bool:
         """Do one piece of the work that makes later writes fast. False if there is none left."""
-        if self._has_hardly_begun:
+        if self._is_nearly_empty:
             return self.mark() or (self.spare.file < 0 and self.spare.fill())
         return self.mark() or self.current.fill() or self.spare.fill()
 
     @property
-    def _has_hardly_begun(self) -> bool:
+    def _is_nearly_empty(self) -> bool:
         """Whether the log is so short that enough of its first segment is filled."""
         current = self.current
         is_short = current.header.segment_id == 1 and current.offset < SHORT_LOG_BYTES
@@ -269,12 +268,12 @@ class Journal:
         """Whether `prepare` has nothing left to do."""
         current, spare = self.current, self.spare
         filled = current.filled >= current.size and (spare.refused or spare.filled >= spare.size)
-        is_enough = self._has_hardly_begun and (spare.refused or spare.file >= 0)
+        is_enough = self._is_nearly_empty and (spare.refused or spare.file >= 0)
         return (filled or is_enough) and self._is_marked
 
     @property
     def ahead_at(self) -> int:
-        """The offset in the current segment from which on `keep_ahead` has work."""
+        """The offset in the current segment at which `keep_ahead` next has work."""
         current, spare = self.current, self.spare
         if current.filled < current.size:
             return max(current.ahead_at, current.filled // 2 + 1)
@@ -286,8 +285,8 @@ class Journal:
         """Do one piece of `prepare` under load, if the files would not be ready in time
         otherwise.
 
-        Each piece costs a sync. So one follows only after a third of its size was written, and none
-        after a batch so large that the pieces could not keep up anyway.
+        Each step costs a sync. So a step runs only after a third of its size has been written, and
+        never after a batch so large that the steps could not keep up anyway.
         """
         current, due_at = self.current, self.ahead_at
         if current.offset < due_at:
@@ -362,7 +361,7 @@ class Journal:
             self.disk.remove(path)
             self.disk.sync_directory(self.directory)
 
-    # Inside
+    # Internals
 
     def __attrs_post_init__(self) -> None:
         self.spare = Spare(self.directory / SPARE_NAME, self.segment_bytes, self.disk)
@@ -435,7 +434,7 @@ class Journal:
         assert segment_id == self.current.header.segment_id
         return Extent(self.current.path, self.current.seed, self.current.offset)
 
-    # Starting
+    # Recovery
 
     def _create(self, behind: SnapshotHeader) -> None:
         assert not list_segments(self.directory), "there is a log already"
@@ -479,7 +478,7 @@ class Journal:
             )
         self._remove([path for _, path in remains])
         if covered is not None:
-            self._go_on_from(covered)
+            self._continue_from(covered)
         if self.note is not None:
             self._keep_promises(self.note, covered)
 
@@ -553,7 +552,7 @@ class Journal:
             f"{oldest.first}, and {serves}",
         )
 
-    def _go_on_from(self, covered: SnapshotHeader) -> None:
+    def _continue_from(self, covered: SnapshotHeader) -> None:
         """Make sure that the log continues the snapshot, whose entries are all committed."""
         log_index = self.log_index
         term = log_index.term_at(covered.index) if covered.index <= log_index.last else 0

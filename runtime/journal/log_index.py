@@ -1,9 +1,8 @@
 """The index of the log, in memory: the positions of the entries on disk, and term, vote and commit.
 
-The journal updates it with each batch that it writes, and at a start with each record that it
-reads. For this it reads the slots' headers only, except of SKIP and CONFIGURATION entries: before
-the replica replays the first entry, it must know which commands an operator has skipped, and the
-members of the cluster.
+The journal updates it with each batch that it writes, and with each record that it reads during
+recovery. Only slot headers are parsed, except for SKIP and CONFIGURATION entries: a replica must
+know the skipped commands and the membership before it replays anything.
 
 If an ENTRY has the index of an existing one, it replaces the log from there on, as TRUNCATE does. A
 batch that would replace a committed entry, or leave a gap, raises `Inconsistent`: it is a bug or
@@ -143,7 +142,7 @@ class LogIndex:
         return first_index
 
     def fold_ordinary(self, run: memoryview, segment: int, offset: int) -> int | None:
-        """Do the same as `fold` by one call of C, for the usual case.
+        """Like `fold`, but in a single C call, for the common case.
 
         That is a run of hard states and of entries that continue the log in its last term. Return
         None for any other run; then nothing has changed.
@@ -164,7 +163,7 @@ class LogIndex:
         return first
 
     def place_at(self, segment: int) -> int:
-        """Return the offset in `segment` from which on the next entry gets a place.
+        """Return the offset in `segment` at which the next entry is due a place.
 
         0 means that the next entry gets one at any offset, or begins a term.
         """

@@ -9,13 +9,12 @@ It reads two rings and writes three:
     read        out: first the summary of what was recovered, then the entries for each READ
     restore     out: the content of the snapshot for each RESTORE
 
-The main loop never waits for space in a ring. If an answer does not fit, the loop keeps it and
-tries again in the next turn, and writes batches in the meantime. The number of requests and the
-size of the answers that it keeps are limited. A thread does the long work: it writes snapshots and
-removes segments (snapshot_writer.py).
+The main loop never waits for space in a ring. If a reply does not fit, the loop keeps it for the
+next iteration, and writes batches in the meantime. Pending requests and replies are bounded. A
+thread does the slow work of writing snapshots and removing segments (snapshot_writer.py).
 
-The journal writes marks and prepares the next segment only after 5 ms without a batch (QUIET_NS).
-Otherwise the next command of a client that waits for each answer would have to wait for the disk.
+The journal writes marks and prepares the next segment only after 5 ms without a batch (QUIET_NS),
+so that this work does not delay a closed-loop client's next command.
 """
 
 import contextlib
@@ -539,7 +538,7 @@ class JournalProcess:
         self._report(slots.pack_snapshot_state(state))
 
     def _fitting(self, text: str) -> str:
-        """Cut a text so that it fits into a slot of `persisted`."""
+        """Truncate a string so that it fits into a slot of `persisted`."""
         return text.encode()[: self.persisted.capacity // 8 - 64].decode(errors="ignore")
 
     def _release(self) -> None:

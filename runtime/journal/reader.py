@@ -1,9 +1,8 @@
 """Reads entries from the segments, by index and in limited pieces.
 
-It checks both checksums of each record, and that the entries have no gap. To continue where it
-stopped, it does not search. For any other entry it reads at most the 256 KiB after a place
-(log_index.py). It reads the files and does not map them, because a bad block then raises an
-exception, while in a mapping it would send SIGBUS.
+It verifies both checksums of each record, and that the entries have no gaps. A sequential read
+resumes without searching; any other scans at most the 256 KiB after a place (log_index.py). Files
+are read rather than mapped, so that a bad block raises an exception instead of SIGBUS.
 """
 
 import os
@@ -33,7 +32,7 @@ class Extent:
 
 @define
 class Reader:
-    """Reads the records of one journal. `extent_of` returns the present extent of a segment."""
+    """Reads the records of one journal. `extent_of` returns the current extent of a segment."""
 
     log_index: LogIndex
     extent_of: Callable[[int], Extent]

@@ -3,7 +3,7 @@
  * batch_writer.c and records.py both use this definition. records.py describes what a record is,
  * and what an invalid one means.
  *
- * This is format 1 on disk, of which no byte may change.
+ * This is on-disk format 1; not a byte of it may change.
  */
 #ifndef CFFI_CDEF
 #pragma once

@@ -60,7 +60,7 @@ Buffer = bytes | bytearray | memoryview
 
 
 class BadHeader(Exception):
-    """An invalid segment header; the text is the reason."""
+    """An invalid segment header; the message gives the reason."""
 
 
 class LaterVersion(Exception):
@@ -259,7 +259,7 @@ class Scan:
 
 
 def crc_of(body: memoryview) -> int:
-    """As `zlib.crc32`, in a fraction of its time (crc32.h). A start checks the whole log."""
+    """A faster `zlib.crc32` (crc32.h), because recovery verifies the whole log."""
     with ffi.from_buffer("uint8_t[]", body) as start:
         return lib.crc32_of(0, start, len(body))
 
@@ -290,7 +290,7 @@ def records_behind(content: memoryview, seed: int, offset: int) -> Iterator[Reco
 
 def _later_record(content: memoryview, seed: int, offset: int) -> int | None:
     """Return the offset of a valid record header after `offset`, or None."""
-    # Usually only zeros follow. To compare them is quicker than to search them.
+    # Usually only zeros follow. Comparing them is faster than searching them.
     for start in range(offset + 8, len(content), len(_ZEROS)):
         piece = bytes(content[start : start + len(_ZEROS)])
         at = -1 if piece == _ZEROS else piece.find(RECORD_MAGIC)

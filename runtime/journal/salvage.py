@@ -16,8 +16,8 @@ changed. If there is more damage later, the file is updated. Until Raft has repa
 neither votes nor acknowledges entries (raft/repair.py); then the file is removed. A replica without
 peers does not start with a damaged journal, and reports file and offset.
 
-In a new cluster of several replicas, each begins with such a file that has only zeros. Its
-directory may be empty because the cluster is new, but also because somebody deleted the journal.
+Every initial member of a new multi-replica cluster starts with such a file, all zeros, because its
+directory could also be empty as a result of someone deleting the journal.
 """
 
 import json
@@ -37,7 +37,7 @@ NOTE_NAME = "damaged.json"
 
 @frozen
 class Note:
-    """The place of the damage, the log's last entry before it, and the newest term and vote."""
+    """The location of the damage, the log's last entry before it, and the newest term and vote."""
 
     file: str
     offset: int

@@ -13,7 +13,7 @@ the spare becomes the next one, even if it is not completely filled.
 The current segment is written with O_DIRECT where the file system allows it (direct_io.py).
 
 Every system call that changes the disk goes through `Disk`, which turns an error into
-`JournalFailed` with a sentence for the operator. No failed call is repeated (I4).
+`JournalFailed` with a message for the operator. A failed call is never retried (I4).
 """
 
 import errno
@@ -41,8 +41,8 @@ SEGMENT_BYTES = 64 * 1024 * 1024
 FILL_BYTES = len(ZEROS)
 SHORT_LOG_BYTES = 64 * 1024
 SHORT_LOG_FILLED_BYTES = 4 * 1024 * 1024
-"""Until the log has the first size, only the second is filled: most replicas that are started for a
-test or a try never need two segments of zeros."""
+"""Until the log reaches SHORT_LOG_BYTES, only this much is zero-filled: most replicas started for a
+test or a trial never need two segments of zeros."""
 SPARE_NAME = "spare.tmp"
 _FULL = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 _Result = TypeVar("_Result")
@@ -60,7 +60,7 @@ class Disk:
     rename_file: Callable[[Path, Path], None] = os.rename
 
     def write_whole(self, file: int, path: Path, parts: Sequence[Buffer], offset: int) -> None:
-        """Write all parts at `offset`, usually by one system call."""
+        """Write all parts at `offset`, usually in one system call."""
         try:
             written = self.write(file, parts, offset)
         except OSError as error:
@@ -137,7 +137,7 @@ def _guard(path: Path, tag: int, verb: str, call: Callable[[], _Result]) -> _Res
 
 
 def failed(path: Path, tag: int, verb: str, error: OSError) -> JournalFailed:
-    """Return the exception for a failed system call, with a sentence and the tag of the cause."""
+    """Return the exception for a failed system call, with a message and the tag of the cause."""
     if error.errno in _FULL:
         sentence = (
             f"The disk is full: cannot {verb} {path} ({error.strerror}). "

@@ -30,7 +30,7 @@ class SnapshotReceiver:
     _next: int = field(default=0, init=False)
 
     def take(self, chunk: StoreChunk) -> str:
-        """Write one chunk. Return the reason if it failed, else an empty text.
+        """Write one chunk. Return the reason for a failure, or an empty string.
 
         After a failure, the remaining chunks of the file are ignored.
         """
@@ -49,7 +49,7 @@ class SnapshotReceiver:
         return ""
 
     def sync(self) -> str:
-        """Make the written chunks durable. Return the reason if it failed, else an empty text."""
+        """Make the written chunks durable. Return the reason for a failure, or an empty string."""
         if self._file < 0:
             return ""
         try:

@@ -5,14 +5,15 @@ renames it and syncs the directory. Only then is the snapshot valid, and only th
 remove the snapshots that are older than the two newest. After a crash at any step, the previous
 snapshot is still there.
 
-A start uses the newest intact snapshot. If a newer one is damaged, it renames that to `….damaged`
-and warns the operator. The log is kept from the older of the two newest snapshots on (`keep_from`),
-so a damaged snapshot costs only a longer replay. If a snapshot belongs to another replica or has a
-later format, the replica does not start: then the operator has to find out how it got there.
+Recovery uses the newest intact snapshot. If a newer one is damaged, it is renamed to `….damaged`
+and the operator is warned. The log is kept from the older of the two newest snapshots
+(`keep_from`), so a damaged snapshot costs only a longer replay. If a snapshot belongs to another
+replica or has a newer format, the replica refuses to start, and the operator must find out how it
+got there.
 
 `admit` may run in another thread, one call at a time: it replaces the tuple `kept` and never
-changes it. Not done here: the format (runtime/protocol/snapshot_file.py), receiving the data
-(snapshot_writer.py, snapshot_receiver.py), and the log.
+mutates it. The format is in runtime/protocol/snapshot_file.py, and the data is received by
+snapshot_writer.py and snapshot_receiver.py.
 """
 
 import contextlib
@@ -79,7 +80,7 @@ class SnapshotStore:
     kept: tuple[Kept, ...] = ()
     """The valid snapshots, oldest first."""
     warnings: list[str] = field(factory=list[str])
-    """Sentences for the operator about damaged snapshots that the start found."""
+    """Warnings about damaged snapshots found at startup."""
 
     @classmethod
     def open(cls, directory: Path, owner: Owner, *, disk: Disk | None = None) -> "SnapshotStore":
@@ -101,7 +102,7 @@ class SnapshotStore:
 
     @property
     def newest(self) -> SnapshotHeader | None:
-        """The snapshot from which a start continues."""
+        """The snapshot that recovery starts from."""
         return self.kept[-1].header if self.kept else None
 
     @property
@@ -188,7 +189,7 @@ class SnapshotStore:
         with contextlib.suppress(OSError):
             self.disk.unlink(self.temporary_path(index))
 
-    # Inside
+    # Internals
 
     def _tidy(self) -> list[tuple[int, Path]]:
         """Remove temporary files of an earlier process. Return the snapshots, newest first."""

@@ -1,11 +1,11 @@
-"""The snapshot writer: a thread of the journal process for long work, so that batches do not wait.
+"""Does the journal's slow work in a separate thread, so that batches never wait for it.
 
 It receives a snapshot from logic's child (runtime/logic/snapshot_child.py) in packets, and writes
 it to a temporary file. Then it reads the file back, checks it, and adds it to the store
 (snapshot_store.py). It also removes old segments. It has one packet in memory at a time; if the
 child is faster, it blocks on the socket.
 
-The main loop sends the thread requests by one queue, and gets an `Outcome` for each snapshot from
+The main loop sends the thread requests on one queue, and gets an `Outcome` for each snapshot on
 another:
 
     begin(index)           A child writes this snapshot. The thread drops packets of any other
@@ -21,8 +21,8 @@ continues.
 
 The log is on the same disk, and a sync of its next batch would have to wait for a large amount of
 unsynced data. So the thread syncs the file after each MiB, and then pauses for twice as long as the
-sync took. Of all ways that were measured, this delays the log's syncs least. The pauses seldom slow
-the child down, since it needs as long to encode the data.
+sync took. Of the strategies measured, this delays the log's syncs least. The pauses rarely slow the
+child down, since it needs as long to encode the data.
 """
 
 import os
@@ -87,7 +87,7 @@ class TemporaryFile:
             data = data[count:]
 
     def sync(self) -> None:
-        """Make the data durable that is written so far."""
+        """Make the data written so far durable."""
         with refusing("sync", self.path):
             self.disk.sync(self.file)
         self.synced = self.written
@@ -139,7 +139,7 @@ class SnapshotWriter:
     disk: Disk
     clock: Clock
     written_bytes: int = field(default=0, init=False)
-    """The bytes written so far of the present snapshot."""
+    """The bytes of the current snapshot written so far."""
     _requests: "queue.SimpleQueue[_Request]" = field(init=False)
     _outcomes: "queue.SimpleQueue[Outcome]" = field(init=False)
     _wake: int = field(init=False)
@@ -195,7 +195,7 @@ class SnapshotWriter:
             return None
 
     def close(self) -> None:
-        """Wait until the thread has done all requests, and end it. Drop an incomplete snapshot."""
+        """Stop the thread once it has finished all requests. Drop any incomplete snapshot."""
         self._request(None)
         self._thread.join()
         self.packets.close()
