@@ -1,14 +1,14 @@
 """Process 1 of a replica: moves bytes between its sockets and the rings to the other processes.
 
-process.py            begin here: what Python does between the turns of the event loop
-event_loop.c          the turns: wait, deliver the replica's answers, receive, send
+process.py            start here: what Python does between runs of the event loop
+event_loop.c          the loop: wait, deliver the replica's answers, receive, send
 connections.c         the clients' connections, without I/O
 sockets.c             epoll, accept, recv and send for them
-delivery.c            gives answers and events to the connections that they are for
+delivery.c            routes replies and events to their connections
 client_protocol.h     what a protocol for clients must implement
 frame_connection.c    leftfold's own protocol
 authorization.c       whether the role of a client's token permits a request
-tokens.py             gives it the tokens, reloads their file, and reports for the audit log
+tokens.py             supplies the tokens, reloads their file, and reports for the audit log
 resp/                 Redis's protocol
 session_routes.c      finds the connection that a session's answers go to
 event_subscribers.c   finds the connections that have subscribed to an event
@@ -16,6 +16,6 @@ listeners.py          opens the listening sockets
 python_sockets.py     the sockets that Python reads itself
 tls.py                TLS in memory, without a socket
 tls_clients.py        clients that speak TLS
-tls_renewal.py        reads a renewed certificate, and warns before one ends
+tls_renewal.py        reloads a renewed certificate, and warns before one expires
 peers/                the links to the other replicas
 """

@@ -17,7 +17,7 @@ enum {
 };
 static const uint32_t CALLER_FOLLOWS = UINT32_C(1) << 31;
 
-/* Compares in constant time, so that the time does not tell how much of a token is right. */
+/* Compares in constant time, so that timing does not reveal how much of a token is right. */
 int token_find(const struct gateway_limits *limits, const uint8_t *given, uint32_t length)
 {
     int found = 0;

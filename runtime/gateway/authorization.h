@@ -1,4 +1,4 @@
-/* authorization: which token a client has shown, and whether its role permits a request.
+/* authorization: which token a client has presented, and whether its role permits a request.
  *
  * Nothing that a role forbids reaches the replica. A command must still use up its request number,
  * and one that is sent again must get the reply that it had, so the system request `Denied` goes in
@@ -21,12 +21,12 @@ static inline uint32_t connection_lacks(const struct gateway *gateway,
 
 enum verdict {
     VERDICT_PERMITTED,
-    VERDICT_ANSWERED,  /* the client has got the refusal, or the connection is closed */
+    VERDICT_ANSWERED,  /* the client has been sent the rejection, or the connection is closed */
     VERDICT_REPLACED   /* the caller forwards `denial` instead */
 };
 enum { DENIAL_BYTES_MAX = WIRE_COMMAND_BYTES + sizeof((struct client_token *)0)->denial };
 
-/* Judge a complete, valid frame for the replica. The connection must have shown a token. */
+/* Authorize a complete, valid frame. The connection must have presented a token. */
 enum verdict authorize(struct gateway *gateway, struct connection *connection, const uint8_t *frame,
                        uint8_t denial[DENIAL_BYTES_MAX]);
 #endif

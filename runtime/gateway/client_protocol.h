@@ -22,7 +22,7 @@ struct destination;
 
 enum { ERROR_BYTES_MAX = 256 };
 
-/* Whether a client is waiting for the replica. Meanwhile it is not closed for being idle. */
+/* Whether a client is waiting for the replica. If so, the idle timeout does not apply. */
 enum client_wait { NOT_WAITING = 0, WAITING, WAITING_TOO_LONG };
 
 struct client_protocol {

@@ -343,8 +343,8 @@ static uint64_t idle_ns_of(const struct gateway *gateway, const struct connectio
                                                         : gateway->limits.idle_ns;
 }
 
-/* Close a GREETING or OPEN connection that is too late. This process may itself have been
- * stopped for a while, so it looks for unread bytes before it calls a client idle. */
+/* Close a GREETING or OPEN connection that has timed out. This process may itself have been paused,
+ * so check for unread bytes before declaring a client idle. */
 static void expire_client(struct gateway *gateway, struct connection *connection)
 {
     const struct client_protocol *protocol = connection->protocol;

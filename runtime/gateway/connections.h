@@ -72,7 +72,7 @@ struct gateway_limits {
 
 /* The state of the gateway, for its caller to read between calls. */
 struct gateway_report {
-    /* The present state. */
+    /* The current state. */
     uint64_t listening;          /* bit i: clients of protocol i may be waiting to be accepted */
     uint64_t doorbell;           /* the doorbell's descriptor is readable */
     uint64_t python_sockets;     /* the epoll of python_sockets.py is readable */
@@ -100,10 +100,10 @@ struct gateway_report {
     uint64_t events_out;
     uint64_t unrouted;  /* answers for sessions that have no connection now */
     /* Latencies from the receipt of a COMMAND to its REPLY, measured for one command per connection
-     * at a time. The caller takes them out by setting `samples` to 0. */
+     * at a time. The caller consumes them by setting `samples` to 0. */
     uint64_t samples;
     uint64_t sample_ns[1024];
-    /* For the audit log; the caller takes them out by setting both counts to 0. */
+    /* For the audit log; the caller consumes them by setting both counts to 0. */
     uint64_t audited, unaudited;
     struct audited_request audit[512];
 };
@@ -130,7 +130,7 @@ int64_t gateway_deliver(struct gateway *gateway, const uint8_t *run, uint64_t by
                         uint64_t now_ns);
 /* Close the connections that have exceeded hello_ns, idle_ns or linger_ns. */
 void gateway_expire(struct gateway *gateway, uint64_t now_ns);
-/* Close all connections, with the error that the replica stops. */
+/* Close all connections, with an error saying that the replica is stopping. */
 void gateway_stop(struct gateway *gateway, uint64_t now_ns);
 /* For connections without a socket: read the queued output, and remove `length` bytes of it. */
 const uint8_t *gateway_output(struct gateway *gateway, uint32_t number, uint64_t *length);
@@ -139,7 +139,7 @@ int gateway_state(struct gateway *gateway, uint32_t number);
 
 /* authorization.c */
 
-/* Replace the tokens with those of `limits`, of which there must be one at least. Open connections
+/* Replace the tokens with those of `limits`, which must have at least one. Open connections
  * get the new role of their token, or are closed if it is gone. */
 void gateway_set_tokens(struct gateway *gateway, const struct gateway_limits *limits);
 
@@ -150,7 +150,7 @@ enum watched_descriptor {
     WATCH_LISTENER = 0,  /* plus the protocol's number, up to 7 */
     WATCH_DOORBELL = 8,
     WATCH_PYTHON_SOCKETS = 9,
-    WATCH_LINK = 16      /* plus the link's place in struct loop, up to 63 */
+    WATCH_LINK = 16      /* plus the link's position in struct loop, up to 63 */
 };
 /* Watch a descriptor; gateway_report tells when it is readable. Listeners are edge-triggered, the
  * others level-triggered. Returns 0 or -errno. */
@@ -189,7 +189,7 @@ struct connection {
     uint8_t in_ready, in_dirty;          /* whether it is in the queue `ready` or `dirty` */
     uint8_t stalled;                     /* the first slot of its leftover had no room */
     uint8_t forget, shut;
-    uint8_t token;                       /* 1 + the index of the token that it has shown, or 0 */
+    uint8_t token;                       /* 1 + the index of the token that it presented, or 0 */
     uint32_t leftover_bytes;
     uint8_t *leftover;                   /* received bytes that the protocol has not taken yet */
     uint8_t *output;
@@ -244,7 +244,7 @@ void connection_fail(struct gateway *gateway, struct connection *connection, int
 void connection_hang_up(struct gateway *gateway, struct connection *connection);
 /* Mark the connection as having bytes to read, or a leftover to take again. */
 void connection_make_ready(struct gateway *gateway, struct connection *connection);
-/* Start measuring the latency of this COMMAND, unless one of the connection is being measured. */
+/* Start measuring this COMMAND's latency, unless the connection already has a sample running. */
 void connection_start_sample(struct gateway *gateway, struct connection *connection,
                              const uint8_t *frame);
 

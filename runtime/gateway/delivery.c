@@ -86,9 +86,8 @@ static int deliver_event(struct gateway *gateway, const uint8_t *slot, uint64_t 
     return 0;
 }
 
-/* The logic process has taken over a later state, and this replica has not published the events
- * in between. Subscribers must connect again, and ask for the events after the last one that
- * they got. */
+/* Logic has restored a later state, so this replica never published the events in between.
+ * Subscribers must reconnect, and resume after the last event that they received. */
 static void hang_up_subscribers(struct gateway *gateway)
 {
     for (uint32_t number = 0; number < gateway->used; number++) {

@@ -1,14 +1,14 @@
 /* event_loop: the gateway's event loop, in C.
  *
- * In each turn it waits until a socket or a ring is ready, delivers what `egress` and `send` hold,
- * receives from the clients into `ingress`, and sends. It returns to Python only when there is
- * something for Python to do: links to other replicas that have no forwarder
- * (runtime/gateway/peers/forwarding.h), clients that speak TLS, new connections, and regular
- * housekeeping. So a batch of commands takes no Python in the gateway.
+ * Each iteration waits until a socket or a ring is ready, delivers the contents of `egress` and
+ * `send`, receives from clients into `ingress`, and sends. It returns to Python only for links to
+ * other replicas that have no forwarder (runtime/gateway/peers/forwarding.h), TLS clients, new
+ * connections and periodic housekeeping. A batch of commands therefore runs no Python in the
+ * gateway.
  *
  * Guarantees: it never waits on a ring (I12). It always drains `egress` and `send`, and does not
- * read clients while `ingress` is full. The work of each turn is bounded. loop_run returns soon
- * after `due_ns`, on a signal, and at the end of the turn in which `interrupt` was set.
+ * read clients while `ingress` is full. Each iteration does bounded work. loop_run returns soon
+ * after `due_ns`, on a signal, and after the iteration in which `interrupt` was set.
  *
  * The functions of rings and doorbell are in another compiled module, so they are called through
  * the table of shm/function_table.h.
@@ -35,17 +35,17 @@ struct loop {
     uint64_t claim_bytes_max, deliver_bytes_max;
     uint64_t spin_ns;                   /* how long to poll after the last work before sleeping, */
     uint64_t little_bytes;              /* if that work was at most this many bytes */
-    /* Set when a link gets a forwarder. Its socket is watched as WATCH_LINK plus its place here. */
+    /* Set when a link gets a forwarder. Its socket is watched as WATCH_LINK plus its index here. */
     struct forwarder *forwarders[LOOP_LINKS_MAX];
     /* Set by the caller before each call. */
     uint64_t due_ns;
     uint64_t accept_ns;           /* do not report LOOP_ACCEPT before this time; 0: at once */
     uint32_t reading;             /* accept and read clients */
-    uint32_t one_turn;            /* return after one turn */
+    uint32_t one_turn;            /* return after one iteration */
     volatile uint32_t interrupt;  /* set to make loop_run return; the caller clears it */
     /* Set by the loop. */
     uint32_t paused;         /* `ingress` is full, so clients are not read */
-    uint64_t now_ns;         /* the time of the last turn */
+    uint64_t now_ns;         /* the time of the last iteration */
     uint64_t busy_ns;        /* the time of the last work of at most `little_bytes` */
     uint64_t turns, pauses;  /* totals */
 };

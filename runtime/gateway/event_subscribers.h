@@ -1,14 +1,13 @@
 /* event_subscribers: which connections have subscribed to which events.
  *
- * A subscription belongs to a connection, and is named by its session and request. It is added by
- * SUBSCRIBE, and gets events from the logic process's SUBSCRIBED on (`live`). Its filter has an
- * actor type id (0: all) and a key (empty: all). So an event can match four filters at most, and
- * each is found by one hash look-up, however many subscriptions there are. A private event matches only
- * if its audience names the subscription's caller, or if the subscription asks for all of them.
+ * A subscription belongs to a connection, and is identified by its session and request. SUBSCRIBE
+ * adds it, and it receives events once logic has sent SUBSCRIBED (`live`). Its filter has an actor
+ * type id (0: all) and a key (empty: all). An event can therefore match at most four filters, each
+ * found with one hash lookup however many subscriptions there are. A private event matches only if
+ * its audience names the subscription's caller, or if the subscription asks for all private events.
  *
- * A replica accepts no subscriptions while it replays its log. When it takes over a snapshot, it
- * closes the connections that have subscriptions. In both cases there are events that it does not
- * publish.
+ * A replica accepts no subscriptions while it replays its log, and closes subscribers' connections
+ * when it restores a snapshot. In both cases there are events that it does not publish.
  */
 #ifndef CFFI_CDEF
 #pragma once

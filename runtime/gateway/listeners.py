@@ -1,11 +1,11 @@
-"""The sockets that a replica listens on, and the check of the addresses before a replica starts.
+"""The replica's listening sockets, and the address check that runs before it starts.
 
 The gateway opens the sockets with `listen`. Before that, the supervisor calls `require_addresses`,
 so that a wrong address is reported before it creates files or starts processes. The check binds
 each address but does not listen on it, so no client can connect to it by accident.
 
-Every failure raises an OperatorError: one sentence that names the option to change. Another program
-can still take the port between the check and `listen`; then `listen` raises the error.
+Every failure raises an OperatorError that names the option to change. Another program can still
+take the port between the check and `listen`, in which case `listen` raises the error.
 """
 
 import errno
@@ -39,8 +39,8 @@ def listen(host: str, port: int, option: str = "--port") -> socket.socket:
 def listening_place(peer_address: str) -> tuple[str, int]:
     """Return the host and the port to listen on for other replicas that use this address.
 
-    A name may stand for an address of another machine, which passes connections on, or for one that
-    only this machine can reach. Then, and while the name is not known, it is every address.
+    A host name may resolve to another machine that forwards connections, or to an address that only
+    this machine can reach. In those cases, and while it does not resolve, listen on all addresses.
     """
     host, port = host_and_port(peer_address)
     if is_numeric(host) or is_loopback(host):

@@ -7,15 +7,15 @@ Python only when there is something for Python to do: the links to other replica
 housekeeping every PARK_MS.
 
 Guarantees: the gateway never waits on a ring (I12). It always drains `egress`, `send` and
-`bulk_send`. While `ingress` is full it stops reading clients but goes on reading the other
+`bulk_send`. While `ingress` is full it stops reading clients but keeps reading the other
 replicas; the doorbell wakes it when there is room again.
 
 The gateway does not interpret commands, and holds no state that must survive a restart: sessions
 and events belong to the logic process.
 
-`drain()` stops the gateway in order. It stops accepting and reading, and sends DRAIN through the
-replica behind the last command. When DRAIN comes back on `egress`, the gateway sends what is
-queued, tells every client that the replica stops, and `run()` returns 0.
+`drain()` shuts the gateway down gracefully. It stops accepting and reading, and sends DRAIN through
+the replica after the last command. When DRAIN comes back on `egress`, the gateway flushes its
+queues, tells every client that the replica is stopping, and `run()` returns 0.
 """
 
 import errno
@@ -68,13 +68,13 @@ class ClientProtocol(Protocol):
         ...
 
     def add_peer(self, gateway: "CData", number: int, serves: str, resp: str) -> None:
-        """Note at which addresses another replica serves leftfold's clients and Redis's."""
+        """Record another replica's addresses for leftfold clients and Redis clients."""
         ...
 
 
 @frozen
 class Identity:
-    """The fields of WELCOME, and the tokens that a client may show to receive it."""
+    """The fields of WELCOME, and the tokens that a client may present to receive it."""
 
     cluster_id: bytes
     replica_id: int
@@ -112,7 +112,7 @@ class Gateway:
     tokens: Tokens = field(
         default=Factory(lambda self: Tokens(unnamed(self.identity.tokens)), takes_self=True)
     )
-    """Those of the identity, and those of a file."""
+    """The identity's tokens, plus those from the token file."""
     _listeners: dict[int, socket.socket] = field(init=False)
     """The listening sockets by the number of their protocol."""
     _tls_clients: TlsClients | None = field(init=False, default=None)
@@ -166,7 +166,7 @@ class Gateway:
 
     @property
     def turns(self) -> int:
-        """The number of turns that the event loop has made."""
+        """The number of iterations of the event loop so far."""
         return self._loop.turns
 
     @property
@@ -192,7 +192,7 @@ class Gateway:
         return loop
 
     def drain(self) -> None:
-        """Ask the gateway to stop in order. Safe in a signal handler and from another thread."""
+        """Ask the gateway to stop gracefully. Safe in a signal handler and from another thread."""
         self._drain_requested = True
         self._loop.interrupt = 1
 
@@ -375,7 +375,7 @@ class Gateway:
                 listener.close()
 
     def _end(self) -> None:
-        """Tell every client that the replica stops; give them up to `flush_ns` to read it."""
+        """Tell every client that the replica is stopping; give them up to `flush_ns` to read it."""
         now_ns = self.clock()
         deadline_ns = now_ns + self.limits.flush_ns
         lib.gateway_stop(self._native, now_ns)

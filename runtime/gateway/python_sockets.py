@@ -3,7 +3,7 @@
 They are registered in an epoll of their own. The gateway's epoll watches that one as a single
 descriptor, so the gateway sleeps in one place for all sockets and rings.
 
-The epoll is level-triggered: a callback that leaves input unread is called again in the next turn,
+The epoll is level-triggered: a callback that leaves input unread is called again on the next poll,
 unless it has asked for other events with `change`.
 """
 
@@ -40,7 +40,7 @@ class PythonSockets:
         self._epoll.modify(fd, events)
 
     def forget(self, fd: int) -> None:
-        """Remove a descriptor. To be called before the descriptor is closed."""
+        """Remove a descriptor. Call this before closing it."""
         del self._calls[fd]
         self._epoll.unregister(fd)
 
@@ -48,7 +48,7 @@ class PythonSockets:
         """Call the callback of every descriptor that is ready; returns how many there were."""
         ready = self._epoll.poll(0)
         # A callback may close a socket, and another may open one that gets the same number. The
-        # events found above belong to the old socket, so the new one is skipped in this turn.
+        # events found above belong to the old socket, so the new one is skipped this time.
         self._fresh.clear()
         for fd, events in ready:
             call = self._calls.get(fd)

@@ -1,8 +1,7 @@
-"""Where the other members of the cluster are found.
+"""The addresses of the cluster's other members.
 
-Consensus gives the list of members, which is in the log. A member that was started at another
-address is found by what it says itself, or by what the operator says (`hints`), until the leader
-has put the new address into the list.
+Consensus supplies the membership from the log. If a member has moved, its own report or the
+operator's `hints` locate it until the leader has recorded the new address.
 """
 
 from collections.abc import Mapping
@@ -24,11 +23,11 @@ class AddressBook:
     members: Mapping[int, str] = field(factory=dict[int, str], init=False)
     """The list of members, with this replica."""
     others: dict[int, str] = field(factory=dict[int, str], init=False)
-    """Those to be linked with. Who is listed with this replica's own address was there before, and
-    has left the cluster or moved."""
+    """The members to link with. A member listed at this replica's own address is left out: it has
+    moved or left the cluster."""
 
     def replace(self, members: Mapping[int, str]) -> None:
-        """Take a new list. Raises OperatorError if it has something else than addresses."""
+        """Adopt a new membership. Raises OperatorError if an address is invalid."""
         for address in members.values():
             host_and_port(address)
         self.members = dict(members)
@@ -46,7 +45,7 @@ class AddressBook:
         return moved
 
     def choose(self, replica: int, attempts: int) -> tuple[str, int]:
-        """The address for the next attempt, after so many; and how often it was tried before."""
+        """The address to try after `attempts` attempts, and how often it has been tried."""
         known = dict.fromkeys((self.others[replica], self.hints.get(replica, "")))
         known.pop("", None)
         return [*known][attempts % len(known)], attempts // len(known)

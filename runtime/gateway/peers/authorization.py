@@ -20,9 +20,9 @@ from .handshake import Hello, object_to
 STRANGERS_MAX = 8
 INSTANCES_KEPT = 16
 RETURNS_TOLD = 3
-"""From this many HELLOs on, a displaced instance is reported.
+"""A displaced instance is reported once it has sent this many HELLOs.
 
-Fewer may have been left unread in a socket when that gateway ended.
+Fewer than that may just have been left unread in a socket when its gateway exited.
 """
 
 
@@ -45,7 +45,7 @@ class Authorization:
         last_id: int,
         any_build: bool,
     ) -> str | None:
-        """One sentence why the replica is refused, or None.
+        """The reason to reject the replica, or None.
 
         `linked` is the message link with a replica of this id, which is alive if something has
         arrived on it since `alive_since_ns`.
@@ -88,7 +88,7 @@ class Authorization:
         return None
 
     def is_quiet(self, hello: Hello) -> bool:
-        """Whether this HELLO may have been left in a socket by a gateway that has ended."""
+        """Whether this HELLO may have been left in a socket by a gateway that has exited."""
         returns = self._displaced.get(hello.source, {}).get(hello.instance, RETURNS_TOLD)
         return returns < RETURNS_TOLD
 
@@ -96,7 +96,7 @@ class Authorization:
 def has_right_of_way(dialled: Link, own: Hello, caller: Hello) -> bool:
     """Whether this replica keeps the link that it dials to the caller, and drops the caller's.
 
-    Of two calls that cross, that of the higher id stays, if it has reached the other side.
+    When two dials cross, the one from the higher id wins, provided that it has connected.
     """
     if not dialled.dialled or caller.source > own.source:
         return False
@@ -105,8 +105,7 @@ def has_right_of_way(dialled: Link, own: Hello, caller: Hello) -> bool:
 
 
 def is_named(host: str, names: Collection[str]) -> bool:
-    """Whether a certificate with these names is for this host: it has the host's name, or one with
-    a star for the first part."""
+    """Whether a certificate with these names matches this host, exactly or by wildcard."""
     if is_numeric(host):
         return str(ipaddress.ip_address(host)) in names
     host = host.lower().removesuffix(".")

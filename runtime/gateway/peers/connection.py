@@ -1,11 +1,11 @@
 """One connection between two replicas: the socket, the bytes received, the frames to be sent.
 
     DIALING    the socket is connecting
-    GREETING   connected; TLS, if used, shakes hands, and the other side's HELLO is awaited
+    GREETING   connected; awaiting the TLS handshake, if any, and the other side's HELLO
     OPEN       both sides have accepted the other's HELLO
     CLOSING    the reason for the close is being sent; what still arrives is discarded
 
-Memory is bounded. `input` holds at most one frame of the greatest length and one read behind it.
+Memory is bounded. `input` holds at most one frame of maximum length, plus one read.
 The queue holds at most the bytes that `post` allows: when it is full, `post` returns False and the
 message is dropped (Raft sends it again).
 
@@ -31,7 +31,7 @@ WIRE_BYTES = 256 * 1024
 
 
 class State(Enum):
-    """The states of a link: the head of this file explains them."""
+    """The states of a link; see the module docstring."""
 
     DIALING = 1
     GREETING = 2
@@ -40,7 +40,7 @@ class State(Enum):
 
 
 class LinkLost(Exception):
-    """The connection has ended; the text is a clause about the other side: 'it …'."""
+    """The connection has ended; the message is a clause about the other side: 'it …'."""
 
 
 @define(eq=False)

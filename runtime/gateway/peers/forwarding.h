@@ -3,19 +3,18 @@
  * A forwarder passes ordinary messages straight from the socket to the ring `receive`, and from the
  * ring `send` to the socket. Bulk links have no forwarder.
  *
- * The link belongs to Python (links.py), which connects, greets, checks, handles TLS, and closes.
- * When a link without TLS is OPEN, Python attaches a forwarder. The forwarder then calls for Python
- * (`needs_python`) only when it meets something else than an ordinary message: the connection has
- * ended, the bytes are no ordinary message, `receive` has no room, or the socket does not accept
- * all bytes. Python gets the bytes in question unchanged, and handles them as if there were no
- * forwarder. So a forwarder refuses nothing itself, and the reasons for refusals are all in one
- * place.
+ * The link belongs to Python (links.py), which connects, handshakes, validates, handles TLS and
+ * closes it. Once a link without TLS is OPEN, Python attaches a forwarder. The forwarder falls back
+ * to Python (`needs_python`) only when the connection has ended, the bytes are not a regular
+ * message, `receive` is full, or the socket does not accept everything. Python gets those bytes
+ * unchanged, and handles them as if there were no forwarder. A forwarder therefore rejects nothing
+ * itself, and all reasons for rejection are in one place.
  *
  * Guarantees: each forwarded message would have passed raft_messages.check, comes from the replica
  * at the other end, and is addressed to this one. Messages keep their order between C and Python: a
  * forwarder sends nothing while `python_sends`, and received bytes stay in `input` until C or
- * Python has taken them. Memory is bounded to one frame of the greatest length and one read behind
- * it. Nothing blocks. All of it runs in one thread.
+ * Python has taken them. Memory is bounded by one maximum-length frame plus one read. Nothing
+ * blocks, and everything runs in one thread.
  */
 #ifndef CFFI_CDEF
 #pragma once

@@ -1,9 +1,9 @@
-"""Attaches message links to the C code that forwards their ordinary messages (forwarding.h).
+"""Attaches message links to the C fast path that forwards their messages (forwarding.h).
 
 `Peers` attaches a link when it is OPEN, and detaches it before closing it. In between,
-`needing_python` lists the links on which C has met something that it does not handle. `take` then
+`needing_python` lists the links on which C has hit something that it does not handle. `take` then
 moves the received bytes to the link's input and the unsent ones to its queue, so that links.py can
-go on as if there were no forwarder.
+continue as if there were no forwarder.
 """
 
 from typing import TYPE_CHECKING
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 @define(eq=False)
 class Forwarding:
-    """The forwarders of one event loop; each has a place in the loop's table."""
+    """The forwarders of one event loop; each has an index in the loop's table."""
 
     gateway: "CData"
     loop: "CData"
@@ -30,19 +30,19 @@ class Forwarding:
     replica: int
     read_bytes_max: int
     messages_in: int = field(default=0, init=False)
-    """Of links that were detached; the forwarders count those of the links that are attached."""
+    """The total for detached links; attached ones are counted by their forwarders."""
     messages_out: int = field(default=0, init=False)
     _links: dict[int, Link] = field(factory=dict[int, Link], init=False)
-    """The links by the place of their forwarder."""
+    """The links by the index of their forwarder."""
 
     def __attrs_post_init__(self) -> None:
         self.loop.receive = ffi.cast("struct ring_end *", self.receive.handle)
         raft_messages.set_layouts(self.loop.layouts)
 
     def attach(self, link: Link) -> None:
-        """Let C forward this link's messages, if there is a free place and the link has no TLS.
+        """Let C forward this link's messages, if the table has room and the link has no TLS.
 
-        Python goes on sending until its queue for this link is empty.
+        Python keeps sending until its queue for this link is empty.
         """
         free = (at for at in range(lib.LOOP_LINKS_MAX) if at not in self._links)
         place = next(free, None)

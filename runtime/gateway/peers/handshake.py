@@ -6,24 +6,24 @@ in their header tells them apart:
     HELLO     8  8s "leftpeer" | u16 protocol version | u16 link | u16 Python major | u16 minor
              24  16s cluster id | u64 source | u64 target | u64 instance
              64  u16 address bytes | u16 serves bytes | u16 build bytes | u16 0, then the three
-                 texts
+                 strings
     NAMES     8  text: what the replica offers (build_offer.py), perhaps a line "resp HOST:PORT" with its
                  address for Redis's clients, and the list of founders, if the cluster has not begun
                  yet; follows a HELLO whose `instance` announces it
     REFUSED   8  text: the reason, one sentence; then the connection is closed
     ALIVE        empty: shows that the replica is alive when Raft has nothing to send
 
-Magic and version keep their places in all later versions of the protocol, so that a replica can
-name the version that it refuses. Each start of a gateway draws a new `instance`: it tells a replica
-that has restarted from two replicas that run under the same id.
+The magic and version keep their offsets in all later protocol versions, so that a replica can name
+the version that it rejects. Each start of a gateway draws a new `instance`, which distinguishes a
+restarted replica from two replicas running under the same id.
 
-Replicas up to c87f290 compare the version of Python and the one text of the build that they know,
-and refuse a replica that differs in either. HELLO therefore has the values that they expect. NAMES,
-which they take for an ALIVE, has the names by which all others compare builds. Replicas up to
-c87f290 draw all 64 bits of `instance`; in all others the upper half is NAMES_FOLLOW.
+First-release replicas (c87f290) compare the Python version and the one build string that they know,
+and reject a peer that differs in either. HELLO therefore carries the values that they expect.
+NAMES, which they mistake for an ALIVE, carries the names by which later replicas compare builds.
+First-release replicas draw all 64 bits of `instance`; in later ones the upper half is NAMES_FOLLOW.
 
-Guarantees: `read_hello` accepts any bytes, and raises nothing but NotAPeer. `object_to` returns one
-sentence with the reason to refuse a replica, or None.
+Guarantees: `read_hello` accepts any bytes, and raises nothing but NotAPeer. `object_to` returns the
+reason to reject a replica, or None.
 """
 
 import re
@@ -50,16 +50,16 @@ TEXT_BYTES_MAX = 255
 REFUSAL_BYTES_MAX = 1024
 NAMES_BYTES_MAX = 32 * 1024
 FOUNDERS = "founders "
-"""The last line of NAMES begins so, if it is the list of founders."""
+"""The prefix of the last line of NAMES, if that lists the initial members."""
 
 REMOVED = "Replica {} was removed from the cluster"
-"""The refusal of a replica that must end, since it is no member any more, begins so."""
+"""The start of the rejection that tells a removed replica to exit."""
 OLD_LIST = "list of members is old"
-"""A refusal with these words is no news for operators."""
+"""A rejection that contains these words is not reported to the operator."""
 LATER_CALLS = "the later one calls."
-"""Replicas up to c87f290 refuse calls from a lower id with these words, and call themselves."""
+"""First-release replicas reject a dial from a lower id with these words, and dial it instead."""
 RESP_LINE = "resp "
-"""So begins the line of NAMES with the address for Redis's clients."""
+"""The prefix of the line of NAMES that holds the address for Redis clients."""
 
 PYTHON_REFUSED = re.compile(
     r"it refuses this replica: .* runs Python [\d.]+, and this one (\d+)\.(\d+): "
@@ -73,7 +73,8 @@ ALIVE_FRAME = slots.HEADER.pack(slots.HEADER_BYTES, slots.PEER, ALIVE)
 
 
 class NotAPeer(LeftfoldError):
-    """The other side does not behave as a replica does; the text is a clause about it: 'it …'."""
+    """The other side does not behave as a replica does; the message is a clause about it: 'it
+    …'."""
 
 
 @frozen(kw_only=True)
@@ -92,16 +93,15 @@ class Hello:
     build: str
     """The build that the replica was started with, as `Build.text` writes it."""
     rules: int = 0
-    """The newest rules of leftfold that it knows; 0: it is too old to say."""
+    """The newest cluster version that it supports; 0 if it is too old to say."""
     has_sources: bool = False
     """Whether the log can keep the sources of its build."""
     founders: str = ""
-    """The members of a cluster that has not begun yet, as the replica was given them (slots.Peers);
-    else empty."""
+    """The initial members as given to the replica (slots.Peers); empty once bootstrapped."""
     resp: str = ""
     """The address for Redis's clients; empty if there is none."""
     python: tuple[int, int] = field(default=sys.version_info[:2])
-    """The version of Python, which replicas up to c87f290 compare with their own."""
+    """The version of Python, which first-release replicas compare with their own."""
     version: int = PROTOCOL_VERSION
 
     def encode(self) -> bytes:
@@ -138,7 +138,7 @@ class Hello:
 
     @property
     def names_follow(self) -> bool:
-        """Whether NAMES follows HELLO, as with all replicas later than c87f290."""
+        """Whether NAMES follows HELLO, as it does since the second release."""
         return self.instance >> 32 == NAMES_FOLLOW
 
 
@@ -246,13 +246,13 @@ def _text_frame(tag: int, said: str, bytes_max: int) -> bytes:
 
 
 def python_expected(clause: str) -> tuple[int, int] | None:
-    """The version of Python that a replica up to c87f290 expects, if that is why it refused."""
+    """The Python version that a first-release replica expects, if that is why it refused."""
     found = PYTHON_REFUSED.match(clause)
     return None if found is None else (int(found[1]), int(found[2]))
 
 
 def difference(own: Hello, hello: Hello) -> str:
-    """One sentence that names each difference between two lists of founders; empty if they agree."""
+    """A message naming each difference between two lists of initial members, or empty."""
     here, there = own.founders.split(), hello.founders.split()
     if not here or not there or here == there:
         return ""
@@ -273,11 +273,11 @@ def object_to(
     *,
     any_build: bool,
 ) -> str | None:
-    """One sentence why `hello` must be refused, or None.
+    """The reason to reject `hello`, or None.
 
     `expected` is the id of the replica that was dialled, or None if the other side dialled.
-    `members` are the members of the cluster with their addresses, as far as this replica knows. Who
-    has an id up to `last_id` and is none of them was removed.
+    `members` maps the members known to this replica to their addresses. An id up to `last_id` that
+    is not among them has been removed.
     """
     members = members or {}
     who = f"Replica {hello.source} at {hello.address}"

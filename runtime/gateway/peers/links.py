@@ -1,6 +1,6 @@
 """The gateway's links to the other replicas: connects, authenticates, and carries Raft's messages.
 
-Each pair of replicas has two TCP connections: the message link for Raft's ordinary messages, and
+Each pair of replicas has two TCP connections: the message link for Raft's regular messages, and
 the bulk link for snapshots and long catch-ups, so that these never delay a heartbeat.
 
 The contract with consensus, on the other side of the rings:
@@ -22,32 +22,30 @@ The contract with consensus, on the other side of the rings:
    open link, or if the link's queue is full (`queued_bytes_max`); Raft sends it again. Messages of
    one link arrive in order, some perhaps missing.
  * If `receive` has no room for a message from a message link, the gateway drops the message and
-   goes on reading. Clients cannot cause this, since their commands go to `ingress`. A bulk link is
+   keeps reading. Clients cannot cause this, since their commands go to `ingress`. A bulk link is
    not read until `bulk_receive` has room, so nothing that arrives on it is dropped. That stops the
    other replica's bulk link, never its message link.
  * A LINK is never dropped, only delayed: consensus learns the last state of every link. A message
    may reach consensus before the LINK that belongs to it.
- * The gateway connects once it knows the app's build: from the start, or from the first PEERS. Of
-   two replicas the one with the higher id dials. If it does not, the other one calls back: perhaps
-   only that one knows where to find the other. Where both call at once, the call of the higher id
-   stays.
-   A caller whose HELLO is correct is accepted even if it is not in PEERS, since a replica that is
-   behind may be called by a leader that it does not know yet. There are at most STRANGERS_MAX of
-   these.
+ * The gateway connects once it knows the app's build, either at startup or from the first PEERS. Of
+   two replicas, the one with the higher id dials. If it does not, the other dials back, since it
+   may be the only one with the right address. If both dial at once, the higher id wins. A caller
+   with a valid HELLO is accepted even if it is not in PEERS, because a lagging replica may be
+   dialed by a leader that it does not know yet. At most STRANGERS_MAX such callers are accepted.
  * A member may come back at another address: it is linked wherever it calls from, unless a replica
    with its id is alive at another address. Consensus is told the new address, and the leader tells
    all others (runtime/consensus/member_addresses.py). An address may be a name, which is looked up
    at each connection.
- * A caller that was removed from the cluster is told so, and ends. One whose list of members is old
-   is refused in silence: its leader will send it a newer list.
- * A replica up to c87f290 refuses a HELLO with another version of Python than its own. This replica
-   then dials it again, with that version in HELLO.
+ * A caller that was removed from the cluster is told so, and exits. One with an outdated membership
+   is rejected without a report: its leader will send it the new one.
+ * A first-release replica rejects a HELLO whose Python version differs from its own. This replica
+   then redials it with that version in HELLO.
  * A replica is refused, and both sides get the reason, if `handshake.object_to` objects or if its
    certificate is not for its address. A link is closed with a reason if the other side sends an
    invalid frame, a message in another replica's name or a second HELLO, if it is silent for too
    long, or if it floods this replica. The operator sees a reason when it changes, limited to
    REPORTS_BURST reports at once and one in REPORT_NS.
- * On an open message link without TLS, C forwards the ordinary messages (forwarding.py). This file
+ * On an open message link without TLS, C forwards the common case (forwarding.py). This file
    gets only the rest, and treats it as if it had read it from the socket itself.
 
 The caller passes the time and the random generator. Nothing here blocks: names are looked up by
@@ -110,7 +108,7 @@ class Peers:
     """All links of this replica; the head of this file has the contract.
 
     The gateway calls `post` and `change` for the slots that it finds on `send`, and `turn` in each
-    of its turns.
+    iteration of its loop.
     """
 
     own: Hello
@@ -132,8 +130,7 @@ class Peers:
     hints: dict[int, str] = field(factory=dict[int, str])
     """Where the operator expects members (address_book.py)."""
     last_id: int = 0
-    """Who has this id or a lower one, and is no member, was removed from the cluster; 0: not
-    known."""
+    """A non-member with this id or a lower one was removed from the cluster; 0 if unknown."""
     book: AddressBook = field(init=False)
     names: NameLookup = field(init=False)
     greeted: Callable[[Hello], None] = field(default=lambda _: None, init=False)
@@ -311,7 +308,7 @@ class Peers:
             self.descriptors.watch(self.listener.fileno(), IN, self._accept)
 
     def _leads_to(self, link: Link, address: str | None) -> bool:
-        """Whether the link's replica is a member at this address, as before or as it has said."""
+        """Whether this is the peer's address, either as known before or as it reported."""
         said = link.hello is not None and link.hello.address == address
         return address is not None and (said or address == self.addresses[link.peer])
 
@@ -428,7 +425,7 @@ class Peers:
         return TlsStream(context, accepted, host)
 
     def _dial(self, replica: int, kind: int) -> None:
-        """Call a replica at one of its addresses; the next attempt takes the next one."""
+        """Dial a replica at one of its addresses; each attempt tries the next one."""
         attempts = self._reconnects.begin((replica, kind))
         address, tried = self.book.choose(replica, attempts)
         host, port = host_and_port(address)
@@ -646,7 +643,7 @@ class Peers:
             self._schedule(link)
 
     def _schedule(self, link: Link, *, refused: bool = False) -> None:
-        """Set when this replica calls the link's replica again, if nobody calls before."""
+        """Schedule a redial of the link's replica, in case it does not dial first."""
         now_ns = self._now_ns
         open_ns = now_ns - link.since_ns if link.state is State.OPEN else 0
         place = link.peer, link.kind
@@ -718,11 +715,11 @@ class Peers:
         return f"host {link.where}"
 
     def _report_loss(self, link: Link, clause: str) -> None:
-        """Report that a link has ended, or was not made.
+        """Report that a link was lost, or could not be established.
 
-        A call back that fails is no news: the other replica was expected to call, and
-        `_look_for_callers` reports that it does not. Neither is a caller that sends nothing, such
-        as a platform that looks whether the port is open.
+        A failed dial-back is not reported: the other replica was supposed to dial, and
+        `_look_for_callers` reports its absence. Nor is a caller that sends nothing, such as a
+        platform's port probe.
         """
         calls_back = link.dialled and link.hello is None and link.peer > self.own.source
         silent = not link.dialled and not link.received_ns

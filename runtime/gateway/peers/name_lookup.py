@@ -1,10 +1,10 @@
-"""Looks up the names of other replicas, without stopping the gateway.
+"""Resolves the host names of other replicas without blocking the gateway.
 
 A name server may take seconds to answer. So each lookup runs in a thread of its own, and the
 gateway's event loop gets the result through a socket pair. Names in /etc/hosts, and those that a
 container platform gives, are found like all others.
 
-Guarantees: one lookup of a name at a time, whoever asks for it; each question gets one answer.
+Guarantees: concurrent requests for a name share one lookup, and each request gets one answer.
 """
 
 import socket
@@ -27,22 +27,22 @@ def find(host: str) -> Found:
 
 @define(eq=False)
 class NameLookup:
-    """The lookups that are under way."""
+    """The lookups that are in progress."""
 
     descriptors: PythonSockets
     find: Callable[[str], Found] = find
     _waiting: dict[str, list[Callable[[Found, str], None]]] = field(
         factory=dict[str, list[Callable[[Found, str], None]]], init=False
     )
-    """Who waits for the addresses of a host."""
+    """The callbacks waiting for each host's addresses."""
     _results: deque[tuple[str, Found, str]] = field(
         factory=deque[tuple[str, Found, str]], init=False
     )
     _ends: tuple[socket.socket, socket.socket] | None = field(default=None, init=False)
 
     def look_up(self, host: str, answer: Callable[[Found, str], None]) -> None:
-        """Call `answer` with the addresses of this host, or with none and the reason, in one of the
-        next turns of `descriptors`."""
+        """Call `answer` from a later `descriptors.turn`, with this host's addresses, or with none
+        and the reason."""
         if host in self._waiting:
             self._waiting[host].append(answer)
             return
@@ -77,7 +77,7 @@ class NameLookup:
                 answer(found, why)
 
     def close(self) -> None:
-        """Forget all questions. A thread that still waits for its name server ends with it."""
+        """Drop all requests. A thread still waiting for its name server exits when that returns."""
         if self._ends is not None:
             self.descriptors.forget(self._ends[0].fileno())
             for end in self._ends:

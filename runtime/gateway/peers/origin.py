@@ -1,8 +1,8 @@
-"""Keeps a replica that was restored from a backup from answering for the cluster of that backup.
+"""Prevents a replica restored from a backup from impersonating the backup's original cluster.
 
-Clients of that cluster know its members' addresses. If the restored replica is started at one of
-them while the others still run, it would take commands that are meant for them. So before it listens
-it asks the others whether they are there, and does not start if they are. In any other place it
+That cluster's clients know its members' addresses. If the restored replica started at one of them
+while the others still ran, it would accept commands meant for them. So before listening at such an
+address it probes the others, and refuses to start if any is up. At any other address it just
 starts.
 """
 
@@ -22,8 +22,8 @@ ANSWER_S = 0.5
 def require_origin_ended(
     config: ReplicaConfig, identity: Identity, contexts: PeerContexts | None
 ) -> None:
-    """Raise OperatorError if this replica was restored and stands in the place of a member that is
-    missing in the cluster of the backup."""
+    """Raise OperatorError if this replica was restored, and has the address of a member that the
+    still running original cluster is missing."""
     hosts = {host_of(config.peer_address), config.host}
     places = [
         id

@@ -142,9 +142,9 @@ class LinkStatus:
     """Tells consensus which message links are up, with LINK slots in `receive`.
 
     A LINK that does not fit is written later, never dropped. Consensus learns the last state of
-    each link, not every change. When a follower's link to the leader closes, the follower lets the
-    fixed part of its election time-out pass at once. So it notices a killed process by the closed
-    socket, and a stalled machine or a cut network by the time-out.
+    each link, not every change. When a follower's link to the leader closes, the follower skips the
+    fixed part of its election timeout. It therefore detects a killed process by the closed socket,
+    and a stalled machine or a network partition by the timeout.
     """
 
     receive: Producer

@@ -1,7 +1,7 @@
-"""When this replica dials each of its links again: exponential back-off with random jitter.
+"""Schedules redials of this replica's links, with exponential backoff and jitter.
 
-Of two replicas the one with the higher id dials. The other one dials too once it has missed a call
-for `call_back_ns`: it may know the newer address of the two. After a refusal the pause is longer
+Of two replicas, the one with the higher id dials. The other dials too after `call_back_ns` without
+a connection, because it may have the newer address. After a rejection, the delay is longer
 (`refused_ns`).
 """
 
@@ -56,13 +56,13 @@ class ReconnectSchedule:
                 yield place, retry.at_ns
 
     def begin(self, place: tuple[int, int]) -> int:
-        """An attempt begins, and no other one before `again`. Returns how many there were."""
+        """Start an attempt, and block others until `again`. Returns the number of earlier ones."""
         retry = self._reconnects[place]
         retry.at_ns = NEVER_NS
         return retry.attempts
 
     def leave_to_caller(self, place: tuple[int, int], now_ns: int) -> None:
-        """The other side has called and was refused: it will call again, and tell if it is better."""
+        """The other side dialed and was rejected; wait for it to dial again."""
         retry = self._reconnects.get(place)
         if retry is not None and retry.at_ns != NEVER_NS:
             retry.at_ns = now_ns + 2 * self.limits.refused_ns

@@ -1,7 +1,7 @@
-"""Limits the reports about other replicas to the operator.
+"""Rate-limits reports to the operator about other replicas.
 
-A sentence is reported when it differs from the last one about the same subject, at most
-REPORTS_BURST at once and one more per REPORT_NS, whatever the other replicas do.
+A message is reported only if it differs from the last one on the same subject. Whatever the peers
+do, the limit is a burst of REPORTS_BURST, plus one per REPORT_NS.
 """
 
 from collections.abc import Callable
@@ -15,7 +15,7 @@ REPORT_NS = 10_000_000_000
 
 @define(eq=False)
 class ReportLimiter:
-    """The last sentence about each subject, and the number of reports that are allowed now."""
+    """The last message about each subject, and the number of reports that are allowed now."""
 
     say: Callable[[str], None]
     suppressed: int = field(default=0, init=False)
@@ -24,7 +24,7 @@ class ReportLimiter:
     _counted_ns: int | None = field(default=None, init=False)
 
     def tell(self, subject: str, sentence: str, now_ns: int, *, unless_told: bool = False) -> None:
-        """Report the sentence unless it was the last about this subject.
+        """Report the message unless it was the last about this subject.
 
         With `unless_told`, report it only if there was none about the subject.
         """

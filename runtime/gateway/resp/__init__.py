@@ -1,6 +1,6 @@
 """Clients that speak Redis's protocol, RESP2 or RESP3.
 
-resp_connection.h   begin here: how a pipeline becomes slots, and answers become replies
+resp_connection.h   start here: how a pipeline becomes slots, and answers become replies
 resp_requests.c     turns requests into parts of a batch
 resp_input.c        collects requests that are larger than the gateway's buffer
 resp_arguments.c    packs the arguments of an app's own commands

@@ -3,8 +3,8 @@
 There are three kinds: built-in commands, which need no actor; the cache's commands, if the app has
 a cache; and the app's own. For each command the C code knows its name, the number of its arguments
 and whether it only reads, and for an app's command also how to convert the arguments. The actors do
-everything else. Redis's commands for other types are known too, so that the refusal can say what there
-is.
+everything else. Redis commands for unsupported types are listed too, so that the error can say what
+is supported.
 """
 
 from collections.abc import Iterator
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 NS_PER_S = 1_000_000_000
 ANSWER_NS = 30 * NS_PER_S
-"""How long a client waits for an answer before it gets an error that leaves the outcome open."""
+"""How long a client waits for a reply before it is told that the outcome is unknown."""
 REQUEST_BYTES_MAX = 16 << 20
 REQUESTS_BYTES_MAX = 256 << 20
 ACTOR = 0
@@ -59,7 +59,7 @@ BUILTINS = (
 
 TRANSACTION = ("MULTI", "EXEC", "DISCARD")
 REPLACEABLE = frozenset(("SAVE", "BGSAVE", "SHUTDOWN", "DUMP", "RESTORE", "MEMORY", "DEBUG"))
-"""An app's own command of such a name takes the place of Redis's."""
+"""An app's own command with one of these names overrides the Redis command."""
 
 FOREIGN = {
     "lists": "BLMOVE BLMPOP BLPOP BRPOP BRPOPLPUSH LINDEX LINSERT LLEN LMOVE LMPOP LPOP LPOS LPUSH LPUSHX "
@@ -78,7 +78,7 @@ FOREIGN = {
     "SUNSUBSCRIBE UNSUBSCRIBE",
     "functions": "FCALL FCALL_RO FUNCTION",
 }
-"""Redis's commands for what the cache does not have."""
+"""The Redis commands for features that the cache lacks."""
 
 VALUES = {"text": 0, "bytes": 1, "integer": 2, "real": 3, "boolean": 4}
 """The numbers of `enum resp_value` in resp_connection.h."""
@@ -124,7 +124,7 @@ class CommandTable:
         return number
 
     def add_peer(self, gateway: "CData", number: int, serves: str, resp: str) -> None:
-        """Note at which addresses another replica serves leftfold's clients and Redis's."""
+        """Record another replica's addresses for leftfold clients and Redis clients."""
         lib.resp_set_peer(gateway, number, serves.encode(), resp.encode())
 
     def _rows(self) -> Iterator[dict[str, Any]]:

@@ -64,7 +64,7 @@ static void select_database(struct resp_client *client, const struct resp_reques
     }
 }
 
-/* There is one user, "default". As in Redis, it has any password if the replica needs none. */
+/* There is one user, "default". As in Redis, any password works if none is required. */
 static int may_enter(struct gateway *gateway, struct resp_client *client,
                      const struct resp_word *user, const struct resp_word *password,
                      struct text *answer)
@@ -157,9 +157,9 @@ static void command(const struct resp_client *client, const struct resp_request 
         resp_unknown_subcommand(answer, request, "COMMAND");
 }
 
-/* The parameters that clients and tools ask for. Those that can be set say how Redis keeps small
- * values, which nobody notices here, so they stay as they are. The others accept the value that
- * they have. */
+/* The parameters that clients and tools ask for. The settable ones tune how Redis stores small
+ * values, which makes no difference here, so setting them is a no-op. The others accept only their
+ * current value. */
 static const struct { const char *name, *value; int settable; } PARAMETERS[] = {
     {"SAVE", "", 0},
     {"APPENDONLY", "yes", 0},

@@ -1,4 +1,4 @@
-/* resp_builtins: the commands of Redis that the gateway answers itself.
+/* resp_builtins: the Redis commands that the gateway answers itself.
  *
  * HELLO, AUTH, COMMAND, CONFIG, SAVE, PING, ECHO, SELECT, QUIT, RESET, MULTI and DISCARD. EXEC is in
  * resp_requests.c, CLIENT in resp_clients.c, INFO in resp_status.c. Where redis-cli, redis-benchmark and redis-py look at the answer, it is
@@ -18,7 +18,7 @@ void resp_answer_builtin(struct gateway *gateway, struct resp_client *client, ui
                          struct text *answer);
 /* Whether the word is `text`, which is in upper case. The word may be in any case. */
 int word_is(const struct resp_word *word, const char *text);
-/* Add bytes of a client to an error message, with line breaks replaced by spaces. */
+/* Add client-supplied bytes to an error message, with line breaks replaced by spaces. */
 void text_quote(struct text *text, const uint8_t *bytes, uint32_t length, uint32_t length_max,
                 int lower);
 void wrong_arity(struct text *answer, const struct resp_word *name);
