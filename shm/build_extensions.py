@@ -24,7 +24,7 @@ HEADERS = b"#include <Python.h>\n#include <stdatomic.h>\n#include <sys/random.h>
 
 
 def unsupported() -> str:
-    """What leftfold needs and this system is not; empty if it will do."""
+    """The requirement that this system fails to meet; empty if it is supported."""
     system = platform.system()
     if system != "Linux":
         return f"Linux, and this is {'macOS' if system == 'Darwin' else system}"
@@ -35,7 +35,7 @@ def unsupported() -> str:
 
 
 def refuse(needed: str) -> None:
-    """End the installation."""
+    """Abort the installation."""
     sys.exit(
         f"leftfold needs {needed}; the image of tools/deployment/Containerfile has all it needs."
     )
@@ -52,7 +52,7 @@ class bdist_wheel(setuptools_bdist_wheel.bdist_wheel):
 
 
 class build_ext(setuptools_build_ext.build_ext):
-    """setuptools' build_ext, with cffi's bindings, and one sentence where it cannot work."""
+    """setuptools' build_ext, with cffi's bindings, and a clear error on unsupported systems."""
 
     def finalize_options(self) -> None:
         """Refuse other systems when pip asks for metadata, before it compiles any dependency."""

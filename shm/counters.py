@@ -8,12 +8,12 @@ has died, and if another build wrote it:
           "words": {name: [word, n]}}}, "histogram_bits": 6, ...}; `word` is an index
       ...  words u64[], from a page boundary on; no page belongs to two roles
 
-Guaranteed: each word has one writer, the process that attached with its role. Readers take no lock
-and never see half a word. create() allocates all blocks of the file; where a later store
-needs space all the same, and there is none, the process goes on (mapped_file.h). The file is not synced: after a crash of the machine it holds what the kernel
-had written back by then.
+Guarantees: each word has one writer, the process that attached with its role. Readers take no lock
+and never see a torn word. create() allocates all of the file's blocks; if a later store still needs
+space and the disk is full, the process survives (mapped_file.h). The file is not synced, so after a
+machine crash it holds whatever the kernel had written back.
 
-Not done here: the place of the file, the names of the metrics, and their output.
+The caller chooses the file's path and the metrics' names, and exports them.
 """
 
 from __future__ import annotations
@@ -135,7 +135,7 @@ class Counter:
 
     @property
     def value(self) -> int:
-        """The present value."""
+        """The current value."""
         return self.word[0]
 
 
@@ -148,11 +148,11 @@ class Histogram:
     """A reference that keeps the file mapped."""
 
     def record(self, value: int) -> None:
-        """Count one value, in ns as a rule."""
+        """Record one value, usually in ns."""
         lib.histogram_record(self.words, value)
 
     def record_n(self, value: int, count: int) -> None:
-        """Count the same value several times."""
+        """Record the same value several times."""
         lib.histogram_record_n(self.words, value, count)
 
     def snapshot(self) -> HistogramSnapshot:
@@ -182,14 +182,14 @@ class Counters:
 
     @classmethod
     def attach(cls, path: Path | str, role: str, *, protected: bool = False) -> Self:
-        """Map the file to write the metrics of one role. With `protected`, the process keeps it
-        mapped to its end, and survives a full disk."""
+        """Map the file to write one role's metrics. With `protected`, it stays mapped until the
+        process exits, and a full disk does not kill the process."""
         with Path(path).open("r+b") as file:
             mapping = _map(path, file.fileno(), mmap.ACCESS_WRITE)
         layout, first_byte = _read_layout(path, mapping)
         if role not in layout["roles"]:
             mapping.close()
-            raise LayoutMismatch(f"{path} has no figures of the role {role}")
+            raise LayoutMismatch(f"{path} has no metrics for the role {role}")
         if layout["histogram_bits"] != lib.HISTOGRAM_BITS:
             mapping.close()
             raise LayoutMismatch(f"{path} was laid out by another build of leftfold")
@@ -247,14 +247,14 @@ class Counters:
 def _lay_out(schema: Mapping[str, Schema]) -> tuple[dict[str, Any], int]:
     roles: dict[str, Any] = {}
     words = 0
-    for role, wish in schema.items():
+    for role, declared in schema.items():
         words = -(-words // PAGE_WORDS) * PAGE_WORDS
         place: dict[str, Any] = {"counters": {}, "histograms": {}, "words": {}}
-        for name in wish.counters:
+        for name in declared.counters:
             place["counters"][name], words = words, words + 1
-        for name, count in wish.words.items():
+        for name, count in declared.words.items():
             place["words"][name], words = [words, count], words + count
-        for name in wish.histograms:
+        for name in declared.histograms:
             place["histograms"][name], words = words, words + HISTOGRAM_WORDS
         roles[role] = place
     layout = {
@@ -275,7 +275,7 @@ def _map(path: Path | str, descriptor: int, access: int) -> mmap.mmap:
 
 def _read_layout(path: Path | str, mapping: mmap.mmap) -> tuple[dict[str, Any], int]:
     if mapping[:8] != MAGIC:
-        raise LayoutMismatch(f"{path} is no file of counters")
+        raise LayoutMismatch(f"{path} is not a counters file")
     size = int.from_bytes(mapping[8:16], "little")
     first_byte = -(-(16 + size) // PAGE_BYTES) * PAGE_BYTES
     try:

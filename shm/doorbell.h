@@ -15,11 +15,10 @@
  * tests/support/models/doorbell.pml proves this for several wakers, and shows that it fails without
  * either of the two barriers.
  *
- * Guaranteed: no wake-up is lost as long as no waker dies. If a waker is killed between its
- * exchange and its post, the sleeper wakes only at its time-out. So every process waits with one.
+ * Guarantees: no wakeup is lost as long as no waker dies. If a waker is killed between its
+ * exchange and its post, the sleeper wakes only at its timeout, so every process waits with one.
  *
- * Not done here: the sleeper's side (waiting.h), passing the eventfd to child processes (the
- * supervisor).
+ * The sleeper's side is in waiting.h. The supervisor passes the eventfd to child processes.
  */
 #ifndef CFFI_CDEF
 #pragma once
@@ -46,7 +45,7 @@ struct doorbell_counts {
     uint64_t parks;           /* times the sleeper blocked in the kernel */
     uint64_t timeouts;        /* waits that timed out with every ring empty */
     uint64_t timeout_rescues; /* see waiting.h: must stay 0 */
-    uint64_t spurious;        /* wake-ups, other than time-outs, that found every ring empty */
+    uint64_t spurious;        /* wakeups, other than timeouts, that found every ring empty */
     uint64_t rings;           /* posts through this handle */
     uint64_t spun;            /* waits that found something while spinning */
 };

@@ -2,7 +2,7 @@
 
 A process opens the doorbell of each process at the other end of its rings, and passes the handle to
 its ring ends as `peer_bell`. The ring ends then ring it by themselves when they write data or free
-space. Sleeping until the own doorbell rings is in waiting.py.
+space. Sleeping on a process's own doorbell is in waiting.py.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ class DoorbellCounts:
 
 
 def create_semaphore(name: str) -> None:
-    """Create a named semaphore, as programs did for a doorbell; the name begins with a slash."""
+    """Create a named semaphore, which doorbells used to need; the name begins with a slash."""
     try:
         posix_ipc.Semaphore(name, posix_ipc.O_CREX, mode=0o600, initial_value=0).close()
     except posix_ipc.ExistentialError as error:
@@ -60,7 +60,7 @@ monotonic_ns = lib.monotonic_ns
 
 
 def die_with_parent(parent_pid: int) -> None:
-    """Have the kernel kill this process when the thread that started it ends, or has ended."""
+    """Have the kernel kill this process when the thread that started it exits, or has exited."""
     error = lib.die_with_parent()
     if error:
         raise OSError(error, os.strerror(error))
@@ -69,7 +69,7 @@ def die_with_parent(parent_pid: int) -> None:
 
 
 def adopt_orphans(adopt: bool) -> None:
-    """Whether descendants of this process whose parents end become its own children."""
+    """Set whether this process becomes the parent of its orphaned descendants."""
     error = lib.adopt_orphans(adopt)
     if error:
         raise OSError(error, os.strerror(error))
@@ -92,7 +92,7 @@ class Doorbell:
 
     memory: memoryview | bytearray = field(repr=False)
     semaphore: str | None = None
-    """Not needed. Programs that name one, as c87f290 wanted, still must have created it."""
+    """Unused, and kept for the first release's API. A semaphore named here must still exist."""
     event_fd: int = -1
     handle: CData = field(init=False, repr=False)  # struct doorbell *
     _pinned: CData = field(init=False, repr=False)

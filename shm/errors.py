@@ -6,7 +6,7 @@ class ShmError(Exception):
 
 
 class SegmentExists(ShmError):
-    """A segment of this name exists already."""
+    """A segment of this name already exists."""
 
 
 class SegmentMissing(ShmError):

@@ -7,11 +7,11 @@
  *        0  max u64 | sum u64 | 2 words unused
  *       32  buckets u64[HISTOGRAM_BUCKETS]
  *
- * Guaranteed: the one writer never waits for a reader, and a reader never sees half a word: each
+ * Guarantees: the writer never waits for a reader, and a reader never sees a torn word: each
  * word is written by one relaxed atomic store. Words may be from different moments, so a reader
  * takes the sum of the buckets it read as the count.
  *
- * Not done here: the file, its names and percentiles (counters.py).
+ * counters.py handles the file, the names and percentiles.
  */
 #ifndef CFFI_CDEF
 #pragma once

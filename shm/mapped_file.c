@@ -26,7 +26,7 @@ struct file {
     int descriptor;
 };
 struct page {
-    atomic_int away; /* whether private memory is in its place */
+    atomic_int away; /* whether private memory has replaced it */
     uint8_t *start;
     const struct file *file;
 };
@@ -41,7 +41,7 @@ static int return_page(struct page *page) {
     off_t at = page->start - page->file->start;
     int fd = page->file->descriptor;
     if (pwrite(fd, page->start, PAGE, at) != PAGE) return 0;
-    /* What the process counts between the two calls is lost. */
+    /* Anything that the process records between these two calls is lost. */
     void *found = mmap(page->start, PAGE, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_FIXED, fd, at);
     return found != MAP_FAILED;
 }
@@ -81,7 +81,7 @@ static int replace(uint8_t *start, const struct file *file) {
     if (!atomic_exchange(&returning, 1)) {
         sigset_t all, own;
         sigfillset(&all);
-        pthread_sigmask(SIG_SETMASK, &all, &own); /* Signals are the main thread's. */
+        pthread_sigmask(SIG_SETMASK, &all, &own); /* Leave signals to the main thread. */
         if (pthread_create(&thread, NULL, return_pages, NULL)) atomic_store(&returning, 0);
         else pthread_detach(thread);
         pthread_sigmask(SIG_SETMASK, &own, NULL);
@@ -99,7 +99,7 @@ static void on_bus_error(int number, siginfo_t *info, void *context) {
             errno = error;
             return;
         }
-    /* The instruction is tried again, and fails as ever. A signal from a process must be repeated. */
+    /* The instruction is retried, and faults as usual. A signal sent by a process is re-raised. */
     sigaction(number, &before, NULL);
     if (info->si_code <= 0) raise(number);
 }

@@ -1,12 +1,12 @@
-/* mapped_file: a process lives on when the disk under a file that it has mapped is full.
+/* mapped_file: keeps a process alive when the disk under a mapped file is full.
  *
- * On a file system that copies on write (btrfs, bcachefs, XFS after a reflink), a store into a page
- * that was written out before needs new space, even if the file was allocated in full. If there is
- * none, the kernel ends the process with SIGBUS. Here the page is replaced by private memory with the
- * same content, and the store is done again. A thread brings each such page back to the file as soon
- * as there is room, and ends when it has none left. Readers see old figures until then.
+ * On a copy-on-write file system (btrfs, bcachefs, XFS after a reflink), a store to a page that was
+ * already written out needs new space, even if the file was fully allocated. If there is none, the
+ * kernel kills the process with SIGBUS. This handler replaces the page with private memory of the
+ * same content, and retries the store. A thread maps each such page back to the file as soon as
+ * there is room, and exits when none are left. Until then, readers see stale metrics.
  *
- * Guaranteed: a SIGBUS at any other address ends the process as before.
+ * Guarantee: a SIGBUS at any other address still kills the process.
  *
  * Each page must have one writing process: it is written back whole.
  */

@@ -186,7 +186,7 @@ const uint8_t *ring_data(const struct ring_end *end) { return end->shared->data;
 
 uint64_t ring_used(struct ring_end *end) {
     if (end->closed) return 0;
-    /* Acquire: the result is for metrics and for back-pressure, and may be outdated at once. */
+    /* Acquire: the result is for metrics and for backpressure, and may be outdated at once. */
     uint64_t head = atomic_load_explicit(&end->shared->head, memory_order_acquire);
     return atomic_load_explicit(&end->shared->tail, memory_order_acquire) - head;
 }

@@ -23,9 +23,9 @@
  * A run is contiguous in memory: if it does not fit before the end of the data, the producer fills
  * the rest with a padding slot and writes the run at offset 0. It publishes the padding even if the
  * run does not fit at offset 0 yet. Otherwise a ring whose free space is split between its end and
- * its beginning could refuse a run for ever.
+ * its beginning could refuse a run forever.
  *
- * Guaranteed: the consumer sees either the whole run or nothing of it, because one store of tail
+ * Guarantees: the consumer sees either the whole run or nothing of it, because one store of tail
  * publishes it. So a producer may be killed at any instant, and there is nothing to repair. A new
  * producer continues at tail. A new consumer continues at head, and reads again what its
  * predecessor had peeked but not released. The functions return an error if two threads use one end
@@ -38,8 +38,8 @@
  * not a mean over all runs. A run counts as taken at the last peek before its first slot is
  * released.
  *
- * Not done here: which process opens which end (runtime/replica/topology.py), sleeping and waking
- * (doorbell.h), creating and removing the memory (segment.py), and the content of the slots.
+ * See runtime/replica/topology.py for which process opens which end, doorbell.h for sleeping and
+ * waking, and segment.py for creating and removing the memory. Slot contents are opaque here.
  */
 #ifndef CFFI_CDEF
 #pragma once
@@ -114,7 +114,7 @@ uint64_t ring_peek_upto(struct ring_end *end, uint64_t maximum);
 int ring_release(struct ring_end *end, uint64_t size);
 
 /* Consumer: set a low-water mark, like a socket's SO_RCVLOWAT. The end becomes ready, and the
- * producer wakes the consumer, only when this many bytes follow the head of this moment; 0 means
+ * producer wakes the consumer, only when this many bytes follow the current head; 0 means
  * any. The mark stays until the next call. */
 void ring_want(struct ring_end *end, uint64_t bytes);
 
@@ -127,8 +127,9 @@ struct ring_figures {
     uint64_t *service_ns;  /* consumer: from a peek to the release of those bytes */
     uint64_t *batch_bytes; /* consumer: bytes freed by one release */
     uint64_t *fill_bytes;  /* consumer: bytes in the ring at a peek */
-    /* Consumer: a circle of rows, one for each release to which `number_of` gives a higher number
-     * than to all before. A row is the number, and the times of stamp (or 0), peek and release. */
+    /* Consumer: a circular buffer of rows, one for each release to which `number_of` gives a higher
+     * number than to all before. A row is the number, and the times of stamp (or 0), peek and
+     * release. */
     uint64_t *trail;
     uint64_t trail_rows;
     uint64_t (*number_of)(const uint8_t *run, uint64_t size, uint64_t before);

@@ -221,7 +221,7 @@ class Consumer(_End):
     ) -> None:
         """Fill these histograms from now on; the keys are fields of `struct ring_figures`.
 
-        So are `trail`, which has words, and `number_of`, the address of a C function.
+        So are `trail`, an array of words, and `number_of`, the address of a C function.
         """
         assert figures.keys() <= set(CONSUMER_FIGURES)
         self._record(figures, trail, number_of)

@@ -6,14 +6,14 @@ A segment has a header of one page, and then `size` bytes for a ring or for door
     4096  memory[size]
 
 create_unnamed() removes the name at once, for processes that inherit the descriptor. Where /dev/shm
-is too small or missing, as in containers, it takes memory that is in no directory.
+is too small or missing, as in containers, it uses a memfd instead.
 
-Guaranteed: create() allocates all of the memory (posix_fallocate), so that a full /dev/shm raises
-SegmentFull there and not a SIGBUS later. attach() refuses a segment that create() did not finish,
-or whose layout or generation is another. multiprocessing.shared_memory is not used, because its
+Guarantees: create() allocates all of the memory (posix_fallocate), so that a full /dev/shm raises
+SegmentFull there instead of SIGBUS later. attach() rejects a segment that create() did not finish,
+or whose layout or generation differs. multiprocessing.shared_memory is not used, because its
 resource tracker unlinks segments that other processes still use.
 
-Not done here: what the memory holds, and which process attaches it.
+The caller decides what the memory holds, and which processes attach it.
 """
 
 import contextlib
@@ -116,7 +116,7 @@ class Segment:
 
     @property
     def is_memory_file(self) -> bool:
-        """Whether create_unnamed() found no room in /dev/shm, and took other memory."""
+        """Whether create_unnamed() found no room in /dev/shm, and used a memfd."""
         return os.readlink(f"/proc/self/fd/{self.descriptor}").startswith("/memfd:")
 
     def close(self) -> None:
@@ -145,7 +145,7 @@ class Segment:
 
 
 def _format(mapping: mmap.mmap, size: int, generation: int) -> memoryview:
-    """Write the header. Returns the memory behind it."""
+    """Write the header. Returns the memory after it."""
     view = memoryview(mapping)
     with view[:HEADER_BYTES].cast("Q") as header:
         header[0], header[1], header[2], header[3] = MAGIC, layout(), size, generation
@@ -156,7 +156,7 @@ def _format(mapping: mmap.mmap, size: int, generation: int) -> memoryview:
 
 
 def _open_unnamed(name: str, size: int) -> int:
-    """Return a descriptor of `size` zero bytes that are in no directory any more."""
+    """Return a descriptor of `size` zero bytes that have no name in the file system."""
     try:
         shared = posix_ipc.SharedMemory(name, posix_ipc.O_CREX, mode=0o600)
     except (OSError, posix_ipc.Error):
@@ -174,7 +174,7 @@ def _open_unnamed(name: str, size: int) -> int:
 
 
 def memory_file(name: str) -> int:
-    """Return a descriptor of an empty file in memory, which is in no directory."""
+    """Return a descriptor of an empty anonymous file in memory (a memfd)."""
     descriptor = lib.open_memory(name.encode())
     if descriptor < 0:
         raise ShmError(f"the kernel gives no shared memory: {os.strerror(ffi.errno)}")

@@ -1,6 +1,6 @@
 /* waiting: see waiting.h.
  *
- * Time-outs use CLOCK_MONOTONIC, since an operator may set the wall clock.
+ * Timeouts use CLOCK_MONOTONIC, since an operator may set the wall clock.
  */
 #ifndef _GNU_SOURCE
 #define _GNU_SOURCE
@@ -20,7 +20,7 @@
 #include "ring.h"
 
 #define SECOND_NS 1000000000LL
-/* After a time-out that found a ring end ready, wait this long for a waker that may be about to
+/* After a timeout that found a ring end ready, wait this long for a waker that may be about to
  * post. */
 #define GRACE_NS 10000000LL
 #define LOOKS_PER_YIELD 16
@@ -110,13 +110,13 @@ static void clear_flag(struct doorbell *bell) {
 }
 
 /* Block until a waker posts. Returns 0 or an errno, such as ETIMEDOUT or EINTR. deadline_ns < 0
- * means no time-out. */
+ * means no timeout. */
 static int park(struct doorbell *bell, int64_t deadline_ns) {
     struct timespec time = {.tv_sec = deadline_ns / SECOND_NS, .tv_nsec = deadline_ns % SECOND_NS};
     CRASH_POINT("parking");
     bell->waiting.counts.parks++;
     if (bell->event_fd < 0) {
-        /* This form takes a point in time of CLOCK_MONOTONIC. EAGAIN: a waker has taken the flag. */
+        /* This form takes an absolute CLOCK_MONOTONIC time. EAGAIN: a waker has taken the flag. */
         long failed = syscall(SYS_futex, bell->flag, FUTEX_WAITS_UNTIL, 1,
                               deadline_ns < 0 ? NULL : &time, NULL, UINT32_MAX);
         return failed && errno != EAGAIN ? errno : 0;
@@ -157,7 +157,7 @@ static int spin(struct doorbell *bell, int64_t until_ns) {
 }
 
 /* The wait timed out, and yet a ring end is ready. A waker may be between its store and its post;
- * the wake-up was lost only if no post follows within GRACE_NS. */
+ * the wakeup was lost only if no post follows within GRACE_NS. */
 static int after_timeout(struct doorbell *bell) {
     if (doorbell_armed(bell) && park(bell, monotonic_ns() + GRACE_NS) == ETIMEDOUT &&
         doorbell_armed(bell))
@@ -254,8 +254,7 @@ int doorbell_disarm(struct doorbell *bell, int rung) {
     int error = enter(bell);
     if (error) return error;
     clear_flag(bell);
-    /* A post after this makes the eventfd readable, which ends the next epoll_wait once for
-     * nothing. */
+    /* A post after this leaves the eventfd readable, which causes one spurious wakeup. */
     if (rung) take_tokens(bell);
     serve(bell);
     record_woken(bell);

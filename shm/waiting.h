@@ -4,7 +4,7 @@
  * of its ring ends. It blocks in the kernel only if it finds none ready after it has set the
  * doorbell's flag.
  *
- * Guaranteed: a lost wake-up is counted. timeout_rescues is the number of waits that timed out
+ * Guarantee: a lost wakeup is counted. timeout_rescues is the number of waits that timed out
  * although a ring end was ready and no waker was about to post. It stays 0 unless a waker was
  * killed or stopped between taking the flag and posting.
  *
@@ -12,7 +12,7 @@
  * before it blocks again; one that comes later causes one check too many.
  *
  * A process may spin before it blocks. Between checks it yields the core to any process that can
- * run there. Waking a virtual core takes 31 us, and a command needs five wake-ups; a process that
+ * run there. Waking a virtual core takes 31 us, and a command needs five wakeups; a process that
  * spins keeps its core awake and takes almost no time from the others. So gateway and consensus
  * spin for 500 us while they process commands, which makes a single command 1.8 times faster. If a
  * yield takes a millisecond, another program is computing on that core, and the process stops
@@ -38,7 +38,7 @@ struct ring_end;
 int doorbell_watch(struct doorbell *bell, struct ring_end **ends, uint32_t count);
 
 /* Wait until a ring end is ready: check, then spin for spin_ns, then block. A signal or timeout_ns
- * ends the wait as well; timeout_ns < 0 means no time-out. */
+ * ends the wait as well; timeout_ns < 0 means no timeout. */
 int doorbell_wait(struct doorbell *bell, int64_t spin_ns, int64_t timeout_ns);
 
 /* Yield the core, as doorbell_wait does between checks. Returns 1, or 0 if the caller should block

@@ -4,7 +4,7 @@ Each process has one Waiter, which is the handle of its own doorbell, and passes
 as `own_bell`. The processes at the other ends of the rings open the same doorbell to wake it.
 
 A wait ends at every signal, so that Python can run the signal's handler. Every process waits with a
-time-out (tens of ms), in case another process was killed just before it would have woken this one.
+timeout (tens of ms), in case another process was killed just before it would have woken this one.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ class Waiter(Doorbell):
     _recorded: tuple[CData, Histogram, Histogram] | None = field(
         init=False, default=None, repr=False
     )
-    """References that keep the memory mapped into which C writes counts and times."""
+    """References that keep the metrics mapped while C writes to them."""
 
     def watch(self, ends: Ends) -> None:
         """Set the ring ends to wait for.
@@ -71,7 +71,7 @@ class Waiter(Doorbell):
         """Sleep until a consumer has data, or a producer that found its ring full has room.
 
         Pass the same tuple each time, since a new one is copied to C. timeout_ns < 0 means no
-        time-out.
+        timeout.
         """
         self.watch(ends)
         answer = lib.doorbell_wait(self.handle, spin_ns, timeout_ns)

@@ -8,7 +8,7 @@ raft_messages.[ch], .py   the messages between replicas
 digests.py                the messages by which replicas compare their outputs and states
 condition.py              the message by which replicas compare their clocks and disks
 build_names.py            how the log and other replicas name a build of an app
-build_offer.py            the build and the rules that a replica offers to the others
+build_offer.py            the build and cluster version that a replica offers to the others
 build_slots.py            what logic tells consensus about builds
 snapshot_file.py          the format of a snapshot file
 """

@@ -4,9 +4,9 @@ Releases of leftfold compute the name of the same code in different ways, so a b
 names. A replica writes all of them, and two builds are the same if they have a name in common.
 
 The body of a TERM_START entry and the header of a snapshot hold the names, one on each line.
-Releases up to c87f290 know one name only, of the form FIRST: a hash of the code, and then the
-versions of leftfold and Python. They compare the whole text. Here only the hash is compared, since
-only the hash depends on the code.
+The first release (c87f290) knows only one name, of the form FIRST: a hash of the code, followed by
+the versions of leftfold and Python. It compares the whole string. Here only the hash is compared,
+since only the hash depends on the code.
 """
 
 import re
@@ -22,11 +22,11 @@ class Build:
     """A build of an app. Without names, it is not known which code it was."""
 
     names: tuple[str, ...] = ()
-    """Operators see the first name. Releases up to c87f290 expect the last one."""
+    """Operators see the first name. The first release expects the last one."""
 
     @classmethod
     def read(cls, text: str | bytes | memoryview) -> "Build":
-        """Parse the names from a text or from the body of an entry, where a zero byte ends them
+        """Parse the names from a string or from the body of an entry, where a zero byte ends them
         (actors/protocol/build_record.py). Accepts any bytes."""
         if not isinstance(text, str):
             text = bytes(text).decode(errors="replace")
@@ -38,8 +38,7 @@ class Build:
         return "\n".join(self.names)
 
     def first_text(self, python: tuple[int, int] | None = None) -> str:
-        """The name that releases up to c87f290 expect, with this version of Python in it if
-        given."""
+        """The name that the first release expects, with this Python version in it if given."""
         name = self.names[-1] if self.names else ""
         found = FIRST.fullmatch(name)
         if found is None or python is None:
@@ -54,7 +53,7 @@ class Build:
 
     @property
     def is_first(self) -> bool:
-        """Whether only a release up to c87f290 has named it."""
+        """Whether only the first release has named it."""
         return bool(self.names) and all(map(FIRST.fullmatch, self.names))
 
     def with_entropy(self) -> "Build":
@@ -96,11 +95,11 @@ class Build:
         return any(name in other.names for name in self.names if not FIRST.fullmatch(name))
 
     def followed_by(self, said: "Build") -> "Build":
-        """Return the build that is in force after a TERM_START entry that names `said`.
+        """Return the active build after a TERM_START entry that names `said`.
 
-        `self` is the build that was in force before it. A leader may name one build in two entries,
-        for replicas that read only one name. So if both are the same build, the result has the
-        names of both.
+        `self` is the build that was active before it. A leader may name one build in two entries,
+        for replicas that read only one name. If both are the same build, the result therefore has
+        the names of both.
         """
         if not self.is_same_as(said):
             return said

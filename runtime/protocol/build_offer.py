@@ -1,9 +1,8 @@
-"""What a replica offers: the build of the application that it was started with, and the rules of
-leftfold that it knows.
+"""What a replica offers: the build that it was started with, and the newest cluster version that it
+supports.
 
-As text it is "rules N", or "rules N, sources" if the log can keep the sources of the build, on the
-first line, and then all names of the build, one on each line. A replica that is older than this has
-the names alone.
+The first line of the text is "rules N", or "rules N, sources" if the log can keep the build's
+sources. The build's names follow, one per line. Older replicas send only the names.
 """
 
 import re
@@ -17,11 +16,12 @@ FIRST_LINE = re.compile(r"rules (\d{1,5})(, sources)?(?:\n|$)")
 
 @frozen
 class BuildOffer:
-    """An offer, as the replicas tell it to each other."""
+    """An offer, as replicas exchange it."""
 
     build: Build = field(factory=Build)
     rules: int = 0
-    """The newest rules (actors/protocol/rules.py) that the replica knows; 0: it is too old to say."""
+    """The newest cluster version that it supports (actors/protocol/rules.py); 0 if too old to
+    say."""
     has_sources: bool = False
 
     @classmethod

@@ -1,5 +1,5 @@
 """What logic tells consensus about builds of the application, in BUILD slots: the one that this
-replica was started with, and the one that is in force.
+replica was started with, and the active one.
 """
 
 import json
@@ -9,11 +9,12 @@ from attrs import asdict, evolve, frozen
 from .slots import BUILD, HEADER_BYTES, pack_text
 
 BUILD_OFFERED, BUILD_PART, BUILD_IN_FORCE = range(3)
-"""The tags of BUILD: the record of the build that this replica was started with (build_record.py),
-of which longer ones come in parts, the last one being BUILD_OFFERED; or which build is in force."""
+"""The tags of BUILD. BUILD_OFFERED carries the record of the build that this replica was started
+with (build_record.py), after any BUILD_PARTs of a long one. BUILD_IN_FORCE names the active
+build."""
 
 TEXT_MAX = 1_000
-"""A longer text is cut: an error of the application may hold anything, and the ring is small."""
+"""Longer strings are truncated: an app's error can hold anything, and the ring is small."""
 
 
 def pack_build(build: str | bytes, tag: int = BUILD_OFFERED) -> bytes:
@@ -36,11 +37,11 @@ class BuildInForce:
     """All names of the build; empty if the log has named none."""
     rules: int = 0
     has_previous: bool = False
-    """Whether the log has a build before it and its sources, so that it can come back."""
+    """Whether the log has a build before it and its sources, so that a rollback is possible."""
     withdrawn: str = ""
-    """The first name of the build that an operator took back."""
+    """The first name of the build that an operator rolled back."""
     refused: str = ""
-    """The first name of the build that could not take up the state."""
+    """The first name of the build that failed to load the state."""
     no_way_back: str = ""
     """Why the build before it cannot be imported here any more; empty if it can."""
     is_first: bool = False
@@ -49,11 +50,11 @@ class BuildInForce:
     has_sources: bool = False
     """Whether the log has its sources. If not, each replica applies the entries with its own code."""
     since: int = 0
-    """The entry at which it replaced other code; 0 if it did not, or a snapshot has brought it."""
+    """The entry at which it replaced other code; 0 if it did not, or it came with a snapshot."""
 
 
 def pack_build_in_force(build: BuildInForce) -> bytes:
-    """Logic tells consensus which build is in force, whenever that has changed."""
+    """Logic tells consensus which build is active, whenever that changes."""
     short = evolve(build, no_way_back=build.no_way_back[:TEXT_MAX])
     return pack_build(json.dumps(asdict(short)), BUILD_IN_FORCE)
 

@@ -55,8 +55,8 @@ and the number of the event in the command's output."""
 
 BEFORE_ALL: Position = (0, 0, 0)
 END_OF_INDEX = 0xFFFF_FFFF
-"""No entry has so many commands, and no command so many events: what is behind an entry, or behind
-a command, has this in place of the ordinal and the number."""
+"""Greater than any ordinal or event number, so it marks the position just after an entry or a
+command."""
 
 
 class ProtocolError(LeftfoldError):
@@ -109,7 +109,7 @@ class Answer:
 
     @property
     def position(self) -> Position:
-        """Behind all events of which the answer knows."""
+        """The position after all events that this answer reflects."""
         return self.index, END_OF_INDEX, END_OF_INDEX
 
 
@@ -289,8 +289,8 @@ def hello(cluster_id: bytes = ANY_CLUSTER, token: str = "") -> bytes:
 
 
 def open_session(session: bytes, caller: bytes = b"") -> bytes:
-    """Create the session in the cluster, or resume it if it exists. `caller`: for whom it is opened,
-    UTF-8; it must be the same each time."""
+    """Create the session in the cluster, or resume it if it exists. `caller` (UTF-8) is the
+    identity that it acts for, and must be the same each time."""
     length = COMMAND.size + len(caller)
     return COMMAND.pack(length, SlotType.OPEN, 0, session, 0, 0, len(caller), 0) + caller
 

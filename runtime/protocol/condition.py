@@ -2,10 +2,10 @@
 
     links    Condition    each → each    the source's clock and disk; a question, and its answer
 
-A question carries the sender's monotonic clock, and the answer returns it. So the sender knows how
-long the answer took, and with it how exactly the two clocks can be compared. Replicas up to c87f290
-do not know this message, and close a connection that carries it: it is sent only to those that say
-which rules they know (build_offer.py).
+A request carries the sender's monotonic clock, and the reply echoes it. The sender thus knows the
+round-trip time, which bounds how precisely the clocks can be compared. First-release replicas close
+a connection that carries this message, so it is sent only to replicas that report a cluster version
+(build_offer.py).
 """
 
 from attrs import frozen
@@ -19,12 +19,11 @@ class Condition:
     target: int
     term: int
     asked_ns: int
-    """The monotonic clock of the replica that asks, when it did."""
+    """The requester's monotonic clock at the time of the request."""
     wall_ns: int
     """The source's wall clock."""
     sync_ns: int
-    """How long a sync of the source's disk took on average in the last second with any; 0: there
-    was none yet."""
+    """The source's mean sync latency in the last second that had any syncs; 0 if none has."""
     full: bool = False
     """Whether the source's disk has no room for commands."""
     answers: bool = False

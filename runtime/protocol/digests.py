@@ -19,7 +19,7 @@ between two replicas:
                                                  u64 index, u64 ordinal, then the command's slot
     applied  CULPRIT         logic → consensus   an entry that the leader has to put into the log:
                                                  u64 kind, then its body, in parts
-    applied  SETTLED         logic → consensus   u64 index of an entry from which on the digests
+    applied  SETTLED         logic → consensus   u64 index of an entry from which the digests
                                                  of all replicas are equal again
 
 The digest after each command says in its last byte whose output it is: a `Source`. And for a CHECK
@@ -175,7 +175,7 @@ class AskCulprit:
     index: int
     ordinal: int
     command: bytes = b""
-    """The COMMAND slot at this place, if there is one."""
+    """The COMMAND slot at this position, if there is one."""
 
 
 def pack_ask_culprit(asked: AskCulprit) -> bytes:

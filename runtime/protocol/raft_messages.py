@@ -14,8 +14,8 @@ Sans-IO. `check` and `decode` accept any bytes, and raise Malformed and nothing 
 has exactly one valid encoding, so a decoded message encodes to the same bytes again. Numbers are
 below 2**62, so that the sum of two numbers from a peer cannot overflow 64 bits.
 
-Not done here: leftfold.raft decides whether a message makes sense, and
-runtime/gateway/peers/links.py makes sure that it comes from the replica that it names.
+leftfold.raft decides whether a message makes sense, and runtime/gateway/peers/links.py verifies
+that it comes from the replica that it names.
 """
 
 from collections.abc import Callable, Iterator
@@ -56,7 +56,7 @@ _FLAG_MAX = 1
 
 
 class Malformed(LeftfoldError):
-    """These bytes are not a valid message. The text says what is wrong."""
+    """These bytes are not a valid message. The error says what is wrong."""
 
 
 @frozen

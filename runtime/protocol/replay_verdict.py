@@ -1,6 +1,6 @@
 """The messages by which a replica learns that its replay is wrong, and gets a peer's state instead.
 
-    applied  REPLAY_VERDICT  logic → consensus   the tag is a `Finding`; u64 index, then a sentence
+    applied  REPLAY_VERDICT  logic → consensus   the tag is a `Finding`; u64 index, then a message
     links    AskSnapshot     each → each         send a part of a snapshot that includes this entry
     links    SnapshotPart    each → each         the part, or that there will be such a snapshot
 
@@ -44,7 +44,7 @@ class ReplayVerdict:
         return self.finding in (Finding.DIFFERS, Finding.HALTED)
 
     def pack(self, bytes_max: int) -> bytes:
-        """The slot, with as much of the sentence as fits."""
+        """The slot, with as much of the message as fits."""
         text = self.sentence.encode()[: bytes_max - slots.HEADER_BYTES - _INDEX.size]
         return slots.pack_text(slots.REPLAY_VERDICT, self.finding, _INDEX.pack(self.index) + text)
 

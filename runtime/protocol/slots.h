@@ -132,6 +132,6 @@ enum {
     RAFT_HEARTBEAT_REPLY_BYTES = 40
 };
 
-/* An upper limit for what an entry needs in the rings `persist` and `apply` besides its body: its
+/* An upper bound on what an entry needs in the rings `persist` and `apply` besides its body: its
  * header, its padding and the slots that go with it. */
 enum { ENTRY_OVERHEAD_BYTES = 64 };

@@ -144,7 +144,7 @@ def slots_of(run: memoryview) -> Iterator[tuple[int, int, memoryview]]:
         length, kind, tag = HEADER.unpack_from(run)
         if (
             end - 8 < length <= end and length >= HEADER_BYTES
-        ):  # As when one client waits for each answer: no need of a generator.
+        ):  # A single slot, as from one closed-loop client, needs no generator.
             return iter(((kind, tag, run[:length]),))
     return _slots_of(run)
 
@@ -194,9 +194,9 @@ class EntryHeader:
 
 
 def outputs_note(distance: int, digest: int) -> int:
-    """What a leader records in a new entry: the digest of all that logic had put out
-    by then, through the entry that lies `distance` before. A replay compares its own with it
-    (runtime/logic/replay_digests.py). 0 if there is nothing to note."""
+    """What a leader records in a new entry: the digest of logic's output up to the entry `distance`
+    before it. A replay checks its own digest against this (runtime/logic/replay_digests.py).
+    Returns 0 if there is nothing to record."""
     return distance | digest << 16 if digest and distance <= DISTANCE_MAX else 0
 
 
@@ -246,7 +246,7 @@ def unpack_applied(slot: memoryview) -> tuple[int, int, int | None]:
 
 
 def pack_repaired() -> bytes:
-    """Consensus tells the journal that the entries which it had lost by damage are there again."""
+    """Consensus tells the journal that the entries lost to damage have been recovered."""
     return HEADER.pack(HEADER_BYTES, REPAIRED, 0)
 
 
@@ -458,7 +458,7 @@ def pack_restore(index: int, content_bytes: int = 0, build: str = "") -> bytes:
 
 
 def unpack_restore(slot: memoryview) -> tuple[int, int, str]:
-    """Return (index, content bytes or 0, build or an empty text) of a RESTORE."""
+    """Return (index, content bytes or 0, build or an empty string) of a RESTORE."""
     _, _, _, index, content_bytes = _RESTORE.unpack_from(slot)
     return index, content_bytes, bytes(slot[_RESTORE.size :]).decode()
 
@@ -494,7 +494,7 @@ class SnapshotState:
     """The journal tells consensus whether the snapshot of `index` is complete or has failed.
 
     `keep_from` is the first log entry after the oldest snapshot that is kept, or 0 if all entries
-    are needed. `why` is a sentence that says why it failed, or empty.
+    are needed. `why` says why it failed, or empty.
     """
 
     index: int
@@ -558,13 +558,13 @@ def unpack_discard(slot: memoryview) -> int:
     return index
 
 
-# Texts and requests
+# Strings and requests
 
 
 def pack_disk_space(tag: int, sentence: str = "") -> bytes:
     """The journal tells consensus whether the disk has space for more entries.
 
-    `tag` is DISK_FREE, or DISK_LOW with the sentence that clients get.
+    `tag` is DISK_FREE, or DISK_LOW with the message that clients get.
     """
     return pack_text(DISK_SPACE, tag, sentence)
 
@@ -598,7 +598,7 @@ def unpack_control(slot: memoryview) -> Control:
 
 
 def pack_text(kind: int, tag: int, text: str | bytes) -> bytes:
-    """A slot that holds nothing but a text."""
+    """A slot that holds nothing but a string."""
     encoded = text.encode() if isinstance(text, str) else text
     return _fill(HEADER.pack(HEADER_BYTES + len(encoded), kind, tag) + encoded)
 
@@ -626,18 +626,17 @@ class Peers:
     addresses: Mapping[int, str] = field(factory=dict[int, str])
     """Where each member listens for other replicas: host:port. It may include this replica."""
     rules: int = 0
-    """The newest rules of leftfold that this replica knows (actors/protocol/rules.py)."""
+    """The newest cluster version that this replica supports (actors/protocol/rules.py)."""
     has_sources: bool = False
     """Whether the log can keep the sources of its build."""
     last_id: int = 0
-    """Who has this id or a lower one, and is no member, was removed from the cluster; 0: unknown."""
+    """A non-member with this id or a lower one was removed from the cluster; 0 if unknown."""
     founders: str = ""
-    """The list of founders that this replica was given, while the cluster has not begun
-    (`founders_text`)."""
+    """The initial members as given to this replica, until bootstrap (`founders_text`)."""
 
 
 def founders_text(founders: Mapping[int, str]) -> str:
-    """The founders of a cluster as text: ID=ADDRESS for each, by id."""
+    """Format a cluster's initial members as ID=ADDRESS, in order of id."""
     return " ".join(f"{id}={founders[id]}" for id in sorted(founders))
 
 
@@ -694,6 +693,6 @@ def unpack_link(slot: memoryview) -> tuple[int, str, str, str]:
 PACKET = struct.Struct("<QII")
 PACKET_DATA, PACKET_END, PACKET_FAILED = 1, 2, 3
 """A packet is u64 index, u32 kind, u32 0, and then by kind: the next bytes of the snapshot file,
-nothing, or a sentence that says why the snapshot failed."""
+nothing, or a message that says why the snapshot failed."""
 
 PACKET_BYTES_MAX = 128 * 1024

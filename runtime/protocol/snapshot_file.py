@@ -14,20 +14,19 @@ they use the data.
 
 The crcs of the chunks and of the trailer are seeded with a crc of the header block. A chunk's crc
 also covers its number and lengths, and the trailer's the number of chunks. So a chunk is not valid
-at another place or in another file. (The seed is computed without the third text, the build's
-further names, because releases up to c87f290 do not know them.) The file ends with the trailer.
+at another position or in another file. (The seed omits the third string, the build's additional
+names, which the first release does not know.) The file ends with the trailer.
 
 The content is the output of `Machine.snapshot()`, which is the same on every replica at the same
 index. Header and compression may differ.
 
 `replica id` is the replica to whose directory the file belongs. `origin` is the replica that took
-the snapshot and sent it, or 0 if this replica took it itself. It matters at a start: a log can end
-before a snapshot that was received, but never before one that the replica took itself.
+the snapshot and sent it, or 0 if this replica took it itself. It matters during recovery: a log can
+end before a snapshot that was received, but never before one that the replica took itself.
 
-`Encoder` makes the bytes, without I/O. `read_header`, `check`, `contents` and the others read a
-file, and raise CorruptSnapshot with file and offset, or NewerFormat. Not done here: names,
-directories, durability, and the choice of the snapshot to load
-(runtime/journal/snapshot_store.py).
+`Encoder` produces the bytes, without I/O. `read_header`, `check`, `contents` and the others read a
+file, and raise CorruptSnapshot with the file and offset, or NewerFormat. File names, directories,
+durability and the choice of snapshot are in runtime/journal/snapshot_store.py.
 """
 
 import errno
@@ -69,10 +68,10 @@ HEADER_BLOCK_BYTES = 4096
 CONTENT_BYTES_MAX = 256 * 1024
 """The most content in one chunk, which a reader must have in memory at once."""
 COMPRESSED_BYTES_MAX = CONTENT_BYTES_MAX + CONTENT_BYTES_MAX // 128
-"""More than zstd's output for a chunk can be. A reader takes a greater length for damage and does
-not allocate it."""
+"""An upper bound on zstd's output for a chunk. A reader treats a greater length as corruption
+instead of allocating it."""
 LEVEL = 1
-"""The compression level of zstd, with which the figures in docs/benchmarks.md were measured."""
+"""The zstd compression level, as used for the results in docs/benchmarks.md."""
 
 _FIXED = struct.Struct("<8sII16sQQQQq")
 _LENGTH = struct.Struct("<I")
@@ -97,7 +96,7 @@ class Owner(Protocol):
 
 @frozen
 class SnapshotHeader:
-    """The header of a snapshot; the head of this file describes the fields."""
+    """The header of a snapshot; the module docstring describes the fields."""
 
     cluster_id: bytes
     replica_id: int

@@ -1,4 +1,4 @@
-"""The messages between consensus and journal that help a replica which lags behind.
+"""The messages between consensus and journal that let a lagging replica catch up.
 
 The first column is the ring that carries the message:
 

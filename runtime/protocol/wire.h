@@ -128,7 +128,7 @@ struct wire_tally {
 int64_t wire_tally_frames(struct wire_tally *tally, const uint8_t *frames, uint64_t bytes);
 
 #ifndef CFFI_CDEF
-/* Where an ENTRY, a REPLY and a follower's answer to entries have their index, and that answer its success. */
+/* The offsets of the index in an ENTRY, a REPLY and an append reply, and of its success flag. */
 enum { WIRE_ENTRY_INDEX_AT = 8, WIRE_REPLY_INDEX_AT = 32, RAFT_REPLY_INDEX_AT = 32, RAFT_REPLY_SUCCESS_AT = 56 };
 
 static inline uint16_t wire_u16(const uint8_t *at) { uint16_t v; memcpy(&v, at, 2); return v; }
