@@ -1459,7 +1459,7 @@ class Raft:
         """§6: a removed leader "steps down once it has committed the C_new entry".
 
         Its heartbeat tells the others that C_new is committed, and a voter that has the whole log
-        may campaign without waiting for a time-out (thesis §4.2.2).
+        may campaign without waiting for a timeout (thesis §4.2.2).
         """
         self._broadcast_heartbeat()
         target = self.best_transfer_target()

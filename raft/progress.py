@@ -17,7 +17,7 @@ A peer that is far behind gets its entries in order on the bulk flow, and none o
 until all of those are acknowledged: the two flows must not overtake each other.
 
 A learner that is to become a voter catches up in rounds (thesis §4.2.1): a round ends when the
-peer has what the leader had at its start. Once a round takes no longer than an election time-out,
+peer has what the leader had at its start. Once a round takes no longer than an election timeout,
 the peer has caught up: losing the leader right after the promotion would cost no more than that.
 
 Invariant: match < next. `match` never decreases within a term (a durable promise, I4), unless the
@@ -34,7 +34,7 @@ from .snapshot_transfer import Outgoing, Stored
 
 
 class ProgressState(Enum):
-    """See the head of this file."""
+    """See the module docstring."""
 
     PROBE = "probe"
     REPLICATE = "replicate"
@@ -157,7 +157,7 @@ class Progress:
         """The peer has answered a heartbeat. What was sent before may be lost, so allow one more
         message.
 
-        Otherwise a lost probe would stop replication to this peer for ever.
+        Otherwise a lost probe would stop replication to this peer forever.
         """
         self.probe_sent = False
         if self.in_flight:

@@ -67,7 +67,7 @@ class Damage:
 
 @define
 class Repair:
-    """What a replica under repair has received since it started. See the head of this file."""
+    """What a replica under repair has received since it started. See the module docstring."""
 
     damage: Damage
     # Whether an AppendEntries from this term's leader has matched the local log.

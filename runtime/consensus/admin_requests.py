@@ -40,7 +40,7 @@ class Addition:
 
 @define(eq=False)
 class AdminRequests:
-    """See the head of this file."""
+    """See the module docstring."""
 
     identity: Identity
     raft: Raft

@@ -29,7 +29,7 @@ AGAIN_NS = 10_000_000_000
 
 @define(eq=False)
 class DiskHandover:
-    """See the head of this file. `look` is called several times a second."""
+    """See the module docstring. `look` is called several times a second."""
 
     raft: Raft
     members: MemberClocks

@@ -36,7 +36,7 @@ MAKE_ROOM_AGAIN_NS = 5_000_000_000
 
 @define(eq=False)
 class LogCompaction:
-    """See the head of this file."""
+    """See the module docstring."""
 
     raft: Raft
     snapshots: SnapshotSchedule

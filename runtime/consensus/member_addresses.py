@@ -22,7 +22,7 @@ LOST_NS = 3_000_000_000
 
 @define(eq=False)
 class MemberAddresses:
-    """See the head of this file. `look` is called several times a second."""
+    """See the module docstring. `look` is called several times a second."""
 
     raft: Raft
     peers: PeerMessages

@@ -50,7 +50,7 @@ REPORT_NS = 1_000_000_000
 
 @define(eq=False)
 class PeerMessages:
-    """See the head of this file."""
+    """See the module docstring."""
 
     raft: Raft
     send: Producer
@@ -278,7 +278,7 @@ class PeerMessages:
         return message.source == self.raft.leader_id and message.term == self.raft.term
 
     def _lose_link(self, replica: int) -> None:
-        """The link to a replica is gone. If it is the leader, shorten the election time-out to its
+        """The link to a replica is gone. If it is the leader, shorten the election timeout to its
         random part.
 
         A leader whose connection broke has most likely failed. If it still runs, this costs
@@ -288,7 +288,7 @@ class PeerMessages:
             self._shorten_timeout()
 
     def _gain_link(self) -> None:
-        """At the first link after a restart, shorten the time-out as well: all replicas may have
+        """At the first link after a restart, shorten the timeout as well: all replicas may have
         been restarted, and then there is no leader to wait for."""
         if not self._had_link and self.raft.log.last and not self.raft.leader_id:
             self._shorten_timeout()

@@ -21,7 +21,7 @@ from .peer_messages import PeerMessages
 
 @define(eq=False)
 class Queries:
-    """See the head of this file."""
+    """See the module docstring."""
 
     raft: Raft
     feed: LogicFeed

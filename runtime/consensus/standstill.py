@@ -23,7 +23,7 @@ REMEDY = (
 
 @define(eq=False)
 class Standstill:
-    """See the head of this file. `look` is called several times a second."""
+    """See the module docstring. `look` is called several times a second."""
 
     raft: Raft
     report: Callable[[dict[str, Any]], None]

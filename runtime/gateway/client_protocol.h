@@ -1,7 +1,7 @@
 /* client_protocol: the functions that a protocol for clients must provide.
  *
  * Each connection points to the table of its protocol. The gateway owns the socket, the buffers,
- * the limits and the time-outs. The protocol turns received bytes into slots for the replica, and
+ * the limits and the timeouts. The protocol turns received bytes into slots for the replica, and
  * slots from the replica into bytes to send.
  *
  * There are two protocols: leftfold's own frames (frame_connection.c) and Redis's RESP (resp/). To

@@ -49,7 +49,7 @@ if TYPE_CHECKING:
     from .tls_renewal import Certificates
 
 PARK_MS = 100
-"""The longest sleep, so that signals and time-outs are noticed. No wake-up depends on it."""
+"""The longest sleep, so that signals and timeouts are noticed. No wakeup depends on it."""
 
 ACCEPTS_PER_TURN = 64
 CLAIM_BYTES_MAX = 1024 * 1024

@@ -53,7 +53,7 @@ struct route *routes_find(const struct routes *routes, const uint8_t *session)
     return at == ROUTES_NONE ? NULL : &routes->pool[at];
 }
 
-/* Double the pool and rehash: amortised, one step for each route. */
+/* Double the pool and rehash: amortized constant time per route. */
 static int grow(struct routes *routes)
 {
     uint32_t capacity = routes->capacity * 2;
@@ -114,7 +114,7 @@ struct route *routes_bind(struct routes *routes, const uint8_t *session, uint32_
     if (at != ROUTES_NONE) {
         routes->free = routes->pool[at].chain;
     } else {
-        /* There is no freed place here, so all places are in use, as `grow` assumes. */
+        /* The free list is empty, so every element is in use, as `grow` assumes. */
         if (routes->used == routes->capacity && grow(routes) != 0)
             return NULL;
         at = routes->used++;

@@ -12,8 +12,8 @@
 
 struct route {
     uint8_t session[16];
-    uint32_t connection;  /* ROUTES_NONE: this place in the pool is free */
-    uint32_t chain;       /* the next in the bucket, or the next free place */
+    uint32_t connection;  /* ROUTES_NONE: this pool element is free */
+    uint32_t chain;       /* the next in the bucket, or the next free element */
     uint32_t next;        /* the next of the same connection */
     uint32_t previous;
     uint32_t closing;     /* CLOSE was sent: the next reply to request 0 ends the route */
@@ -24,8 +24,8 @@ struct routes {
     uint32_t *buckets;
     uint32_t *first;    /* the first of each connection */
     uint32_t capacity;  /* of the pool and of the buckets: a power of two */
-    uint32_t used;      /* the places from 0 that were ever used */
-    uint32_t free;      /* the first freed place */
+    uint32_t used;      /* the high-water mark of the pool */
+    uint32_t free;      /* the head of the free list */
     uint32_t count;
     uint32_t count_max;
     uint64_t seed[2];

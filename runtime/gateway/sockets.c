@@ -123,7 +123,7 @@ static int prepare_socket(int fd)
 {
     int on = 1, idle_s = 30, interval_s = 10, probes = 3;
     setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
-    /* Without keep-alive, a client whose host has failed would use up a connection for ever. */
+    /* Without keep-alive, a client whose host has failed would use up a connection forever. */
     setsockopt(fd, IPPROTO_TCP, TCP_KEEPIDLE, &idle_s, sizeof idle_s);
     setsockopt(fd, IPPROTO_TCP, TCP_KEEPINTVL, &interval_s, sizeof interval_s);
     setsockopt(fd, IPPROTO_TCP, TCP_KEEPCNT, &probes, sizeof probes);
@@ -189,8 +189,8 @@ static uint64_t receive_some(struct gateway *gateway, struct connection *connect
     if (got < 0 && errno == EAGAIN) {
         connection->readable = 0;
     } else if (got == 0 && connection->protocol->may_read && connection->state == CONNECTION_OPEN) {
-        /* It sends no more, but may still read. All its requests are answered, since it is not read
-         * before that; so send what is queued. */
+        /* The client has half-closed, and may still read. All its requests have been answered,
+         * since it is not read until they are, so send what is queued. */
         connection->readable = 0;
         connection_hang_up(gateway, connection);
     } else {

@@ -4,8 +4,8 @@
 `PlainStream` has the same interface and passes the bytes through, so the code that owns the socket
 need not know which of the two it uses.
 
-Replicas authenticate each other: both show a certificate of the same private authority (mutual
-TLS). To clients a replica shows its certificate, and they send a token instead (process.py). This
+Replicas authenticate each other with certificates from the same private CA (mutual TLS). To clients
+a replica presents its certificate, and they send a token instead (process.py). This
 file does not check that a certificate belongs to a replica id:
 runtime/gateway/peers/authorization.py compares `names` with the replica's address.
 
@@ -31,15 +31,15 @@ TLS_RECORD, TLS_ALERT = 0x16, 0x15
 
 
 class StreamBroken(LeftfoldError):
-    """The other side broke the protocol or is not trusted; the text is a clause: 'it …'."""
+    """The other side broke the protocol or is not trusted; the message is a clause: 'it …'."""
 
 
 @frozen
 class TlsFiles:
     """Paths of PEM files.
 
-    `certificate` is this replica's, with its chain up to the authority; `key` is its key;
-    `authority` is the certificate of the private authority that all replicas share.
+    `certificate` is this replica's, with its chain up to the CA; `key` is its private key;
+    `authority` is the certificate of the private CA that all replicas share.
     """
 
     certificate: Path = field(converter=Path)
@@ -63,7 +63,7 @@ def peer_contexts(files: TlsFiles) -> PeerContexts:
 
 
 def client_context(files: TlsFiles) -> ssl.SSLContext:
-    """The context for clients: only the replica shows a certificate. Raises OperatorError."""
+    """The context for clients: only the replica presents a certificate. Raises OperatorError."""
     return _context(ssl.PROTOCOL_TLS_SERVER, files)
 
 
@@ -130,7 +130,7 @@ class Stream(Protocol):
         ...
 
     def names(self) -> frozenset[str] | None:
-        """The hosts that the other side's certificate names; None: it has shown no certificate."""
+        """The hosts that the other side's certificate names; None: it presented none."""
         ...
 
 
@@ -167,7 +167,7 @@ class TlsStream:
     context: ssl.SSLContext
     accepted: bool
     host: str | None = None
-    """The dialled host; the server's certificate must name it."""
+    """The dialed host; the server's certificate must name it."""
     ready: bool = field(default=False, init=False)
     ended: bool = field(default=False, init=False)
     """The other side has closed TLS, or TLS has failed. After a failure, sent data is discarded."""
@@ -221,7 +221,7 @@ class TlsStream:
         return frozenset(found)
 
     def end_s(self) -> int:
-        """When the other side's certificate ends, in seconds since 1970."""
+        """When the other side's certificate expires, in seconds since 1970."""
         certificate = self._tls.getpeercert()
         assert certificate, "a dialled connection has checked the certificate"
         return int(ssl.cert_time_to_seconds(str(certificate["notAfter"])))

@@ -1,14 +1,14 @@
 """TLS for clients: decrypts each connection and passes the plain bytes to the gateway's C code.
 
 They go through a socket pair, so the C code handles a TLS client like any other. All its rules hold
-unchanged: greeting, tokens, limits, slow readers, idle time-outs. When a client does not read, the
+unchanged: greeting, tokens, limits, slow readers, idle timeouts. When a client does not read, the
 socket pair fills up and the C code notices. The price is two copies and two system calls for each
 read, not for each frame.
 
 Memory is bounded: a side is not read while more than WAITING_BYTES_MAX wait to be sent to the
 other.
 
-There is no time-out for the TLS handshake: a client that does not complete it has not sent HELLO
+There is no timeout for the TLS handshake: a client that does not complete it has not sent HELLO
 either, and is disconnected by the time limit for HELLO.
 """
 
@@ -115,7 +115,7 @@ class TlsClients:
     _connections: set[TlsConnection] = field(factory=set[TlsConnection], init=False)
 
     def accept(self, listener: socket.socket, count: int, now_ns: int) -> bool:
-        """Accept up to `count` clients. False: no more wait. Raises OSError if it cannot."""
+        """Accept up to `count` clients. Returns False once none are waiting. Raises OSError."""
         for _ in range(count):
             try:
                 client, _ = listener.accept()

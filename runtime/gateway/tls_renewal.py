@@ -1,12 +1,12 @@
-"""Reads the replica's certificate again when its files change, and warns before it ends.
+"""Reloads the replica's certificate when its files change, and warns before it expires.
 
-New connections use the new files at once; those that are open go on. While the files do not fit each
-other, as between the writing of a new key and of its certificate, the old ones stay in use.
+New connections use the new files at once; open ones are unaffected. While the files do not match,
+for example between writing a new key and its certificate, the old ones stay in use.
 
-The end is that of the certificate, or of its authority if that comes first. From WARN_DAYS before on
-it is reported once a day. `leftfold status` and the metrics get it from the counter
-`certificate_end_s`. How the certificate looks to others is found by a handshake in memory, with the
-same checks as theirs.
+The expiry is that of the certificate, or of its CA if that is earlier. It is reported once a day
+during the last WARN_DAYS. `leftfold status` and the metrics read it from the counter
+`certificate_end_s`. An in-memory handshake validates the certificate with the same checks that
+others apply.
 """
 
 import ssl
@@ -22,7 +22,7 @@ from .tls import PeerContexts, StreamBroken, TlsFiles, TlsStream, client_context
 
 LOOK_NS = 1_000_000_000
 SETTLE_NS = 10_000_000_000
-"""For so long files may not fit each other before that is reported."""
+"""How long the files may be mismatched before that is reported."""
 DAY_S = 24 * 3600
 WARN_DAYS = 14
 
@@ -101,7 +101,7 @@ class Certificates:
         if self._unfit_since_ns is None:
             self._unfit_since_ns = now_ns
         elif now_ns - self._unfit_since_ns >= SETTLE_NS:
-            self._seen, self._unfit_since_ns = stamps, None  # Said once, until they change again.
+            self._seen, self._unfit_since_ns = stamps, None  # Report once per change.
             self.report(f"The new certificate is not used, and the old one stays: {why}")
 
     def _warn(self) -> None:
@@ -118,19 +118,19 @@ class Certificates:
             )
 
     def _stamps(self) -> tuple[tuple[int, int, int], ...]:
-        """What tells whether a file has changed."""
+        """The files' stamps, which change when the files do."""
         return tuple(
             map(file_stamp, (self.files.certificate, self.files.key, self.files.authority))
         )
 
 
 def announcement(end_s: int, now_s: float) -> str:
-    """Say when a certificate ends, if that is within WARN_DAYS; else nothing."""
+    """A warning if the certificate expires within WARN_DAYS, or else an empty string."""
     days = (end_s - now_s) / DAY_S
     if not end_s or days > WARN_DAYS:
         return ""
     when = datetime.fromtimestamp(end_s, UTC).strftime("%Y-%m-%d %H:%M UTC")
     if days <= 0:
-        return f"The certificate has ended, on {when}: no new connection is accepted."
+        return f"The certificate expired on {when}: no new connection is accepted."
     left = f"{days:.0f} days" if days >= 1.5 else f"{days * 24:.0f} hours"
-    return f"The certificate ends on {when}, in {left}."
+    return f"The certificate expires on {when}, in {left}."

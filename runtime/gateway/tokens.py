@@ -74,7 +74,7 @@ class Tokens:
     """The tokens of a running gateway."""
 
     given: tuple[Token, ...]
-    """Those that are not in the file."""
+    """The tokens that do not come from the file."""
     from_file: tuple[Token, ...] = ()
     path: Path | None = None
     report: Callable[[dict[str, Any]], None] = lambda _: None
@@ -84,14 +84,14 @@ class Tokens:
 
     def __attrs_post_init__(self) -> None:
         if self.path is not None and not self.path.is_file():
-            self.path = None  # A pipe, which the start has read to its end.
+            self.path = None  # A pipe, which was read to its end at startup.
         if self.path is not None:
             # The file may have changed since the replica's start, if this process was restarted.
             self._reload(self.path)
 
     @property
     def active(self) -> tuple[Token, ...]:
-        """Of two with the same secret the later one counts, which is that of the file."""
+        """All tokens. If two share a secret, the later one, from the file, takes precedence."""
         return *self.given, *self.from_file
 
     def poll(self, gateway: "CData", now_ns: int) -> None:
@@ -119,7 +119,7 @@ class Tokens:
         return self.from_file != before
 
     def report_audited(self, gateway: "CData") -> None:
-        """Take out what authorization.c has noted."""
+        """Collect and report the requests that authorization.c has recorded."""
         noted = lib.gateway_report(gateway)
         records: list[dict[str, Any]] = []
         for index in range(noted.audited):

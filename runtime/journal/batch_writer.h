@@ -57,7 +57,7 @@ struct batch_limits {
     uint64_t offset;                  /* here the journal must prepare more of its files */
     uint64_t persist_bytes;           /* here the journal must check the free space on disk */
     uint64_t until_ns;                /* monotonic clock */
-    int64_t quiet_ns;                 /* the time-out of the sleep after a batch */
+    int64_t quiet_ns;                 /* the timeout of the sleep after a batch */
 };
 
 /* Sleep in doorbell_wait, write the batch that arrived, and repeat. Returns the result of the

@@ -40,7 +40,7 @@ def _indexes() -> "array[int]":
 
 @define
 class LogIndex:
-    """The index; see the head of this file. If the log is empty, `last` is `first - 1`."""
+    """The index; see the module docstring. If the log is empty, `last` is `first - 1`."""
 
     term: int = 0
     voted_for: int = 0
@@ -205,7 +205,7 @@ class LogIndex:
         self._order_broken = True
 
     def place(self, index: int, segment: int, offset: int) -> None:
-        """Add a place for this entry, if it needs one: see the head of this file."""
+        """Add a place for this entry, if it needs one: see the module docstring."""
         if (
             self._order_broken
             or not self.place_indexes

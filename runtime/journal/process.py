@@ -105,7 +105,7 @@ class Restoring:
 
 @define(eq=False)
 class JournalProcess:
-    """The journal process; see the head of this file. `duty_cycle.run` calls it."""
+    """The journal process; see the module docstring. `duty_cycle.run` calls it."""
 
     journal: Journal
     store: SnapshotStore

@@ -69,7 +69,7 @@ class LaterVersion(Exception):
 
 @frozen
 class SegmentHeader:
-    """The header of a segment; see the head of this file."""
+    """The header of a segment; see the module docstring."""
 
     cluster_id: bytes
     replica_id: int
@@ -244,7 +244,7 @@ class Scan:
             self.synced = self.length = self.sealed
 
     def _judge(self, content: memoryview, offset: int, why: str) -> None:
-        """Decide between torn and corrupt, by the rules at the head of this file."""
+        """Decide between torn and corrupt, by the rules at the module docstring."""
         if self.sealed is not None:
             self._condemn(offset, f"{why}, and the records up to {self.sealed} were durable")
             return

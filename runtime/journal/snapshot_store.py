@@ -72,7 +72,7 @@ class Kept:
 
 @define(eq=False)
 class SnapshotStore:
-    """The directory of snapshots; see the head of this file."""
+    """The directory of snapshots; see the module docstring."""
 
     directory: Path
     owner: Owner

@@ -35,7 +35,7 @@ HAND_OVER_NS = NS_PER_S
 
 @define(eq=False)
 class DivergenceMonitor:
-    """See the head of this file."""
+    """See the module docstring."""
 
     raft: Raft
     output_checks: OutputChecks

@@ -24,7 +24,7 @@ from ...protocol.digests import DIGESTS_MAX, UNPLACED, Digests, Odd
 WINDOW = 65_536
 BLOCKS_MAX = 256
 SILENT_TIMEOUTS = 4
-"""A voter counts as silent after this many election time-outs without a message."""
+"""A voter counts as silent after this many election timeouts without a message."""
 TELL_AGAIN_LOOKS = 5
 _VALUE = Struct("<I")
 
@@ -56,7 +56,7 @@ class Verdict:
 
 @define(eq=False)
 class OutputChecks:
-    """See the head of this file."""
+    """See the module docstring."""
 
     raft: Raft
     base: int = field(default=0, init=False)

@@ -40,7 +40,7 @@ ENTRIES_MAX = 1_000
 
 @define(eq=False)
 class Settlement:
-    """See the head of this file. Only a leader calls `look`."""
+    """See the module docstring. Only a leader calls `look`."""
 
     raft: Raft
     apply: Producer

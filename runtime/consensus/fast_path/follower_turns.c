@@ -315,7 +315,7 @@ static int feed(struct turn *t)
 }
 
 /* Returns 0 if a ring refused, which is a bug: the room was checked. */
-static int put_out(struct turn *t)
+static int emit(struct turn *t)
 {
     int fine = write_messages(t, 0, t->prompt_bytes);
     if (t->appended_bytes)
@@ -353,7 +353,7 @@ int follower_turn(struct follower_turns *f, int64_t now_ns)
     if (planned != FOLLOWER_DONE)
         return planned;
     /* From here on, C is committed to this iteration. */
-    int fine = release(f, PERSISTED_AT, persisted) & release(f, APPLIED_AT, applied) & release(f, RECEIVE_AT, receive) & put_out(&t);
+    int fine = release(f, PERSISTED_AT, persisted) & release(f, APPLIED_AT, applied) & release(f, RECEIVE_AT, receive) & emit(&t);
     f->now = t.n;
     f->turns++;
     if (ticks)

@@ -76,7 +76,7 @@ struct follower_numbers {
     uint32_t digests_bytes;
     uint32_t elapsed;              /* ticks since the last message of the leader */
     uint32_t entries;              /* the number of entries in `slots` */
-    uint32_t write_first, write_count, reply_first, reply_count; /* positions in the circular buffers */
+    uint32_t write_first, write_count, reply_first, reply_count; /* circular buffer indexes */
 };
 
 struct follower_turns {

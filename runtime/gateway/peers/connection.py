@@ -45,7 +45,7 @@ class LinkLost(Exception):
 
 @define(eq=False)
 class Link:
-    """One connection to another replica, either dialled or accepted."""
+    """One connection to another replica, either dialed or accepted."""
 
     sock: socket.socket
     stream: Stream
@@ -55,7 +55,7 @@ class Link:
     peer: int
     """The id of the other replica; 0 until the HELLO of a caller was accepted."""
     where: str
-    """The address that was dialled, or the host that the caller connected from."""
+    """The address that was dialed, or the host that the caller connected from."""
     since_ns: int
     dialled: bool
     hello: Hello | None = field(default=None, init=False)

@@ -8,7 +8,7 @@ in their header tells them apart:
              64  u16 address bytes | u16 serves bytes | u16 build bytes | u16 0, then the three
                  strings
     NAMES     8  text: what the replica offers (build_offer.py), perhaps a line "resp HOST:PORT" with its
-                 address for Redis's clients, and the list of founders, if the cluster has not begun
+                 address for Redis clients, and the list of founders, if the cluster has not begun
                  yet; follows a HELLO whose `instance` announces it
     REFUSED   8  text: the reason, one sentence; then the connection is closed
     ALIVE        empty: shows that the replica is alive when Raft has nothing to send
@@ -99,7 +99,7 @@ class Hello:
     founders: str = ""
     """The initial members as given to the replica (slots.Peers); empty once bootstrapped."""
     resp: str = ""
-    """The address for Redis's clients; empty if there is none."""
+    """The address for Redis clients; empty if there is none."""
     python: tuple[int, int] = field(default=sys.version_info[:2])
     """The version of Python, which first-release replicas compare with their own."""
     version: int = PROTOCOL_VERSION
@@ -239,8 +239,8 @@ def refusal(sentence: str) -> bytes:
     return _text_frame(REFUSED, sentence, REFUSAL_BYTES_MAX)
 
 
-def _text_frame(tag: int, said: str, bytes_max: int) -> bytes:
-    text = said.encode()[: bytes_max - slots.HEADER_BYTES]
+def _text_frame(tag: int, message: str, bytes_max: int) -> bytes:
+    text = message.encode()[: bytes_max - slots.HEADER_BYTES]
     head = slots.HEADER.pack(slots.HEADER_BYTES + len(text), slots.PEER, tag)
     return head + text + bytes(-len(text) % 8)
 
@@ -275,7 +275,7 @@ def object_to(
 ) -> str | None:
     """The reason to reject `hello`, or None.
 
-    `expected` is the id of the replica that was dialled, or None if the other side dialled.
+    `expected` is the id of the replica that was dialed, or None if the other side dialed.
     `members` maps the members known to this replica to their addresses. An id up to `last_id` that
     is not among them has been removed.
     """

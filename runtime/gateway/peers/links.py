@@ -105,7 +105,7 @@ UNGREETED_MAX = 32
 
 @define(eq=False)
 class Peers:
-    """All links of this replica; the head of this file has the contract.
+    """All links of this replica; the module docstring has the contract.
 
     The gateway calls `post` and `change` for the slots that it finds on `send`, and `turn` in each
     iteration of its loop.
@@ -145,7 +145,7 @@ class Peers:
     _listening: bool = field(default=False, init=False)
     _links: list[Link] = field(factory=list[Link], init=False)
     _by_peer: dict[tuple[int, int], Link] = field(factory=dict[tuple[int, int], Link], init=False)
-    """By replica and kind: the links that are OPEN or were dialled."""
+    """By replica and kind: the links that are OPEN or were dialed."""
     _reconnects: ReconnectSchedule = field(init=False)
     _dirty: set[Link] = field(factory=set[Link], init=False)
     _paused: set[Link] = field(factory=set[Link], init=False)

@@ -19,7 +19,7 @@ UNSET_NS = -1
 
 @define
 class Retry:
-    """When a link is dialled next, and how many attempts were made."""
+    """When a link is dialed next, and how many attempts were made."""
 
     at_ns: int = 0
     attempts: int = 0
@@ -48,7 +48,7 @@ class ReconnectSchedule:
     def missing(
         self, linked: Iterable[tuple[int, int]], now_ns: int
     ) -> Iterator[tuple[tuple[int, int], int]]:
-        """The links to be dialled that are not in `linked`, and when each is due."""
+        """The links to be dialed that are not in `linked`, and when each is due."""
         for place, retry in self._reconnects.items():
             if place not in linked:
                 if retry.at_ns == UNSET_NS:

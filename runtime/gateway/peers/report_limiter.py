@@ -19,7 +19,7 @@ class ReportLimiter:
 
     say: Callable[[str], None]
     suppressed: int = field(default=0, init=False)
-    _said: dict[str, str] = field(factory=dict[str, str], init=False)
+    _last_messages: dict[str, str] = field(factory=dict[str, str], init=False)
     _allowed: int = field(default=REPORTS_BURST, init=False)
     _counted_ns: int | None = field(default=None, init=False)
 
@@ -28,18 +28,18 @@ class ReportLimiter:
 
         With `unless_told`, report it only if there was none about the subject.
         """
-        last = self._said.get(subject)
+        last = self._last_messages.get(subject)
         if last == sentence or (unless_told and last is not None):
             return
-        self._said.pop(subject, None)
-        if len(self._said) >= SUBJECTS_MAX:
-            del self._said[next(iter(self._said))]
-        self._said[subject] = sentence
+        self._last_messages.pop(subject, None)
+        if len(self._last_messages) >= SUBJECTS_MAX:
+            del self._last_messages[next(iter(self._last_messages))]
+        self._last_messages[subject] = sentence
         self._spend(sentence, now_ns)
 
     def good(self, subject: str, sentence: str, now_ns: int) -> None:
         """Report that a problem is over, if the problem was reported."""
-        if self._said.pop(subject, None) is not None:
+        if self._last_messages.pop(subject, None) is not None:
             self._spend(sentence, now_ns)
 
     def _spend(self, sentence: str, now_ns: int) -> None:

@@ -59,7 +59,7 @@ static void write_client(const struct gateway *gateway, const struct connection 
                command, client->resp3 ? 3 : 2);
 }
 
-/* The next connection of Redis's clients from `*number` on, or NULL. */
+/* The next Redis client connection from `*number` on, or NULL. */
 static struct connection *next_client(struct gateway *gateway, const struct resp_client *client,
                                       uint32_t *number)
 {
@@ -72,7 +72,7 @@ static struct connection *next_client(struct gateway *gateway, const struct resp
     return NULL;
 }
 
-/* Which clients LIST and KILL mean. */
+/* Selects the clients for LIST and KILL. */
 struct filter {
     const struct resp_word *ids, *address, *own_address;
     uint32_t ids_count;

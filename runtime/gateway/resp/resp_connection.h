@@ -20,8 +20,8 @@
  * as long as its slowest part. If the replies do not fit into one answer, the actor returns those
  * that do, and the gateway sends the other commands again.
  *
- * What is too large for one slot goes in several, one after the other: a request as Pieces, and the
- * rest of a long reply is fetched with More, as fast as the client reads it.
+ * A request too large for one slot is sent as consecutive Pieces. The rest of a long reply is
+ * fetched with More, as fast as the client reads it.
  *
  * INFO, ROLE and SENTINEL ask the replica whether it leads (resp_status.c).
  *
@@ -41,7 +41,7 @@
 
 enum resp_command_kind {
     RESP_BUILTIN = 0, RESP_CACHE = 1, RESP_APP = 2,
-    RESP_FOREIGN = 3,  /* a command of Redis for types that the cache does not have */
+    RESP_FOREIGN = 3,  /* a Redis command for types that the cache does not have */
     RESP_STATUS = 4    /* of a part only: whether this replica leads */
 };
 enum resp_value {
@@ -93,7 +93,7 @@ struct gateway;
 int resp_open(struct gateway *gateway, const struct resp_limits *limits);
 /* Add a command that clients may send. Returns -1 if the name exists or there are too many. */
 int resp_add_command(struct gateway *gateway, int protocol, const struct resp_command *command);
-/* Another replica serves leftfold's clients at `serves`, and clients of Redis at `resp`; both are
+/* Another replica serves leftfold's clients at `serves`, and Redis clients at `resp`; both are
  * host:port. An empty `resp` removes it. */
 void resp_set_peer(struct gateway *gateway, int protocol, const char *serves, const char *resp);
 
@@ -112,18 +112,18 @@ struct resp_part {
     uint8_t begun;         /* the client has a part of a reply */
     uint8_t selects;       /* a transaction that selects `database_after` */
     uint16_t type;         /* WIRE_COMMAND or WIRE_QUERY */
-    uint16_t sent_type;    /* of the slot under way */
+    uint16_t sent_type;    /* of the slot in flight */
     uint16_t message_id, version;
     uint16_t key_bytes;    /* of the actor's key, which precedes the body */
     uint32_t database, database_after;
     uint32_t count;        /* the number of cache commands in `payload` */
-    uint32_t sent, piece;  /* of a large payload: the bytes that arrived, and those under way */
+    uint32_t sent, piece;  /* of a large payload: the bytes that arrived, and those in flight */
     uint64_t request;
     uint64_t rest;         /* names the rest of a long reply, which is fetched next */
     uint64_t done;         /* the commands that this reply answers */
     struct text payload;   /* key and body, or the cache's commands */
     struct text reply;     /* what is to be sent next */
-    struct resp_lift lift; /* the replies' way to RESP3 */
+    struct resp_lift lift; /* converts the replies to RESP3 */
 };
 
 struct resp_client {
@@ -142,7 +142,7 @@ struct resp_client {
     uint8_t selects;         /* the transaction selects a database */
     uint8_t name_bytes, name[RESP_NAME_MAX];
     uint32_t database, database_after;
-    uint64_t watch;          /* the number of the client's present watch */
+    uint64_t watch;          /* the number of the client's current watch */
     const struct resp_command *last_command;
     uint32_t queued_count;
     struct text queued;      /* the packed commands between MULTI and EXEC */
@@ -151,7 +151,7 @@ struct resp_client {
     struct resp_part parts[RESP_PARTS_MAX];
 };
 
-/* The addresses of another replica, for leftfold's clients and for those of Redis. */
+/* The addresses of another replica, for leftfold clients and for Redis clients. */
 struct resp_peer { char serves[RESP_ADDRESS_MAX], resp[RESP_ADDRESS_MAX]; };
 
 /* What all RESP clients of a gateway share. */

@@ -33,7 +33,7 @@ static void keep(struct resp_input *input, const struct resp_input_limits *limit
     }
 }
 
-/* The line with the number of the words, or the length of one, is there. */
+/* Parse a complete line that holds the word count or a word's length. */
 static void read_line(struct resp_input *input, const struct resp_input_limits *limits)
 {
     int64_t number;

@@ -1,7 +1,8 @@
 /* resp_input: collects a request that is too large for the gateway's usual buffer.
  *
- * It looks at the lengths only, each byte once, and resp_parse reads the whole when it is there. What
- * exceeds a limit is discarded to its end, so that the connection goes on behind it.
+ * It parses only the lengths, looking at each byte once; resp_parse reads the request when it is
+ * complete. A request that exceeds a limit is discarded in full, so that the connection stays
+ * usable.
  */
 #ifndef CFFI_CDEF
 #pragma once
@@ -10,11 +11,11 @@
 struct resp_input {
     struct text text;
     uint8_t begun;        /* there is a request */
-    uint8_t complete;     /* all of it has come, or it is malformed */
+    uint8_t complete;     /* all of it has arrived, or it is malformed */
     uint8_t line_bytes;   /* of `line` */
     uint8_t line[32];     /* the beginning of a line with a length */
     uint32_t words;       /* still to come; 0: their number is to come first */
-    uint64_t word_left;   /* bytes of the present word, with its end of line */
+    uint64_t word_left;   /* bytes of the current word, with its end of line */
     const char *refused;  /* why it is discarded */
 };
 

@@ -50,7 +50,7 @@ static int begin_reply(struct resp_lift *lift, const struct text *commands)
     return 0;
 }
 
-/* EXEC was not carried out: its commands have no replies. */
+/* EXEC was not executed: its commands have no replies. */
 static void skip_transaction(struct resp_lift *lift, const struct text *commands)
 {
     int64_t ignored;

@@ -1,4 +1,4 @@
-/* resp_lift: turns RESP2 replies into RESP3, as they come.
+/* resp_lift: turns RESP2 replies into RESP3, incrementally.
  *
  * In RESP3 nil is written differently, HGETALL and LCS IDX reply with maps, and HRANDFIELD WITHVALUES
  * with pairs. All else is the same, so the bytes of strings are copied, and only the lengths are read.
@@ -13,17 +13,17 @@ struct resp_lift {
     uint8_t in_line;      /* the rest of a line is copied */
     uint8_t line_bytes;
     uint8_t line[32];     /* the beginning of a line with a length */
-    uint8_t shape;        /* of the present reply */
+    uint8_t shape;        /* of the current reply */
     uint8_t pairs;        /* its items come in pairs */
-    uint8_t transaction;  /* it is that of EXEC, whose items are replies of their own */
+    uint8_t transaction;  /* it is EXEC's reply, whose items are replies of their own */
     int64_t transaction_count;  /* of its commands */
     uint64_t raw_left;    /* bytes of a string, with its end of line */
-    uint64_t open;        /* values that still belong to the present reply */
+    uint64_t open;        /* values that still belong to the current reply */
     uint32_t asked;       /* where in `commands` the next command begins */
 };
 
 /* Convert the next bytes of the replies to these packed commands (resp_connection.h). Without
- * commands there is one reply. Returns 0, or -1 if they are no replies. */
+ * commands there is one reply. Returns 0, or -1 if they are not valid replies. */
 int resp_lift_add(struct resp_lift *lift, struct text *to, const struct text *commands,
                   const uint8_t *at, uint64_t length);
 /* Measure the packed command at `at`. Returns its length, or -1 if it is invalid. For EXEC,

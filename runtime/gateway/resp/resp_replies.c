@@ -55,7 +55,7 @@ void resp_fail_part(struct gateway *gateway, struct connection *connection, stru
                     const char *code, const uint8_t *why, uint32_t length)
 {
     part->state = PART_ANSWERED;
-    if (part->begun) { /* An error cannot stand in the middle of a reply. */
+    if (part->begun) { /* An error cannot appear in the middle of a reply. */
         connection_hang_up(gateway, connection);
         return;
     }
@@ -127,7 +127,7 @@ static int unpack_replies(const uint8_t *at, uint64_t available, struct cache_an
     return 0;
 }
 
-/* Bytes of the replies have come: send them, if it is their turn. */
+/* Reply bytes have arrived: send them if no earlier reply is pending. */
 static void add_replies(struct gateway *gateway, struct connection *connection,
                         struct resp_part *part, const struct cache_answer *answer)
 {
@@ -265,8 +265,8 @@ static struct resp_part *part_of(struct resp_client *client, uint16_t type, uint
     return NULL;
 }
 
-/* Use the request number again, since the replica has not applied a command with it. */
-static void number_again(struct resp_client *client, const struct resp_part *part, uint16_t status)
+/* Reuse the request number, since the replica has not applied a command under it. */
+static void reuse_request_number(struct resp_client *client, const struct resp_part *part, uint16_t status)
 {
     if (part->sent_type != WIRE_COMMAND)
         return;
@@ -309,7 +309,7 @@ void resp_deliver(struct gateway *gateway, struct connection *connection, const 
         answer_part(gateway, connection, part, slot);
     if (status == STATUS_OUT_OF_ORDER || status == STATUS_WINDOW ||
         status == STATUS_SESSION_EXPIRED)
-        number_again(client, part, status);
+        reuse_request_number(client, part, status);
     resp_send_replies(gateway, connection);
     if (connection->state == CONNECTION_OPEN && !client->in_flight)
         resume(gateway, connection);

@@ -7,7 +7,7 @@
 #include <sys/random.h>
 
 enum {
-    SAID_BYTES_MAX = 64 * 1024, EXEC_BYTES = 48, QUOTED_MAX = 128, INPUT_BYTES_MIN = 16 * 1024
+    OWN_REPLY_BYTES_MAX = 64 * 1024, EXEC_BYTES = 48, QUOTED_MAX = 128, INPUT_BYTES_MIN = 16 * 1024
 };
 
 /* --- the commands by name */
@@ -150,7 +150,7 @@ static struct resp_part *new_part(struct resp_client *client, uint8_t state)
     return part;
 }
 
-/* Where to write a reply of the gateway itself, after all earlier replies. */
+/* Where to write the gateway's own reply, after all earlier replies. */
 static struct text *next_reply(struct resp_client *client)
 {
     struct resp_part *last = last_part(client);
@@ -186,7 +186,7 @@ static enum taken unknown(struct resp_client *client, const struct resp_request 
     return TAKEN;
 }
 
-/* The greatest size of the request when it is packed. */
+/* An upper bound on the request's packed size. */
 static uint32_t packed_bound(const struct resp_request *request)
 {
     uint32_t bytes = 5;
@@ -344,7 +344,7 @@ static enum taken execute(struct gateway *gateway, struct resp_client *client, s
     return TAKEN;
 }
 
-/* A question to the replica whether it leads, and what the cache says of its databases. */
+/* Ask the replica whether it is the leader, and the cache for its database statistics. */
 static enum taken ask_status(struct resp_client *client, struct turn *turn)
 {
     const struct resp_request *request = &client->server->request;
@@ -397,7 +397,7 @@ static enum taken add_app(struct gateway *gateway, struct resp_client *client, s
 
 /* --- requests */
 
-static int is_open_to_strangers(const struct resp_command *command)
+static int is_allowed_before_auth(const struct resp_command *command)
 {
     return command->kind == RESP_BUILTIN &&
            (command->builtin == BUILTIN_AUTH || command->builtin == BUILTIN_HELLO ||
@@ -419,13 +419,13 @@ static enum taken take_one(struct gateway *gateway, struct resp_client *client, 
     const struct resp_command *command = command_of(client->server);
     struct resp_part *last = last_part(client);
     if (client->parts_count >= RESP_PARTS_MAX - 1 ||
-        (last && last->state == PART_ANSWERED && last->reply.length > SAID_BYTES_MAX))
+        (last && last->state == PART_ANSWERED && last->reply.length > OWN_REPLY_BYTES_MAX))
         return NEXT_TURN;
     if (!command && (word_is(request->words, "POST") || word_is(request->words, "HOST:"))) {
-        client->close_after_reply = 1; /* A web page has sent the browser here. */
+        client->close_after_reply = 1; /* A cross-protocol request from a web page. */
         return TAKEN;
     }
-    if (!client->authenticated && !(command && is_open_to_strangers(command)))
+    if (!client->authenticated && !(command && is_allowed_before_auth(command)))
         return refuse(client, "NOAUTH Authentication required.");
     if (!command)
         return unknown(client, request);
@@ -583,7 +583,7 @@ int resp_open(struct gateway *gateway, const struct resp_limits *limits)
     };
     server->limits = *limits;
     server->request.request_bytes_max = limits->request_bytes_max;
-    server->request.words_max = WORDS_MAX; /* Memory that is not used takes no room. */
+    server->request.words_max = WORDS_MAX; /* Untouched pages cost no memory. */
     server->request.words = malloc(server->request.words_max * sizeof *server->request.words);
     server->request.arena = malloc(INLINE_BYTES_MAX);
     int number = server->request.words && server->request.arena

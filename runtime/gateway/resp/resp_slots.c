@@ -45,8 +45,8 @@ static uint8_t *put_long(uint8_t *at, const char *name, uint64_t value)
     return put_unsigned(put_name(at, name), 0xcf, value, 8);
 }
 
-/* The actors see the time of the last entry; this is the present. */
-static uint64_t present_ns(void)
+/* The actors see the time of the last entry; this is the current time. */
+static uint64_t wall_clock_ns(void)
 {
     struct timespec now;
     clock_gettime(CLOCK_REALTIME, &now);
@@ -80,7 +80,7 @@ static uint8_t *put_commands(const struct resp_part *part, uint8_t *at)
     int reads = part->type == WIRE_QUERY;
     *at++ = (uint8_t)(0x81 + reads + (part->database != 0));
     if (reads)
-        at = put_long(at, "time_ns", present_ns());
+        at = put_long(at, "time_ns", wall_clock_ns());
     if (part->database)
         at = put_unsigned(put_name(at, "database"), 0xcc, part->database, 1);
     at = put_unsigned(put_name(at, "commands"), 0xdd, part->count, 4);
@@ -88,7 +88,7 @@ static uint8_t *put_commands(const struct resp_part *part, uint8_t *at)
     return at + part->payload.length;
 }
 
-/* Write the body behind the actor's key, and set the ids of its message. */
+/* Write the body after the actor's key, and set the ids of its message. */
 static uint8_t *put_body(const struct gateway *gateway, const struct resp_client *client,
                          struct resp_part *part, uint8_t *at)
 {
@@ -103,7 +103,7 @@ static uint8_t *put_body(const struct gateway *gateway, const struct resp_client
     } else if (part->rest) {
         id = limits->more_id, version = limits->more_version;
         *at++ = 0x82;
-        at = put_long(put_long(at, "rest", part->rest), "time_ns", present_ns());
+        at = put_long(put_long(at, "rest", part->rest), "time_ns", wall_clock_ns());
     } else if (part->large) {
         id = limits->piece_id, version = limits->piece_version;
         at = put_piece(gateway, client, part, at);
@@ -145,7 +145,7 @@ static uint8_t *write_slot(const struct gateway *gateway, struct resp_client *cl
         part->key_bytes = (uint16_t)limits->key_bytes;
         memcpy(at, limits->key, limits->key_bytes);
         at = put_body(gateway, client, part, at + limits->key_bytes);
-    } /* else it is an empty question, to which any leader has an answer */
+    } /* else it is an empty query, which any leader answers */
     uint32_t length = (uint32_t)(at - slot);
     head(slot, length, type, part->message_id, client->session, part->request,
          commands ? (uint32_t)(part->request - client->confirmed) : 0, part->key_bytes,

@@ -67,7 +67,7 @@ void resp_write_address(const struct connection *connection, int own, char *to)
 /* What is known of the cluster when a client asks. */
 struct status {
     int leads;
-    char host[RESP_ADDRESS_MAX];  /* the leader's; empty: there is none that is known */
+    char host[RESP_ADDRESS_MAX];  /* the leader's; empty if no leader is known */
     char port[8];
     uint32_t others;              /* replicas that this one is linked to */
 };
@@ -132,7 +132,7 @@ static unsigned long long memory_bytes(void)
     return pages * (unsigned long long)sysconf(_SC_PAGESIZE);
 }
 
-/* Commands in a second, since somebody asked last. */
+/* Commands per second since the last INFO. */
 static unsigned long long rate_of(struct resp_server *server, uint64_t now_ns)
 {
     uint64_t passed_ns = now_ns - server->rate_ns;
