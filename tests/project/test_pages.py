@@ -6,10 +6,12 @@ What a code block is, its language says:
     python     run; the first line `# name.py` makes it a file instead, to be imported or run later
                (any page may use README's)
     toml       saved as leftfold.toml
+    json       parsed
+    js, jsx    fragments of a page, which are not run
     html       saved under the name in its first comment
     text       what the block before it prints
     pycon      typed into one session of Python, with its answers
-    console    `$ command`, followed by its output; `leftfold run` goes on until the page ends
+    console    `$ command`, followed by its output; `leftfold run` and `web` keep running
     sh         commands for machines that a test does not have: each must be one that leftfold
                understands
 
@@ -47,6 +49,22 @@ COMMAND = re.compile(r"^\$ (.*)\n((?:(?!\$ ).*\n)*)", re.MULTILINE)
 SESSION = re.compile(r"\b[0-9a-f]{32}\b")
 LENIENT = doctest.ELLIPSIS | doctest.NORMALIZE_WHITESPACE
 PORTS = {"port": "7700", "resp_port": "6379"}
+BANK_PAGES = ("README", "inspection", "sql", "upgrades", "compatibility")
+READINGS = [
+    ("tutorial",),
+    ("actors", "testing", "model"),
+    ("message-classes", "large-state", "schema-migration", "schedules"),
+    ("clients", "running", "backup-restore"),
+    ("browsers",),
+    ("redis",),
+    ("effects", "export"),
+    ("sharding", "import"),
+    ("console", "simulation"),
+    ("benchmarks",),
+    ("containers", "configuration"),
+    ("deploy", "security", "membership", "monitoring", "troubleshooting"),
+]
+"""Pages that are read one after the other, in one directory."""
 
 
 def blocks(page: Path) -> list[tuple[str, str]]:
@@ -88,6 +106,10 @@ class Reader:
                     printed = None
                 case "toml":
                     (self.directory / "leftfold.toml").write_text(text)
+                case "json":
+                    json.loads(text)
+                case "js" | "jsx":
+                    pass
                 case "html":
                     path = self.directory / text.split()[1]
                     path.parent.mkdir(exist_ok=True)
@@ -151,6 +173,8 @@ class Reader:
         program, *arguments = shlex.split(command, comments=True)
         if program == "leftfold" and arguments[0] == "run":
             return self.serve(arguments)
+        if program == "leftfold" and arguments[0] == "web":
+            return self.serve_pages(arguments)
         if command.startswith("python -m "):
             program, command = "", shlex.join([sys.executable, *arguments])
         if program not in ("leftfold", "python"):
@@ -174,6 +198,20 @@ class Reader:
             return output.read_text()
         if "--resp" in arguments:
             arguments[arguments.index("--resp") + 1] = "0"
+        self.start(arguments, output)
+        record = json.loads((data / "replica.json").read_text())
+        self.pages |= {str(record[name]): port for name, port in PORTS.items() if record.get(name)}
+        return output.read_text()
+
+    def serve_pages(self, arguments: list[str]) -> str:
+        """Start a web server for the replica; what it prints until it is ready."""
+        output = self.directory / "web.txt"
+        self.start([*arguments, "--connect", self.typed("127.0.0.1:7700")], output)
+        self.pages[re.search(r"http://127.0.0.1:(\d+)", output.read_text())[1]] = "8080"
+        return output.read_text()
+
+    def start(self, arguments: list[str], output: Path) -> None:
+        """Start a server on a free port, and wait until it is ready."""
         with output.open("wb") as file:
             server = subprocess.Popen(
                 [sys.executable, "-P", "-m", "leftfold.tools", *arguments, "--port", "0"],
@@ -186,10 +224,7 @@ class Reader:
             assert server.poll() is None, output.read_text()
             return "Ready on" in output.read_text()
 
-        wait_until(ready, "the replica is ready")
-        record = json.loads((data / "replica.json").read_text())
-        self.pages |= {str(record[name]): port for name, port in PORTS.items() if record.get(name)}
-        return output.read_text()
+        wait_until(ready, "the server is ready")
 
     def kill(self) -> None:
         """`kill -9` for whatever runs; the processes of a replica end with its supervisor."""
@@ -234,7 +269,7 @@ def reader(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Reader]:
 
 
 def test_the_bank_of_the_readme_and_what_can_be_seen_of_it(reader: Reader) -> None:
-    for page in ("README", "inspection", "sql", "upgrades", "compatibility"):
+    for page in BANK_PAGES:
         reader.read(PAGE[page])
 
     reader.kill()
@@ -243,26 +278,29 @@ def test_the_bank_of_the_readme_and_what_can_be_seen_of_it(reader: Reader) -> No
     assert '"cents": 70' in reader.run("leftfold state Account alice")
 
 
-@pytest.mark.parametrize(
-    "pages",
-    [
-        ("tutorial",),
-        ("actors",),
-        ("testing", "message-classes", "model", "large-state", "schema-migration"),
-        ("clients", "running", "backup-restore"),
-        ("redis",),
-        ("effects", "export"),
-        ("sharding", "import"),
-        ("console", "simulation"),
-        ("benchmarks",),
-        ("containers", "configuration"),
-        ("deploy", "security", "membership", "monitoring", "troubleshooting"),
-    ],
-    ids=str,
-)
+@pytest.mark.parametrize("pages", READINGS, ids=str)
 def test_the_examples_do_what_the_pages_show(pages: tuple[str, ...], reader: Reader) -> None:
     for page in pages:
         reader.read(PAGE[page])
+
+
+def test_every_page_with_examples_is_read() -> None:
+    read = {*BANK_PAGES, *(page for pages in READINGS for page in pages)}
+    with_examples = {
+        page.stem for page in PAGES if any(language != "text" for language, _ in blocks(page))
+    }
+
+    assert with_examples - read == set()
+
+
+@pytest.mark.parametrize("page", PAGES, ids=lambda page: page.stem)
+def test_tables_have_headers_and_cells_of_at_most_two_sentences(page: Path) -> None:
+    prose = re.sub(r"`[^`\n]+`", "Code", BLOCK.sub("", page.read_text()))
+    for table in re.findall(r"(?:^\|.*\n)+", prose, re.MULTILINE):
+        header, rule, *rows = table.splitlines()
+        assert re.search(r"\w", header) and re.fullmatch(r"[|:\- ]+", rule), header
+        for cell in "".join(rows).split("|"):
+            assert len(re.findall(r"[.?!] +[\w\[*]", cell)) < 2, cell
 
 
 def test_the_bank_of_the_readme_has_twenty_lines_or_fewer() -> None:

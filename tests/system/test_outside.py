@@ -278,7 +278,10 @@ def test_two_clusters_keep_the_sum_while_everything_is_killed(tmp_path):
     cents = {f"{name}/{number}": 10**6 for name in other for number in range(5)}
     with contextlib.ExitStack() as stack:
         enter = stack.enter_context
-        bank, server = enter(page_module("sharding", "branches", tmp_path)), enter(Nats(tmp_path))
+        bank, server = (
+            enter(page_module("message-classes", "branches", tmp_path)),
+            enter(Nats(tmp_path)),
+        )
         clusters, clients, processes = {}, {}, [server]
         for name, peer in other.items():
             (tmp_path / name).mkdir()
