@@ -103,6 +103,9 @@ def handler(method: Any = None, /, *, internal: bool = False) -> Any:
     """Mark a method that handles a message class: `(self, command, context) -> reply`.
 
     With `internal=True`, only other actors may send it, and a client gets `UnknownMessage`.
+
+        @handler
+        def bid(self, command: Bid, context: Context) -> Price: ...
     """
 
     def decorate(function: Any) -> Any:
@@ -119,7 +122,13 @@ def query(method: F, /) -> F:
 
 
 def on_timer(method: F, /) -> F:
-    """A method that runs when a timer is due: `(self, message, context) -> None`."""
+    """Mark a method that runs when a timer is due: `(self, message, context) -> None`.
+
+        @on_timer
+        def close(self, timer: Close, context: Context) -> None: ...
+
+    A plain actor uses `@timer` instead.
+    """
     method.__leftfold__ = Mark("on_timer", False)  # type: ignore[attr-defined]
     return method
 
@@ -127,6 +136,9 @@ def on_timer(method: F, /) -> F:
 def on_result(method: F, /) -> F:
     """Mark a method that receives the result of one of this actor's effects, or `GaveUp`: `(self,
     effect, result, context) -> None`. A plain actor's method takes no `context`.
+
+        @on_result
+        def sent(self, mail: SendMail, result: str | GaveUp) -> None: ...
     """
     method.__leftfold__ = Mark("on_result", True)  # type: ignore[attr-defined]
     return method
@@ -135,6 +147,9 @@ def on_result(method: F, /) -> F:
 def on_returned(method: F, /) -> F:
     """Mark a method that receives a posted command that the other cluster did not execute: `(self,
     command, returned, context) -> None`.
+
+        @on_returned
+        def refund(self, command: Credit, returned: Returned, context: Context) -> None: ...
     """
     method.__leftfold__ = Mark("on_returned", True)  # type: ignore[attr-defined]
     return method
@@ -201,6 +216,12 @@ def actor(
     - `version`: the version of its fields, including nested ones. Increase it by one on any change
       other than adding fields with defaults.
     - `oldest`: the oldest version that can still be read.
+
+        @actor(id=1, key=str, emits=(Sold,))
+        class Lot:
+            cents: int = 0
+
+    Its fields are its state, and each needs a default.
     """
     check_id(0 if id is None else id, "@actor(")  # pyright: ignore[reportUnnecessaryComparison]
     if key not in KEY_CLASSES:

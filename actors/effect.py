@@ -50,6 +50,9 @@ class Effect(Generic[Result_co]):
 class GaveUp:
     """The result of an effect that was abandoned, for example after its retry deadline or by an
     operator. A failed attempt may still have reached the external system: look for `key` there.
+
+        if isinstance(result, GaveUp):
+            self.error = result.last_error
     """
 
     key: str = ""
@@ -60,7 +63,11 @@ class GaveUp:
 @attrs.frozen
 class Cancelled(GaveUp):
     """The result of an effect that its actor cancelled with `context.cancel_effect`. If `attempts` is
-    0, it never ran. Otherwise a failed attempt may have had an effect, as with any `GaveUp`."""
+    0, it never ran. Otherwise a failed attempt may have had an effect, as with any `GaveUp`.
+
+        if isinstance(result, Cancelled) and result.attempts == 0:
+            self.state = "never charged"
+    """
 
 
 class PermanentError(Exception):
@@ -81,6 +88,9 @@ class Retry:
 
     Workers add jitter by shortening each delay by up to a quarter. With `give_up_after_s=None`, the
     effect is retried forever.
+
+        @effect(retry=Retry(first_s=5, give_up_after_s=3600))
+        class SendMail(Effect[str]): ...
     """
 
     first_s: float = 1
@@ -135,6 +145,10 @@ def effect(
 
     `retry` is its retry policy. `lease_s` is the timeout for one attempt, after which another
     worker gets the effect.
+
+        @effect(lease_s=10)
+        class SendMail(Effect[str]):
+            to: str
     """
     _check_seconds(f"@effect(id={id}, lease_s=", lease_s)
     as_message = message(id=id, version=version, oldest=oldest, was=was)

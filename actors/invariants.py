@@ -45,6 +45,10 @@ def invariant(function: F, /) -> F:
     function belongs to the App if it is in the module of the App or of one of its actors. It can
     look actors up, and each parameter such as `accounts: Mapping[str, Account]` receives all actors
     of that class by key.
+
+        @invariant
+        def is_not_overdrawn(self) -> bool:
+            return self.cents >= 0
     """
     code = getattr(function, "__code__", None)
     if code is None or code.co_flags & (inspect.CO_COROUTINE | inspect.CO_GENERATOR):

@@ -35,9 +35,13 @@ ID_MAX = 65_535
 
 
 class Command(_native.Message, Generic[Reply_co]):
-    """The base class of commands and queries: `class Deposit(Command["Balance"])`.
+    """The base class of commands and queries.
 
     The type parameter is the reply: a message class, a union of several, or None.
+
+        @message(id=2)
+        class Deposit(Command[Balance]):
+            cents: int
     """
 
     __slots__ = ()
@@ -69,6 +73,10 @@ def message(
 
     Upgrade a message's readers first: clients for a reply or an event, and the cluster for a
     command or a query.
+
+        @message(id=3)
+        class Bid(Command[Price]):
+            cents: int
     """
     check_id(id, "@message(")
     check_version(version, oldest, f"@message(id={id}, ")

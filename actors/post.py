@@ -32,7 +32,13 @@ Stamp = tuple[Int63, Int63, Int63, Int63]
 
 @frozen
 class Returned:
-    """Explains why a post came back: the actor `key` in `cluster` did not execute it."""
+    """Explains why a post came back: the actor `key` in `cluster` did not execute it.
+
+        @returned(credit)
+        def refund(self, command, returned: Returned) -> None: ...
+
+    `reason` is the receiver's error.
+    """
 
     cluster: str
     key: Key

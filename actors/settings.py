@@ -50,6 +50,8 @@ def setting(name: str, default: T) -> T:
     """The value of `name` under `[app]` in leftfold.toml, or the default, whose type it must have.
 
     Call it at the top level of a module. Whoever may read the log may read the value.
+
+        ORDER_LIMIT = setting("order-limit", 100)
     """
     kind = type(default)
     if kind not in KINDS:

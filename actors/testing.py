@@ -104,10 +104,12 @@ class LoggedEntry:
 class Folded:
     """Runs an app in memory for tests, with no processes, network or real clock.
 
-    fold = Folded(app)
-    fold.at(Account, "alice").deposit(100)
-    fold.advance(seconds=60)  # fires the timers that are due
-    assert fold.actor(Account, "alice").cents == 100
+        fold = Folded(app)
+        fold.at(Account, "alice").deposit(100)
+        fold.advance(seconds=60)  # fires the timers that are due
+        assert fold.actor(Account, "alice").cents == 100
+
+    Commands succeed and fail as they do on a replica.
     """
 
     def __init__(

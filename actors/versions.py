@@ -41,6 +41,7 @@ from .errors import DefinitionError, UnreadableVersion, UpcastFailed
 from .protocol.failure import describe_error
 
 Fields: TypeAlias = dict[str, Any]
+"""The plain values of an object by field name, which an `@upcast` method takes and returns."""
 Lift = Callable[[Fields], Fields]
 L = TypeVar("L", bound=Lift)
 

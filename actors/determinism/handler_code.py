@@ -70,6 +70,9 @@ def unchecked() -> Generator[None]:
     """Suspend the determinism check in a `with` block, for metrics and logging in another module.
 
     The block may use the clock, files and the like, but must not affect any state, reply or event.
+
+        with leftfold.unchecked():
+            statsd.increment("orders")
     """
     mode = _native.swap_call_mode(0)
     _native.swap_call_mode(mode & ~_native.CHECKED_CALLS)

@@ -170,7 +170,9 @@ def timer(*, was: str | Iterable[str] = (), id: int | None = None) -> Decorator:
 def timer(method: Any = None, /, *, was: str | Iterable[str] = (), id: int | None = None) -> Any:
     """Mark a method of an `Actor` that a timer calls.
 
-    self.context.set_timer(Order.expire(), after=timedelta(minutes=15))
+        self.context.set_timer(Order.expire(), after=timedelta(minutes=15))
+
+    The method returns None, and clients cannot call it.
     """
     return _decorator(method, Mark("on_timer", False, True, False, former_names(was), id))
 

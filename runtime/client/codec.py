@@ -72,7 +72,13 @@ the key None stands for all other ids."""
 
 @frozen
 class Event(Generic[M_co]):
-    """An event delivered by a subscription. To resume after it, pass `after=event.position`."""
+    """An event delivered by a subscription. To resume after it, pass `after=event.position`.
+
+        async for event in client.subscribe(actor=Account):
+            print(event.key, event.message)
+
+    Events arrive once each, in log order.
+    """
 
     position: Position
     time_ns: int

@@ -54,6 +54,7 @@ Position: TypeAlias = tuple[int, int, int]
 and the number of the event in the command's output."""
 
 BEFORE_ALL: Position = (0, 0, 0)
+"""The position before every event, as in `client.subscribe(after=BEFORE_ALL)`."""
 END_OF_INDEX = 0xFFFF_FFFF
 """Greater than any ordinal or event number, so it marks the position just after an entry or a
 command."""

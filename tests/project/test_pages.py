@@ -61,7 +61,7 @@ READINGS = [
     ("sharding", "import"),
     ("console", "simulation"),
     ("benchmarks",),
-    ("containers", "configuration"),
+    ("containers", "configuration", "order-files"),
     ("deploy", "security", "membership", "monitoring", "troubleshooting"),
 ]
 """Pages that are read one after the other, in one directory."""

@@ -6,7 +6,10 @@ import re
 from paths import ROOT
 
 import leftfold
-from leftfold.tools.reference import pages
+from leftfold.actors import limits
+from leftfold.raft.membership import MEMBERS_MAX
+from leftfold.runtime.replica.config import TransportLimits
+from leftfold.tools.reference import api_page, pages
 
 
 def test_the_reference_is_not_stale():
@@ -19,6 +22,50 @@ def test_every_public_class_and_function_has_a_docstring():
     defined = [value for value in values if inspect.isclass(value) or inspect.isfunction(value)]
 
     assert len(defined) > 50 and [value for value in defined if not value.__doc__] == []
+
+
+def test_every_public_name_is_in_the_reference_and_shows_its_use():
+    sections = dict(
+        re.findall(r"^## (\w+)\n(.*?)(?=^## |\Z)", api_page(), re.MULTILINE | re.DOTALL)
+    )
+
+    assert set(sections) == set(leftfold.__all__)
+    for name, text in sections.items():
+        value = getattr(leftfold, name)
+        is_error = isinstance(value, type) and issubclass(value, Exception)
+        if not is_error and name not in ("BEFORE_ALL", "Fields", "Position"):
+            assert "\n\n    " in text, f"{name} has no example"
+
+
+def constant_in_c(header, name):
+    return int(re.search(rf"\b{name} = (\d+)", (ROOT / "actors" / header).read_text())[1])
+
+
+def test_the_page_of_limits_has_the_values_of_the_source():
+    replicated = limits.Limits()
+    expected = {
+        "A command, a reply": f"{replicated.message_bytes_max >> 10} KiB",
+        "A key": f"{replicated.key_bytes_max:,} bytes",
+        "An effect": f"{limits.OUTSIDE_BYTES_MAX >> 10} KiB",
+        "Sends, events": f"{replicated.outputs_per_command_max:,}",
+        "Nested sends": replicated.send_depth_max,
+        "Nested calls": constant_in_c("machine/transaction.h", "CALL_DEPTH_MAX"),
+        "Changes": f"{constant_in_c('transaction/undo_log.h', 'CHANGES_MAX'):,}",
+        "Levels": f"{constant_in_c('transaction/shape.h', 'DEPTH_MAX'):,}",
+        "Actors": f"{replicated.actors_max:,}",
+        "Pending timers": f"{replicated.timers_max:,}",
+        "Events": f"{replicated.events_kept_max:,}, up to {replicated.events_kept_bytes_max >> 20}",
+        "Exporters": limits.HOLDS_MAX,
+        "Sources": limits.SOURCES_MAX,
+        "Connections": f"{TransportLimits().connections_max:,}",
+        "Sessions": f"{replicated.sessions_max:,}",
+        "Requests in flight": f"{replicated.session_window:,}",
+        "Members": MEMBERS_MAX,
+    }
+    page = (ROOT / "docs/reference/limits.md").read_text()
+
+    for row, value in expected.items():
+        assert re.search(rf"^\| {row}[^|]*\| {value}(?!,?\d)", page, re.MULTILINE), (row, value)
 
 
 def test_the_site_and_the_readme_list_every_page():
