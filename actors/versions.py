@@ -54,10 +54,12 @@ _decode_many = msgspec.msgpack.Decoder(list[Fields], ext_hook=read_extension).de
 def upcast(*, from_version: int) -> Callable[[L], L]:
     """Mark a static method that migrates the stored fields of one version to the next.
 
-    @upcast(from_version=0)
-    @staticmethod
-    def from_euros(fields: Fields) -> Fields:
-        return {"cents": 100 * fields["euros"]}
+        @upcast(from_version=0)
+        @staticmethod
+        def from_euros(fields: Fields) -> Fields:
+            return {"cents": 100 * fields["euros"]}
+
+    Data that is several versions old passes through each upcaster in turn.
     """
     if type(from_version) is not int or not 0 <= from_version < VERSION_MAX:
         raise DefinitionError(
