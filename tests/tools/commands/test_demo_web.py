@@ -22,7 +22,7 @@ def test_somebody_trades_and_kills_the_leader(tmp_path: Path) -> None:
         with browser() as chromium:
             page = chromium.open(url)
             page.wait("document.querySelectorAll('#trades tr').length > 3")
-            page.wait("document.querySelectorAll('#buys .filled').length > 3")
+            page.wait("document.querySelectorAll('#buys .level').length > 3")
             page.run("window.row = buys.children[1]; window.rows = trades.rows[0]; null")
             page.wait("trades.rows[0] !== rows")
             assert page.run("row.isConnected")  # Or a slow click would hit nothing.
