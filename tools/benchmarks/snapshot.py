@@ -30,6 +30,8 @@ from rich.table import Table
 from ...actors.ledger import Account, Deposit, Ledger, PayIn
 from ...actors.ledger import app as ledger
 from ...actors.machine.machine import Machine
+from ...actors.protocol.build_record import BuildRecord
+from ...actors.protocol.rules import NEWEST
 from ...actors.table import Table as StateTable
 from ...runtime.protocol.snapshot_file import Encoder
 from .measure.fork_cost import HEADER, MIB, measure_fork
@@ -51,8 +53,9 @@ def balances(count: int) -> Iterator[tuple[str, int]]:
 
 
 def machine_of(shape: str, count: int) -> Machine:
-    """A machine with this many accounts."""
+    """A machine with this many accounts, at the newest cluster version."""
     machine = Machine(ledger, None, SEED)
+    machine.name_build(BuildRecord("", NEWEST))
     state = machine.state
     if shape == SHAPES[0]:
         actor = ledger.actor_type(Ledger)
