@@ -25,6 +25,12 @@ static PyObject *actor_key(PyObject *self, void *unused)
     return PyObject_CallMethod(self, "__decode_key__", "OO", new_type, key);
 }
 
+static int is_same_key(PyObject *key, PyObject *other)
+{
+    return key == other || (PyBytes_CheckExact(other) && Py_SIZE(key) == Py_SIZE(other) &&
+                            memcmp(PyBytes_AsString(key), PyBytes_AsString(other), (size_t)Py_SIZE(key)) == 0);
+}
+
 static PyObject *actor_context(PyObject *self, void *unused)
 {
     (void)unused;
@@ -35,7 +41,7 @@ static PyObject *actor_context(PyObject *self, void *unused)
     struct actors *actors = actors_of(transaction, self);
     if (!actors)
         return PyErr_Format(PyExc_AttributeError, "this object has no context: get an actor with `at`, and not by calling its class");
-    if (actors == transaction->current && (key == current || PyObject_RichCompareBool(key, current, Py_EQ) == 1))
+    if (actors == transaction->current && is_same_key(key, current))
         return Py_NewRef(transaction->context);
     return PyObject_CallMethod(transaction->context, "_bound_to", "O", self);
 }

@@ -182,6 +182,32 @@ static void drop_leaf(struct sorted_entries *tree, size_t number)
     memmove(tree->firsts + number, tree->firsts + number + 1, (tree->count - number) * sizeof *tree->firsts);
 }
 
+/* Move entries from a full leaf to the next one, if that has room. A split would have to shift the whole array of leaves. */
+static int spill(struct sorted_entries *tree, size_t number)
+{
+    struct leaf *full = &tree->leaves[number];
+    size_t moved = number + 1 < tree->count ? (LEAF_ENTRIES_MAX - full[1].count) / 2 : 0;
+    if (moved < 2)
+        return 0;
+    memmove(full[1].entries + moved, full[1].entries, full[1].count * sizeof(struct entry));
+    memcpy(full[1].entries, full->entries + (full->count -= moved), moved * sizeof(struct entry));
+    full[1].count += moved;
+    note_first(tree, number + 1);
+    return 1;
+}
+
+static int split(struct sorted_entries *tree, size_t number, size_t kept)
+{
+    if (!add_leaf(tree, number + 1))
+        return 0;
+    struct leaf *full = &tree->leaves[number];
+    full[1].count = LEAF_ENTRIES_MAX - kept;
+    memcpy(full[1].entries, full->entries + kept, full[1].count * sizeof(struct entry));
+    full->count = kept;
+    note_first(tree, number + 1);
+    return 1;
+}
+
 int insert_entry(struct sorted_entries *tree, struct place place, struct entry entry)
 {
     if (!tree->count && !add_leaf(tree, 0))
@@ -190,15 +216,10 @@ int insert_entry(struct sorted_entries *tree, struct place place, struct entry e
     if (is_last)
         place = (struct place){place.leaf - 1, tree->leaves[place.leaf - 1].count};
     if (tree->leaves[place.leaf].count == LEAF_ENTRIES_MAX) {
-        /* Entries that come in order leave the leaves three quarters full. */
-        size_t kept = is_last ? LEAF_ENTRIES_MAX * 3 / 4 : LEAF_ENTRIES_MAX / 2;
-        if (!add_leaf(tree, place.leaf + 1))
+        /* Entries that arrive in order leave the leaves three quarters full. */
+        if (!spill(tree, place.leaf) && !split(tree, place.leaf, is_last ? LEAF_ENTRIES_MAX * 3 / 4 : LEAF_ENTRIES_MAX / 2))
             return 0;
-        struct leaf *full = &tree->leaves[place.leaf];
-        full[1].count = LEAF_ENTRIES_MAX - kept;
-        memcpy(full[1].entries, full->entries + kept, full[1].count * sizeof entry);
-        full->count = kept;
-        note_first(tree, place.leaf + 1);
+        size_t kept = tree->leaves[place.leaf].count;
         if (place.at > kept)
             place = (struct place){place.leaf + 1, place.at - kept};
     }
