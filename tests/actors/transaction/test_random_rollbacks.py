@@ -64,6 +64,8 @@ def test_a_failed_command_or_call_leaves_nothing_behind(seed):
 
 
 @pytest.mark.campaign
-@pytest.mark.parametrize("seed", range(2, 12))
-def test_the_same_for_a_hundred_thousand_commands(seed):
-    run_commands(seed, 10_000)
+@pytest.mark.parametrize("first_seed", range(100, 300, 10))
+def test_the_same_for_a_hundred_thousand_commands(first_seed):
+    """Many short histories: the state keeps growing, and it is encoded several times a command."""
+    for seed in range(first_seed, first_seed + 10):
+        run_commands(seed, 500)

@@ -29,6 +29,7 @@ from leftfold.actors.schema.routes import encode_body
 
 KEYS = range(4)
 ITEMS_MAX = 40
+LARGE_SHARE = 0.01
 DIFFERENCES = []
 
 
@@ -206,7 +207,8 @@ def write(canvas, rng):
         case 9:
             change_mapping(canvas.by_price, rng, lambda: n)
         case 10 | 11:
-            change_mapping(canvas.cents, rng, lambda: rng.choice([n, 2**70 + n]))
+            # A state with one integer of over 64 bits is many times slower to encode.
+            change_mapping(canvas.cents, rng, lambda: n + 2**70 * (rng.random() < LARGE_SHARE))
         case 12:
             change_mapping(canvas.records, rng, lambda: Row(n, n), key=lambda key: "k" * key)
         case 13:
