@@ -457,7 +457,11 @@ class Client(ClusterClient):
             # Resume the tasks now: their next requests leave one turn of the event loop earlier.
             loop.call_soon(self._flush_again)
             self._flushing = True
-            self._flush()
+            try:
+                self._flush()
+            except (KeyboardInterrupt, SystemExit) as error:
+                # It must stop the event loop, but uvloop would only log it and close the transport.
+                loop.call_soon(_raise, error)
         else:
             self._flush_soon()
 
@@ -494,3 +498,7 @@ class Client(ClusterClient):
         if self._flushing:  # An exception interrupted `_flush`.
             self._flushing = False
             self._flush_soon()
+
+
+def _raise(error: BaseException) -> None:
+    raise error

@@ -18,6 +18,7 @@ import uvloop
 from cells import Cell, Write, Written
 from cells import app as cells_app
 from gateway_thread import Fold, RunningGateway
+from replica import DEADLINE_S
 
 from leftfold import BlockingClient, Client, Command, Context, Rejected, actor, handler, message
 from leftfold import command as plain_command
@@ -277,6 +278,28 @@ def test_a_task_that_raises_system_exit_does_not_strand_the_others(served: Runni
             with pytest.raises(SystemExit):
                 loop.run_until_complete(waiting)
         assert loop.run_until_complete(waiting).count(None) == 6
+        runner.run(client.aclose())
+
+
+@pytest.mark.parametrize("new_loop", [asyncio.new_event_loop, uvloop.new_event_loop])
+@pytest.mark.parametrize("error", [SystemExit, KeyboardInterrupt])
+def test_a_task_that_exits_after_its_reply_stops_the_event_loop(
+    served: RunningGateway, new_loop: Any, error: type[BaseException]
+) -> None:
+    async def ask_and_exit(client: Client) -> None:
+        await client.ask(*ONE)
+        raise error
+
+    with asyncio.Runner(loop_factory=new_loop) as runner:
+        client = runner.run(Client(served.host, served.port).__aenter__())
+        runner.run(client.ask(*ONE))
+        loop = runner.get_loop()
+        watchdog = loop.call_later(DEADLINE_S, loop.stop)
+        with pytest.raises(error):
+            runner.run(ask_and_exit(client))
+        assert loop.time() < watchdog.when() - 1, "the event loop kept running"
+        watchdog.cancel()
+        assert runner.run(client.ask(*ONE)).cents == 3
         runner.run(client.aclose())
 
 
