@@ -1,13 +1,13 @@
-"""What an application is written with: actors, messages, and the App that puts them together.
+"""The application API: actors, messages, and the App that combines them.
 
 Actor, @command, @query, @timer, @event, @returned, index  actors as plain classes (plain/)
 App        the actors of one application              @actor     a class with one instance for each key
 @message   a command, query, reply or event           @handler   a method that takes a command
 Command    base of messages that are answered         @query     a method that answers and changes nothing
 Context    time, ids, sends, events and timers        @on_timer  a method that a timer calls
-Rejected   refuses a command with a reason            @state     a class for a part of an actor's state
+Rejected   refuses a command with a reason            @state     a class nested in an actor's state
 Fields, @upcast  read what an older version of a class wrote
-@effect, Effect, Retry, GaveUp, @on_result, @runs  what is done outside (effect.py, webhook.py)
+@effect, Effect, Retry, GaveUp, @on_result, @runs  side effects (effect.py, webhook.py)
 @audience  the callers who may receive an actor's events
 @invariant what must hold after every command (invariants.py)
 setting    a value of [app] in leftfold.toml (settings.py)
@@ -15,8 +15,8 @@ unchecked  lets measurements read the clock within a handler
 Table      a dict for large state (table/)
 Returned, @on_returned  commands for other clusters (post.py)
 
-testing.py (`Folded`) runs an App in a test, without a replica. Four applications show how it is
-done: ledger.py (accounts), tickets.py (timers), exchange/ (events) and cache/ (Redis's commands).
+testing.py (`Folded`) runs an App in a test, without a replica. There are four example applications:
+ledger.py (accounts), tickets.py (timers), exchange/ (events) and cache/ (Redis's commands).
 
 The modules at this level are public, and the sources that logs store may import them: limits.py,
 errors.py and float_functions.py, besides those above. The implementation is in the folders:

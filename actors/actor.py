@@ -12,9 +12,9 @@
         def expire(self, timer: Expire, context: Context) -> None: ...
 
 There is one actor for each key. The first command for a key creates it, with the defaults of its
-fields. All rules are checked when the class is made, and an error names the remedy. A part of the
-state is an attrs class: made with `attrs.define`, or with `@state`, which is the same with faster
-assignment.
+fields. All rules are checked when the class is defined, and each error says how to fix it. A nested
+state object is an attrs class, defined with `attrs.define`, or with `@state`, which is the same
+with faster assignment.
 
 When the fields change, versions.py says how state that an older version wrote is read. The App
 (app.py) finds the actor for a message, and the machine runs it.
@@ -43,7 +43,7 @@ F = TypeVar("F", bound=Callable[..., object])
 Kind = Literal["handler", "query", "on_timer", "on_result", "on_returned"]
 KEY_CLASSES, KEY_RULE = (str, int, bytes, UUID), "the key is a UUID, str, int or bytes"
 RESULT_KINDS = ("on_result", "on_returned")
-"""Methods that take a message which has left the cluster, and how that ended."""
+"""Methods that receive an outgoing message and its outcome."""
 PARAMETERS: dict[Kind, tuple[tuple[int, ...], str]] = {
     "handler": ((3,), "(self, message, context)"),
     "query": ((2, 3), "(self, query)"),
@@ -55,17 +55,17 @@ PARAMETERS: dict[Kind, tuple[tuple[int, ...], str]] = {
 
 @attrs.frozen
 class Mark:
-    """What `@handler` and the other decorators note on a method."""
+    """What `@handler` and the other decorators record on a method."""
 
     kind: Kind
     internal: bool
     is_plain: bool | None = False
-    """Whether its arguments are the message's fields (plain/methods.py); None: its signature tells."""
+    """Whether its arguments are the message's fields (plain/methods.py); None: inferred."""
     web: bool = False
     was: tuple[str, ...] = ()
     id: int | None = None
     message: type | None = None
-    """The class that it takes, if no annotation can name that."""
+    """The message class that it takes, if no annotation can name it."""
 
 
 @attrs.frozen
@@ -79,12 +79,12 @@ class Method:
     takes_context: bool
     name: str
     as_handler: "Callable[[Method], Callable[[Any, Any, Any], Any]] | None" = None
-    """Of a plain method: makes a function that takes the actor, the message and the context."""
+    """For a plain method: builds a function that takes the actor, the message and the context."""
 
 
 @attrs.frozen
 class Declaration:
-    """What `@actor` knows about its class; the class carries it as `__actor__`."""
+    """What `@actor` knows about its class, stored on the class as `__actor__`."""
 
     id: int | None
     key: type
@@ -92,7 +92,7 @@ class Declaration:
     methods: tuple[Method, ...]
     versions: Versions
     names: tuple[str, ...] = ()
-    """Of a plain actor: the name by which a log assigns its id, and then its former names."""
+    """For a plain actor: the name under which a log assigns its id, then its former names."""
 
 
 @overload
@@ -238,7 +238,7 @@ def actor(
 
 
 def define_actor(cls: C, key: type | None, emits: tuple[type, ...], *, eq: bool) -> C:
-    """The attrs class of an actor of either style, checked."""
+    """Build and validate the attrs class of an actor of either style."""
     if key is not None and key not in KEY_CLASSES:
         raise DefinitionError(f"{cls.__qualname__}: {KEY_RULE}")
     check_body(cls, "actor")
@@ -272,7 +272,7 @@ def _with_required_defaults(cls: type, fields: list[Any]) -> list[Any]:
 
 
 def declaration(cls: type) -> Declaration:
-    """What `@actor` noted on this class."""
+    """What `@actor` recorded on this class."""
     found = vars(cls).get("__actor__")
     if not isinstance(found, Declaration):
         raise DefinitionError(
@@ -297,7 +297,7 @@ def _methods(cls: type, key: type) -> tuple[Method, ...]:
 
 
 def check_plain_function(function: object, where: str) -> None:
-    """Refuse a coroutine, a generator, and whatever is no function."""
+    """Refuse coroutines, generators, and anything that is not a function."""
     if inspect.iscoroutinefunction(function) or inspect.isgeneratorfunction(function):
         raise DefinitionError(
             f"{where} is async or a generator; handlers are plain functions: "
@@ -350,7 +350,7 @@ def checked_method(
 
 
 def _annotation(function: FunctionType, parameter: inspect.Parameter, where: str) -> object:
-    """The annotation of a parameter, evaluated if it is text."""
+    """The annotation of a parameter, evaluated if it is a string."""
     found = parameter.annotation
     if found is parameter.empty:
         raise DefinitionError(f"{where}: annotate `{parameter.name}` with its @message class")

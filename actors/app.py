@@ -2,9 +2,10 @@
 
     app = App(actors=[Account], name="bank")
 
-It is made once, at import, and never changes. It checks what can only be checked when all classes
-are known: numbers that are used twice, replies that do not fit, types that are not defined. Clients
-and tools need only the App to write and read slots. `schema()` gives its classes as plain values.
+It is created once, at import, and never changes. It checks what can only be checked when all
+classes are known: duplicate ids, mismatched replies and undefined types.
+Clients and tools need only the App to write and read slots. `schema()` gives its classes as plain
+values.
 """
 
 import sys
@@ -105,9 +106,9 @@ class App:
                 raise DefinitionError(f"App(imports=[{cls!r}]): no @handler of its actors takes it")
 
     def _connect(self, table: Mapping[str, int]) -> None:
-        """Make everything that depends on the ids."""
+        """Build everything that depends on the ids."""
         self.ids = {claim.names[0]: table[claim.names[0]] for claim in self.claims if claim.names}
-        """Those of the classes that have a name (protocol/assigned_ids.py)."""
+        """The ids of the classes that have a name (protocol/assigned_ids.py)."""
         self.actor_types: dict[int, ActorType] = {}
         self.messages: dict[int, type] = {}
         self.commands: dict[int, Route] = {}
@@ -115,7 +116,7 @@ class App:
         self.timers: dict[int, Route] = {}
         # The @on_result and @on_returned methods, by actor type and message id.
         self.results: dict[tuple[int, int], Route] = {}
-        # The version of each message that has another one than 0, by wire id.
+        # Each nonzero message version, by wire id.
         self.versions: dict[int, int] = {}
         self._decoders: dict[int, Decode] = {}
         self._types: dict[type, ActorType] = {}
@@ -133,12 +134,12 @@ class App:
 
     @property
     def claims(self) -> list[Claim]:
-        """What its classes ask of a log's table of ids."""
+        """What its classes need from a log's table of ids."""
         return self._contents.claims
 
     @property
     def written(self) -> "App":
-        """The App as the application made it, before `numbered`."""
+        """The App as the application defined it, before `numbered`."""
         return self._written or self
 
     def numbered(self, table: Mapping[str, int]) -> "App":
@@ -156,7 +157,7 @@ class App:
         return other
 
     def id_of(self, cls: type) -> int | None:
-        """The wire id of a message class; None if it is not one of this App."""
+        """The wire id of a message class; None if it does not belong to this App."""
         names = message_names(cls)
         id = self.ids.get(names[0]) if names else message_id(cls)
         return id if self.messages.get(id or 0) is cls else None
@@ -197,7 +198,7 @@ class App:
         return found.value if is_boxed(self.messages[id]) else found
 
     def decode_whole(self, id: int, body: bytes, version: int) -> Any:
-        """As `decode`, but it raises for a field that the class lacks: newer code has written it."""
+        """Like `decode`, but raises on an unknown field, which newer code must have written."""
         if version != self.versions.get(id, 0) or is_boxed(self.messages[id]):
             return self.decode(id, body, version)
         return known_fields_only(self.messages[id], self._decoders[id])(body)
@@ -245,7 +246,7 @@ class App:
         return schema_of(self.name, self.messages, self.actor_types, routes, self.results, self.ids)
 
     def schema_json(self) -> bytes:
-        """The schema as JSON, the same bytes for the same schema."""
+        """The schema as JSON. Equal schemas give identical bytes."""
         if self._schema_json is None:
             self._schema_json = msgspec.json.encode(self.schema(), order="sorted")
         return self._schema_json
@@ -269,7 +270,7 @@ class App:
         return self.route_for(message).method.kind == "query"
 
     def encode_key(self, target: type, key: Key) -> bytes:
-        """The bytes of a key of the actor class, or of the actor that takes the message class."""
+        """Encode a key for an actor class, or for the actor that handles a message class."""
         actor = self._types.get(target) or self.route_for(target).actor
         return encode_key(actor.key, key)
 

@@ -1,11 +1,11 @@
-"""The context: what a handler may know and cause besides its actor's own fields.
+"""The context: a handler's access to everything except its actor's own fields.
 
-Time, random numbers and ids follow from the position in the log, so they are the same on every
-replica. What a handler sends, emits or schedules is encoded at once, so a later change to the
-object has no effect. It takes effect only when the whole command has succeeded; a command that
-fails leaves nothing behind.
+Time, random numbers and ids follow from the position in the log, so they are deterministic. What a
+handler sends, emits or schedules is encoded at once, so a later change to the object has no effect.
+It takes effect only when the whole command has succeeded; a command that fails leaves nothing
+behind.
 
-There is one context for each machine, and it is set anew for each handler. Do not keep it.
+Each machine has one context, which is reset for each handler. Do not keep it.
 """
 
 from collections import Counter
@@ -78,7 +78,7 @@ class EmitTo:
 
 @define(on_setattr=setters.NO_OP)
 class SetTimer:
-    """A timer to be kept."""
+    """A timer to set."""
 
     id: int
     deadline_ns: int
@@ -91,7 +91,7 @@ class SetTimer:
 
 @define(on_setattr=setters.NO_OP)
 class CancelTimer:
-    """A timer to be forgotten, or an effect to be cancelled: its id is the effect's key."""
+    """A timer or an effect to cancel. An effect's id is its key."""
 
     id: int | str
     actor_type: int
@@ -139,7 +139,7 @@ class Context:
     _seed: int
     # The three words of the machine's position; the second is the ordinal.
     _position: memoryview
-    # A context that a handler shows is part of its reply, so newer fields are left out of its repr.
+    # A handler may put its context's repr in a reply, so newer fields are left out of it.
     _rules: Rules = attrs.field(default=Rules(FIRST), alias="rules", kw_only=True, repr=False)
     # Log time in nanoseconds since 1970, the same for all commands of an entry.
     time_ns: int = 0
@@ -158,7 +158,7 @@ class Context:
     _no_holds_left: type[LimitExceeded] = attrs.field(
         default=_by_rule("shared_limits_refused", NoHoldsLeft, LimitExceeded), repr=False
     )
-    # Whether what runs may go beyond the limits on timers and holds (machine/shared_limits.py).
+    # Whether the running code may exceed the timer and hold limits (machine/shared_limits.py).
     _has_reserve: bool = attrs.field(
         default=_by_rule("shared_limits_refused", True, False), repr=False
     )
@@ -170,7 +170,7 @@ class Context:
     )
     # Who sent the query; None if the query is part of a command.
     _asking: str | None = attrs.field(default="", repr=False)
-    # What runs, if it is no client's command: a timer, a result or an imported message.
+    # What is running, unless it is a client's command: a timer, a result or an imported message.
     _cause: object = attrs.field(default=None, repr=False)
     # The effects of this command, by actor and class. Other outputs, which new code may add, change
     # no key.
@@ -286,7 +286,7 @@ class Context:
         raise self._needs_transactions("delete")
 
     def _needs_transactions(self, name: str) -> Exception:
-        # What older releases answer.
+        # The reply that older releases give.
         return AttributeError(f"'Context' object has no attribute '{name}'")
 
     def emit(self, event: object, *, to: Iterable[str | None] | None = None) -> None:
@@ -319,7 +319,7 @@ class Context:
         actor = self._actor
         assert actor is not None
         if not self._rules.private_events:
-            # What older releases answer. The event must not go out as a public one.
+            # The reply that older releases give. The event must not go out as a public one.
             raise TypeError("Context.emit() got an unexpected keyword argument 'to'")
         if to is None and actor.audience is not None:
             to = actor.audience(self._state.actors[actor.id][self._key], self)
@@ -350,7 +350,7 @@ class Context:
             at_ns = at_ns if at is None else instant_ns(at, "at")
             after_ns = after_ns if after is None else duration_ns(after, "after")
         elif at is not None or after is not None:
-            # What older releases answer.
+            # The reply that older releases give.
             name = "after" if at is None else "at"
             raise TypeError(f"Context.set_timer() got an unexpected keyword argument '{name}'")
         self._check_handler("set_timer")
@@ -428,9 +428,9 @@ class Context:
         """
         self._check_handler("start")
         route, body = self._encode_outgoing(effect, "on_result")
-        # A restored backup fires timers, gets results and imports messages again, at other positions:
-        # their effects have to get the keys that they had. New commands come to old positions there:
-        # the time gives their effects other keys.
+        # A restored backup fires timers, gets results and imports messages again, at other
+        # positions: their effects have to get the keys that they had. New commands reuse old
+        # positions there, so the time gives their effects different keys.
         cause = self._cause or (*self.position, self.time_ns)
         what = route.actor.id, self._key, route.message_id
         self._count_start(what)
@@ -471,7 +471,7 @@ class Context:
         self._starts[what] += 1
 
     def _encode_outgoing(self, message: object, kind: str) -> tuple[Route, bytes]:
-        """The method that learns how a message has ended outside, and the message's bytes."""
+        """The method that receives an outgoing message's outcome, and the message's bytes."""
         actor, name = self._actor, type(message).__qualname__
         assert actor is not None
         route = self._app.results.get((actor.id, self._app.id_of(type(message)) or 0))
@@ -535,8 +535,8 @@ class Context:
 
 
 def effect_key(state: State, origin: object) -> str:
-    """The key of an effect with this origin, which no pending effect has. It is a UUID, since some
-    services take no other idempotency keys."""
+    """A key for an effect with this origin that no pending effect uses. It is a UUID, since some
+    services accept no other idempotency keys."""
     while True:
         digest = blake2b(encode_64_bits(origin), digest_size=16).digest()
         origin = key = str(UUID(bytes=digest, version=4))

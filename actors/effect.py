@@ -1,4 +1,4 @@
-"""Effects: what a handler wants done outside, such as a charge of a card or a mail.
+"""Effects: side effects that a handler requests, such as charging a card or sending mail.
 
     @effect(id=30, retry=Retry(first_s=1, most_s=300, give_up_after_s=86_400))
     class Charge(Effect[Charged | Declined]):
@@ -104,14 +104,14 @@ class Retry:
             _check_seconds("Retry(give_up_after_s=", self.give_up_after_s)
 
     def pause_ns(self, attempts: int) -> int:
-        """The pause after so many attempts."""
+        """The delay after this many attempts."""
         doubled = round(self.first_s * SECOND_NS) << min(attempts - 1, 64)
         return min(doubled, round(max(self.first_s, self.most_s) * SECOND_NS))
 
 
 @attrs.frozen
 class EffectOptions:
-    """What `@effect` knows about its class; the class carries it as `__effect__`."""
+    """What `@effect` knows about its class, stored on the class as `__effect__`."""
 
     retry: Retry
     lease_s: float
@@ -198,12 +198,12 @@ def runs(cls: type[Effect[Any]], /, *, concurrency: int | None = None) -> Callab
 
 
 def effects_run_by(function: object) -> tuple[type, ...]:
-    """The classes that `@runs` has noted on a function."""
+    """The classes that `@runs` has recorded on a function."""
     return getattr(function, "__dict__", {}).get("__runs__", ())
 
 
 def concurrency_of(function: object, cls: type) -> int | None:
-    """The limit that `@runs` has noted on a function for this class, if any."""
+    """The limit that `@runs` has recorded on a function for this class, if any."""
     return getattr(function, "__concurrency__", {}).get(cls)
 
 

@@ -1,10 +1,10 @@
-"""The exceptions of the actors.
+"""The exceptions that actors raise.
 
 `Rejected` is not an error: it is how a handler answers "no". All others are an `ActorsError`: a
-mistake in a class (`DefinitionError`, raised when the class or the App is made), a misuse of the
+mistake in a class (`DefinitionError`, raised when the class or the App is defined), a misuse of the
 context (raised inside a handler, so only that command fails), or a snapshot that cannot be written
-or read. Their texts name the class and the remedy. What goes wrong while the log is applied is not
-raised to the caller: it is the reply.
+or read. Their messages name the class and the remedy. An error while applying the log is not raised
+to the caller: it becomes the reply.
 """
 
 
@@ -46,11 +46,11 @@ class LimitExceeded(ActorsError):
 
 
 class NoTimersLeft(LimitExceeded):
-    """Other actors have set as many timers as there may be."""
+    """Other actors have reached the shared limit on timers."""
 
 
 class NoHoldsLeft(LimitExceeded):
-    """Exporters and posts to other clusters have as many holds as there may be."""
+    """Exporters and posts to other clusters have reached the limit on holds."""
 
 
 class StrictViolation(ActorsError, AssertionError):
@@ -62,12 +62,12 @@ class SnapshotError(ActorsError):
 
 
 class StateNotEncodable(SnapshotError):
-    """An actor holds a value that a snapshot cannot carry; the text names the actor."""
+    """An actor holds a value that a snapshot cannot carry; the message names the actor."""
 
     def __init__(self, text: str, actor: tuple[int, bytes] | None = None, value: str = "") -> None:
         super().__init__(text)
         self.actor = actor
-        """Its type and key, if it is known which one it is."""
+        """The actor's type and key, if known."""
         self.value = value
         """What it holds."""
 
@@ -77,12 +77,12 @@ class SnapshotRefused(SnapshotError):
 
 
 class IndexViolated(ActorsError):
-    """A new build declares an index that the data does not fit; the text names the actors."""
+    """A new build declares an index that the data does not fit; the message names the actors."""
 
 
 class UnreadableVersion(ActorsError):
-    """A value is of a version that its class does not read; the text names both versions."""
+    """A value is of a version that its class does not read; the message names both versions."""
 
 
 class UpcastFailed(ActorsError):
-    """An upcaster raised, or returned no fields; the text names it."""
+    """An upcaster raised, or returned no fields; the message names it."""

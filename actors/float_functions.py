@@ -1,9 +1,10 @@
 """Powers, exponentials and logarithms of floats that are the same on every machine.
 
-Those of Python come from the C library, which chooses its code by the processor: their last bit differs
-between machines, and then so does the state. These are computed with 40 decimal digits, in integers,
-and rounded to the nearest float. They take some microseconds. Within handlers `**` and `math` are the
-same everywhere too (portable_math.py); these are for other places, such as a module's constants.
+Python's own come from the C library, which picks an implementation for each CPU: the last bit
+differs between machines, and then so does the state. These are computed with 40 decimal digits, in
+integers, and rounded to the nearest float. They take a few microseconds. Within handlers `**` and
+`math` are deterministic too (portable_math.py); these are for other places, such as a
+module's constants.
 """
 
 import math
@@ -14,7 +15,7 @@ _DIGITS = 40
 
 
 def _context() -> Context:
-    """A context without traps but for what has no result; that of the caller does not count."""
+    """Traps only operations that have no result. The caller's context is ignored."""
     return Context(
         prec=_DIGITS,
         rounding=ROUND_HALF_EVEN,
@@ -25,7 +26,8 @@ def _context() -> Context:
 
 
 def power(base: float, exponent: float) -> float:
-    """`base ** exponent`. ValueError if that is no real number, OverflowError if it is too large."""
+    """`base ** exponent`. ValueError if that is not a real number, OverflowError if it is too
+    large."""
     if exponent == 0 or base == 1:
         return 1.0
     if base == 0 and exponent < 0:

@@ -76,7 +76,7 @@ def _methods_of(cls: type) -> list[Invariant]:
 def _actors_named(function: Any) -> set[type]:
     names: set[str] = set()
     codes: list[CodeType] = [function.__code__]
-    for code in codes:  # It grows by comprehensions and nested functions.
+    for code in codes:  # Comprehensions and nested functions are appended during the loop.
         names.update(code.co_names)
         codes += filter(inspect.iscode, code.co_consts)
     named = [function.__globals__.get(name) for name in names]
@@ -126,7 +126,7 @@ class Actors(Mapping[Key, Any]):
 
 
 def _with_key(instance: Any, key: bytes) -> Any:
-    """A plain actor learns its key when a transaction reaches it, and here none does."""
+    """A plain actor learns its key when a transaction reaches it, and no transaction runs here."""
     if isinstance(instance, _native.ActorBase):
         _native.set_key(instance, key)
     return instance
@@ -152,7 +152,7 @@ class Invariants:
         return len(self._functions) + len(self._methods)
 
     def broken(self, state: "State", read: Callable[[Any], Any]) -> Iterator[BrokenInvariant]:
-        """Those that do not hold. `read` is the machine's: it rolls back whatever they write."""
+        """The invariants that fail. `read` comes from the machine, and rolls back their writes."""
         for function, parameters in self._functions.items():
             arguments = (Actors(actor, state) for actor in parameters)
             yield from _checked(read, function.__name__, partial(_holds, function, *arguments))

@@ -1,7 +1,7 @@
 """The limits that are part of the replicated state (I10).
 
-They decide what a command is answered, so all replicas of a cluster must use the same ones. The
-runtime stores them with the cluster's identity. Limits of rings and sockets are the runtime's own.
+They affect replies, so all replicas of a cluster must use the same ones. The
+runtime stores them with the cluster's identity. Limits of rings and sockets belong to the runtime.
 """
 
 import attrs
@@ -9,13 +9,13 @@ from attrs import frozen
 
 SECOND_NS = 1_000_000_000
 
-# These are the same in all clusters. To change one takes a new rule (rules.py).
+# These are the same in all clusters. Changing one requires a new rule (rules.py).
 OUTSIDE_BYTES_MAX = 48 << 10
 """An effect, its result, a post, an imported command: with its envelope, each fits into a frame."""
 POST_BYTES_MAX = OUTSIDE_BYTES_MAX + 4_096
 """A post with both its keys and a reason."""
 NOTE_BYTES_MAX = 240
-"""What is kept of the error of an effect, a post or an imported message."""
+"""How much of the error of an effect, a post or an imported message is kept."""
 HOLDS_MAX = SOURCES_MAX = 64
 HOLDS_RESERVE = 16
 """For posts that cannot be refused (machine/shared_limits.py)."""
@@ -24,17 +24,17 @@ STREAM_NAME_BYTES_MAX = 128
 CLUSTER_NAME_MAX = 48
 DEAD_LETTERS_MAX = 100
 HOLD_BYTES, HOLD_AGE_NS = 256 << 20, 7 * 86_400 * SECOND_NS
-"""The limits of a hold whose exporter names no others."""
+"""The default limits of a hold."""
 HOLD_BYTES_MAX = 4 << 30
 
 
 @frozen(kw_only=True)
 class Limits:
-    """The limits. Making an instance checks that they fit together."""
+    """The limits. The constructor checks that they are consistent."""
 
     sessions_max: int = 200_000
     session_timeout_ns: int = 3_600 * SECOND_NS
-    # Requests of one session in flight, and so replies kept for it.
+    # In-flight requests per session, and so also the replies kept for it.
     session_window: int = 4_096
     # Replies kept for one session. At this size the client must confirm some before it sends more.
     session_replies_bytes_max: int = 1 << 20
@@ -48,7 +48,8 @@ class Limits:
     send_depth_max: int = 16
     # A message that is sent, emitted or put into a timer.
     message_bytes_max: int = 60 << 10
-    # Pending effects count as timers. There is a reserve of as many again (machine/shared_limits.py).
+    # Pending effects count as timers. There is a reserve of the same size
+    # (machine/shared_limits.py).
     timers_max: int = 1_000_000
     timers_per_entry: int = 1_000
     events_kept_max: int = 100_000

@@ -1,4 +1,4 @@
-"""Messages: typed values with a stable number or name, checked when the class is made.
+"""Messages: typed values with a stable number or name, checked when the class is defined.
 
     @message(id=1)
     class Deposit(Command["Balance"]):
@@ -10,8 +10,8 @@ because a frozen attrs class takes twice as long to construct, and whatever leav
 encoded at that moment anyway.
 
 On the wire a message is its id, its version, and a msgpack map of its fields. A field that is added
-later needs a default. For any other change, raise the version and say how older versions are read
-(versions.py). The App knows which actor takes a message.
+later needs a default. For any other change, increase the version and say how older versions are
+read (versions.py). The App knows which actor takes a message.
 """
 
 import inspect
@@ -128,7 +128,7 @@ def event(
 
 
 def check_id(id: object, where: str) -> None:
-    """Refuse what cannot be an id. `where` is for the text."""
+    """Refuse an invalid id. `where` is for the error message."""
     if id is not None and (type(id) is not int or not 1 <= id <= ID_MAX):
         raise DefinitionError(f"{where}id={id!r}): the id is an integer from 1 to {ID_MAX}")
 
@@ -169,7 +169,7 @@ def make_message(
 
 
 def box_of(request: type, hint: object) -> type:
-    """The message whose one field, `value`, carries a reply that is no message with an id."""
+    """The message whose one field, `value`, carries a reply that is not a message with an id."""
     body = {"__module__": request.__module__, "__annotations__": {"value": hint}}
     names = tuple(f"{name}:reply" for name in message_names(request))
     made: Any = make_message(type(names[0], (), body), None, names)
@@ -183,8 +183,8 @@ def is_boxed(cls: type) -> bool:
 
 
 def _has_fields_only(cls: type) -> bool:
-    """Whether the class has only fields, so that nothing of its own runs when an instance is made.
-    Then C makes it (message_base.c)."""
+    """Whether the class has only fields, so that nothing of its own runs when an instance is
+    created. C then constructs it (message_base.c)."""
     return (
         type(cls) is type
         and cls.__bases__ in ((object,), (Command,))
@@ -206,7 +206,7 @@ def _inheriting(cls: C) -> C:
 
 def _set_by_position(cls: Any) -> None:
     by_attrs = cls.__attrs_init__
-    by_attrs.__qualname__ = f"{cls.__qualname__}.__init__"  # What its errors say.
+    by_attrs.__qualname__ = f"{cls.__qualname__}.__init__"  # The name that its errors show.
     signature = inspect.signature(by_attrs)
     cls.__signature__ = signature.replace(parameters=[*signature.parameters.values()][1:])
     fields = attrs.fields(cls)
@@ -215,8 +215,8 @@ def _set_by_position(cls: Any) -> None:
 
 
 def message_id(cls: type) -> int | None:
-    """The id that a message class was given; None for one that has a name alone, and for any other
-    class. `App.id_of` has that of every message."""
+    """The id that a message class was given; None for one that has only a name, and for any other
+    class. `App.id_of` knows the id of every message."""
     found: Any = vars(cls).get("__message_id__")
     return found
 
@@ -227,7 +227,8 @@ def is_message(cls: type) -> bool:
 
 
 def message_names(cls: type) -> tuple[str, ...]:
-    """The name by which a log assigns its id, and then its former names; none if it has an id alone."""
+    """The name by which a log assigns its id, and then its former names; empty if it has only an
+    id."""
     return vars(cls).get("__message_names__", ())
 
 
@@ -237,7 +238,7 @@ def message_class(given: Any) -> type:
 
 
 def note_key(cls: Any, key: type, actor: str) -> None:
-    """Note on a message class that this actor takes it, and the type of the actor's keys."""
+    """Record on a message class that this actor takes it, and the type of the actor's keys."""
     cls.__keys__ = {**keys_of(cls), key: actor}
 
 

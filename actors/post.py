@@ -1,6 +1,6 @@
 """Posts: commands for an actor of another cluster.
 
-`context.post("payments", key, command)` puts out an event with message id 0 and actor type 0, whose
+`context.post("payments", key, command)` emits an event with message id 0 and actor type 0, whose
 body is a `Post`. An exporter writes it to a stream, and the other cluster's importer makes it a
 command there (runtime/streams/). If that command fails, the same post travels back with the reason,
 and the sender's `@on_returned` method gets it.
@@ -27,7 +27,7 @@ KEY_TYPES: dict[str, type] = {"str": str, "int": int, "bytes": bytes, "UUID": UU
 Uint16 = Annotated[int, msgspec.Meta(ge=0, le=65_535)]
 Int63 = Annotated[int, msgspec.Meta(ge=0, le=(1 << 63) - 1)]
 Stamp = tuple[Int63, Int63, Int63, Int63]
-"""The time and the position of a post's event. It rises also across a restore of the sender."""
+"""The time and the position of a post's event. It increases even across a restore of the sender."""
 
 
 @frozen
@@ -76,7 +76,7 @@ _decoder = msgspec.msgpack.Decoder(Post)
 
 
 def decode_post(body: bytes | memoryview) -> Post:
-    """The post in the body of an event."""
+    """Decode the post in the body of an event."""
     return _decoder.decode(body)
 
 
@@ -89,7 +89,7 @@ def by_name(command: EncodedCommand, cls: type) -> EncodedCommand:
 
 
 def by_id(command: EncodedCommand, ids: Mapping[str, int]) -> EncodedCommand:
-    """The way back, with the ids of this log. A name that it does not know stays as it is."""
+    """The inverse, with the ids of this log. An unknown name is left unchanged."""
     name, _, body = command.body.partition(b"\0") if not command.message_id else (b"", b"", b"")
     id = ids.get(name.decode(errors="replace")) if name else None
     return command if id is None else evolve(command, message_id=id, body=body)

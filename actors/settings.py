@@ -1,7 +1,7 @@
 """An application's own settings: `setting("limit", 1000)` gives a value of `[app]` in leftfold.toml.
 
 The values that an application asks for while it is imported are a part of its build. So the log keeps
-them with its sources, a replay has the values of its time, and new values come into force at one
+them with its sources, a replay sees the values of that time, and new values take effect at one
 entry on all replicas. Reading the file is left to runtime/logic/load_app.py, and changing between
 builds to runtime/logic/build_loader.py. A program that imports the application itself, such as a
 client or a test, gets the defaults.
@@ -31,16 +31,16 @@ class AppSettings:
     """The settings of one build."""
 
     values: Mapping[str, str] = field(factory=dict[str, str])
-    """As JSON, by name: every reader gets a copy of its own, with the same order of keys."""
+    """As JSON, by name: every reader gets its own copy, with the same key order."""
     defaults: dict[str, object] = field(factory=dict[str, object])
-    """Of the settings that were asked for."""
+    """For the settings that were requested."""
 
 
 _in_use = AppSettings()
 
 
 def use_settings(settings: AppSettings) -> AppSettings:
-    """Let `setting` answer from these; returns those that it has answered from so far."""
+    """Make `setting` read from these values. Returns the previous ones."""
     global _in_use
     before, _in_use = _in_use, settings
     return before

@@ -15,16 +15,15 @@
         def from_whole(fields: Fields) -> Fields:
             return {"account": fields["account"], "cents": 100 * fields["amount"]}
 
-A class of version N has one upcaster from each version below N, back to `oldest`. They run one
-after the other, before anything else sees the message or the state. Each gets the fields as plain
-values: text, numbers, bytes, lists and dicts. A part that is an attrs class is a dict of its
-fields; an enum is its value; a date, a UUID or a Decimal is its text. It may return real objects as
-well.
+A class of version N has one upcaster from each version below N, back to `oldest`. They run in
+order, before anything else sees the message or the state. Each gets the fields as plain values:
+strings, numbers, bytes, lists and dicts. A nested attrs object is a dict of its fields; an
+enum is its value; a date, a UUID or a Decimal is a string. It may return real objects as well.
 
-An upcaster must use nothing but what it is given, because every replica runs it. Bytes of the
-present version skip all this.
+An upcaster must use nothing but what it is given, because every replica runs it. Data of the
+current version skips all this.
 
-Each class has a version of its own, and each slot says in which version its message was written.
+Each class has its own version, and each slot says in which version its message was written.
 What the header of a snapshot says of its classes, and which changes are refused, is in
 schema/compatibility.py.
 """
@@ -82,11 +81,11 @@ class Versions:
     name: str
     current: int
     oldest: int
-    # By the version they start from, without gaps from the oldest on.
+    # By source version, without gaps, starting at the oldest.
     steps: dict[int, tuple[str, Lift]]
 
     def refusal(self, version: int) -> str | None:
-        """Why what this version wrote cannot be read; None if it can."""
+        """Why data of this version cannot be read; None if it can."""
         if version > self.current:
             return (
                 f"{self.name} has version {self.current} here and this is of version {version}: "
@@ -100,7 +99,7 @@ class Versions:
         return None
 
     def lift(self, version: int, fields: Fields) -> Fields:
-        """The fields as the present version has them."""
+        """Upcast the fields to the current version."""
         refusal = self.refusal(version)
         if refusal is not None:
             raise UnreadableVersion(refusal)
@@ -111,7 +110,7 @@ class Versions:
             except MemoryError:
                 raise
             except Exception as error:
-                # The application's, and the first thing to mend.
+                # The error is the application's, and the first thing to fix.
                 raise UpcastFailed(
                     f"{name}, from version {step}: {describe_error(error)}"
                 ) from error
@@ -122,16 +121,16 @@ class Versions:
         return fields
 
     def lift_body(self, version: int, body: bytes) -> bytes:
-        """The bytes of one value as the present version writes them."""
+        """The bytes of one value as the current version writes them."""
         return encode(self.lift(version, _decode_fields(body)))
 
     def lift_bodies(self, version: int, payload: bytes) -> bytes:
-        """The bytes of a run of values as the present version writes them."""
+        """The bytes of a run of values as the current version writes them."""
         return encode([self.lift(version, fields) for fields in _decode_many(payload)])
 
 
 def check_version(version: object, oldest: object, where: str) -> None:
-    """Refuse numbers that are none. `where` is for the text."""
+    """Refuse invalid version numbers. `where` is for the error message."""
     if type(version) is not int or not 0 <= version <= VERSION_MAX:
         raise DefinitionError(
             f"{where}version={version!r}): a version is an integer from 0 to {VERSION_MAX}"
@@ -143,7 +142,7 @@ def check_version(version: object, oldest: object, where: str) -> None:
 
 
 def versions_of(cls: type, version: int, oldest: int) -> Versions:
-    """The versions of a class that is being made, with its upcasters checked."""
+    """The versions of a class that is being defined, with its upcasters checked."""
     owner = cls.__qualname__
     steps: dict[int, tuple[str, Lift]] = {}
     for name, lift, step in upcasters(cls):

@@ -50,7 +50,7 @@ def new_schedule(
 
 
 def take_run(timers: Timers, timer: Timer, now_ns: int) -> None:
-    """Take out a timer that is due. If it is a schedule, set it again for its next run."""
+    """Remove a timer that is due. If it is a schedule, set it again for its next run."""
     schedule = timers.schedules.get(timer.id)
     timers.take(timer.id)
     if schedule is None:
@@ -74,7 +74,7 @@ def _next_run_ns(schedule: Schedule, last_ns: int, after_ns: int) -> int | None:
     except CronSimError as error:
         raise ContextMisuse(f"{schedule.cron!r} is not a valid cron expression: {error}") from None
     for moment in moments:
-        # In the hour that is repeated when clocks go back, the first moment may be past.
+        # In the hour that is repeated when clocks go back, the first match may be in the past.
         if (found := instant_ns(moment, "cron")) > after_ns:
             return found if found < NEVER_NS else None
     return None

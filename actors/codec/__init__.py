@@ -1,7 +1,7 @@
 """Messages and state as msgpack.
 
 message_codec.py   decides which classes C can encode and decode itself; message_codec.c does it
-message_base.c     the base of all message classes, which makes instances cheaply
+message_base.c     the base of all message classes, with fast construction
 msgpack_writer.h   writes msgpack from C
 integers.py        integers of any size
 records.py         attrs classes and dataclasses alike

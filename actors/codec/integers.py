@@ -1,11 +1,11 @@
-"""Integers of any size in msgpack, whose own have 64 bits.
+"""Arbitrary-size integers in msgpack, whose native integers have 64 bits.
 
-A larger one is an extension of type 1: the number in two's complement, little-endian, in as few bytes
-as it needs. msgspec writes and reads everything else, and also this module tries it first, so who has
-no such numbers pays for nothing.
+A larger one is an extension of type 1: the number in two's complement, little-endian, in as few
+bytes as it needs. msgspec writes and reads everything else, and this module tries it first, so apps
+without such numbers pay nothing.
 
-Logs of older rules know no such integers (rules.py): `encode_64_bits` raises OverflowError there, and
-a message with one is refused.
+Older cluster versions do not support such integers (rules.py): `encode_64_bits` raises
+OverflowError there, and a message with one is refused.
 
 A Table is written as the dict with the same items, and made from one. A set is written in sorted order
 (set_order.py), and a member of a union with its tag (unions.py).
@@ -27,7 +27,7 @@ T = TypeVar("T")
 EXTENSION = 1
 LEAST, MOST = -(1 << 63), (1 << 64) - 1
 NATIVE = (bytes, datetime)
-"""What msgpack has and JSON lacks."""
+"""Types that msgpack has and JSON lacks."""
 
 
 def _from_table(value: Any) -> object:
@@ -58,7 +58,7 @@ encode_64_bits: Callable[[object], bytes] = msgspec.msgpack.Encoder(enc_hook=_fr
 
 
 def encode(value: object) -> bytes:
-    """The msgpack of a value."""
+    """Encode a value as msgpack."""
     if SetOrder.is_encoded_sorted:
         return _native.with_sorted_sets(_encode, value)
     if TaggedUnion.exists:
@@ -108,7 +108,7 @@ decode_untyped = msgspec.msgpack.Decoder(ext_hook=read_extension).decode
 
 
 def _write(value: Any, out: bytearray) -> None:
-    """Write what consists of plain values, dicts, lists and tuples."""
+    """Encode a structure of plain values, dicts, lists and tuples."""
     if type(value) is int and not LEAST <= value <= MOST:
         data = value.to_bytes(value.bit_length() // 8 + 1, "little", signed=True)
         out += encode_64_bits(msgspec.msgpack.Ext(EXTENSION, data))
@@ -128,7 +128,7 @@ def _write(value: Any, out: bytearray) -> None:
 
 
 def _head(length: int, short: int, long: int) -> bytes:
-    """The first bytes of a map or an array."""
+    """The header of a map or an array."""
     if length < 16:
         return bytes((short | length,))
     return pack(">BH", long, length) if length < 1 << 16 else pack(">BI", long + 1, length)

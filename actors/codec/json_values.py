@@ -1,7 +1,7 @@
 """Messages as JSON, and back, for HTTP, streams and the tools.
 
-A set is a sorted array, a datetime is RFC 3339 text, and a member of a union of classes is an object
-whose `$type` names its class.
+A set is a sorted array, a datetime is an RFC 3339 string, and a member of a union of classes is an
+object whose `$type` names its class.
 """
 
 from typing import Any, TypeVar
@@ -15,7 +15,7 @@ T = TypeVar("T")
 
 
 def to_builtins(value: object) -> Any:
-    """As dicts, lists, text and numbers."""
+    """As dicts, lists, strings and numbers."""
     return _native.with_sorted_sets(_to_builtins, value)
 
 
@@ -30,7 +30,7 @@ def decode_json(text: bytes | msgspec.Raw, cls: type[T]) -> T:
 
 
 def decode_union(union: Any, value: object) -> object:
-    """The `dec_hook` for what comes from JSON."""
+    """The `dec_hook` for decoding JSON."""
     return decode_member(union, value, _convert)
 
 

@@ -1,10 +1,10 @@
 /* The base of all message classes. When a class is called with all its fields by position, C sets them here.
  *
- * For each reply and event a handler would otherwise pay a call of a Python function, some 8 % of a transfer. Any other
+ * Otherwise each reply and event would cost a Python function call, about 8 % of a transfer. Any other
  * call (fields by name, defaults, a wrong number of them) goes to the __init__ that attrs has written, under the name
  * __attrs_init__. message.py says which classes are made in this way.
  *
- * Most messages live for one command. So each class keeps one instance to which nobody refers any more, and uses it for
+ * Most messages live for one command. So each class keeps one unreferenced instance and reuses it for
  * the next message.
  */
 #include "message_codec.h"
@@ -24,7 +24,7 @@ static PyObject *classes;
 static struct message_class *recent_classes[RECENT_CLASSES];
 static newfunc object_new;
 
-/* NULL, without an exception: C does not make its instances. */
+/* NULL, without an exception, if C does not construct this class. */
 static inline struct message_class *find_class(PyTypeObject *type)
 {
     struct message_class **recent = &recent_classes[(uintptr_t)type % RECENT_CLASSES];
@@ -101,7 +101,7 @@ static PyObject *call_as_type(PyObject *type, PyObject *const *arguments, Py_ssi
     return new_message;
 }
 
-/* The same without a tuple of the arguments, unless somebody has replaced one of the two methods. */
+/* The same without an argument tuple, unless one of the two methods has been replaced. */
 static PyObject *call_class(PyObject *type, PyObject *const *arguments, size_t count, PyObject *names)
 {
     const struct type_object *parts = (struct type_object *)type;
@@ -115,7 +115,7 @@ static PyObject *call_class(PyObject *type, PyObject *const *arguments, size_t c
     return new_message;
 }
 
-/* If not, a message is made and freed as any object is, which only takes longer. */
+/* Otherwise messages are created and freed like any object, which is only slower. */
 static int is_layout_known(PyTypeObject *type)
 {
     const struct type_object *parts = (struct type_object *)type, *of_classes = (void *)Py_TYPE((PyObject *)type);
@@ -165,7 +165,7 @@ static PyType_Slot parts[] = {
     {0, NULL},
 };
 
-/* A handler's failure may show this name, so it is part of a reply, and stays. */
+/* A handler's failure may show this name, so it is part of a reply and must not change. */
 PyTypeObject *message_type;
 PyType_Spec message_spec = {
     .name = "leftfold.actors._fold.Message",

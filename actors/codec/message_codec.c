@@ -13,7 +13,7 @@ struct reader {
     const uint8_t *at, *end;
 };
 
-/* The next bytes, or NULL if there are not so many. */
+/* The next bytes, or NULL if too few remain. */
 static const uint8_t *next(struct reader *reader, size_t bytes)
 {
     if ((size_t)(reader->end - reader->at) < bytes)
@@ -34,7 +34,7 @@ static int next_number(struct reader *reader, size_t bytes, uint64_t *number)
     return 1;
 }
 
-/* The integer with this head, in two's complement. Only behind the head 0xcf it is unsigned. */
+/* The integer with this head, in two's complement. It is unsigned only after the head 0xcf. */
 static inline int next_int(struct reader *reader, uint8_t head, uint64_t *number)
 {
     *number = (uint64_t)(int8_t)head;
@@ -122,7 +122,7 @@ static inline PyObject *read_value(struct reader *reader, unsigned int holds)
     return found;
 }
 
-/* A value within so many lists. */
+/* A value nested in this many lists. */
 static PyObject *read_nested(struct reader *reader, unsigned int holds, unsigned int lists)
 {
     if (!lists)
@@ -142,7 +142,7 @@ static PyObject *read_nested(struct reader *reader, unsigned int holds, unsigned
     return list;
 }
 
-/* Read the name of a field; NULL: the class has none of that name. Usually it is the expected one. */
+/* Read the name of a field; NULL: the class has no such field. Usually it is the expected one. */
 static const struct codec_field *read_name(const struct message_codec *codec, struct reader *reader, size_t expected)
 {
     for (size_t at = expected; at < expected + codec->count; at++) {

@@ -1,6 +1,6 @@
-/* Reads and writes messages whose fields are numbers, texts, bytes or None, without msgspec; see message_codec.py.
+/* Reads and writes messages whose fields are numbers, strings, bytes or None, without msgspec; see message_codec.py.
  *
- * The bytes and the values are the same as msgspec's. Whatever is unusual is left to msgspec: an unknown field,
+ * The bytes and the values are the same as msgspec's. Anything unusual is left to msgspec: an unknown field,
  * a repeated one, a value of another type, text that is not UTF-8, a large message. So this code never has to say what
  * is wrong with a message; it only reports that it did not read or write it.
  */
@@ -17,7 +17,7 @@ struct codec_field {
     size_t name_bytes;
     size_t offset; /* of the value in the object */
     unsigned int holds;
-    unsigned int lists;      /* how many lists are around the values; msgspec writes those */
+    unsigned int lists;      /* list nesting depth of the values; msgspec writes those */
     PyObject *default_value; /* a plain value, or NULL */
 };
 
@@ -51,12 +51,12 @@ extern PyType_Spec message_codec_spec;
 
 /* The message with this body; NULL: it is left to msgspec, or an exception is set. */
 PyObject *codec_decode(const struct message_codec *codec, const uint8_t *body, size_t length);
-/* The hashes that the fields of this body would have as keys of this kind (table/table.h); how many there are. It makes
- * no object, and stops at whatever is unusual. */
+/* The hashes that the fields of this body would have as keys of this kind (table/table.h). Returns their count. It
+ * allocates no objects, and stops at anything unusual. */
 size_t codec_hashes(const struct message_codec *codec, const uint8_t *body, size_t length, unsigned int kind,
                     uint64_t hashes[CODEC_FIELDS_MAX]);
-/* Write the body of a message of this class; its length, 0: it is left to msgspec. Sets no exception. */
+/* Write the body of a message of this class. Returns its length, or 0 to leave it to msgspec. Sets no exception. */
 size_t codec_encode(const struct message_codec *codec, PyObject *message, uint8_t text[CODEC_TEXT_BYTES]);
 /* Check that the fields of an actor hold what a snapshot can keep. An integer in a field for floats becomes a float, as
- * it would in a snapshot. 0: one does not, and an exception says which. */
+ * it would in a snapshot. Returns 0 with an exception that names the offending field. */
 int codec_check(const struct message_codec *codec, PyObject *actor);

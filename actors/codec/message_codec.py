@@ -59,14 +59,14 @@ def row_codec(cls: type) -> _native.MessageCodec | None:
 
 
 def _has_own_slot(cls: type, name: str) -> bool:
-    """Not so for an inherited field, even if the class declares it again."""
+    """This does not hold for an inherited field, even if the class redeclares it."""
     slot = vars(cls).get(name)
     return isinstance(slot, MemberDescriptorType) and slot.__objclass__ is cls
 
 
 def _described(field: "attrs.Attribute[Any]", hint: Any) -> tuple[Any, ...]:
-    """What a field holds, within how many lists, and its default if that is a plain value. Empty:
-    C cannot read it."""
+    """What a field holds, its list nesting depth, and its default if that is a plain value. Empty
+    if C cannot read it."""
     lists = 0
     while get_origin(hint) is list and len(get_args(hint)) == 1:
         hint, lists = get_args(hint)[0], lists + 1
@@ -76,10 +76,10 @@ def _described(field: "attrs.Attribute[Any]", hint: Any) -> tuple[Any, ...]:
 
 
 def state_codec(cls: type) -> _native.MessageCodec | None:
-    """What checks an actor's plain fields after each handler; None if it has none.
+    """The checker for an actor's plain fields, run after each handler; None if it has none.
 
-    It does not look into lists, dicts and parts, nor at fields of other types, inherited ones, and
-    those behind the fifteenth: machine/nested_values.py does.
+    It does not look into lists, dicts and nested objects, nor at fields of other types, inherited
+    ones, and those after the fifteenth: machine/nested_values.py does.
     """
     fields = state_fields(cls)
     return _native.MessageCodec(cls, fields) if fields else None
@@ -101,7 +101,7 @@ FieldPath = tuple[tuple[type, type, str], ...]
 
 
 def table_paths(cls: type, before: FieldPath = ()) -> list[FieldPath]:
-    """The fields that lead from an actor class to each Table in it, the shortest ways first."""
+    """The fields that lead from an actor class to each Table in it, shortest paths first."""
     if len(before) == TABLE_DEPTH_MAX:
         return []
     hints = get_type_hints(cls)
@@ -121,7 +121,8 @@ def table_paths(cls: type, before: FieldPath = ()) -> list[FieldPath]:
 def is_bare(cls: type) -> bool:
     """Whether an instance is nothing but its fields, and no code runs when one is set."""
     fields = attrs.fields(cls)
-    base = _native.ActorBase if _native.ActorBase in cls.__mro__ else object  # Its key is no state.
+    # An ActorBase's key is not state.
+    base = _native.ActorBase if _native.ActorBase in cls.__mro__ else object
     word = object().__sizeof__() // 2
     return (
         cls.__basicsize__ == base.__basicsize__ + word * len(fields)
@@ -133,8 +134,8 @@ def is_bare(cls: type) -> bool:
 
 
 def kinds_of(hint: Any) -> int:
-    """The kinds of values that a field of this type may hold, as a set of bits; 0: others too, or
-    only msgspec can say which of them a number in the bytes is."""
+    """The kinds of values that a field of this type may hold, as a bit set. 0 if it may hold others
+    too, or if only msgspec can tell which kind an encoded number is."""
     found = _set_of_kinds(hint)
     return 0 if found & KINDS[int] and found & KINDS[float] else found
 

@@ -1,6 +1,6 @@
 /* Writes plain values with the bytes that msgspec gives them.
  *
- * Each function writes at `*at` and moves it on. It returns 0, without an exception, if there is no room before `end`
+ * Each function writes at `*at` and advances it. It returns 0, without an exception, if there is no room before `end`
  * or the value is unusual; the caller then leaves everything to msgspec.
  */
 #pragma once
@@ -65,7 +65,7 @@ static inline int write_run(uint8_t **at, const uint8_t *end, const uint8_t *run
     return place != NULL;
 }
 
-/* The head of a str or bytes: its length has one byte behind `head`, or two behind the next head. */
+/* The head of a str or bytes: its length has one byte after `head`, or two after the next head. */
 static inline int write_length(uint8_t **at, const uint8_t *end, uint8_t head, size_t length)
 {
     return length <= UINT8_MAX ? write_number(at, end, head, length, 1)
@@ -96,7 +96,7 @@ static inline int write_array_head(uint8_t **at, const uint8_t *end, size_t coun
                       : count <= UINT16_MAX && write_number(at, end, 0xdc, count, 2);
 }
 
-/* By the class that the value has, as msgspec does, and not by what its field promises. */
+/* Dispatch on the value's actual class, as msgspec does, not on the field's declared type. */
 static inline int write_value(uint8_t **at, const uint8_t *end, PyObject *value)
 {
     switch (value ? kind_of(value) : 0) {

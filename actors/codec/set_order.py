@@ -1,4 +1,4 @@
-"""Gives sets an order that depends on their members alone: sorted.
+"""Gives sets an order that depends only on their members: sorted order.
 
 Python's own order depends on what was added and removed before, so it would differ after a restore.
 In an app that declares a set anywhere, every set and frozenset iterates in sorted order while a handler
@@ -21,7 +21,7 @@ SELF_ORDERED = frozenset((int, str, bytes, date, timedelta, UUID))
 
 
 class SetOrder:
-    """One thread runs all handlers of a process, so its machine says here what its app needs."""
+    """One thread runs all handlers of a process, so its machine records here what its app needs."""
 
     is_encoded_sorted: ClassVar[bool] = False
 
@@ -33,7 +33,7 @@ def holds_sets(classes: Iterable[type]) -> bool:
 
 @cache
 def install() -> None:
-    """From now on sets can be sorted, in the call mode SORTED_SETS."""
+    """Enable sorted iteration of sets in the call mode SORTED_SETS."""
     _native.intercept_set_iteration(in_order)
     # These two read a set's table without iterating it.
     _native.intercept(cast(Any, dict).fromkeys, _native.SORTED_SETS, _from_keys)

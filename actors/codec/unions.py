@@ -2,7 +2,7 @@
 
 A member of such a union is written with the name of its class as one more field, `$type`. To msgspec
 the union is a custom type, a subclass of `TaggedUnion`, which schema/annotations.py puts in the place
-of the annotation. So classes without such unions are encoded and decoded as fast as ever.
+of the annotation. So classes without such unions pay no extra cost.
 """
 
 from collections.abc import Callable
@@ -24,7 +24,7 @@ UNTOUCHED = frozenset((int, str, bytes, bool, float, type(None)))
 
 class _AcceptsMembers(type):
     def __instancecheck__(cls, instance: object) -> bool:
-        return True  # msgspec asks this of what `decode_member` returns.
+        return True  # msgspec checks this on the result of `decode_member`.
 
 
 class TaggedUnion(metaclass=_AcceptsMembers):
@@ -33,7 +33,7 @@ class TaggedUnion(metaclass=_AcceptsMembers):
     classes: ClassVar[dict[str, type]]
     """By tag."""
     alternatives: ClassVar[tuple[Any, ...]]
-    """All of the union's types, the classes among them."""
+    """All of the union's types, including the classes."""
     others: ClassVar[Any]
     """The union of those that are not classes; None if there are none."""
 
@@ -47,8 +47,9 @@ def is_tagged_union(hint: object) -> bool:
 
 
 def expanded(info: msgspec.inspect.Type) -> msgspec.inspect.Type:
-    """Describes a union of classes as the union that it is. Other types are returned as they are,
-    but for dates: msgspec does not recognize their classes while freezegun has replaced the names."""
+    """Describes a union of classes as the union that it is. Other types are returned unchanged,
+    except for dates: msgspec does not recognize their classes while freezegun has replaced the
+    names."""
     if isinstance(info, msgspec.inspect.CustomType) and info.cls in DATES:
         return DATES[info.cls]
     if isinstance(info, msgspec.inspect.CustomType) and is_tagged_union(info.cls):
@@ -76,13 +77,13 @@ def decode_member(union: type[TaggedUnion], value: Any, convert: Callable[[Any, 
 def tagged(value: Any) -> Any:
     """What to give to an encoder in place of this value: the members of unions become tagged dicts.
 
-    A message or an actor is no member itself, even if some union lists its class.
+    A message or an actor is never tagged itself, even if some union lists its class.
     """
     return _tagged(value, set(), is_member=False) if TaggedUnion.exists else value
 
 
 def _tagged(value: Any, above: set[int], is_member: bool = True) -> Any:
-    """`above`: the ids of what holds the value. One that holds itself is left to the encoder to refuse."""
+    """`above`: the ids of the value's containers. A cycle is left for the encoder to refuse."""
     cls, identity = cast(type[Any], type(value)), id(value)
     if cls in UNTOUCHED or identity in above:
         return value

@@ -5,14 +5,14 @@ execution.py      one command, timer or query, in every case       execution.c  
 transactions.py   runs each as a transaction; transaction.c has its steps
 transaction_context.py  the context of their handlers; context_calls.c has its common cases
 lifetimes.py      what follows from creating and deleting an actor
-failures.py       the messages and stacks of recent failures, which are no state
+failures.py       the messages and stacks of recent failures, which are not state
 adoption.py       hands the actors of older rules over to transactions
-command_loop.c    the commands of an entry, one after the other    outputs.c       what an entry puts out
-entry_loop.c      one entry of commands after the other, from an entry_source.h
+command_loop.c    the commands of an entry, one after the other    outputs.c       the outputs of an entry
+entry_loop.c      consecutive entries of commands, from an entry_source.h
 query_loop.c      a batch of queries
 targets.py        for each message: its decoder, its method and its checks
-quarantines.py    quarantines for different results, and when quarantines end
-system.py         requests for the machine itself; effects.py and imports.py carry out theirs
+quarantines.py    quarantines for divergence, and when quarantines end
+system.py         requests for the machine itself; effects.py and imports.py handle their own
 web_requests.py   idempotency keys, presence and live queries, for web servers
 change_log.py     which actors recent entries have changed
 parked_timers.py  lists, retries and discards timers and results that have failed
@@ -27,5 +27,5 @@ For logs of cluster versions 1 to 5, which have no rollback:
 
 quarantining.py   runs a command, and quarantines its actors if it fails
 shared_limits.py  undoes a command that finds no room for a timer or a hold
-nested_values.py  looks at some of the values inside of lists, dicts and parts; with nested_values.c
+nested_values.py  samples the values in lists, dicts and nested objects; with nested_values.c
 """

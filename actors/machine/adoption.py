@@ -1,5 +1,5 @@
-"""Hands actors that no transaction has written over to transactions: all of them when a cluster reaches
-version 6, and one whenever a QUARANTINE entry replaces it.
+"""Converts actors that no transaction has written for use in transactions: all of them when a
+cluster reaches version 6, and a single one whenever a QUARANTINE entry replaces it.
 
 Each becomes what a snapshot would give back. Older rules may have left a value that no snapshot can
 hold. Only that value is dropped, and its actor is quarantined with the rest of its state.
@@ -15,12 +15,12 @@ from ..schema.routes import ActorType
 from ..transaction.shapes import field_names
 
 VALUES_DROPPED_MAX = 1_000
-"""Each takes a walk over the actor. Beyond so many, a whole field gets its default."""
+"""Each costs a walk over the actor. Beyond this many, the whole field gets its default."""
 DROPPED = "a value that no snapshot can hold was dropped"
 
 
 def adopt_all(app: App, state: State) -> None:
-    """Transactions begin."""
+    """Adopt all actors when transactions take effect."""
     for id, actor in app.actor_types.items():
         if id in state.actors:
             for key in app.shapes.classes[actor.cls].adopt_all(state.actors[id]):
@@ -28,14 +28,14 @@ def adopt_all(app: App, state: State) -> None:
 
 
 def release_all(app: App, state: State) -> None:
-    """The cluster returns to older rules, which know plain containers only."""
+    """The cluster returns to older rules, which use only plain containers."""
     for id, actor in app.actor_types.items():
         if id in state.actors:
             app.shapes.classes[actor.cls].track(state.actors[id], False)
 
 
 def adopt(app: App, state: State, actor: ActorType, key: bytes) -> None:
-    """One actor."""
+    """Adopt one actor."""
     shape, instance = app.shapes.classes[actor.cls], state.actors[actor.id][key]
     for dropped in range(VALUES_DROPPED_MAX + len(field_names(actor.cls))):
         path = _path_to_wrong_value(shape, instance)

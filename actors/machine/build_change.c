@@ -1,5 +1,5 @@
-/* Makes instances of a new build's actor class from those of the old one, field by field: a hundred nanoseconds for
- * each actor, where encoding and decoding take a microsecond. build_change.py says which classes allow it.
+/* Creates instances of a new build's actor class from those of the old one, field by field. That takes 100 ns per
+ * actor, whereas encoding and decoding take a microsecond. build_change.py says which classes allow it.
  */
 #include "message_codec.h"
 

@@ -1,11 +1,11 @@
-"""Gives the state of one build of an App to another one. The result is what a snapshot of the one
-would be, restored by the other.
+"""Migrates the state from one build of an App to another. The result equals a snapshot written by
+the old build and restored by the new one.
 
-Clients wait meanwhile. So what both builds keep in the same way is taken over as it is: sessions,
+Clients wait meanwhile, so whatever both builds store identically is reused unchanged: sessions,
 events, and the fields of actors that hold plain values. All other actors are written and read as in
 a snapshot: their classes have upcasters, or fields of classes that the application defines.
 
-What the new code cannot read is refused, and then nothing has changed.
+If the new code cannot read the state, the migration fails and nothing changes.
 """
 
 from contextlib import suppress
@@ -31,7 +31,7 @@ CONTAINERS = (list, dict, tuple, Union, UnionType)
 FIELDS_MAX = 64
 
 Field = tuple[str, bool, object]
-"""A field of the new class: its name, whether the old class has it too, and else its value."""
+"""A field of the new class: its name, whether the old class has it too, and if not, its value."""
 
 
 def convert(
@@ -83,8 +83,8 @@ def ids_with(new: App, old: App, state: State) -> dict[str, int]:
 
 
 def as_written(actor: ActorType, instances: Table[bytes, Any], state: State) -> Table[bytes, Any]:
-    """The instances as a snapshot holds them: a quarantined one that would not come back is replaced
-    by a new one. Other replicas may have restored such a snapshot."""
+    """The instances as a snapshot holds them: a quarantined one that would not survive
+    serialization is replaced by a new one. Other replicas may have restored such a snapshot."""
     stored = ActorCodec(actor)
     replaced = {
         key: actor.cls()
@@ -95,7 +95,7 @@ def as_written(actor: ActorType, instances: Table[bytes, Any], state: State) -> 
 
 
 def shared_fields(old: ActorType, new: ActorType) -> tuple[Field, ...] | None:
-    """The fields of the new class, if all that the old one holds can be taken over as it is; else
+    """The fields of the new class if all the old one's values can be reused unchanged, else
     None."""
     same_key = old.key is new.key
     if not same_key or old.version != new.version or not is_bare(old.cls) or not is_bare(new.cls):

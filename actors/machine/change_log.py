@@ -1,6 +1,6 @@
 """Which actors recent entries have changed, for the live queries of web servers.
 
-This is no replicated state: a replica starts recording when it is first asked, and says so when it
+This is not replicated state: a replica starts recording when it is first asked, and says so when it
 does not know. It may name an actor that has not changed, but never leaves one out.
 """
 
@@ -12,9 +12,9 @@ from attrs import define, field
 from ..protocol.web_requests import actor_hash
 
 OBSERVED_MAX = 65_536
-"""transaction.c adds no more to a set of this size."""
+"""transaction.c stops adding to a set at this size."""
 REPORTED_MAX = 4_000
-"""Of more actors than this, only the types are reported."""
+"""Beyond this many actors, only their types are reported."""
 BATCHES_MAX = 256
 
 
@@ -28,10 +28,10 @@ class Batch(NamedTuple):
 
 @define(eq=False)
 class ChangeLog:
-    """Of one executor."""
+    """The change log of one executor."""
 
     changed: set[tuple[int, bytes]] | None = None
-    """What the executor has added since the last batch; None until somebody asks."""
+    """What the executor has added since the last batch; None until the first request."""
     _known_after: int | None = field(default=None, init=False)
     _batches: deque[Batch] = field(factory=deque[Batch], init=False)
 

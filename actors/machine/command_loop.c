@@ -1,4 +1,4 @@
-/* Goes through the commands of an entry: finds the session, admits the request, and runs or refuses it.
+/* Iterates over the commands of an entry: finds the session, admits the request, and runs or refuses it.
  *
  * The rules are in machine.py and actors/machine_state/sessions.py; execution.c runs one command. A CommandLoop takes
  * what it needs from the `Executor` when it is made. It applies one entry at a time, and raises AssertionError if a
@@ -19,7 +19,7 @@ static int is_skipped(const struct execution *execution, PyObject *skips)
     return skipped;
 }
 
-/* One command, from its session on. */
+/* Apply one command, starting with its session. */
 static int take(struct command_loop *self, struct execution *execution, PyObject *skips)
 {
     static const enum status statuses[] = {
@@ -43,7 +43,7 @@ static int take(struct command_loop *self, struct execution *execution, PyObject
     }
     if (verdict != VERDICT_APPLY)
         return refuse(self, execution, statuses[verdict]);
-    int is_system_request = !command->tag && command->version; /* execution.py decides what of it is skipped */
+    int is_system_request = !command->tag && command->version; /* execution.py decides which part is skipped */
     self->ran_system_request |= is_system_request;
     int skipped = is_system_request ? 0 : is_skipped(execution, skips);
     if (skipped)
@@ -354,7 +354,7 @@ static PyObject *loop_new(PyTypeObject *type, PyObject *arguments, PyObject *nam
 }
 
 /* The collector must see the reference cycle executor -> commands -> executor. Objects that cannot be in a cycle are
- * left out: bytes, text, the three objects of this module, and the position, whose buffer is released at the end. */
+ * left out: bytes, strings, the three objects of this module, and the position, whose buffer is released at the end. */
 static int loop_traverse(PyObject *object, visitproc visit, void *arg)
 {
     struct command_loop *self = (struct command_loop *)object;

@@ -1,4 +1,4 @@
-/* What the loop over an entry's commands (command_loop.c) and the run of one command (execution.c) share. */
+/* Declarations shared by the command loop (command_loop.c) and command execution (execution.c). */
 #pragma once
 #include "transaction.h"
 
@@ -7,19 +7,19 @@ enum { TARGET_TABLES_MAX = 4, TABLE_DEPTH_MAX = 3 };
 /* The fields that lead from an actor to a table. */
 struct table_path {
     size_t depth, offsets[TABLE_DEPTH_MAX];
-    PyTypeObject *classes[TABLE_DEPTH_MAX]; /* whose fields they are; the target holds references to them */
+    PyTypeObject *classes[TABLE_DEPTH_MAX]; /* the fields' classes; the target holds references to them */
 };
 
-/* Where a message that clients may send goes. It is made once, with the machine. */
+/* The destination of a message that clients may send. It is created once, with the machine. */
 struct target {
     uint16_t id, version, actor_type, row; /* row: of handlers */
     PyObject *decode, *instances, *call, *replies, *actor, *table_paths;
     const struct message_codec *codec; /* reads the message; NULL: only `decode` does */
     const struct message_codec *state; /* checks the actor after its handler; NULL: nothing is checked */
-    PyObject *reply_codecs;            /* what writes replies, by class */
+    PyObject *reply_codecs;            /* reply encoders, by class */
     PyTypeObject *reply_type;        /* the class of the last reply, one of `replies`; NULL: none yet */
     uint16_t reply_id;               /* its id */
-    const struct message_codec *reply_codec; /* and what writes it; NULL: only `encode` does */
+    const struct message_codec *reply_codec; /* and its encoder; NULL: only `encode` writes it */
     const struct route *route;               /* of the transaction; NULL: under older rules */
     size_t tables_count;
     struct table_path tables[TARGET_TABLES_MAX]; /* where an actor keeps its first tables */
@@ -37,7 +37,7 @@ struct command_loop {
     PyObject *timers;   /* by id; with timers_max of them, Python runs every command */
     PyObject *holds;    /* by name, or None; the same with holds_max */
     PyObject *transaction; /* a struct transaction; None under older rules */
-    PyObject *control; /* takes what is not a command */
+    PyObject *control; /* handles slots that are not commands */
     PyObject *refusals[STATUSES];
     PyObject *name_actor, *name_key;
     struct sessions_object *sessions;
@@ -47,10 +47,10 @@ struct command_loop {
     size_t targets_count;
     uint16_t target_of[TARGET_HINTS]; /* by message id modulo this, plus one; 0: look through all */
     uint8_t *versions;            /* by message id; NULL: every message is of version 0 */
-    Py_buffer position;           /* index, ordinal, message id: three words, which others look at */
+    Py_buffer position;           /* index, ordinal, message id: three words, which others read */
     uint64_t window, replies_bytes_max, reply_bytes_max;
     Py_ssize_t timers_max, holds_max;
-    int slow;                    /* every command in Python, for strict mode and for whoever watches */
+    int slow;                    /* every command in Python, for strict mode and for watchers */
     int has_failures;            /* a reply of this entry says FAILED */
     int ran_system_request;      /* it may have set a deadline (entry_loop.c) */
     int running;                 /* an entry is being applied */
@@ -80,7 +80,7 @@ PyObject *apply_entries(PyObject *self, PyObject *arguments);
 /* query_loop.c */
 PyObject *answer_queries(PyObject *self, PyObject *arguments);
 
-/* Where a client's message goes; NULL: nowhere. */
+/* The target of a client's message, or NULL. */
 struct target *target_of(struct command_loop *self, uint16_t id);
 
 /* prefetch.c */
@@ -96,7 +96,7 @@ struct lookups {
     } all[PREFETCH_LOOKUPS_MAX];
 };
 
-/* What is being fetched for an entry. It begins with zeros. */
+/* The prefetch state for an entry. It starts zeroed. */
 struct prefetch {
     size_t at, steps;
     uint64_t released; /* `large_tables_released` at the last step */
@@ -116,10 +116,10 @@ PyObject *answer_slot(struct command_loop *self, const uint8_t *slot, size_t byt
 PyObject *answer_query(PyObject *self, PyObject *arguments);
 /* Clear the exception that is set, and return it as an object. */
 PyObject *take_raised(void);
-/* The reply to a command that was applied: it goes out, and is kept. */
+/* Send and keep the reply to a command that was applied. */
 int answer(struct command_loop *self, const struct execution *execution, enum status status, uint16_t id,
            const uint8_t *text, size_t text_bytes);
 /* The same with the fixed text of this status. */
 int answer_fixed(struct command_loop *self, const struct execution *execution, enum status status);
-/* The reply to a request that changes nothing: it goes out, and nothing is kept. */
+/* Send the reply to a request that changes nothing, without keeping it. */
 int refuse(struct command_loop *self, const struct execution *execution, enum status status);

@@ -5,9 +5,9 @@
       └──── paused ◄────┘
 
 The result and the removal of the effect are one step of the log, so the actor gets one result. A
-result for an effect that is gone changes nothing. Pauses, leases and giving up go by log time. An
-attempt that runs is never given up, since its result may be on the way. A result for a quarantined
-actor is kept until the actor is back.
+result for an effect that is gone changes nothing. Delays, leases and deadlines use log time. A
+running attempt is never abandoned, since its result may be on the way. A result for a quarantined
+actor is kept until the quarantine ends.
 """
 
 from collections.abc import Iterable, Iterator
@@ -36,7 +36,7 @@ T = TypeVar("T")
 KEYS_MAX = 1_000
 GROUPS_MAX = 100
 ROWS_MAX = 64
-"""So many fit into one answer."""
+"""This many fit in one answer."""
 LEASE_ENDED = "no worker reported a result before the lease ended"
 
 
@@ -46,7 +46,7 @@ def _in_turns(groups: Iterable[Iterable[T]]) -> Iterator[T]:
 
 @define(eq=False)
 class Effects:
-    """Carries out the requests about effects, and fires their timers."""
+    """Handles requests about effects, and fires their timers."""
 
     app: App
     state: State
@@ -85,7 +85,7 @@ class Effects:
         effect = evolve(effect, phase=Phase.RUNNING, attempts=effect.attempts + 1)
         lease_s = options_of(self.app.messages[effect.message_id]).lease_s
         self._keep(timer, effect, now_ns + round(lease_s * SECOND_NS))
-        # As the build in force writes it: a worker refuses a field that its class lacks.
+        # Encoded as the active build writes it: a worker refuses fields that its class lacks.
         id, body = self.app.encode(self.app.decode_effect(timer.actor_type, effect)[0])
         return requests.Lease(evolve(effect, body=body, version=self.app.versions.get(id, 0)))
 
@@ -112,7 +112,7 @@ class Effects:
         return Done(True)
 
     def fail(self, request: requests.FailEffect) -> Done:
-        """Begin the pause, unless another attempt has begun meanwhile."""
+        """Start the backoff, unless another attempt has started meanwhile."""
         found = self._find(request.key)
         if found is None:
             return Done(False)
@@ -132,7 +132,7 @@ class Effects:
         return Done(True)
 
     def retry(self, request: requests.RetryEffect) -> Done:
-        """Let the next worker have it."""
+        """Release the effect to the next worker."""
         found = self._find(request.key)
         if found is not None:
             timer, effect = found
@@ -140,7 +140,7 @@ class Effects:
         return Done(found is not None)
 
     def give_up(self, request: requests.GiveUpEffect) -> Done:
-        """Give it up now, or when the attempt that runs has failed."""
+        """Abandon the effect now, or when its running attempt fails."""
         found, now_ns = self._find(request.key), self.state.time_ns
         if found is not None:
             timer, effect = found
@@ -157,7 +157,7 @@ class Effects:
         return requests.EffectRows([self._row(timers.by_id[id]) for id in page], len(ids))
 
     def fire(self, timer: Timer) -> None:
-        """The deadline of an effect's timer has come."""
+        """Handle an effect's timer that is due."""
         effect = decode_effect(timer.body)
         if (timer.actor_type, timer.key) in self.state.quarantined:
             return  # Since an earlier timer of this entry. This one is woken with the actor.
@@ -200,7 +200,7 @@ class Effects:
             return
         failure = self.executor.run_result(timer.actor_type, timer.key, message, result, effect.key)
         if failure is not None:
-            if effect.phase is not Phase.FINISHED:  # It was given up: no worker may take it.
+            if effect.phase is not Phase.FINISHED:  # It was abandoned: no worker may take it.
                 effect = evolve(effect, phase=Phase.PAUSED)
             due = evolve(timer, deadline_ns=self.state.time_ns, body=encode_body(effect))
             self.executor.park(due, failure)

@@ -1,7 +1,8 @@
-/* Applies one entry of commands after the other, for as long as a source has them (entry_source.h).
+/* Applies consecutive entries of commands for as long as a source has them (entry_source.h).
  *
- * It does the same as Machine.apply_entry, and a test compares the two. A process that was woken finds its caches cold,
- * so a command that comes alone costs above all the Python functions that it passes: here that is its handler.
+ * It does the same as Machine.apply_entry, and a test compares the two. A process that has just woken has cold caches,
+ * so the cost of a lone command is dominated by the Python functions that it passes through. Here that is only its
+ * handler.
  */
 #include "command_loop.h"
 #include "entry_source.h"

@@ -1,8 +1,8 @@
-/* Runs the ordinary command, from its bytes to its reply.
+/* Runs a command in the common case, from its bytes to its reply.
  *
  * It does the same as Executor.run_command in execution.py, byte for byte, and a test runs both. Python is called for
- * the rare cases, so that each rule has one place: an actor that is created, a quarantined one, a message of another
- * version, no room for timers or holds, strict mode, and anything that raises.
+ * the rare cases, so that each rule has one definition: an actor that is created, a quarantined one, a message of
+ * another version, no room for timers or holds, strict mode, and anything that raises.
  *
  * A handler may change any object that it can reach. So this file holds a reference to whatever it uses afterwards.
  */
@@ -17,7 +17,7 @@ static uint16_t version_of(const struct command_loop *self, uint16_t id)
     return self->versions ? self->versions[id] : 0;
 }
 
-/* Lay a REPLY into the outputs; its place, or NULL. */
+/* Append a REPLY to the outputs. Returns its address, or NULL. */
 static const uint8_t *put_reply(struct command_loop *self, const struct execution *execution, enum status status,
                                 uint16_t id, const uint8_t *text, size_t text_bytes)
 {
@@ -72,7 +72,7 @@ int refuse(struct command_loop *self, const struct execution *execution, enum st
     return text && put_reply(self, execution, status, 0, text, (size_t)length);
 }
 
-/* Answer with (status, id, text), as Python gives it. Takes the reference; NULL: an exception is set. */
+/* Answer with (status, id, text), as Python gives it. Steals the reference; NULL: an exception is set. */
 static int answer_with(struct command_loop *self, const struct execution *execution, PyObject *new_found)
 {
     if (!new_found)
@@ -111,7 +111,7 @@ PyObject *take_raised(void)
     return new_error;
 }
 
-/* The body does not decode. What is no Exception, and MemoryError, concern the process and not the command. */
+/* The body does not decode. MemoryError and anything that is not an Exception concern the process, not the command. */
 static int end_undecoded(struct command_loop *self, const struct execution *execution)
 {
     if (!PyErr_ExceptionMatches(PyExc_Exception) || PyErr_ExceptionMatches(PyExc_MemoryError))
@@ -147,8 +147,8 @@ struct target *target_of(struct command_loop *self, uint16_t id)
     return NULL;
 }
 
-/* Set the context for this command. Only what differs from the command before is changed. A transaction sets it itself,
- * and needs only the key. */
+/* Set the context for this command. Only what differs from the previous command is changed. A transaction sets it
+ * itself, and needs only the key. */
 static int set_context(struct command_loop *self, const struct target *target, const struct execution *execution)
 {
     const struct target *context_target = self->context_target;
@@ -184,7 +184,7 @@ static int is_quarantined(const struct command_loop *self, const struct target *
     return found;
 }
 
-/* An event goes out: (actor type, key, message id, body), as Context.emit leaves it. */
+/* Emit an event: (actor type, key, message id, body), as Context.emit leaves it. */
 static int emit(struct command_loop *self, const struct execution *execution, uint32_t number, PyObject *output)
 {
     PyObject *key_object = PyTuple_GetItem(output, 1), *body_object = PyTuple_GetItem(output, 3);
@@ -209,7 +209,7 @@ static int emit(struct command_loop *self, const struct execution *execution, ui
     return put_event(self->slots, self->events, &event, key, body, (size_t)body_length);
 }
 
-/* Carry out the outputs of the handler: here if all of them are events, otherwise in Python. */
+/* Apply the handler's outputs: here if all of them are events, otherwise in Python. */
 static int commit(struct command_loop *self, const struct execution *execution)
 {
     Py_ssize_t count = PyList_Size(self->outputs);
@@ -236,7 +236,7 @@ struct encoded {
     uint8_t buffer[CODEC_TEXT_BYTES];
 };
 
-/* Find what belongs to the class of this reply. 0: it is none that was promised: an exception is set. */
+/* Look up the id and codec of this reply's class. Returns 0 with an exception if the class was not declared. */
 static int find_reply(struct command_loop *self, struct target *target, PyObject *result)
 {
     PyTypeObject *type = Py_TYPE(result);
@@ -260,7 +260,7 @@ static int find_reply(struct command_loop *self, struct target *target, PyObject
     return 1;
 }
 
-/* 0: an exception is set; there is none that was promised, or it cannot be encoded. */
+/* Returns 0 with an exception if the reply's class was not declared or it cannot be encoded. */
 static int encode(struct command_loop *self, struct target *target, PyObject *result, struct encoded *encoded)
 {
     if (!find_reply(self, target, result))
@@ -415,7 +415,7 @@ static PyObject *make_answer(const struct command_loop *self, const struct execu
     return new_answer;
 }
 
-/* The same from (status, id, text), as Python returns it. Takes the reference; NULL: an exception is set. */
+/* The same from (status, id, text), as Python returns it. Steals the reference; NULL: an exception is set. */
 static PyObject *make_answer_from(const struct command_loop *self, const struct execution *execution, PyObject *new_parts)
 {
     unsigned short status, id;

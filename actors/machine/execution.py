@@ -4,8 +4,8 @@ This file has what all cluster versions share: decoding, refusals, and how outpu
 happens when a handler fails is in the two subclasses: transactions.py from cluster version 6 on, and
 quarantining.py for older logs.
 
-execution.c runs the common case. What is here must do the same, byte for byte, and a test compares
-the two. The machine decides on order, sessions and digests.
+execution.c runs the common case. This file must behave identically, byte for byte, and a test
+compares the two. The machine decides on order, sessions and digests.
 """
 # This file runs handlers, so it sets the private fields of the context they see:
 # pyright: reportPrivateUsage=false
@@ -85,7 +85,7 @@ class Executor(ABC):
         failures: Failures,
     ) -> None:
         """`system` answers the commands that are for the machine itself. Of those in `skips`, only
-        the application's method is left out: their senders would repeat them for ever."""
+        the application's method is left out: their senders would repeat them forever."""
         self._skips = skips
         self.indirect = deque[tuple[tuple[int, int], Route, bytes]](maxlen=INDIRECT_MAX)
         """Position, route and key of the last executions whose slots do not name their actor."""
@@ -114,8 +114,8 @@ class Executor(ABC):
         self.refused_lines = deque[tuple[tuple[int, int], str]](maxlen=REFUSED_LINES_MAX)
         """Position and line of the last refused calls."""
         self.last_error: BaseException | None = None
-        """In strict mode: what the last handler that failed has raised."""
-        # Strict mode looks at all of an actor, and a transaction at all that is written.
+        """In strict mode: the exception of the last handler that failed."""
+        # Strict mode checks the whole actor, and a transaction checks every write.
         checks_nested = checks_calls and not strict and not rules.transactions
         targets = Targets(app, state, rules, figures, checks_nested)
         self._sends = targets.of(app.commands)
@@ -160,7 +160,7 @@ class Executor(ABC):
         self._position[0] = index
 
     def run_command(self, ordinal: int, id: int, version: int, key: bytes, body: bytes) -> Answer:
-        """Run a client's command, whatever it is. execution.c does the same for ordinary ones."""
+        """Run any client command. execution.c does the same for the common case."""
         if id == SYSTEM and version and self._system is not None:
             self.begin(ordinal, id)
             return self._system(self._app, self._state, self, version, body)
@@ -172,7 +172,7 @@ class Executor(ABC):
         return self._run_command(target, id, version, key, body)
 
     def run_imported(self, command: EncodedCommand, cause: object) -> Answer:
-        """Run a command of a stream, within the request that has brought it."""
+        """Run a command from a stream, within the request that delivered it."""
         if self.context.position in self._skips:
             return Status.SKIPPED, 0, SKIPPED_TEXT
         id = self._position[2] = command.message_id
@@ -186,11 +186,11 @@ class Executor(ABC):
             self.context._cause = None
 
     def note_actor(self, route: Route, key: bytes) -> None:
-        """What runs now depends on this actor, which is to blame if replicas differ here."""
+        """Record the actor that is running, which is blamed if replicas diverge here."""
         self.indirect.append((self.context.position, route, key))
 
     def begin(self, ordinal: int, id: int) -> None:
-        """What runs next has this ordinal and this message."""
+        """Set the ordinal and the message of the next execution."""
         if self._watch is not None:
             self._watch(ordinal)
         self._position[1] = ordinal
@@ -225,7 +225,7 @@ class Executor(ABC):
         return self._execute(target, key, message)
 
     def run_timer(self, ordinal: int, timer: Timer) -> None:
-        """Run the method of a timer that was taken out, and park the timer if that fails."""
+        """Run the method of a timer that was removed, and park the timer if that fails."""
         if (timer.actor_type, timer.key) not in self._state.quarantined:
             self.begin(ordinal, timer.message_id)
             cause = TimerCause(timer.id, timer.deadline_ns, timer.body)
@@ -289,7 +289,8 @@ class Executor(ABC):
             self.context._asking = nobody
 
     def end_query(self, error: BaseException, id: int) -> Answer:
-        """The answer to a query that raised. One replica gives it, so it may have the message."""
+        """The answer to a query that raised. Only one replica answers, so it may include the
+        message."""
         if isinstance(error, FATAL):
             raise error
         if isinstance(error, Rejected):
@@ -300,7 +301,7 @@ class Executor(ABC):
         return self._text(Status.FAILED, f"{Code.RAISED} {name}: {describe_error(error)}")
 
     def refuse_answer(self, length: int) -> Answer:
-        """What stands in for an answer that is too large."""
+        """The replacement for an answer that is too large."""
         return Status.REPLY_TOO_LARGE, 0, b"the answer has %d bytes" % length
 
     # What depends on the cluster version
@@ -391,7 +392,8 @@ class Executor(ABC):
         outputs.clear()
 
     def emit_post(self, post: Post, number: int) -> None:
-        """Put out a post. The first one to a cluster makes a hold, since its exporter may come late."""
+        """Emit a post. The first one to a cluster creates a hold, since its exporter may start
+        late."""
         state, name = self._state, hold_name(post.to)
         has_room = state.streams.has_room_for(name, with_reserve=self._rules.shared_limits_refused)
         if name not in state.streams.holds and has_room:
@@ -428,7 +430,7 @@ class Executor(ABC):
         return self._text(Status.BAD_REQUEST, describe_error(error))
 
     def wrong_reply(self, result: object) -> None:
-        """Raise for what a handler returned."""
+        """Raise the error for a handler's invalid return value."""
         raise WrongReply(f"returned {type(result).__name__}, which it does not promise")
 
     def _text(self, status: Status, text: object) -> Answer:

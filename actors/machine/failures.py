@@ -3,7 +3,7 @@
 Python rewords its messages between versions, and stacks name files. So a FAILED reply says only which
 handler raised which class, and that is what replicas compare and sessions keep. The message is added
 on the way to the client. Every replica records the failures that it applies, so a new leader can
-explain a reply that is asked for again. Nothing here is state.
+explain a reply that is requested again. Nothing here is state.
 """
 
 from collections import Counter, OrderedDict
@@ -39,7 +39,7 @@ class Failure:
 
     @property
     def replicated(self) -> str:
-        """What is the same on every replica."""
+        """The deterministic part of the failure."""
         where = f"index {self.index}, ordinal {self.ordinal}"
         return f"{self.code} {self.handler} at {where}: {self.error}"
 
@@ -54,7 +54,7 @@ class Failures:
         self.counts = Counter[str]()
         """By handler, since this process started."""
         self.unreported: dict[str, Failure] = {}
-        """The newest of each handler. Whoever tells the operator takes them out."""
+        """The latest failure of each handler, removed once it is reported to the operator."""
         self.recent = OrderedDict[tuple[int, int], Failure]()
         self._text_bytes_max = text_bytes_max
 

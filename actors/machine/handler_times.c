@@ -4,10 +4,10 @@
  *
  *     message id | calls | calls until the last timed one | their nanoseconds
  *
- * Every call is counted. The first calls of each handler are timed, and later about one in 32, at random distances, so
- * that a rhythm in the commands cannot falsify the mean. The time of a call also counts for those before it that were
- * not timed: so the nanoseconds are an estimate for all calls, which never falls. This is the only clock in the machine, and what it reads
- * reaches no actor and no state (I3, I7). Without memory for the rows nothing is counted.
+ * Every call is counted. The first calls of each handler are timed, and later about one in 32, at random intervals, so
+ * that a periodic workload cannot bias the mean. The time of a call also counts for those before it that were not
+ * timed: so the nanoseconds are an estimate for all calls, which never decreases. This is the only clock in the
+ * machine, and what it reads reaches no actor and no state (I3, I7). Without memory for the rows nothing is counted.
  */
 #include <time.h>
 
@@ -26,7 +26,7 @@ static int64_t now_ns(void)
 /* One writer, and readers who must not see half a word (I1). */
 static void add(uint64_t *word, uint64_t amount) { __atomic_store_n(word, *word + amount, __ATOMIC_RELAXED); }
 
-/* xorshift: anything that has no rhythm will do. */
+/* xorshift: any generator without a short period will do. */
 static uint32_t distance(struct handler_times *self)
 {
     self->chance ^= self->chance << 13;

@@ -1,12 +1,13 @@
-"""Turns the messages of a stream into commands, each once.
+"""Turns the messages of a stream into commands, exactly once each.
 
-A message is taken only behind the one that the importer names as its predecessor, and the source's
-position moves in the same step. So any number of importers may send the same messages, at any time.
-A message that fails counts as taken, or it would block all behind it. If it is a post, it goes back to
-its sender with the reason; any other is set aside as a dead letter. Only the last of these are kept, so
-for an importer that stores them, nothing is taken that could push out one that is not stored yet.
+A message is accepted only after the one that the importer names as its predecessor, and the
+source's position moves in the same step. So any number of importers may send the same messages, at
+any time. A message that fails counts as consumed, or it would block all later ones. If it is a
+post, it goes back to its sender with the reason; any other is dead-lettered. Only the latest dead
+letters are kept, so if an importer stores them, no message is accepted that could evict one that is
+not stored yet.
 
-Posts are also counted by their sender, so one that comes again by another stream is passed over.
+Posts are also counted by their sender, so one that arrives again through another stream is skipped.
 """
 
 from zlib import crc32
@@ -51,7 +52,7 @@ RENAME = " (`leftfold streams --rename` corrects a wrong name)"
 
 
 def check_name(name: str) -> None:
-    """Refuse what cannot be the name of a source or a hold."""
+    """Refuse an invalid source or hold name."""
     if not 0 < len(name.encode()) <= STREAM_NAME_BYTES_MAX:
         raise Rejected(f"a name has 1 to {STREAM_NAME_BYTES_MAX} bytes")
 
@@ -64,14 +65,14 @@ def _set_aside(source: Source, position: str, reason: str) -> None:
 
 @define(eq=False)
 class Imports:
-    """Carries out the requests of importers."""
+    """Handles the requests of importers."""
 
     app: App
     state: State
     executor: Executor
 
     def read(self, request: ReadSource) -> SourceState:
-        """How far the source is."""
+        """The source's position."""
         source = self.state.streams.sources.get(request.name) or Source()
         rules = self.executor.context._rules  # pyright: ignore[reportPrivateUsage]
         tracking = self.state.streams.tracking_of(request.name)
@@ -86,7 +87,8 @@ class Imports:
         return Done(was_there)
 
     def name_cluster(self, request: NameCluster) -> Done:
-        """Under a second name, the cluster's posts would be taken for those of another sender."""
+        """Under a second name, the cluster's posts would be mistaken for those of another
+        sender."""
         before = self.state.streams.cluster_name
         if not CLUSTER_NAME.fullmatch(request.name):
             raise Rejected(CLUSTER_NAME_RULE)
@@ -96,7 +98,7 @@ class Imports:
         return Done(before != request.name)
 
     def take(self, request: ImportMessage) -> Done:
-        """Take one message."""
+        """Consume one message."""
         sources = self.state.streams.sources
         source = sources.get(request.source)
         if source is None:
@@ -104,7 +106,7 @@ class Imports:
             if len(sources) >= SOURCES_MAX:
                 raise Rejected(f"there are {SOURCES_MAX} sources: forget one that has ended")
             if request.post is not None and (why := self._misdirected(request.post)):
-                raise Rejected(why + RENAME)  # Not one message is wrong, but the stream.
+                raise Rejected(why + RENAME)  # The whole stream is at fault, not one message.
             source = Source()
         if request.previous != source.position or request.position == source.position:
             return Done(False)
@@ -162,7 +164,7 @@ class Imports:
     def _carry_out(
         self, request: ImportMessage | RetryDeadLetter, source: Source, cause: object
     ) -> str | None:
-        """Returns why the message has to be set aside, if it has to."""
+        """Returns the reason to dead-letter the message, or None."""
         streams = self.state.streams
         post = request.post
         if post is None:
@@ -185,7 +187,7 @@ class Imports:
         elif type(request) is ImportMessage:
             source.repeated += 1
             return None
-        elif post.failure is None:  # A returned one is counted before it can become a dead letter.
+        elif post.failure is None:  # A returned post is counted before it can become a dead letter.
             return "a later post of its sender was taken, so this one may have been applied"
         cause = request.sender, post.stamp
         post = evolve(post, to=request.sender)
@@ -220,7 +222,7 @@ class Imports:
         return reason if status == Status.REJECTED else f"{Status(status).name}: {reason}"
 
     def _give_back(self, post: Post, cause: object) -> str | None:
-        """Give a post that has failed to its sender; returns why that is impossible, if it is."""
+        """Return a failed post to its sender. Returns the reason if that is impossible."""
         state, command = self.state, by_id(post.command, self.state.ids)
         sender = post.sender_type, post.sender_key
         route = self.app.results.get((post.sender_type, command.message_id))

@@ -1,10 +1,10 @@
 """One actor as plain values, for people and JSON.
 
 Fields and dict items keep their order. Bytes are shown in hexadecimal. A dict becomes an object if
-its keys are text, numbers or bytes and no two of them look the same; otherwise it becomes an array
-of [key, value] pairs. Numbers that JSON lacks (NaN, the infinities) are shown as text, and so are
-values in a quarantined actor that no snapshot could hold. Nothing is changed, and no code of the
-application runs.
+its keys are strings, numbers or bytes and no two of them look the same; otherwise it becomes an
+array of [key, value] pairs. Numbers that JSON lacks (NaN, the infinities) are shown as strings, and
+so are values in a quarantined actor that no snapshot could hold. Nothing is changed, and no code of
+the application runs.
 """
 
 import math
@@ -42,7 +42,7 @@ def describe(actor: ActorType, key: bytes, state: State) -> dict[str, Any]:
 
 
 def inspect(app: App, state: State, name: str, key: bytes, bytes_max: int) -> Answer:
-    """What `describe` says, as JSON. An actor type is named by its class or by its id."""
+    """The result of `describe`, as JSON. An actor type is named by its class or by its id."""
     found = [a for a in app.actor_types.values() if name in (a.name, str(a.id))]
     if len(found) != 1:
         names = ", ".join(f"{a.name} ({a.id})" for a in app.actor_types.values())
@@ -57,7 +57,7 @@ def inspect(app: App, state: State, name: str, key: bytes, bytes_max: int) -> An
     if instance is None:
         return _no_such_actor(f"no command has reached {actor.name} {shown!r}")
     for place, held in ActorCodec(actor).large(instance):
-        # Told without a walk over a million items, for which every client would wait.
+        # Detected without walking a million items, which would stall every client.
         return _too_large(f"{actor.name} {shown!r} holds {len(held)} items in {place.path}")
     body = msgspec.json.encode(describe(actor, key, state))
     if len(body) > bytes_max:
@@ -66,7 +66,7 @@ def inspect(app: App, state: State, name: str, key: bytes, bytes_max: int) -> An
 
 
 def plain(value: Any, depth: int = 0) -> Any:
-    """A value as JSON has it; see the file's text."""
+    """Convert a value for JSON; see the module docstring."""
     cls = cast(type[Any], type(value))
     if cls in (int, str, bool, type(None)):
         return value

@@ -1,9 +1,10 @@
-"""What follows from the creation and the deletion of an actor, when its command commits.
+"""The consequences of creating or deleting an actor, applied when its command commits.
 
-A deleted actor's timers and pending effects end. A post that returns to it is parked: it must not be
-lost, and must not reach a new actor with the same key. So the state notes when each actor that can post
-was created, and a post that is older than its sender was sent by an earlier one. A cluster before
-version 6 does not say how old a post is that it returns, so only a missing sender is noticed then.
+A deleted actor's timers and pending effects end. A post that returns to it is parked: it must not
+be lost, and must not reach a new actor with the same key. So the state records when each actor that
+can post was created, and a post that is older than its sender was sent by an earlier one. A cluster
+before version 6 does not report the age of a post that it returns, so only a missing sender is
+noticed then.
 """
 
 from msgspec import UNSET

@@ -2,15 +2,15 @@
 
 It takes committed entries in the order of their index, each once (I5), and answers with REPLY and
 EVENT slots. The same snapshot and the same entries give the same outputs and the same state
-everywhere (I7), whatever bytes clients sent. Sessions make sure that a request changes the state at
+everywhere (I7), whatever bytes clients sent. Sessions ensure that a request changes the state at
 most once (I9). The events of a command come before its reply. execution.py says how a command can
 end.
 
-A machine that replays the log puts out the same replies again, and the logic process drops them: a
+A machine that replays the log outputs the same replies again, and the logic process drops them: a
 client that got no answer asks again under the same request number, and gets the kept reply.
 
-An entry may put another build of the application in force (build_record.py). The machine then goes
-on with that code, and with the state as that code reads it (build_change.py).
+An entry may activate another build of the application (build_record.py). The machine then continues
+with that code, and with the state as that code reads it (build_change.py).
 
 The logic process reads the log, waits for time, and sends the outputs.
 """
@@ -59,12 +59,12 @@ REFUSALS = {
 }
 
 REFUSAL_MAX = 4_000
-"""The longest reason that is kept why a build could not take up the state."""
+"""The maximum stored length of the reason why a build could not load the state."""
 
 
 @define
 class Outputs:
-    """What the entries put out: padded REPLY and EVENT slots, in order."""
+    """The entries' outputs: padded REPLY and EVENT slots, in order."""
 
     egress: bytearray = Factory(bytearray)
 
@@ -91,7 +91,7 @@ class Machine:
 
         `watch` is called with the ordinal before each command, timer or query.
 
-        `load` gives the App of a build that the log puts in force. Without it, `app` applies all
+        `load` gives the App of a build that the log activates. Without it, `app` applies all
         entries.
         """
         self.app: App = app
@@ -99,7 +99,7 @@ class Machine:
         self.seed = seed
         self.state = state or writer.empty(self.limits)
         self.refused_name = ""
-        """The last build that an entry named, if it could not take up the state."""
+        """The last build that an entry named, if it could not load the state."""
         self.refused_build = ""
         """Why it could not."""
         self.unsettled: list[quarantines.QuarantineRecord] = []
@@ -107,7 +107,7 @@ class Machine:
         self.fired: list[Timer] = []
         """The timers that the last TIME entry has fired, by ordinal."""
         self.dropped_holds: dict[str, str] = {}
-        """Why holds were dropped, by name. Whoever tells the operator takes them out."""
+        """Why holds were dropped, by name. Each is removed once it is reported."""
         self.failures = Failures(self.limits.reason_bytes_max)
         self.has_failed_reply = False
         """Whether the outputs of the last entry need `failures.explain` on their way to clients."""
@@ -124,13 +124,13 @@ class Machine:
         self._prepare()
 
     def _prepare(self) -> None:
-        """Make what runs commands: for this App, on this state, by the rules in force."""
+        """Create the executor for this App, this state and the active rules."""
         state, limits = self.state, self.limits
         if state.build and self.app.ids and not self.app.ids.keys() <= state.ids.keys():
             state.ids = assign(state.ids, self.app.claims)
         self.app = self.app.numbered(state.ids)
         self.build = BuildRecord.read(state.build)
-        """The build in force, or None if the log has not named one."""
+        """The active build, or None if the log has not named one."""
         self.active_rules = rules = Rules(self.rules)
         is_spared = self.build is not None and self.build.is_called(state.unchecked_build)
         checks_calls = rules.calls_checked and not is_spared
@@ -182,7 +182,7 @@ class Machine:
         outputs.egress += self.apply_entry(index, time_ns, kind, body)
 
     def apply_entry(self, index: int, time_ns: int, kind: int, body: Any) -> bytes:
-        """As `apply`, but returns the outputs. `body` may be any buffer."""
+        """Like `apply`, but returns the outputs. `body` may be any buffer."""
         state = self.state
         assert index == state.index + 1, f"I5: entry {index} came after {state.index}"
         assert time_ns >= state.time_ns, f"log time goes back at entry {index}"
@@ -218,14 +218,16 @@ class Machine:
             self.drop_holds()
         run = self._slots.run()
         if run:
-            # The CRC-32 of the whole run equals that of its slots one after the other, in one call.
+            # The CRC-32 of the whole run equals the chained CRC-32 of its slots, and takes one
+            # call.
             state.digest = crc32(run, state.digest)
         return run
 
     def apply_entries(self, source: int, kept: list[tuple[int, bytes]] | None) -> None:
-        """As `apply_entry`, in C: for the entry that the `struct entry_source` at this address has
-        taken, and the next ones. `kept` gets the index and the outputs of each. It returns early
-        after a quarantine or a dropped hold, so that the caller can tell the operator."""
+        """Like `apply_entry`, but in C: for the entry that the `struct entry_source` at this
+        address has taken, and the next ones. `kept` gets the index and the outputs of each. It
+        returns early after a quarantine or a dropped hold, so that the caller can tell the
+        operator."""
         state = self.state
         self._executor.begin_entry(state.index, state.time_ns)
         numbers = state.index, state.time_ns, state.jumps_ns, state.digest
@@ -234,8 +236,8 @@ class Machine:
         )
 
     def drop_holds(self) -> bool:
-        """The last step of each entry: drop the holds that have reached a limit. Returns whether the
-        operator has yet to be told of one."""
+        """The last step of each entry: drop the holds that have reached a limit. Returns whether
+        one has yet to be reported to the operator."""
         state = self.state
         self.dropped_holds |= state.streams.drop_holds(state.events, state.time_ns, state.clock_ns)
         return bool(self.dropped_holds)
@@ -246,11 +248,11 @@ class Machine:
             adoption.adopt(self.app, self.state, actor, record.key)
 
     def _change_build(self, kind: int, body: bytes) -> None:
-        """Go on with the build that the entry names, if it names one. An UPGRADE without a body
-        takes the present one back, and goes on with the one before it.
+        """Switch to the build that the entry names, if any. An UPGRADE without a body rolls back to
+        the previous build.
 
-        If the code cannot take up the state, the present build stays in force: on all replicas,
-        since all have the same code and state.
+        If the code cannot load the state, the current build stays active. That happens on all
+        replicas, since all have the same code and state.
         """
         before, former = self.build, self.state
         self._position[1] = self._position[2] = 0  # No command runs, whatever ends this process.
@@ -305,7 +307,7 @@ class Machine:
         self._prepare()
 
     def name_build(self, record: BuildRecord) -> None:
-        """Say which build has applied the entries so far, since the snapshot does not."""
+        """Record which build has applied the entries so far, since the snapshot does not."""
         assert self.build is None
         self.state.build = record.encode()
         if Rules(record.rules).transactions:
@@ -313,8 +315,8 @@ class Machine:
         self._prepare()
 
     def check_previous_build(self) -> None:
-        """Load the build before this one, if there is one, and then this one again. Raises what
-        `load` raises: an entry that goes back to it would end this machine with that."""
+        """Load the previous build, if any, and then this one again. Raises what `load` raises: an
+        entry that rolls back to it would stop this machine with the same error."""
         previous, build = BuildRecord.read(self.state.previous_build), self.build
         if self._load is not None and previous is not None and build is not None:
             try:
@@ -383,7 +385,7 @@ class Machine:
 
     @property
     def last_error(self) -> BaseException | None:
-        """In strict mode: what the last handler that failed has raised."""
+        """In strict mode: the exception of the last handler that failed."""
         return self._executor.last_error
 
     def subscribe(self, slot: bytes | memoryview) -> bytes:
@@ -391,25 +393,25 @@ class Machine:
         return self.state.events.answer(bytes(slot), self.state.index)
 
     def actor_behind(self, index: int, ordinal: int) -> tuple[Route, bytes] | None:
-        """Whose effect or imported command ran at a recent position, if one did."""
+        """The actor whose effect or imported command ran at a recent position, if any."""
         recent = reversed(self._executor.indirect)
         return next(((route, key) for at, route, key in recent if at == (index, ordinal)), None)
 
     def refused_line(self, index: int, ordinal: int) -> str:
         """What to append to the failure at a recent position: the line of the call that was
-        refused, if one was. It is no part of the state."""
+        refused, if one was. It is not part of the state."""
         recent = reversed(self._executor.refused_lines)
         return next((f"; {line}" for at, line in recent if at == (index, ordinal)), "")
 
     def check_calls(self, checks: bool) -> None:
-        """Check handlers' calls and nested values or not, whatever the log says: for tools that try
-        other code."""
+        """Turn the checks of handlers' calls and nested values on or off, regardless of the log.
+        For tools that try other code."""
         self._checks_calls = checks
         self._prepare()
 
     def skip(self, index: int, ordinal: int) -> None:
         """Do not run this command or timer when its entry is applied, or do not change the build if
-        the entry does that. An operator decides so before the log is replayed."""
+        the entry does that. An operator decides this before the log is replayed."""
         self._skips.add((index, ordinal))
 
     @property
@@ -433,8 +435,8 @@ class Machine:
         check = state.sessions.next_check_ns
         if check is None:
             return timer
-        # Sessions may expire late. So all of them together need at most eight TIME entries in the
-        # time of one timeout.
+        # Sessions may expire late. Together they then need at most eight TIME entries per timeout
+        # period.
         step = max(1, state.sessions.timeout_ns // 8)
         session = -(-check // step) * step + state.jumps_ns
         return session if timer is None else min(timer, session)
@@ -469,9 +471,9 @@ class Machine:
         warn: reader.Warn | None = None,
         load: LoadBuild | None = None,
     ) -> "Machine":
-        """The machine that wrote these chunks.
+        """Restore a machine from snapshot chunks.
 
-        If they name a build, and there is `load`, the machine has the App of that build.
+        If they name a build, and `load` is given, the machine has the App of that build.
         """
         limits = limits or Limits()
         app, state = reader.read(app, limits, seed, chunks, warn, load)

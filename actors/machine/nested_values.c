@@ -1,9 +1,9 @@
-/* Looks at some of the values inside an actor after its method; nested_values.py describes the shapes.
+/* Checks a sample of the values inside an actor after its method; nested_values.py describes the shapes.
  *
- * Which ones follows from the actor's values and the message alone, and not from how they lie in memory: a replica
- * that began with a snapshot looks at the same. A change of the choice is a new rule (rules.py).
+ * The sample depends only on the actor's values and the message, not on their memory layout, so a replica that started
+ * from a snapshot checks the same ones. Changing the sample requires a new rule (rules.py).
  *
- * Each check returns 0 with an exception.
+ * Each check returns 0 with an exception on failure.
  */
 #include "message_codec.h"
 
@@ -11,18 +11,18 @@
 
 enum {
     VALUES_MAX = 32,  /* of one field of the actor */
-    SHORT_MAX = 8,    /* the items of a container that is looked at whole */
-    SPARSE_MIN = 256, /* the places of a short dict that is made anew */
+    SHORT_MAX = 8,    /* the items of a container that is checked in full */
+    SPARSE_MIN = 256, /* the slots of a short dict that is rebuilt */
 };
 
-/* One dict, list or tuple of a description, in a form that is read without calls of Python. NULL stands for None. */
+/* One dict, list or tuple of a description, in a form that is read without calling Python. NULL stands for None. */
 struct shape {
     PyTypeObject *container; /* which of the three it was */
-    PyObject *owner;         /* the class of the values that it is inside of */
+    PyObject *owner;         /* the class of the values that contain it */
     Py_ssize_t count;
     struct item {
         PyObject *key; /* of a dict: a class, or the name of a field */
-        size_t offset; /* of that field in the owner; 0: it is no slot of that very class */
+        size_t offset; /* of that field in the owner; 0: not a slot of that exact class */
         const struct shape *shape;
     } items[];
 };
@@ -59,7 +59,7 @@ static int refuse_value(const struct walk *walk, PyObject *value, const char *wh
     return 0;
 }
 
-/* Takes the reference; NULL: an exception is set. */
+/* Steals the reference; NULL: an exception is set. */
 static int check(struct walk *walk, const struct shape *shape, PyObject *new_value)
 {
     int done = new_value != NULL;
@@ -102,7 +102,7 @@ static int check_short_dict(struct walk *walk, const struct shape *keys, const s
     }
     if (at < SPARSE_MIN)
         return 1;
-    /* It was large once, and each walk would pass all the places of its deleted items. */
+    /* It was large once, and each walk would pass all the slots of its deleted items. */
     PyObject *new_copy = PyDict_Copy(dict);
     if (!new_copy)
         return 0;
@@ -126,7 +126,7 @@ static int check_named(struct walk *walk, const struct shape *keys, const struct
         if (new_value ? !check(walk, values, new_value) : PyErr_ExceptionMatches(PyExc_MemoryError))
             return 0;
         if (!new_value)
-            PyErr_Clear(); /* it is no key, or can be none */
+            PyErr_Clear(); /* it is not a key, or cannot be one */
     }
     return 1;
 }
@@ -176,8 +176,8 @@ static PyObject *call_and_check(PyObject *self, PyObject *const *arguments, Py_s
     return new_result;
 }
 
-/* `made` owns the shapes, as bytearrays by the address of their description, so a class may hold itself. Afterwards an
- * exception may be set. */
+/* `made` owns the shapes, as bytearrays by the address of their description, so a class may hold itself. May leave an
+ * exception set. */
 static const struct shape *shape_of(PyObject *description, PyObject *owner, PyObject *made)
 {
     Py_ssize_t count = description == Py_None ? -1 : PyObject_Size(description);

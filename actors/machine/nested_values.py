@@ -1,8 +1,8 @@
-"""Fails a method that leaves a value of a wrong type inside a list, a dict or a part of its actor.
+"""Fails a method that leaves a wrongly typed value in a list, dict or nested object of its actor.
 
-This file describes the declared types, and nested_values.c looks at a bounded number of values after
-each method. What that misses, the next snapshot finds (snapshot/round_trip.py). The actors that come
-with leftfold are left to their tests, which look at all values.
+This file describes the declared types, and nested_values.c checks a bounded number of values after
+each method. The next snapshot finds what that misses (snapshot/round_trip.py). The bundled actors
+rely on their tests instead, which check all values.
 """
 
 from collections.abc import Callable
@@ -21,9 +21,9 @@ from ..table import Table, table_hint
 
 Method = Callable[[Any, Any, Any], Any]
 Shape = dict[type, Any] | None
-"""The classes that a value may have, each with what is inside; None: any. Inside of a scalar is None,
-of a sequence `(item,)`, of a mapping `(key, value)`, of a tuple of fixed length a list of shapes, and
-of a part the shapes of its fields by name."""
+"""The classes that a value may have, each with its contents; None: any. The contents are None for a
+scalar, `(item,)` for a sequence, `(key, value)` for a mapping, a list of shapes for a fixed-length
+tuple, and the shapes of its fields by name for a nested object."""
 
 OWN_ACTORS = __name__.removesuffix("machine.nested_values")
 SCALARS: dict[type, tuple[type, ...]] = {
@@ -56,7 +56,7 @@ def checked(method: Method, cls: type, shapes: dict[str, Shape] | None) -> Metho
 
 
 def _shape(info: inspect.Type, parts: dict[type, dict[str, Shape]]) -> Shape:
-    """`parts`: the classes so far, which may hold themselves."""
+    """`parts`: the classes seen so far, which may be recursive."""
     if hint := table_hint(info):
         return {Table: tuple(_shape(inspect.type_info(one), parts) for one in get_args(hint))}
     match info:

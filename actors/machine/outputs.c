@@ -1,6 +1,6 @@
-/* The outputs of the entry that is being applied: padded REPLY and EVENT slots, in order, in one piece of memory.
+/* The outputs of the entry that is being applied: padded REPLY and EVENT slots, in order, in one buffer.
  *
- * The memory is used again for the next entry, unless one entry put out so much that it is better given back.
+ * The buffer is reused for the next entry, unless one entry made it so large that it is better freed.
  */
 #include "objects.h"
 

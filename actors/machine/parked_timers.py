@@ -19,7 +19,7 @@ from ..snapshot.writer import named
 from .execution import Executor
 
 ROWS_MAX = 32
-"""So many fit into one answer."""
+"""This many fit in one answer."""
 
 
 @define(eq=False)

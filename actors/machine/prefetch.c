@@ -1,11 +1,11 @@
-/* Fetches into the processor's cache what the next commands of an entry will most likely read.
+/* Prefetches into the CPU cache what the next commands of an entry will most likely read.
  *
  * With a million keys a handler spends most of its time waiting for memory, one cache line after the other: the cell
  * of the index, the record, the object that it refers to. Here each step asks for the cells of four commands, for the
  * records of the four before them, and for the objects of the four before those. The lines arrive while handlers run.
  *
  * The guess is simple: a command reads its actor, and the actor's tables at those of its fields that have the type of
- * their keys. Nothing is changed and no Python runs, so a wrong guess costs time alone.
+ * their keys. Nothing is changed and no Python runs, so a wrong guess only costs time.
  */
 #include "command_loop.h"
 
@@ -68,7 +68,7 @@ static void add_lookups(struct lookups *lookups, struct actor_tables *tables, co
     }
 }
 
-/* For the commands from `at` on; returns up to where. */
+/* Prefetch for the commands starting at `at`; returns where it stopped. */
 static size_t fetch_cells(struct command_loop *self, struct lookups *lookups, const uint8_t *slots, size_t at,
                           size_t bytes)
 {
@@ -89,7 +89,7 @@ static size_t fetch_cells(struct command_loop *self, struct lookups *lookups, co
             add_lookups(lookups, &tables, target, &command, slots + at + COMMAND_BYTES);
         at += slot_padded(command.length);
     }
-    /* Right after each other, so that the processor looks for their pages at the same time. */
+    /* Back to back, so that the CPU looks up their pages in parallel. */
     for (const struct lookup *lookup = lookups->all; lookup < lookups->all + lookups->count; lookup++)
         __builtin_prefetch(&lookup->table->cells[lookup->hash & lookup->table->mask]);
     return at;

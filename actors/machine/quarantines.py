@@ -1,25 +1,26 @@
-"""Quarantines that are no handler's exception, and the end of a quarantine.
+"""Quarantines that are not caused by a handler's exception, and how quarantines end.
 
-A handler that depends on anything but its command, its actor and its context comes to other results
-on other replicas. Clients were answered by the leader, so its state counts. Its consensus finds the
-difference (runtime/consensus/divergence/) and puts QUARANTINE entries into the log:
+A handler that depends on anything but its command, its actor and its context gives different
+results on different replicas. The leader answered the clients, so its state takes precedence. Its
+consensus process detects the difference (runtime/consensus/divergence/) and puts QUARANTINE entries
+into the log:
 
-1. The first names the actor. From there on it takes no message, on any replica.
-2. The machine then has a record with the actor's state and timers, which change no more. The leader
-   puts that of its own machine into the log, and all replicas take it over.
+1. The first names the actor. From then on it accepts no messages on any replica.
+2. The machine then has a record with the actor's state and timers, which no longer change. The
+   leader appends its own record to the log, and all replicas adopt it.
 
 A handler may also leave a value that no snapshot can hold, such as a tuple in a list, where the checks
-after each command do not look (nested_values.py). Then no snapshot could be taken any more. So
+after each command do not look (nested_values.py). That would prevent all further snapshots. So
 a record of this kind has each replica read the actor back from its own bytes, which gives it what a
-snapshot would have given. Only if that is impossible, the actor is quarantined, and its state is lost
+snapshot would have given. Only if that fails is the actor quarantined, and its state is then lost
 with the next snapshot.
 
-A record without an actor is about a difference of which nothing is left but the digest. It and the
-first kind let the digest of the outputs begin anew, so that later differences are found.
+A record without an actor covers a divergence that only the digest still shows. Like the first kind,
+it resets the output digest, so that later divergences are detected.
 
-When another build of the application comes into force, quarantined actors take messages again, with
-the state that they have. Excepted are those whose state was lost: no snapshot could hold it, or the
-replicas have not agreed on one.
+When another build of the application takes effect, quarantined actors accept messages again, with
+their current state. The exceptions are those whose state was lost: no snapshot could hold it, or
+the replicas have not agreed on one.
 """
 
 from typing import Any
@@ -39,14 +40,14 @@ from ..snapshot.writer import comes_back
 from ..table import Table
 
 STATE_BYTES_MAX = 192 * 1024
-"""The longest state that is put into the log. Of a larger actor, each replica keeps its own."""
+"""The largest state that is put into the log. For a larger actor, each replica keeps its own."""
 STAYS = frozenset({Code.LOST_STATE, Code.DIFFERENT_STATES, Code.BEFORE_RULES})
-"""The codes of quarantines that no build ends."""
+"""The codes of quarantines that a new build does not lift."""
 
 
 @frozen
 class QuarantineRecord:
-    """The body of a QUARANTINE entry. Without a quarantine it is about no actor."""
+    """The body of a QUARANTINE entry. Without a quarantine it names no actor."""
 
     actor_type: int = 0
     key: bytes = b""
@@ -82,7 +83,7 @@ _decode = msgspec.msgpack.Decoder(QuarantineRecord).decode
 
 
 def carry_out(app: App, state: State, body: bytes) -> QuarantineRecord | None:
-    """Do what a QUARANTINE entry says. Returns the record with the actor's state, if the leader has
+    """Apply a QUARANTINE entry. Returns the record with the actor's state, if the leader has
     to put that into the log."""
     record = QuarantineRecord.read(body)
     if record.is_first:
@@ -124,7 +125,7 @@ def _write_anew(actor: ActorType, state: State, key: bytes, why: Quarantine) -> 
 
 
 def read_back(actor: ActorType, instances: Table[bytes, Any], key: bytes) -> bool:
-    """Replace an actor by what comes back from its bytes; whether anything does."""
+    """Replace an actor with its deserialized bytes. Returns whether that succeeded."""
     try:
         with more_depth():
             [instances[key]] = actor.decode_states(actor.version, encode_body([instances[key]]))
@@ -136,7 +137,7 @@ def read_back(actor: ActorType, instances: Table[bytes, Any], key: bytes) -> boo
 
 
 def with_state(actor: ActorType, state: State, key: bytes) -> QuarantineRecord | None:
-    """The record with the state of an actor that is quarantined for different results; None if this
+    """The record with the state of an actor that is quarantined for divergence; None if this
     state cannot be put into the log."""
     quarantine, instance = state.quarantined[actor.id, key], state.actors[actor.id][key]
     stored = ActorCodec(actor)
@@ -170,7 +171,7 @@ def _timers_of(state: State, actor_type: int, key: bytes) -> list[Timer]:
 
 
 def _give_timers(state: State, record: QuarantineRecord) -> None:
-    """Let the actor have the timers in the record, and no others."""
+    """Replace the actor's timers with those in the record."""
     for timer in _timers_of(state, record.actor_type, record.key):
         state.timers.take(timer.id)
     for timer in record.timers:
@@ -180,15 +181,15 @@ def _give_timers(state: State, record: QuarantineRecord) -> None:
 
 
 def marked(quarantine: Quarantine, actor: ActorType, instance: Any) -> Quarantine:
-    """The quarantine of an actor that its handler has failed. A state that no snapshot can hold is
-    lost at the next one, so the actor must not come back."""
+    """The quarantine of an actor whose handler failed. A state that no snapshot can hold is
+    lost at the next one, so the actor must not be released."""
     if instance is None or comes_back(ActorCodec(actor), instance):
         return quarantine
     return evolve(quarantine, code=str(Code.LOST_STATE))
 
 
 def end_all(state: State) -> int:
-    """Another build is in force: let quarantined actors take messages again. Returns how many."""
+    """Release quarantined actors after a new build takes effect. Returns how many."""
     ended = [name for name, found in state.quarantined.items() if found.code not in STAYS]
     for name in ended:
         del state.quarantined[name]
@@ -198,6 +199,7 @@ def end_all(state: State) -> int:
 
 
 def keep_all(state: State) -> None:
-    """The rules of this file begin: it is not known whether older quarantines may end."""
+    """Called when this file's rules take effect: it is unknown whether older quarantines may
+    end."""
     for name, found in state.quarantined.items():
         state.quarantined[name] = evolve(found, code=str(Code.BEFORE_RULES))

@@ -6,7 +6,7 @@ How an execution ends:
   the reply. A reply that cannot be encoded counts as an exception; one that is too large does not.
 - It raises `Rejected` before any output. That is a normal answer. An actor that was created for
   this command is removed.
-- It finds that there are as many timers or holds as there may be. That is an answer too, and the
+- It reaches the limit on timers or holds. That is an answer too, and the
   actors are as they were before (shared_limits.py).
 - It raises anything else, or `Rejected` after an output or in a handler that was sent a message.
   All outputs are dropped, and every actor that the command touched is quarantined.
@@ -171,14 +171,14 @@ class QuarantiningExecutor(Executor):
         try:
             state.check(instance)
         except (AttributeError, TypeError, OverflowError):
-            if not self._strict:  # Strict mode looks at all of the actor, and says more.
+            if not self._strict:  # Strict mode checks the whole actor, and gives more detail.
                 raise
 
     # Outputs
 
     def commit(self) -> None:
         """First deliver the sends, and what they send in turn."""
-        for output in self.outputs:  # It grows while it is walked.
+        for output in self.outputs:  # The list grows during the loop.
             if type(output) is Send:
                 self._deliver(output)
         super().commit()
@@ -225,7 +225,7 @@ class QuarantiningExecutor(Executor):
             return self._fail(error, target, key, Code.REJECTED_INSIDE)
         if self.outputs:
             return self._fail(error, target, key, Code.REJECTED_LATE)
-        if key not in target.instances:  # A default of the class rejected.
+        if key not in target.instances:  # A default factory of the class raised `Rejected`.
             return self._fail(error, target, key, Code.RAISED)
         actor = target.actor
         if self._strict:
@@ -244,7 +244,8 @@ class QuarantiningExecutor(Executor):
         return self._text(Status.REJECTED, error.reason)
 
     def _save(self, actor: ActorType, key: bytes, is_new: bool) -> None:
-        """A shared limit is reached: see to it that the command can be undone, or has the reserve."""
+        """A shared limit is reached: ensure that the command can be undone, or may use the
+        reserve."""
         assert self._saved is not None
         if self._has_reserve:
             is_saved = self._saved.add(actor, key)
@@ -256,7 +257,7 @@ class QuarantiningExecutor(Executor):
             self._saved = None
 
     def _undo(self) -> bool:
-        """Leave nothing of the running command; whether that could be done."""
+        """Undo the running command. Returns whether that was possible."""
         if self._saved is None or not self._saved.restore():
             return False
         self._drop_outputs()

@@ -1,7 +1,8 @@
 """Opens and closes clients' sessions, as the OPEN and CLOSE slots of an entry ask.
 
-It knows the state and not the machine: a machine that is replaced must be freed at once, and an
-object that refers back to it would wait for a garbage collection, which a frozen one never gets.
+It refers to the state, not the machine: a machine that is replaced must be freed at once, and an
+object that refers back to it would wait for a garbage collection, which never visits frozen
+objects.
 """
 
 from attrs import define
@@ -16,7 +17,7 @@ NO_SESSION = bytes(16)
 
 @define(eq=False)
 class SessionSlots:
-    """What command_loop.c calls for each slot that is no command."""
+    """What command_loop.c calls for each slot that is not a command."""
 
     state: State
     slots: _native.Slots

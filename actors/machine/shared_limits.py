@@ -1,10 +1,10 @@
-"""The limits that all actors share: timers and holds. One actor may fill them and another meet them.
+"""The limits that all actors share: timers and holds. One actor may exhaust them for another.
 
 While one is reached, each actor is saved before its handler runs, so that the command can be undone
 and refused. That is too slow for a large actor, and timers and results have nobody to refuse. They
 may use a reserve beyond the limit. Once half of it is used, large actors are saved as well.
 
-The numbers here decide what a command is answered: a change is a new rule (rules.py).
+The numbers here affect replies: changing one requires a new rule (rules.py).
 """
 
 from contextlib import suppress
@@ -35,7 +35,7 @@ class SavedActors:
         """None: the actor did not exist."""
 
     def add(self, actor: ActorType, key: bytes, *, of_any_size: bool = False) -> bool:
-        """Save an actor whose handler runs next; whether that was done."""
+        """Save an actor whose handler runs next. Returns whether it was saved."""
         instance = self._state.actors[actor.id].get(key)
         if instance is None or (actor, key) in self._bodies:
             self._bodies.setdefault((actor, key), None)
@@ -46,7 +46,7 @@ class SavedActors:
         return (actor, key) in self._bodies
 
     def restore(self) -> bool:
-        """Make all of them what they were, or none; whether that could be done."""
+        """Restore all of the actors, or none. Returns whether they were restored."""
         try:
             before = [
                 (self._state.actors[actor.id], key, None if body is None else actor.decode(body))
@@ -67,7 +67,7 @@ class SavedActors:
 
 def _is_small(instance: object) -> bool:
     values: list[Any] = [instance]
-    for value in values:  # It grows while it is walked.
+    for value in values:  # The list grows during the loop.
         cls = cast(type[Any], type(value))
         if cls in (int, str, bytes, float, bool):
             continue

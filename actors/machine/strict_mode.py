@@ -1,9 +1,9 @@
 """Strict mode, for tests: finds state that a snapshot would not keep, at the command that made it.
 
 After each command every actor that it touched is encoded, decoded and compared, value by value and
-type by type. This finds True in an int field, a tuple in a list field, a value of a
-subclass, and one mutable object in two places. Replies and events are decoded as a
-client would do. The cost grows with the size of the actor, so production runs without it.
+type by type. This finds True in an int field, a tuple in a list field, a value of a subclass, and
+one mutable object in two places. Replies and events are decoded as a client would decode them. The
+cost grows with the size of the actor, so production runs without it.
 """
 
 from collections.abc import Iterable, Iterator
@@ -56,7 +56,7 @@ def check_committed(
 
 
 def check_instance(actor: ActorType, key: bytes, instance: Any) -> None:
-    """Check that an actor comes back from its bytes the same."""
+    """Check that an actor survives serialization unchanged."""
     where = f"{actor.name} {key!r}"
     body = encoded(actor, key, instance)
     try:
@@ -97,10 +97,11 @@ def _compare(live: Any, decoded: Any, where: str) -> None:
 
 
 def _parts(value: Any) -> Iterator[tuple[str, Any]]:
-    """What a value is made of, each with its place in it."""
+    """The components of a value, each with its path."""
     cls = cast(type[Any], type(value))
     if is_record(cls):
-        # A dataclass without slots takes attributes that are no fields, and a snapshot drops them.
+        # A dataclass without slots accepts attributes that are not fields, and a snapshot drops
+        # them.
         extra: Iterable[str] = getattr(value, "__dict__", ()) if is_dataclass(cls) else ()
         for name in dict.fromkeys((*field_names(cls), *extra)):
             yield f".{name}", getattr(value, name)

@@ -47,7 +47,7 @@ class Refusal:
 def answer(
     app: App, state: State, executor: Executor, number: int, body: bytes, *, is_query: bool = False
 ) -> Answer:
-    """Carry out the request with this number."""
+    """Execute the request with this number."""
     found = (QUERIES if is_query else COMMANDS).get(requests.REQUESTS.get(number, object))
     version = executor.context._rules.version  # pyright: ignore[reportPrivateUsage]
     if found is None or version < requests.FIRST_VERSIONS.get(number, 0):
@@ -82,7 +82,7 @@ def inner_command(
     id: int, version: int | None, body: bytes, ids: Mapping[str, int] = {}
 ) -> EncodedCommand | None:
     """The application's command within a request of an importer, or one with an idempotency key,
-    for those who show the log. A plain method comes by name, and gets its id from `ids`."""
+    for tools that display the log. A plain method comes by name, and gets its id from `ids`."""
     wrappers = requests.ImportMessage, requests.RetryDeadLetter, web_requests.RunOnce
     if id != SYSTEM or not version or requests.REQUESTS.get(version) not in wrappers:
         return None
@@ -191,7 +191,7 @@ Methods = dict[
     ],
 ]
 """By request: the class and the method that answer it, or None and a function of the state. The
-instance lives for one request: a lasting one and the executor would refer to each other, and a
+instance lives for one request: a long-lived one and the executor would refer to each other, and a
 machine that is replaced has to be freed without a garbage collection."""
 
 COMMANDS: Methods = {

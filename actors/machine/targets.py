@@ -1,4 +1,4 @@
-"""Targets: all that it takes to run a message, found once for a state and the rules in force.
+"""Targets: everything needed to run a message, resolved once for a state and its active rules.
 
 execution.py and execution.c run them.
 """
@@ -89,12 +89,12 @@ class Targets:
 
 
 def _rows(app: App, figures: memoryview | None) -> dict[int, int]:
-    """The row of metrics of each message. If there are too few, the others share the last one."""
+    """Each message's row of metrics. If there are too few rows, the rest share the last one."""
     ids = sorted({*app.commands, *app.queries, *app.timers, *(id for _, id in app.results)})
     if figures is None:
         return dict.fromkeys(ids, 0)
     rows = len(figures) // HANDLER_WORDS
-    # Another build has its rows behind those of the build before it, whose counts stay.
+    # A new build's rows come after those of the previous build, whose counts are kept.
     found = {figures[row * HANDLER_WORDS]: row for row in range(rows)}
     free = (row for row in range(rows) if not any(figures[row * HANDLER_WORDS :][:2]))
     taken: dict[int, int] = {}

@@ -2,13 +2,13 @@
  *
  * A transaction is: begin, run one handler, deliver its sends, check what was written, and commit; or a rollback at any
  * of these steps. execution.c takes these steps for the common case, and transactions.py for all others. This is the
- * only place that calls a handler under cluster version 6. Whatever is rare is left to methods of the context
+ * only place that calls a handler under cluster version 6. Rare cases are left to methods of the context
  * (transaction_context.py), so that each rule has one definition.
  */
 #pragma once
 #include "shape.h"
 
-/* Calls within calls. It is replicated state, and far from Python's own limit, which is not. */
+/* The limit on nested calls. It is replicated state, and far below Python's own limit, which is not. */
 enum { CALL_DEPTH_MAX = 64, DECIMAL_BYTES_MAX = 112 };
 
 /* The actors of one type. */
@@ -73,7 +73,7 @@ struct transaction {
     uint8_t decimal_settings[DECIMAL_BYTES_MAX];
 };
 
-/* What a call of one handler by another restores when it ends. */
+/* What a nested handler call restores when it returns. */
 struct savepoint {
     size_t changes, floor, sends;
     Py_ssize_t outputs;
@@ -104,7 +104,7 @@ int begin_transaction(struct transaction *self, int is_query);
 PyObject *run_route(struct transaction *self, const struct route *route, PyObject *key, PyObject *instance, PyObject *message);
 /* Deliver the sends, and check what was written. */
 int prepare_commit(struct transaction *self);
-/* After a failure of one of these two the state is unusable. */
+/* If either of these two fails, the state is unusable. */
 int commit_transaction(struct transaction *self);
 /* An exception that is set stays set. */
 int roll_back_transaction(struct transaction *self);

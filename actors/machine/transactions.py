@@ -3,7 +3,7 @@
 - The handler returns. Its sends are delivered, what was written is checked, and then everything takes
   effect: state, events, timers, effects, posts and the reply.
 - Anything raises `Rejected`, or finds no room for a timer or a hold. Nothing takes effect, and the
-  client is told why. A timer or a result that is rejected ends.
+  client is told why. A rejected timer or result is discarded.
 - Anything raises something else. Nothing takes effect, the client gets FAILED, and all actors stay
   in service. A timer or a result is parked.
 - A query's writes are always rolled back.

@@ -21,7 +21,7 @@ from .change_log import OBSERVED_MAX
 from .execution import Answer, Executor
 
 OWNERS_PER_ENTRY_MAX = 128
-"""Whose wills one TIME entry runs."""
+"""One TIME entry runs the wills of at most this many owners."""
 READS_MAX = 256
 """A query that reads more actors depends on their whole types."""
 NOT_RUN = (Status.UNKNOWN_MESSAGE, Status.BAD_REQUEST, Status.TOO_MANY_ACTORS, Status.QUARANTINED)
@@ -30,7 +30,7 @@ NOT_RUN = (Status.UNKNOWN_MESSAGE, Status.BAD_REQUEST, Status.TOO_MANY_ACTORS, S
 
 @define(eq=False)
 class WebRequests:
-    """Lives for one request."""
+    """An instance lives for one request."""
 
     app: App
     state: State
@@ -72,14 +72,15 @@ class WebRequests:
         return Done(True)
 
     def keep_present(self, request: requests.KeepPresent) -> Done:
-        """Postpone the wills of those who are connected."""
+        """Postpone the wills of connected callers."""
         deadline_ns = self.state.clock_ns + request.grace_ns
         for at in range(0, len(request.owners), OWNER_BYTES):
             self.state.wills.postpone(request.owners[at : at + OWNER_BYTES], deadline_ns)
         return Done(True)
 
     def run_wills(self, ordinal: int) -> None:
-        """Run the wills that are due, from this ordinal of a TIME entry on. Replies are dropped."""
+        """Run the wills that are due, starting at this ordinal of a TIME entry. Replies are
+        dropped."""
         for testator in self.state.wills.take_due(self.state.clock_ns, OWNERS_PER_ENTRY_MAX):
             for number, command in enumerate(testator.commands):
                 self.executor.begin(ordinal, command.message_id)
@@ -150,7 +151,7 @@ class WebRequests:
 
 @cache
 def _watching_the_time(cls: type[Context]) -> Any:
-    """A subclass that notes a read of `time_ns`. For commands that stays a plain slot."""
+    """A subclass that records reads of `time_ns`. For commands that stays a plain slot."""
     slot = vars(Context)["time_ns"]
 
     def time_ns(context: Any) -> int:

@@ -59,7 +59,7 @@ PyObject *fifo_list(const struct fifo *fifo)
         const uint8_t *slot = fifo->bytes + offset;
         size_t length = slot_padded(slot_length(slot));
         PyObject *new_bytes = bytes_from(slot, length);
-        if (!new_bytes || PyList_SetItem(list, (Py_ssize_t)at, new_bytes) < 0) { /* it takes the reference */
+        if (!new_bytes || PyList_SetItem(list, (Py_ssize_t)at, new_bytes) < 0) { /* it steals the reference */
             Py_DECREF(list);
             return NULL;
         }

@@ -5,10 +5,10 @@
 
 #include "sessions.h"
 
-/* Python 3.11 has this function, and 3.12 has taken it into the stable ABI as it was. */
+/* Python 3.11 has this function, and 3.12 added it to the stable ABI unchanged. */
 PyAPI_FUNC(PyObject *) PyObject_Vectorcall(PyObject *, PyObject *const *, size_t, PyObject *);
 
-/* As memcmp, without a call: for names and keys, which are short. */
+/* Like memcmp, without a call: for names and keys, which are short. */
 static inline int are_equal(const uint8_t *one, const uint8_t *other, size_t length)
 {
     if (length < 4)
@@ -19,22 +19,22 @@ static inline int are_equal(const uint8_t *one, const uint8_t *other, size_t len
     return memcmp(one + length - 4, other + length - 4, 4) == 0;
 }
 
-/* The bytes of a `bytes`; NULL with TypeError if it is none. */
+/* The contents of a `bytes`; NULL with TypeError for any other type. */
 const uint8_t *bytes_of(PyObject *object, Py_ssize_t *length);
-/* The same of a session's id; ValueError if its length is not an id's. */
+/* The same for a session id; ValueError if its length is wrong. */
 const uint8_t *id_of(PyObject *object);
 PyObject *bytes_from(const uint8_t *bytes, size_t length);
-/* The bytes of a padded slot whose head has at least `head_bytes`; NULL with ValueError if it is none. */
+/* The bytes of a padded slot whose head has at least `head_bytes`; NULL with ValueError otherwise. */
 const uint8_t *slot_of(PyObject *object, size_t head_bytes, size_t *length);
 /* Append one padded slot. */
 int fifo_append(struct fifo *fifo, const uint8_t *slot, size_t length);
 /* The slots of a fifo as a list of bytes. */
 PyObject *fifo_list(const struct fifo *fifo);
-/* The arguments of a vectorcall as a tuple, behind `first` if that is given, and a dict if there are names. The caller
- * releases `*new_named` also after a failure. */
+/* The arguments of a vectorcall as a tuple, after `first` if that is given, and a dict if there are names. The caller
+ * releases `*new_named` even after a failure. */
 PyObject *pack_arguments(PyObject *first, PyObject *const *arguments, Py_ssize_t count, PyObject *names,
                          PyObject **new_named);
-/* An instance with zeros for its fields. */
+/* A zero-initialized instance. */
 void *new_instance(PyTypeObject *type);
 void end_instance(PyObject *self);
 /* Where a class keeps the value of a field; 0 with ValueError: it has no such slot. */

@@ -16,18 +16,18 @@
  *   RetainedEvents  machine_state/retained_events.c   the last events
  *   Table           table/table.c                     a dict for large state; machine/prefetch.c fetches from it ahead
  *   MessageCodec    codec/message_codec.c             reads and writes messages of simple fields
- *   Message         codec/message_base.c              the base of all message classes: makes them cheaply
+ *   Message         codec/message_base.c              the base of all message classes: fast construction
  *   convert_instances  machine/build_change.c         actors for another build of the application
- *   keys_before     cache/dict_keys.c                 the keys of a dict from any place on
+ *   keys_before     cache/dict_keys.c                 the keys of a dict from any position
  *   plain_sets      cache/plain_sets.c                the cache's SETs without options
  *   SessionCore     runtime/client/session.c          the clients' requests, replies and events; they share the codec
  *
  * Python (machine/execution.py) has the rare cases: an actor that is created, an error, a send, a timer, an older
- * version. So each rule has one place. Python can also run every command, and a test compares both paths over random
- * logs, byte for byte.
+ * version. So each rule has one definition. Python can also run every command, and a test compares both paths over
+ * random logs, byte for byte.
  *
  * This is a plain extension module and not cffi, because it handles Python's objects. It uses the stable ABI of 3.11,
- * is made once in a process, and does not support subinterpreters.
+ * is initialized once per process, and does not support subinterpreters.
  */
 #include "client_request.h"
 #include "plain.h"
@@ -59,7 +59,7 @@ static struct PyModuleDef native_module = {
     .m_methods = functions,
 };
 
-/* The reference stays with this file. */
+/* This file keeps the reference. */
 static int add_type(PyObject *module, PyType_Spec *spec, PyTypeObject **place)
 {
     *place = (PyTypeObject *)PyType_FromSpec(spec);

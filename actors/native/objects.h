@@ -35,9 +35,10 @@ struct retained_events {
     uint64_t kept_max, kept_bytes_max;
     uint64_t floor_index; /* of the newest event that is no longer kept */
     uint32_t floor_ordinal, floor_number;
-    /* Offsets count the bytes of all events that were ever kept here, so they stay true when the oldest go. */
+    /* Offsets count the bytes of all events that were ever kept here, so they stay valid when the oldest are
+     * dropped. */
     uint64_t first_offset;
-    uint64_t hold_offset; /* of the first event behind the hold; NO_HOLD without one */
+    uint64_t hold_offset; /* of the first event after the hold; NO_HOLD without one */
     struct fifo marks;    /* an index: the offset of one event in each MARK_BYTES */
     uint64_t next_mark_offset;
 };
@@ -60,14 +61,14 @@ int add_nested_values(PyObject *module);
 /* Call a handler, and count it in this row; a new reference, or NULL with what it raised. */
 PyObject *call_handler(struct handler_times *handlers, size_t row, PyObject *call, PyObject *const *arguments,
                        size_t count, PyObject *names);
-/* Whether there is this row. */
+/* Whether this row exists. */
 int has_handler_row(const struct handler_times *handlers, size_t row);
 
 /* message_base.c */
 
 /* An instance whose fields are not set. */
 PyObject *empty_message(PyTypeObject *type);
-/* As Py_DECREF, for an object that may be a message. */
+/* Like Py_DECREF, for an object that may be a message. */
 void release_message(PyObject *message);
 /* (class, the names of its fields in order): a call of the class with all fields by position sets them in C. */
 PyObject *set_by_position(PyObject *module, PyObject *arguments);
@@ -77,7 +78,7 @@ PyObject *keys_before(PyObject *module, PyObject *arguments);
 
 /* retained_events.c */
 
-/* One event goes out, and is kept. What `event` says of its length and type is set here. */
+/* Emit and retain one event. This sets the length and type in `event`. */
 int put_event(struct slots *slots, struct retained_events *events, struct event *event, const uint8_t *key,
               const uint8_t *body, size_t body_length);
 PyObject *put_event_from_python(PyObject *module, PyObject *arguments);

@@ -1,6 +1,6 @@
 /* Where CPython keeps some parts of a class, which the stable ABI can read and cannot write.
  *
- * Whoever writes one of them first compares what it finds here with what the ABI says.
+ * Code that writes one must first check that the value here matches what the ABI reports.
  */
 #pragma once
 #include "conversions.h"

@@ -1,4 +1,4 @@
-/* Makes a value a part of the state: exactly what a snapshot would give back, and tracked; see shape.h.
+/* Adds a value to the state: exactly what a snapshot would give back, and tracked; see shape.h.
  *
  * It runs when no log is active. Values are passed as borrowed references, so a count of 1 means that only their place
  * refers to them. A shallow copy gives everything inside a second reference, so one rule copies at all depths.
@@ -54,7 +54,7 @@ int adopt_entry(const struct shape *place, PyObject *mapping, PyObject *key, siz
     return done;
 }
 
-/* Of a dict, Table or set. Keys that have to be converted are rare, so the container is then filled again. */
+/* The keys of a dict, Table or set. Keys that have to be converted are rare, so the container is then refilled. */
 static int adopt_keys(const struct shape *shape, PyObject *container, size_t depth)
 {
     PyObject *new_keys = PySequence_List(container), *new_adopted = new_keys ? PySequence_List(new_keys) : NULL;
@@ -161,7 +161,7 @@ static int adopt_inside(const struct shape *shape, PyObject *value, size_t depth
     return done;
 }
 
-/* Whether an object that cannot change is what a snapshot would give back, so that it may be shared. -1: an error. */
+/* Whether an immutable object is what a snapshot would give back, so that it may be shared. -1: an error. */
 static int is_adopted(const struct shape *shape, PyObject *object, size_t depth)
 {
     for (Py_ssize_t at = 0; at < shape->count; at++) {

@@ -4,10 +4,10 @@
  *         try: return self.fill(id)    # deletes the order, and then raises
  *         except Rejected: continue
  *
- * The rollback restores the keys and their order, but not their places in the dict's memory, and a place is all that an
- * iterator knows. Places also differ between replicas, since a snapshot does not hold them. So each iterator is moved to
- * the key at which it stood. The garbage collector finds the iterators; a replica freezes its older objects, so that
- * search passes over few.
+ * The rollback restores the keys and their order, but not their positions in the dict's memory, and a position is all
+ * that an iterator stores. Positions also differ between replicas, since a snapshot does not hold them. So each
+ * iterator is moved to the key at which it stood. The garbage collector finds the iterators; a replica freezes its
+ * older objects, so that search visits few.
  */
 #include "tracked.h"
 #include "type_object.h"
@@ -21,7 +21,7 @@ struct dict_iterator {
     Py_ssize_t remaining;
 };
 
-/* 1: forward; -1: backward; 0: it is no iterator of a dict. */
+/* 1: forward; -1: backward; 0: not a dict iterator. */
 static int direction_of(PyTypeObject *type)
 {
     if (type == &PyDictIterKey_Type || type == &PyDictIterValue_Type || type == &PyDictIterItem_Type)

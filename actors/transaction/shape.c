@@ -1,7 +1,7 @@
 /* The class of shapes, and the classes of tracked containers; see shape.h.
  *
  * A list, dict or set becomes tracked in place: its class is replaced by a subclass with the same layout. So nothing is
- * copied, it takes no more memory, and local variables keep referring to it. Each shape has a subclass of its own, which
+ * copied, it takes no more memory, and local variables keep referring to it. Each shape has its own subclass, which
  * is how a container knows its declared type. To programs the subclass looks like its base, except under `type()`.
  */
 #include "shape.h"
@@ -119,7 +119,7 @@ static int read_part(struct part *part, PyObject *description)
     return name && (part->offset = slot_offset((PyTypeObject *)owner, name)) != 0;
 }
 
-/* Shapes are defined after they were made, since a class may hold itself. */
+/* Shapes are defined after they are created, since a class may be recursive. */
 static PyObject *shape_define(PyObject *object, PyObject *arguments)
 {
     struct shape *self = (struct shape *)object;

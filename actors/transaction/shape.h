@@ -1,8 +1,8 @@
 /* A declared type, in the form in which C checks values against it; shapes.py builds these from the classes.
  *
  * A value enters the state in two steps. `check_value` says whether a snapshot can hold it, and changes nothing.
- * `adopt_value` then makes it what a snapshot would give back: it converts what has another type than declared, copies
- * what is mutable and has a second reference, and makes lists, dicts, sets and Tables tracked.
+ * `adopt_value` then makes it what a snapshot would give back: it converts values whose type differs from the declared
+ * one, copies what is mutable and has a second reference, and makes lists, dicts, sets and Tables tracked.
  *
  * A copy is invisible to a deterministic program, so it does not matter that replicas may count references differently.
  */
@@ -10,7 +10,8 @@
 #include "message_codec.h"
 #include "undo_log.h"
 
-/* Levels of containers and objects within an actor. It is replicated state: a change is a new rule. */
+/* The maximum depth of containers and objects within an actor. It is replicated state: changing it requires a new
+ * rule. */
 enum { DEPTH_MAX = 8000, TRACKED_METHODS_MAX = 12 };
 
 /* A PLACE is a field, an item or a key: its parts are the kinds of values that it may hold. */
@@ -19,7 +20,7 @@ enum shape_kind { ANYTHING, PLACE, LEAF, LIST, DICT, SET, FROZENSET, TABLE, TUPL
 enum {
     IS_MUTABLE = 1,     /* it or something inside can change */
     HAS_CONTAINERS = 2, /* it or something inside has to be tracked */
-    IS_RECURSIVE = 4,   /* a class inside holds itself, so its depth has no bound */
+    IS_RECURSIVE = 4,   /* it contains a recursive class, so its depth is unbounded */
 };
 
 struct shape {
@@ -83,7 +84,7 @@ static inline struct shape *class_shape(struct undo_log *log, PyTypeObject *type
 struct shape *shape_for(const struct shape *place, PyObject *value);
 /* Borrowed; NULL, without an exception: the field is not set. */
 PyObject *get_field(PyObject *object, const struct part *field);
-/* Takes the reference. */
+/* Steals the reference. */
 int set_field(PyObject *object, const struct part *field, PyObject *new_value);
 
 /* check_value.c */

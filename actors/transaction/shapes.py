@@ -1,7 +1,7 @@
 """Describes an app's declared types to C (shape.h), and makes the fields of its classes tracked.
 
-msgspec defines what a snapshot can hold. A shape lists the values that are known to survive as they
-are. Any other value is encoded and decoded, which converts it or says what is wrong with it.
+msgspec defines what a snapshot can hold. A shape lists the values that are known to survive
+unchanged. Any other value is encoded and decoded, which converts it or says what is wrong with it.
 """
 
 import dataclasses
@@ -57,7 +57,7 @@ Part = tuple[Shape, str, type | None]
 
 class Shapes:
     """The shapes of some classes and of all that they hold. Equal types share one shape, so a
-    container can move between two fields without being looked into."""
+    container can move between two fields without being inspected."""
 
     def __init__(self, classes: Iterable[type]) -> None:
         self.classes: dict[type, Shape] = {}
@@ -77,7 +77,7 @@ class Shapes:
         return bool(self._flags[self.classes[cls]] & IS_RECURSIVE)
 
     def check_defaults(self, actor: type) -> None:
-        """Refuse an actor class whose actors would begin with a wrong value."""
+        """Refuse an actor class whose actors would start with an invalid value."""
         for place, name, _ in self._fields[actor]:
             default = attrs.fields_dict(actor)[name].default
             factory = getattr(default, "factory", None)
@@ -152,7 +152,7 @@ class Shapes:
             ]
             return self._define(shape, Kind.OBJECT, cls, fields, function=_validator(cls))
         if cls := info.cls if isinstance(info, inspect.EnumType) else SCALARS.get(type(info)):
-            # `holds` says here whether equal values are alike in all respects.
+            # `holds` says here whether equal values are indistinguishable.
             return self._define(shape, Kind.LEAF, cls, holds=cls is not Decimal)
         kind, cls, inside = _container(info)
         parts: list[Part] = [(self._place(one), "", None) for one in inside]
@@ -275,7 +275,7 @@ def hint_of(info: inspect.Type) -> Any:
 
 
 def converter(hint: Any) -> Callable[[Any], Any]:
-    """Gives a value as a snapshot would give it back: the value itself, if that is the same."""
+    """Returns a value as a snapshot would restore it: the value itself, if the two are the same."""
     decode = cache(lambda: decoder(hint))  # Most places never need one.
     moment = SCALARS[inspect.DateTimeType]  # freezegun replaces the name `datetime`.
     takes_moments = hint is moment or (get_origin(hint) is Union and moment in get_args(hint))
@@ -300,8 +300,8 @@ def converter(hint: Any) -> Callable[[Any], Any]:
 
 
 def _is_validated(cls: type, name: str) -> bool:
-    """Whether code of the class may look at this field when an instance is decoded. A validator is
-    taken to look at its own field only."""
+    """Whether code of the class may read this field when an instance is decoded. A validator is
+    assumed to read only its own field."""
     has_validator = attrs.has(cls) and attrs.fields_dict(cls)[name].validator is not None
     return has_validator or any(hasattr(cls, hook) for hook in HOOKS)
 

@@ -1,5 +1,5 @@
 """The methods of tracked lists, dicts and sets that need no speed, built from those that C logs; and
-the functions of the standard library that would write past the undo log."""
+the functions of the standard library that would bypass the undo log."""
 
 import decimal
 import heapq
@@ -112,7 +112,7 @@ METHODS: dict[type, dict[str, Any]] = {
 
 
 def complete(tracked: type, plain: type) -> None:
-    """Give a class that C has made its remaining methods, and the name of its base."""
+    """Give a class created in C its remaining methods, and the name of its base."""
     tracked.__name__ = tracked.__qualname__ = plain.__name__
     for name, method in METHODS[plain].items():
         if callable(method) and not name.startswith("__annotate"):
@@ -121,7 +121,7 @@ def complete(tracked: type, plain: type) -> None:
 
 @cache
 def intercept_libraries() -> None:
-    """Outside of transactions, these functions do what they did."""
+    """Outside transactions, these functions behave as before."""
     for name in HEAP_FUNCTIONS:
         for variant in (name, f"{name}_max", f"_{name}_max"):
             _intercept(getattr(heapq, variant, None), _native.call_heapq)

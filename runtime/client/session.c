@@ -6,7 +6,7 @@
  */
 #include "client_request.h"
 
-/* Commands and queries are numbered separately, and each have a window. */
+/* Commands and queries are numbered separately, and each kind has a window. */
 struct lane {
     PyObject *backlog; /* list of the Requests that wait for room in the window */
     PyObject *pending; /* dict of the Requests without an outcome, by number */

@@ -36,7 +36,7 @@ int find_event_frame_class(struct event_frame_class *class, PyObject *type)
     return find_offsets(type, class->offsets, "audience");
 }
 
-/* An instance with these fields, whose references it takes over. A NULL among them is a failure. */
+/* An instance with these fields, whose references it steals. A NULL among them is a failure. */
 static PyObject *new_filled(PyTypeObject *type, const size_t *offsets, PyObject **new_values)
 {
     PyObject *object = PyErr_Occurred() ? NULL : new_instance(type);
