@@ -189,7 +189,7 @@ class Counters:
         layout, first_byte = _read_layout(path, mapping)
         if role not in layout["roles"]:
             mapping.close()
-            raise LayoutMismatch(f"{path} has no figures of the role {role}")
+            raise LayoutMismatch(f"{path} has no metrics for the role {role}")
         if layout["histogram_bits"] != lib.HISTOGRAM_BITS:
             mapping.close()
             raise LayoutMismatch(f"{path} was laid out by another build of leftfold")
@@ -275,7 +275,7 @@ def _map(path: Path | str, descriptor: int, access: int) -> mmap.mmap:
 
 def _read_layout(path: Path | str, mapping: mmap.mmap) -> tuple[dict[str, Any], int]:
     if mapping[:8] != MAGIC:
-        raise LayoutMismatch(f"{path} is no file of counters")
+        raise LayoutMismatch(f"{path} is not a counters file")
     size = int.from_bytes(mapping[8:16], "little")
     first_byte = -(-(16 + size) // PAGE_BYTES) * PAGE_BYTES
     try:

@@ -47,7 +47,5 @@ class Credentials:
             context.load_verify_locations(self.authority)
         except (OSError, ssl.SSLError) as error:
             why = error.strerror if not isinstance(error, ssl.SSLError) else "it is not PEM"
-            raise OperatorError(
-                f"{self.authority} is no authority's certificate: {why}."
-            ) from error
+            raise OperatorError(f"{self.authority} is not a CA certificate: {why}.") from error
         return context

@@ -108,7 +108,7 @@ class LogCompaction:
             self.report(
                 {
                     "warning": f"There is no snapshot of entry {state.index}: {state.why}. The log is kept and service "
-                    "goes on; it will be tried again."
+                    "continues; it will be tried again."
                 }
             )
             return

@@ -144,7 +144,7 @@ class MemberClocks:
             others = " and ".join(map(str, sorted(self.ahead_ns)))
             return (
                 f"The clocks of this replica, {self.raft.id}, and of replica {others} are {apart} apart. "
-                f"Log time goes on as it was. Find out which is wrong, and {REMEDY}"
+                f"Log time continues as before. Find out which is wrong, and {REMEDY}"
             )
         if not wrong:
             return ""

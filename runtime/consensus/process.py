@@ -625,7 +625,7 @@ class Consensus:
         raft = self.raft
         if raft.was_removed and raft.role is not Role.LEADER:
             raise OperatorError(
-                f"Replica {raft.id} is no member of the cluster any more, and has stopped: remove its directory, or "
+                f"Replica {raft.id} is no longer a member of the cluster, and has stopped: remove its directory, or "
                 "let it join again under a new id with an empty one."
             )
 

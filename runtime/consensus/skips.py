@@ -152,7 +152,7 @@ class Skips:
         if raft.role is not Role.LEADER:
             return f"Replica {raft.id} does not lead: try again."
         if self._request is not None or self._restart is not None:
-            return "Another skip is being carried out: try again in a moment."
+            return "Another skip is in progress: try again in a moment."
         if running != place:
             what = "no command" if running is None else f"command {running[0]}.{running[1]}"
             return f"The leader is running {what}: only the command that it is stuck in can be skipped."

@@ -85,7 +85,7 @@ class Upgrades:
     def refusal(self, *, back: bool) -> str:
         """Why an operator cannot change the build now; empty if the change is allowed."""
         if self.proposed > self.raft.applied_index:
-            return "Another build may be coming into force just now: try again in a moment."
+            return "Another build may be taking effect just now: try again in a moment."
         if back and not self.in_force.has_previous:
             return "The log has no build before this one whose sources it keeps: start all replicas with the old code."
         if back:
@@ -119,7 +119,7 @@ class Upgrades:
             self._told = True
             self.report(
                 {
-                    "notice": f"Build {in_force} of the app stays in force until all voters are started with the same "
+                    "notice": f"Build {in_force} of the app stays active until all voters are started with the same "
                     f"other one: {self._differences()}."
                 }
             )

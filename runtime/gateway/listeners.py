@@ -103,7 +103,7 @@ def require_certificates(config: ReplicaConfig, peers: Iterable[str]) -> "TlsFil
 
 def _bound(host: str, port: int, option: str) -> socket.socket:
     if not host:  # The system would bind every address.
-        raise OperatorError("An empty host is no address: choose one with --host.")
+        raise OperatorError("An empty host is not a valid address: choose one with --host.")
     try:
         family, kind, protocol, _, address = _look_up(host, port)
         if not is_loopback(host) and is_loopback(str(address[0])):
@@ -111,8 +111,8 @@ def _bound(host: str, port: int, option: str) -> socket.socket:
             family, kind, protocol, _, address = _look_up(_every_address(), port)
         bound = socket.socket(family, kind, protocol)
     except (socket.gaierror, UnicodeError) as error:
-        why = error.strerror if isinstance(error, socket.gaierror) else "no name looks like this"
-        raise OperatorError(f"{host!r} is no address of this machine: {why}.") from error
+        why = error.strerror if isinstance(error, socket.gaierror) else "not a valid host name"
+        raise OperatorError(f"{host!r} is not an address of this machine: {why}.") from error
     try:
         bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         if address[0] == "::":

@@ -75,16 +75,14 @@ def _context(protocol: int, files: TlsFiles) -> ssl.SSLContext:
     try:
         context.load_verify_locations(files.authority)
     except (OSError, ssl.SSLError) as error:
-        raise OperatorError(
-            f"{files.authority} is no authority's certificate: {_why(error)}."
-        ) from error
+        raise OperatorError(f"{files.authority} is not a CA certificate: {_why(error)}.") from error
     try:
         # An empty password makes an encrypted key fail at once; without one, OpenSSL would ask for
         # it on a terminal.
         context.load_cert_chain(files.certificate, files.key, password="")
     except (OSError, ssl.SSLError) as error:
         raise OperatorError(
-            f"{files.certificate} and {files.key} are no certificate with its unencrypted key: {_why(error)}."
+            f"{files.certificate} and {files.key} are not a certificate with its unencrypted key: {_why(error)}."
         ) from error
     return context
 

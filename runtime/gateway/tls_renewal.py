@@ -131,6 +131,6 @@ def announcement(end_s: int, now_s: float) -> str:
         return ""
     when = datetime.fromtimestamp(end_s, UTC).strftime("%Y-%m-%d %H:%M UTC")
     if days <= 0:
-        return f"The certificate has ended, on {when}: no new connection is accepted."
+        return f"The certificate expired on {when}: new connections are refused."
     left = f"{days:.0f} days" if days >= 1.5 else f"{days * 24:.0f} hours"
-    return f"The certificate ends on {when}, in {left}."
+    return f"The certificate expires on {when}, in {left}."

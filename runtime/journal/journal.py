@@ -541,9 +541,9 @@ class Journal:
         if oldest.first <= through + 1:
             return
         serves = (
-            f"the snapshot that serves ends with entry {through}"
+            f"the usable snapshot ends with entry {through}"
             if covered
-            else ("there is no snapshot that serves")
+            else ("there is no usable snapshot")
         )
         raise CorruptJournal(
             self.directory / segment_name(oldest.segment_id - 1),

@@ -250,7 +250,7 @@ class Scan:
             return
         later = _later_record(content, self.seed, offset)
         if later is not None:
-            self._condemn(offset, f"{why}, and the record behind it at {later} is valid")
+            self._condemn(offset, f"{why}, and the record after it at {later} is valid")
         elif any(content[offset : offset + RECORD_HEADER_BYTES]):
             self.verdict, self.bad_offset, self.why = TORN, offset, why
 

@@ -41,7 +41,7 @@ class BuildCheck:
         """
         if not self.accept:
             raise OperatorError(
-                f"Entry {index} and those behind it are in no snapshot and were written under build {self.build} of the "
+                f"Entry {index} and those after it are in no snapshot and were written under build {self.build} of the "
                 f"app, and this is build {self.own}, which might answer them differently: start the old code and stop "
                 "it cleanly, which takes a snapshot; or start with --accept-build, and with --old-sources DIRECTORY, "
                 "which lists first what it answers differently (as `leftfold diff` does at any time)."
@@ -49,7 +49,7 @@ class BuildCheck:
         if self.warning:
             return ""
         self.warning = (
-            f"Entry {index} and those behind it were written under build {self.build} and are replayed under build "
+            f"Entry {index} and those after it were written under build {self.build} and are replayed under build "
             f"{self.own}, as accepted: clients may have been answered otherwise."
         )
         return self.warning

@@ -355,7 +355,7 @@ class Logic:
             named = BuildRecord.read(bytes(body))
             if entry.kind == EntryKind.UPGRADE or (named and named.name == machine.refused_name):
                 why = f"{refused.removesuffix('.')}."
-                message = f"Build {machine.refused_name} of the app is not used: {why} Build {build.name} goes on."
+                message = f"Build {machine.refused_name} of the app is not used: {why} Build {build.name} stays active."
                 self.report({"warning": message})
             return  # Otherwise a new term began, and an earlier entry has reported it.
         gc.freeze()  # All actors may be new objects, and live long.
@@ -478,7 +478,7 @@ class Logic:
             machine = self.rebuild(self._content(index, content_bytes))
         except ActorsError as refused:
             raise OperatorError(
-                f"This code cannot take up the snapshot of entry {index}: {refused}. Nothing was "
+                f"This code cannot load the snapshot of entry {index}: {refused}. Nothing was "
                 "changed: start the code that wrote it, or fix this one."
             ) from refused
         assert machine.state.index == index, f"{machine.state.index} was restored for {index}"
@@ -531,7 +531,7 @@ class Logic:
         if build is not None and self.offered.is_called(withdrawn):
             message = (
                 f"Build {withdrawn} of the app, with which this replica was started, was taken back: build {build.name} "
-                "stays in force until `leftfold upgrade --now`."
+                "stays active until `leftfold upgrade --now`."
             )
             self.report({"notice": message})
         gc.collect()

@@ -159,17 +159,17 @@ class SnapshotHeader:
             (length,) = _LENGTH.unpack_from(block, at)
             at += _LENGTH.size
             if at + length > HEADER_BLOCK_BYTES - (0 if texts else _LENGTH.size):
-                raise CorruptSnapshot(path, at, "a text of the header is longer than the header")
+                raise CorruptSnapshot(path, at, "a string in the header is longer than the header")
             texts.append(block[at : at + length])
             at += length
         (length,) = _LENGTH.unpack_from(block.ljust(at + _LENGTH.size, b"\0"), at)
         names = block[at + _LENGTH.size : at + _LENGTH.size + length]
         if len(names) < length:
-            raise CorruptSnapshot(path, at, "a text of the header is longer than the header")
+            raise CorruptSnapshot(path, at, "a string in the header is longer than the header")
         try:
             build = (names or texts[0]).decode()
         except UnicodeDecodeError:
-            raise CorruptSnapshot(path, _FIXED.size, "the build is not a text") from None
+            raise CorruptSnapshot(path, _FIXED.size, "the build is not valid text") from None
         return cls(cluster_id, replica_id, index, term, time_ns, build, texts[1], origin)
 
     @property
@@ -357,7 +357,7 @@ def _unpack(path: Path, offset: int, content_bytes: int, packed: bytes) -> bytes
     except ZstdError as error:
         raise CorruptSnapshot(path, offset, f"zstd cannot decode the chunk: {error}") from None
     if len(content) != content_bytes or not decompressor.eof or decompressor.unused_data:
-        raise CorruptSnapshot(path, offset, "the chunk holds another length than it says")
+        raise CorruptSnapshot(path, offset, "the chunk's length differs from its declared length")
     return content
 
 

@@ -233,7 +233,7 @@ class BrowserConnection:
                 self._flush_soon()
             case Hello():
                 raise Violation(
-                    "The first message, and no other, says the session: use /leftfold.js."
+                    "The first message, and no other, names the session: use /leftfold.js."
                 )
         return 1
 
@@ -252,7 +252,7 @@ class BrowserConnection:
             is_whole = HEADER.size <= length == len(frame)
             if not is_whole or lib.wire_check(checked, length, bytes_max, calls.key_bytes_max):
                 raise Violation(
-                    f"This is no frame of leftfold's, or it has more than {bytes_max} bytes."
+                    f"This is not a leftfold frame, or it has more than {bytes_max} bytes."
                 )
             at += length
             if kind == SlotType.PING:
@@ -522,14 +522,14 @@ def _decoded(text: str) -> FromBrowser:
     try:
         return decode_text(text)
     except (msgspec.DecodeError, RecursionError) as error:
-        raise Violation(f"This is no message of /leftfold.js: {error}.") from None
+        raise Violation(f"This is not a /leftfold.js message: {error}.") from None
 
 
 def _hello_of(message: str | bytes) -> tuple[Hello, bytes]:
     """The first message, and its session. Raises Violation."""
     hello = _decoded(message) if isinstance(message, str) else None
     if not isinstance(hello, Hello):
-        raise Violation("The first message must say the session: use /leftfold.js.")
+        raise Violation("The first message must name the session: use /leftfold.js.")
     if hello.version != VERSION:
         raise Violation(
             "This page has another version of /leftfold.js than the web server: reload it."

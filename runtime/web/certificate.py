@@ -60,5 +60,5 @@ class Certificate:
         except OSError as error:
             why = error.reason if isinstance(error, ssl.SSLError) else error.strerror
             raise OperatorError(
-                f"{self.certificate} and {self.key} are no certificate with its unencrypted key: {why}."
+                f"{self.certificate} and {self.key} are not a certificate with its unencrypted key: {why}."
             ) from None

@@ -71,7 +71,7 @@ class _Connection(asyncio.Protocol):
         while len(data) - at >= HEADER.size:
             length, kind, _ = HEADER.unpack_from(data, at)
             if not HEADER.size <= length <= frames.FRAME_BYTES_MAX:
-                self.leave(failover.TryNext("it is no replica of leftfold"))
+                self.leave(failover.TryNext("it is not a leftfold replica"))
                 return
             if len(data) - at < length:
                 break

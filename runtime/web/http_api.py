@@ -147,7 +147,7 @@ class HttpApi:
             raise Problem(
                 HTTPStatus.GATEWAY_TIMEOUT,
                 "Unknown",
-                "The cluster has not answered in time. A command may have been carried out: ask "
+                "The cluster has not answered in time. A command may have been executed: ask "
                 "again with the same Idempotency-Key.",
             ) from None
 

@@ -61,7 +61,9 @@ def key_of(kind: type, segment: str) -> bytes:
         text = unquote(segment, errors="strict")
         key = encode_key(kind, bytes.fromhex(text) if kind is bytes else kind(text))
     except (ValueError, OverflowError):
-        raise bad_request(f"{segment[:80]!r} is no key: it has to be {kind.__name__}.") from None
+        raise bad_request(
+            f"{segment[:80]!r} is not a valid key: it must be {kind.__name__}."
+        ) from None
     if len(key) > KEY_BYTES_MAX:
         raise bad_request(f"The key has {len(key)} bytes; {KEY_BYTES_MAX} are allowed.")
     return key

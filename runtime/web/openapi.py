@@ -24,7 +24,7 @@ FAILURES = {
     "400": "A key or a field is not valid",
     "401": "The token is missing or not accepted",
     "429": "The caller has exceeded a limit; see Retry-After",
-    "default": "Not carried out",
+    "default": "Not executed",
 }
 COMMAND_FAILURES = {
     "409": "The handler rejected the command",

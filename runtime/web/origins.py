@@ -29,7 +29,7 @@ def normal_origin(text: str) -> str:
     extra = found.path.strip("/") or found.query or found.fragment or found.username
     if found.scheme in ("", "ws", "wss") or not found.hostname or port == 0 or extra:
         raise OperatorError(
-            f"{text!r} is no origin: write scheme, host and port, as in https://play.example or http://10.0.0.1:8080."
+            f"{text!r} is not a valid origin: write scheme, host and port, as in https://play.example or http://10.0.0.1:8080."
         )
     host = f"[{found.hostname}]" if ":" in found.hostname else found.hostname
     shown = "" if port in (None, DEFAULT_PORTS.get(found.scheme)) else f":{port}"

@@ -111,7 +111,7 @@ class WebServer:
         """A browser has named its session. Any earlier connection of that session is closed."""
         earlier = self.browsers.get(connection.address)
         if earlier is not None:
-            earlier.refuse("This session goes on in another connection.")
+            earlier.refuse("This session continues in another connection.")
         self.browsers[connection.address] = connection
         self.presence.connect(connection.owner)
         if not self.link.connected:

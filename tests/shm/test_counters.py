@@ -127,7 +127,7 @@ def test_another_role_another_file_and_another_build_are_refused(path: Path) -> 
     with pytest.raises(LayoutMismatch, match="build"):
         Counters.attach(path, "logic")
     path.write_bytes(b"x" * 9000)
-    with pytest.raises(LayoutMismatch, match="no file of counters"):
+    with pytest.raises(LayoutMismatch, match="not a counters file"):
         Counters.read(path)
 
 

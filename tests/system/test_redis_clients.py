@@ -232,7 +232,7 @@ def test_a_resp_port_for_an_app_without_resp_commands_is_refused(tmp_path: Path)
     replica = RunningReplica(tmp_path / "replica", "counting:app", resp_port=0)
 
     assert replica.process.wait(60) == 1
-    assert "nothing to say to Redis's clients" in replica.output()
+    assert "has no commands for Redis clients" in replica.output()
 
 
 def test_an_invalid_resp_port_is_refused() -> None:

@@ -510,7 +510,7 @@ def test_log_entries_of_another_build_must_be_in_a_snapshot_or_accepted_by_the_o
     write(10)
     sentence = refusal(directory, **config)
     assert old in sentence and "--accept-build" in sentence and "leftfold diff" in sentence
-    assert "Entry 2 and those behind it" in sentence
+    assert "Entry 2 and those after it" in sentence
     assert old in refusal(directory, **config), "nothing of it was replayed"
 
     write(1)  # The old code takes a snapshot when it stops cleanly.

@@ -294,7 +294,7 @@ def test_a_caller_that_asks_too_fast_gets_429(directory: Path, running: RunningR
     ("path", "body", "status", "detail"),
     [
         (f"/ask/Room/{'k' * 1100}/Say", {"text": "."}, 400, "The key has 1100 bytes"),
-        ("/ask/Room/%FF/Say", {"text": "."}, 400, "is no key"),
+        ("/ask/Room/%FF/Say", {"text": "."}, 400, "is not a valid key"),
         ("/ask/Room/hall/Say", {"text": "x" * 65_500}, 413, "The request takes"),
         ("/ask/Room/hall/Say", {"text": "x" * 70_000}, 413, "at most 65536 bytes"),
         ("/ask/Room/hall/Say", {"text": ".", "too": []}, 400, "no field `too`"),

@@ -143,17 +143,17 @@ def test_who_breaks_a_rule_is_refused_with_a_sentence(server: RunningWebServer) 
         assert refusal(browser) == "A token is needed."
     with plain_browser(server) as browser:
         browser.connection.send(command(browser, 1, Cancel(1)))
-        assert "first message must say the session" in refusal(browser)
+        assert "first message must name the session" in refusal(browser)
     with plain_browser(server, origin="https://other.example") as browser:
         assert "--origin https://other.example" in refusal(browser)
 
     assert "speaks for its own session only" in after(command(stranger, 1, Cancel(1)))
-    assert "no frame of leftfold's" in after(b"garbage that is long enough for a head")
-    assert "no frame of leftfold's" in after(bytes(100))
-    assert "no message of /leftfold.js" in after("{")
-    assert "no message of /leftfold.js" in after(json.dumps({"type": "drop", "table": "users"}))
+    assert "not a leftfold frame" in after(b"garbage that is long enough for a head")
+    assert "not a leftfold frame" in after(bytes(100))
+    assert "not a /leftfold.js message" in after("{")
+    assert "not a /leftfold.js message" in after(json.dumps({"type": "drop", "table": "users"}))
     assert "do not send such frames" in after(control)
-    assert "other, says the session" in after(
+    assert "other, names the session" in after(
         json.dumps({"type": "hello", "version": 1, "session": "1" * 32})
     )
 
@@ -190,7 +190,7 @@ def test_a_session_belongs_to_its_newest_connection(server: RunningWebServer) ->
         old.hello(TOKEN)
         new.session = old.session
         assert new.hello(TOKEN)["type"] == "welcome"
-        assert refusal(old) == "This session goes on in another connection."
+        assert refusal(old) == "This session continues in another connection."
 
 
 def test_who_is_calling_is_said_by_the_web_server_and_not_by_the_browser(tmp_path: Path) -> None:

@@ -139,7 +139,7 @@ def _say(
     if count > len(shown):
         lines.append(f"  and {count - len(shown)} more.")
     if foreign.more:
-        lines.append(f"{foreign.more} entries behind them, of other builds too, are not compared.")
+        lines.append(f"{foreign.more} later entries, also from other builds, are not compared.")
     if not compared:
         lines.append(
             "What was answered then is recorded nowhere, the log holds commands: give the sources of the old code, "

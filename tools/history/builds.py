@@ -137,10 +137,10 @@ class Builds:
         if here.is_same_as(Build.read(found.names)):
             return
         if found.sources:
-            message = f"folded by build {found.name} of the app, which was in force there; the code in this directory is build {here}."
+            message = f"replayed with build {found.name} of the app, which was active there; the code in this directory is build {here}."
         else:
             message = (
-                f"folded by the code in this directory, build {here} of the app: build {found.name} was in force there, "
+                f"replayed with the code in this directory, build {here} of the app: build {found.name} was active there, "
                 "and the log does not have its sources."
             )
         print(f"leftfold: {message}", file=sys.stderr)

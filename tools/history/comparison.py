@@ -90,7 +90,7 @@ class WorkerOutput:
         if self.process.wait():
             self.errors.seek(0)
             why = worker.error_text(self.process, self.errors.read())
-            raise OperatorError(f"{self.side.label} cannot be folded: {why}")
+            raise OperatorError(f"{self.side.label} cannot be replayed: {why}")
 
     def end(self) -> None:
         """Stop the worker, whatever it is doing."""

@@ -48,7 +48,7 @@ def digest_log(directory: Path, index: int | None = None) -> LogDigest:
         check=False,
     )
     if ended.returncode:
-        raise OperatorError(f"The log cannot be folded: {ended.stderr.decode().strip()}")
+        raise OperatorError(f"The log cannot be replayed: {ended.stderr.decode().strip()}")
     return LogDigest(**json.loads(ended.stdout))
 
 

@@ -63,7 +63,7 @@ def check_index(history: History, index: int) -> None:
 def _nothing_before(history: History) -> str:
     return (
         f"The log begins at {history.first}, and there is no snapshot that it continues from: the state "
-        "before it is lost, so nothing can be folded. Use another replica's directory, or a backup."
+        "before it is lost, so nothing can be replayed. Use another replica's directory, or a backup."
     )
 
 

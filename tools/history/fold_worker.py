@@ -211,7 +211,7 @@ def kept(history: History, builds: Builds, first: int, last: int) -> Iterator[by
         except OperatorError:
             continue
     else:
-        raise OperatorError("no build that the log names can take up its state.")
+        raise OperatorError("no build that the log names can load its state.")
     yield from _going_on(machine, record, history, first, last, own)
     yield from actors_of(_taken_up(machine, history, builds.own))
 
@@ -295,7 +295,7 @@ def _taken_up(machine: Machine, history: History, app: App) -> Machine:
         found = Machine(app, limits, seed, state=state)
     except ActorsError as refused:
         why = str(refused).removesuffix(".")
-        raise OperatorError(f"it cannot take up the state of entry {state.index}: {why}.") from None
+        raise OperatorError(f"it cannot load the state of entry {state.index}: {why}.") from None
     for place in history.skips:
         found.skip(*place)
     return found

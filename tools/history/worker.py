@@ -46,4 +46,4 @@ def start(
 
 def error_text(ended: "subprocess.Popen[bytes]", errors: bytes) -> str:
     """Why the process failed."""
-    return errors.decode(errors="replace").strip() or f"it ended with code {ended.returncode}"
+    return errors.decode(errors="replace").strip() or f"it exited with code {ended.returncode}"

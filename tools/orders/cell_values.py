@@ -244,7 +244,7 @@ def days(text: str, order: DateOrder | None, column: str) -> int:
     try:
         return date(year, month, day).toordinal() - UNIX_DAY
     except ValueError:
-        raise CellError(f"{shown(text)} is no date, {order or 'year first'}") from None
+        raise CellError(f"{shown(text)} is not a valid date ({order or 'year first'})") from None
 
 
 def date_order(text: str) -> DateOrder | None:
@@ -269,10 +269,10 @@ def _clock_ns(clock: str, text: str) -> int:
     hours, minutes, seconds = int(match[1]), int(match[2]), int(match[3] or 0)
     if match[5]:
         if not 1 <= hours <= 12:
-            raise CellError(f"{shown(text)} is no time of day")
+            raise CellError(f"{shown(text)} is not a valid time of day")
         hours = hours % 12 + (12 if match[5].lower() == "p" else 0)
     if hours > 23 or minutes > 59 or seconds > 60:
-        raise CellError(f"{shown(text)} is no time of day")
+        raise CellError(f"{shown(text)} is not a valid time of day")
     return (hours * 3600 + minutes * 60 + seconds) * SECOND_NS + int(
         (match[4] or "0").ljust(9, "0")
     )

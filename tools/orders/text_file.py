@@ -79,7 +79,7 @@ class TextFile:
                         yield line
             except DAMAGE as error:
                 raise FlowError(
-                    f"{self.path} is damaged or incomplete behind line {lines_read}: {error}"
+                    f"{self.path} is damaged or incomplete after line {lines_read}: {error}"
                 ) from None
 
 

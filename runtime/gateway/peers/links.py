@@ -537,9 +537,7 @@ class Peers:
             any_build=self.any_build,
         )
         if objection is None and self._is_one_too_many(hello.source):
-            objection = (
-                f"Replica {hello.source} at {hello.address} is one of too many that are no members."
-            )
+            objection = f"Replica {hello.source} at {hello.address} is one of too many non-members."
         if objection is not None:
             self._refuse(link, hello, objection)
             return

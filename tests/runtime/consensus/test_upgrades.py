@@ -91,7 +91,7 @@ def test_a_voter_that_is_away_is_waited_for_and_named() -> None:
 
     (said,) = leader.differ()
     assert said == (
-        "Build old of the app stays in force until all voters are started with the same other one: "
+        "Build old of the app stays active until all voters are started with the same other one: "
         "replica 1 has build new, replica 2 has build new, replica 3 is away."
     )
 

@@ -449,10 +449,13 @@ def test_invalid_certificate_files_are_reported_to_the_operator(
     for files, words in (
         (
             attrs.evolve(good, authority=tmp_path / "none"),
-            "none is no authority's certificate: No such",
+            "none is not a CA certificate: No such",
         ),
-        (attrs.evolve(good, authority=text), "text is no authority's certificate"),
-        (attrs.evolve(good, certificate=text), "text and .*good.key are no certificate with its"),
+        (attrs.evolve(good, authority=text), "text is not a CA certificate"),
+        (
+            attrs.evolve(good, certificate=text),
+            "text and .*good.key are not a certificate with its",
+        ),
         (attrs.evolve(good, key=other.key), "key values mismatch"),
         (attrs.evolve(good, key=tmp_path / "none"), "No such file"),
     ):

@@ -72,7 +72,7 @@ def test_renewed_files_are_used_once_they_fit_each_other(tmp_path: Path) -> None
 
 @pytest.mark.parametrize(
     ("days", "words"),
-    [(15, ""), (13.9, "in 14 days"), (1, "in 24 hours"), (-1, "has ended"), (None, "")],
+    [(15, ""), (13.9, "in 14 days"), (1, "in 24 hours"), (-1, "expired on"), (None, "")],
 )
 def test_the_end_is_announced_two_weeks_before(days: float | None, words: str) -> None:
     now_s = time.time()

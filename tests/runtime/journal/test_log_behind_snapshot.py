@@ -85,8 +85,8 @@ def test_a_log_that_begins_too_late_is_refused_and_says_what_is_missing(journal,
         open_journal(directory)
     with pytest.raises(CorruptJournal, match=f"entries {first - 1} to {first - 1} ") as too_old:
         open_journal(directory, snapshot_of(first - 2))
-    assert "there is no snapshot that serves" in str(nothing.value)
-    assert f"the snapshot that serves ends with entry {first - 2}" in str(too_old.value)
+    assert "there is no usable snapshot" in str(nothing.value)
+    assert f"the usable snapshot ends with entry {first - 2}" in str(too_old.value)
     assert {path.name: path.read_bytes() for path in directory.iterdir()} == before
 
     journal = open_journal(directory, snapshot_of(first - 1))

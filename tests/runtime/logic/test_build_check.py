@@ -33,7 +33,7 @@ def test_another_build_is_refused_with_both_names_the_index_and_what_to_do() -> 
         build_check.judge(4)
 
     sentence = str(refused.value)
-    for part in ("Entry 4 and those behind", "build old", "build new", "--accept-build"):
+    for part in ("Entry 4 and those after", "build old", "build new", "--accept-build"):
         assert part in sentence
     assert "stop it cleanly" in sentence and "leftfold diff" in sentence
 
@@ -44,5 +44,5 @@ def test_the_acceptance_of_a_build_is_reported_once() -> None:
 
     warning = build_check.judge(4)
 
-    assert "Entry 4 and those behind" in warning and "old" in warning and "as accepted" in warning
+    assert "Entry 4 and those after" in warning and "old" in warning and "as accepted" in warning
     assert build_check.judge(5) == ""

@@ -125,7 +125,7 @@ def test_a_refused_build_is_told_with_the_reason(started, monkeypatch) -> None:
     assert (told.names, told.refused) == ("first", "unfit")
     (report,) = rings.reports
     assert report["warning"].startswith("Build unfit of the app is not used: ")
-    assert report["warning"].endswith(". Build first goes on.")
+    assert report["warning"].endswith(". Build first stays active.")
 
 
 def test_a_build_without_sources_cannot_be_brought_back(started) -> None:

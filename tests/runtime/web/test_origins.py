@@ -41,5 +41,5 @@ def test_origins_are_written_as_browsers_write_them() -> None:
     ["play.example", "*", "", "https://play.example/game", "ws://play.example", "http://a:b"],
 )
 def test_what_is_no_origin_is_refused(text: str) -> None:
-    with pytest.raises(OperatorError, match="is no origin: write scheme, host and port"):
+    with pytest.raises(OperatorError, match="is not a valid origin: write scheme, host and port"):
         normal_origin(text)

@@ -237,7 +237,7 @@ def test_a_series_expires_is_listed_and_restores_to_a_time(
     assert digest_log(tmp_path / "then") == digest_log(running.directory, restored["index"])
 
 
-@pytest.mark.parametrize("fault", ["cannot be folded", "reads back differently", "catch up"])
+@pytest.mark.parametrize("fault", ["cannot be replayed", "reads back differently", "catch up"])
 def test_a_backup_that_fails_its_check_displaces_none(
     fault: str,
     running: RunningReplica,
@@ -250,7 +250,7 @@ def test_a_backup_that_fails_its_check_displaces_none(
     old = at_hour(999 if fault == "catch up" else 0, cluster).name
     store.put(Path(__file__), old)
     assert backups_among([old], cluster)
-    if fault == "cannot be folded":
+    if fault == "cannot be replayed":
         (tmp_path / "msgspec.py").write_text("raise ImportError")
         monkeypatch.setenv("PYTHONPATH", str(tmp_path))
     elif fault == "reads back differently":

@@ -132,7 +132,7 @@ def test_a_save_shows_what_changes_and_the_new_code_goes_on_with_the_state(
         assert "SyntaxError" in shown
 
         (root / "bank.py").write_text(BANK.replace("cents: int = 0", "cents: str = ''"))
-        shown = dev.wait_for("cannot take up the state")
+        shown = dev.wait_for("cannot load the state")
         with BlockingClient("127.0.0.1", dev.port) as client:
             assert client.ask("alice", bank.Move(1)).cents == 150
 

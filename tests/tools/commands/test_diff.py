@@ -298,7 +298,7 @@ def test_an_app_that_cannot_fold_is_named_with_its_side(
 
     said = capsys.readouterr().err
     assert code == 1
-    assert "the second side cannot be folded" in said and "SyntaxError" in said
+    assert "the second side cannot be replayed" in said and "SyntaxError" in said
 
 
 @pytest.mark.parametrize(
@@ -337,7 +337,7 @@ def test_the_process_of_a_side_ends_with_the_comparison(
 
     assert trace.process.poll() is not None
     with (
-        pytest.raises(OperatorError, match="the side cannot be folded"),
+        pytest.raises(OperatorError, match="the side cannot be replayed"),
         side.trace("state", 99) as trace,
     ):
         list(trace.lines())

@@ -181,9 +181,9 @@ def test_a_second_replica_in_the_same_directory_is_refused(directory: Path) -> N
         (["--port", "0", "--resp", "TAKEN"], "choose another port with --resp."),
         (["--port", "0", "--peer-address", "127.0.0.1:TAKEN"], "with --peer-address."),
         (["--port", "0", "--host", "192.0.2.1"], "192.0.2.1 is not an address of this machine"),
-        (["--port", "0", "--host", "no host"], "'no host' is no address of this machine"),
-        (["--port", "0", "--host", "a..b"], "'a..b' is no address of this machine"),
-        (["--port", "0", "--host", ""], "An empty host is no address"),
+        (["--port", "0", "--host", "no host"], "'no host' is not an address of this machine"),
+        (["--port", "0", "--host", "a..b"], "'a..b' is not an address of this machine"),
+        (["--port", "0", "--host", ""], "An empty host is not a valid address"),
         (["--port", "0", "--token", ""], "each of 1 to 64 bytes"),
         (["--port", "0", "--token", "x" * 65], "each of 1 to 64 bytes"),
         (["--port", "0", *(f"--token={at}" for at in range(9))], "At most 8 tokens"),
@@ -193,7 +193,7 @@ def test_a_second_replica_in_the_same_directory_is_refused(directory: Path) -> N
                 *("--port", "0", "--tls-certificate", "no.pem"),
                 *("--tls-key", "no.pem", "--tls-authority", "no.pem"),
             ],
-            "no.pem is no authority's certificate",
+            "no.pem is not a CA certificate",
         ),
         (
             [

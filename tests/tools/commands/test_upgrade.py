@@ -97,7 +97,7 @@ def test_code_that_cannot_go_on_is_refused_with_the_reason(
     refused = check(log, sources["renamed"], code=1)["refused"]
     broken = upgrade(sources["broken"], "--check", NAME, "--dir", log.directory, code=1)
 
-    assert "cannot take up the state" in refused
+    assert "cannot load the state" in refused
     assert "cents" in refused
     assert "SyntaxError" in broken.stderr
 

@@ -17,7 +17,10 @@ EXCHANGE = "leftfold.actors.exchange:app"
         (["counting:app"], "App 'counting' lets nothing pass to browsers: list its commands"),
         ([EXCHANGE, "--host", "0.0.0.0"], "give --tls-certificate and --tls-key, stay on"),
         ([EXCHANGE, "--tls-key", "a.key"], "TLS needs two files"),
-        ([EXCHANGE, "--tls-key", "a.key", "--tls-certificate", "a.pem"], "are no certificate with"),
+        (
+            [EXCHANGE, "--tls-key", "a.key", "--tls-certificate", "a.pem"],
+            "are not a certificate with",
+        ),
         ([EXCHANGE, "--origin", "play.example"], "write scheme, host and port"),
         ([EXCHANGE, "--static", "nowhere"], "There is no directory nowhere"),
         ([EXCHANGE, "--connect", "here"], "'here' is not a valid address: write host:port"),

@@ -208,7 +208,7 @@ def test_entries_of_a_third_build_are_counted_and_not_compared(shop: Shop, capsy
 
     said = shop.said(doubled, shop.old, capsys, json=False)
 
-    assert "2 entries behind them, of other builds too, are not compared." in said
+    assert "2 later entries, also from other builds, are not compared." in said
 
 
 def test_a_log_that_has_the_sources_of_its_builds_needs_no_list(

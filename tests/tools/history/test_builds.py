@@ -88,7 +88,7 @@ def test_it_is_said_when_the_code_here_is_another_build(shop: Shop) -> None:
     first, second = shop.names
     said = shop.run("second", "replay", LOG, "--to", 3).stderr
 
-    assert f"folded by build {first} of the app" in said
+    assert f"replayed with build {first} of the app" in said
     assert f"the code in this directory is build {second}" in said
     assert len(said.splitlines()) == 1
     assert shop.run("second", "replay", LOG, "--to", 5).stderr == ""

@@ -319,7 +319,7 @@ FIRST = "09:30:00,X,1,add,buy,1.5,1"
         ),
         (
             [FOREIGN, "31-Feb-24 09:30,X,1,add,buy,1.5,1"],
-            "line 2, column time: '2024-2-31' is no d",
+            "line 2, column time: '2024-2-31' is not a valid date",
         ),
         (
             [FOREIGN, "34200000,X,1,add,buy,1.5,1"],
@@ -361,7 +361,7 @@ def test_a_missing_column_is_told_with_all_columns_and_an_example() -> None:
     ("content", "text"),
     [
         (f"{HEADER}\n1,\xff,1,add,buy,1,1".encode("latin-1"), "line 2, column symbol: printable"),
-        (gzip.compress(SAVED.encode())[:-9], "is damaged or incomplete behind line"),
+        (gzip.compress(SAVED.encode())[:-9], "is damaged or incomplete after line"),
         (zipped("xl/workbook.xml", ""), "is a workbook of a spreadsheet: save its sheet as CSV"),
         (b"\xd0\xcf\x11\xe0" * 9, "is an Excel workbook: save its sheet as CSV"),
         (b"PK\x03\x04", "is a damaged or incomplete zip"),

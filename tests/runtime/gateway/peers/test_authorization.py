@@ -528,7 +528,7 @@ def test_the_number_of_linked_replicas_that_are_no_members_is_limited(running: C
         )
         last = answer(running, callers[-1], until_end=False)
     assert sum(one.peers.is_linked(10 + number) for number in range(9)) == 8
-    assert "one of too many that are no members" in refusals(last)[0]
+    assert "one of too many non-members" in refusals(last)[0]
     for caller in callers:
         caller.close()
 

@@ -420,7 +420,7 @@ def test_invalid_names_of_resp_commands_are_refused_when_the_app_is_created() ->
     given: Any = {"GET": Deposit}
     with pytest.raises(OperatorError, match=r"APP\.GET"):
         CommandTable.of(App(actors=[Ledger], resp=given))
-    with pytest.raises(OperatorError, match="nothing to say"):
+    with pytest.raises(OperatorError, match="no commands for Redis clients"):
         CommandTable.of(App(actors=[Ledger]))
 
 
