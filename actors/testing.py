@@ -13,7 +13,7 @@ event that its receiver could not decode, and for a write that bypasses the undo
 """
 
 from datetime import timedelta
-from functools import cache, partial
+from functools import cache, lru_cache, partial
 from hashlib import blake2b
 from typing import Any, TypeVar, overload
 
@@ -153,12 +153,13 @@ class Folded:
         """
         key, command = key_and_message(key, command)
         self._ensure_session(caller)
-        slot = self.slot(key, command, caller)
-        if self.app.is_query(command.__class__):
+        return self._send(self.slot(key, command, caller), caller)
+
+    def _send(self, slot: bytes, caller: str) -> Any:
+        if slot[4] == SlotType.QUERY:
             return self._reply(self.machine.query(slot, self.machine.state.index))
         self._requests[caller] += 1
-        egress = self.apply(EntryKind.COMMANDS, slot)
-        return self._reply(slots_of(egress)[-1])
+        return self._reply(slots_of(self.apply(EntryKind.COMMANDS, slot))[-1])
 
     @overload
     def query(self, key: Key, query: Command[R], *, caller: str = "") -> R: ...
@@ -232,7 +233,7 @@ class Folded:
 
     def _ensure_session(self, caller: str) -> None:
         """A session expires while a test advances the time, since no client keeps it alive."""
-        if caller in self._requests and self.machine.state.sessions.find(_session(caller)):
+        if caller in self._requests and self.machine.state.sessions.table.find(_session(caller)):
             return
         opening = pack_command(0, _session(caller), 0, 0, caller.encode(), b"", type_=SlotType.OPEN)
         self.apply(EntryKind.COMMANDS, padded(opening))
@@ -274,16 +275,15 @@ class Folded:
 
     def apply(self, kind: EntryKind, body: bytes) -> bytes:
         """Apply one entry at the present time; returns its outputs."""
-        outputs = Outputs()
-        index = self.machine.state.index + 1
-        self.machine.apply(index, self.time_ns, kind, body, outputs=outputs)
+        egress = self.machine.apply_entry(self.machine.state.index + 1, self.time_ns, kind, body)
         self.app = self.machine.app
-        egress = bytes(outputs.egress)
         self.log.append(LoggedEntry(self.time_ns, kind, body, egress))
         for slot in slots_of(egress):
-            if HEADER.unpack_from(slot)[1:] == (SlotType.EVENT, POST):
+            if slot[4] != SlotType.EVENT:
+                continue
+            if HEADER.unpack_from(slot)[2] == POST:
                 self.posts.append(decode_post(_body(slot, EVENT.size)))
-            elif slot[4] == SlotType.EVENT:
+            else:
                 self.events.append(self._event(slot))
         return egress
 
@@ -357,6 +357,7 @@ def _body(slot: bytes, start: int) -> bytes:
     return slot[start : HEADER.unpack_from(slot)[0]]
 
 
+@lru_cache(1_024)
 def _session(caller: str) -> bytes:
     """The session of a caller; SESSION is that of nobody."""
     return blake2b(caller.encode(), digest_size=16).digest() if caller else SESSION

@@ -32,7 +32,7 @@ NATIVE = (bytes, datetime)
 
 def _from_table(value: Any) -> object:
     if type(value) is Table:
-        return dict(cast(Table[Any, Any], value).items())
+        return dict(cast("Table[Any, Any]", value).items())  # Quoted, as subscripting is slow.
     if isinstance(value, date) and type(value).__module__ == "freezegun.api":
         return _real_date(value)
     return msgspec.msgpack.encode(value)  # It raises, with the text that replies have always had.

@@ -6,6 +6,7 @@ runs when a message is decoded. msgspec still defines the bytes: the order of th
 what it writes, and it gets every message that is unusual in any way.
 """
 
+from functools import lru_cache
 from types import MemberDescriptorType, NoneType, UnionType
 from typing import Any, Final, Union, cast, get_args, get_origin, get_type_hints
 
@@ -21,8 +22,11 @@ FIELDS_MAX = 15
 NAME_BYTES_MAX = 31
 HOOKS = ("__attrs_pre_init__", "__attrs_post_init__")
 OWN = ("__new__", "__setattr__", "__getattribute__")
+CLASSES_MAX = 4_096
+"""Results are cached by class: every machine needs them, and a simulation makes thousands."""
 
 
+@lru_cache(CLASSES_MAX)
 def codec_for(cls: type) -> _native.MessageCodec | None:
     """The codec for the messages of this class; None: msgspec must read and write them."""
     if cls is NoneType or not is_bare(cls):
@@ -104,18 +108,27 @@ def table_paths(cls: type, before: FieldPath = ()) -> list[FieldPath]:
     """The fields that lead from an actor class to each Table in it, shortest paths first."""
     if len(before) == TABLE_DEPTH_MAX:
         return []
-    hints = get_type_hints(cls)
     found: list[FieldPath] = []
-    for field in attrs.fields(cls):
-        slot = getattr(cls, field.name, None)
-        if not isinstance(slot, MemberDescriptorType):
-            continue
-        hint, path = hints.get(field.name), (*before, (cls, slot.__objclass__, slot.__name__))
-        if dict_hint(hint):
-            found.append(path)
-        elif isinstance(hint, type) and attrs.has(hint):
-            found += table_paths(hint, path)
+    for name, record in _tables_and_records(cls):
+        slot = getattr(cls, name, None)  # Not cached: tracking a field may replace its slot.
+        if isinstance(slot, MemberDescriptorType):
+            path = (*before, (cls, slot.__objclass__, slot.__name__))
+            found += [path] if record is None else table_paths(record, path)
     return sorted(found, key=len)
+
+
+@lru_cache(CLASSES_MAX)
+def _tables_and_records(cls: type) -> tuple[tuple[str, type | None], ...]:
+    """The fields that hold a Table or an attrs instance: each name, with None or with that class."""
+    hints = get_type_hints(cls)
+    found: list[tuple[str, type | None]] = []
+    for field in attrs.fields(cls):
+        hint = hints.get(field.name)
+        if dict_hint(hint):
+            found.append((field.name, None))
+        elif isinstance(hint, type) and attrs.has(hint):
+            found.append((field.name, hint))
+    return tuple(found)
 
 
 def is_bare(cls: type) -> bool:

@@ -12,6 +12,7 @@ from math import isnan
 from typing import Any, cast
 
 from ..app import App
+from ..codec.message_codec import KINDS
 from ..codec.records import field_names, is_record
 from ..codec.set_order import in_order
 from ..errors import StrictViolation
@@ -80,6 +81,8 @@ def check_decodes(app: App, id: int, body: bytes, original: Any = None) -> None:
 
 
 def _compare(live: Any, decoded: Any, where: str) -> None:
+    if type(live) in KINDS and type(live) is type(decoded) and live == decoded:
+        return  # Most values are like this, and need none of the checks below.
     cls = class_of(live)
     if cls is not type(decoded):
         raise StrictViolation(

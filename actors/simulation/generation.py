@@ -20,6 +20,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from ..app import App
+from ..codec.records import field_names
 from ..codec.unions import is_tagged_union
 from ..effect import GaveUp
 from ..limits import SECOND_NS
@@ -67,6 +68,8 @@ class Generator:
         self._keys = {cls.__qualname__: some for cls, some in keys.items()}
         self._pools: dict[Any, list[Any]] = {}
         self._fields: dict[type, dict[str, Any]] = {}
+        self._names: dict[type, list[str] | None] = {}
+        """The field names of replies and events; None for a bare value."""
         self._rng = Random()
         self._seen: dict[type, list[Any]] = {}
         """The ids and amounts in this history's replies and events, by type."""
@@ -169,11 +172,11 @@ class Generator:
 
     def _remember(self, reply: Any) -> None:
         cls: type = reply.__class__
-        found = (
-            [getattr(reply, one.name) for one in attrs.fields(cls)] if attrs.has(cls) else [reply]
-        )
-        for value in found:
-            if type(value) in (int, str, bytes, UUID):
+        if cls not in self._names:
+            self._names[cls] = field_names(cls) if attrs.has(cls) else None
+        names = self._names[cls]
+        for value in [reply] if names is None else [getattr(reply, name) for name in names]:
+            if type(value) in KEYS:
                 self._seen.setdefault(value.__class__, []).append(value)
 
     def _fields_of(self, cls: Any) -> dict[str, Any]:

@@ -23,7 +23,7 @@ from ..protocol.build_record import BuildRecord
 from ..protocol.rules import NEWEST
 from ..protocol.slot_layout import COMMAND, EntryKind, SlotType, Status
 from ..schema.routes import Key, encode_body, key_and_message
-from ..testing import START_NS, CommandFailed, Folded, slots_of
+from ..testing import START_NS, CommandFailed, Folded
 
 IGNORED_SLOT = COMMAND.pack(COMMAND.size, SlotType.PING, 0, bytes(16), 0, 0, 0, 0)
 
@@ -65,6 +65,8 @@ class Scenario(Folded):
 
     def ask(self, key: Any, command: Any = None, *, caller: str = "") -> Any:
         """As in `Folded`; after an upgrade, also for the commands of an older version."""
+        if len(self.apps) == 1:
+            return super().ask(key, command, caller=caller)
         key, command = key_and_message(key, command)
         cls: type = command.__class__
         older = next((app for app in self.apps[:-1] if app.id_of(cls)), None)
@@ -76,10 +78,7 @@ class Scenario(Folded):
             slot = self.slot(key, command, caller)
         finally:
             self.app = self.machine.app
-        if older.is_query(cls):
-            return self._reply(self.machine.query(slot, self.machine.state.index))
-        self._requests[caller] += 1
-        return self._reply(slots_of(self.apply(EntryKind.COMMANDS, slot))[-1])
+        return self._send(slot, caller)
 
     def attempt(self, key: Any, command: Any = None, *, caller: str = "") -> Any:
         """As `ask`, but a rejection or a refusal is returned as None. Only a bug raises."""

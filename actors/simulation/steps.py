@@ -83,9 +83,10 @@ def begin(setup: Setup, upgrades: bool) -> Scenario:
 def run(step: Step, scenario: Scenario, setup: Setup) -> Any:
     """Take a step, and return its reply if it has one. Raises if the App has a bug."""
     match step:
-        case Ask(key, message, caller):
-            if any(app.id_of(message.__class__) for app in scenario.apps):
-                return scenario.attempt(key, message, caller=caller)
+        case Ask():
+            for app in scenario.apps:
+                if app.id_of(step.message.__class__):
+                    return scenario.attempt(step.key, step.message, caller=step.caller)
         case Advance(seconds):
             scenario.advance(seconds=seconds)
         case Finish():

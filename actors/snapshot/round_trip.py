@@ -16,6 +16,7 @@ from typing import Any, cast, get_args, get_origin, get_type_hints
 from attrs import Factory, define
 
 from ..codec.integers import decoder, encode
+from ..codec.message_codec import KINDS
 from ..codec.records import field_names, is_frozen, is_record
 from ..codec.set_order import in_order
 from ..codec.unions import is_tagged_union
@@ -144,10 +145,9 @@ def shared(value: Any, where: str, seen: Places) -> str | None:
         first, _ = seen.setdefault(id(value), (where, value))
         if first != where:
             return f"{where} and {first} are one object, which would become two: copy it"
-    for part, item, _ in _parts(
-        Any, value, with_hints=False
-    ):  # `Folded` does this at each command.
-        found = shared(item, where + part, seen)
+    # `Folded` does this at each command, so it skips type hints and scalars.
+    for part, item, _ in _parts(Any, value, with_hints=False):
+        found = None if type(item) in KINDS else shared(item, where + part, seen)
         if found is not None:
             return found
     return None
