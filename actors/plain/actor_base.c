@@ -37,7 +37,7 @@ static PyObject *actor_context(PyObject *self, void *unused)
     struct transaction *transaction = active_transaction();
     if (!transaction)
         return NULL;
-    PyObject *key = ((struct keyed_actor *)self)->key, *current = *context_slot(transaction, transaction->key_at);
+    PyObject *key = key_of_actor(transaction, self), *current = *context_slot(transaction, transaction->key_at);
     struct actors *actors = actors_of(transaction, self);
     if (!actors)
         return PyErr_Format(PyExc_AttributeError, "this object has no context: get an actor with `at`, and not by calling its class");

@@ -105,7 +105,7 @@ static int are_duplicates(const struct entry *one, const struct entry *other)
 /* Changes. Each has the index as its owner, the actor's key, and the value as `old`. */
 
 /* Takes ownership of the entry. 1: done; 0: nothing had to change; -1: an exception is set. */
-static int change_entry(struct index *self, struct entry entry, size_t guess, int adds)
+static int change_entry(struct index *self, struct entry entry, struct place guess, int adds)
 {
     struct place place = find_place(&self->tree, &entry, guess);
     const struct entry *found = entry_at(&self->tree, place);
@@ -135,7 +135,7 @@ static int undo_entry(struct change *change)
 static const struct change_kind entry_changed = {.undo = undo_entry};
 
 /* Takes ownership of the entry. */
-static int log_entry(struct undo_log *log, struct index *self, PyObject *value, PyObject *key, struct entry entry, size_t guess, int adds)
+static int log_entry(struct undo_log *log, struct index *self, PyObject *value, PyObject *key, struct entry entry, struct place guess, int adds)
 {
     if ((log->count == log->capacity || log->count >= CHANGES_MAX) && !grow_log(log)) { /* so that logging cannot fail afterwards */
         free_entry(&entry);
@@ -156,7 +156,7 @@ static int replace_entry(struct undo_log *log, struct index *self, PyObject *key
 {
     PyObject *values[2] = {removed, added};
     struct entry entries[2] = {{.rest = 1}, {.rest = 1}};
-    size_t guesses[2] = {NO_GUESS, NO_GUESS};
+    struct place guesses[2] = {NO_GUESS, NO_GUESS};
     const uint8_t *bytes = (uint8_t *)PyBytes_AsString(key);
     int done = 1;
     for (int adds = 0; done && adds < 2; adds++) {
@@ -167,7 +167,7 @@ static int replace_entry(struct undo_log *log, struct index *self, PyObject *key
         log->has_unindexed |= done && adds;
     }
     if (values[0] && values[1])
-        guess_leaves(&self->tree, entries, guesses);
+        guess_places(&self->tree, entries, guesses);
     for (int adds = 0; adds < 2; adds++) {
         if (done && values[adds])
             done = log_entry(log, self, values[adds], key, entries[adds], guesses[adds], adds);
@@ -192,7 +192,7 @@ static struct index *index_of_change(struct transaction *transaction, const stru
     const struct actors *actors = is_actor ? actors_of(transaction, change->owner) : NULL;
     for (Py_ssize_t at = 0; actors && at < Py_SIZE(actors->indexes); at++) {
         struct index *index = (struct index *)PyTuple_GetItem(actors->indexes, at);
-        PyObject *key = ((struct keyed_actor *)change->owner)->key;
+        PyObject *key = key_of_actor(transaction, change->owner);
         if (index->offset == (size_t)change->at)
             return table_object(actors->instances, (uint8_t *)PyBytes_AsString(key), (uint32_t)Py_SIZE(key)) == change->owner ? index : NULL;
     }
@@ -217,7 +217,7 @@ static int update_indexes(struct transaction *transaction, int is_final)
     for (size_t at = first; at < end; at++) {
         struct change change = log->changes[at]; /* the log may move */
         struct index *index = index_of_change(transaction, &change);
-        PyObject *key = index ? ((struct keyed_actor *)change.owner)->key : NULL, *value = index ? field_value(index, change.owner) : NULL;
+        PyObject *key = index ? key_of_actor(transaction, change.owner) : NULL, *value = index ? field_value(index, change.owner) : NULL;
         if (index && !replace_entry(log, index, key, change.old, value))
             return 0;
     }
@@ -244,9 +244,24 @@ static int check_entry(struct index *self, PyObject *value, PyObject *key)
     return !PyErr_Occurred();
 }
 
+/* A shortcut for a common case: all changes are writes to actors of the current type, and that type has no index. */
+static int wrote_only_unindexed(const struct transaction *transaction)
+{
+    const struct actors *actors = transaction->current;
+    const struct undo_log *log = &transaction->log;
+    if (!actors || Py_SIZE(actors->indexes))
+        return 0;
+    for (size_t at = 0; at < log->count; at++)
+        if (log->changes[at].kind != &field_written || (PyObject *)Py_TYPE(log->changes[at].owner) != actors->class)
+            return 0;
+    return 1;
+}
+
 int prepare_indexes(struct transaction *transaction)
 {
     struct undo_log *log = &transaction->log;
+    if (wrote_only_unindexed(transaction))
+        return 1;
     if (!update_indexes(transaction, 1))
         return 0;
     for (size_t at = 0; at < log->count; at++) {

@@ -37,7 +37,7 @@ static PyObject *call_method(PyObject *object, PyObject *const *arguments, size_
 {
     struct method *self = (struct method *)object;
     size_t count = flagged_count & (SIZE_MAX >> 1);
-    if (!count || !PyObject_TypeCheck(arguments[0], actor_base_type))
+    if (!count || kind_of(arguments[0]) || !PyObject_TypeCheck(arguments[0], actor_base_type))
         return PyObject_Vectorcall(self->message, arguments, count, names);
     struct transaction *transaction = active_log ? active_transaction() : NULL;
     struct actors *actors = transaction ? actors_of(transaction, arguments[0]) : NULL;
@@ -135,6 +135,9 @@ PyType_Spec method_spec = {
 /* From a message to a call */
 
 struct unpacking {
+    PyObject_HEAD
+    PyObject *(*call)(PyObject *, PyObject *const *, size_t, PyObject *);
+    PyObject *owned;                           /* everything below points into this */
     PyObject *function, *keywords, *box_reply; /* keywords: the names of the last arguments, or NULL */
     PyTypeObject *message, *box;               /* box: the class whose one field carries the reply, or NULL */
     size_t box_offset, count, offsets[ARGUMENTS_MAX];
@@ -142,11 +145,10 @@ struct unpacking {
     int takes_actor, takes_context;
 };
 
-/* `self` is a tuple: a struct unpacking as bytes, and then all that this points to. */
-static PyObject *call_unpacked(PyObject *self, PyObject *const *given, Py_ssize_t count)
+static PyObject *call_unpacked(PyObject *self, PyObject *const *given, size_t flagged_count, PyObject *names)
 {
-    const struct unpacking *unpacking = (void *)PyBytes_AsString(PyTuple_GetItem(self, 0));
-    if (count != 3 || Py_TYPE(given[1]) != unpacking->message)
+    const struct unpacking *unpacking = (struct unpacking *)self;
+    if ((flagged_count & (SIZE_MAX >> 1)) != 3 || names || Py_TYPE(given[1]) != unpacking->message)
         return PyErr_Format(PyExc_TypeError, "it takes an actor, its message and a context");
     PyObject *arguments[ARGUMENTS_MAX + 1];
     size_t total = 0;
@@ -168,11 +170,46 @@ static PyObject *call_unpacked(PyObject *self, PyObject *const *given, Py_ssize_
     return new_box;
 }
 
+static int unpacking_traverse(PyObject *object, visitproc visit, void *arg)
+{
+    Py_VISIT(Py_TYPE(object));
+    Py_VISIT(((struct unpacking *)object)->owned);
+    return 0;
+}
+
+static void unpacking_end(PyObject *object)
+{
+    PyObject_GC_UnTrack(object);
+    Py_XDECREF(((struct unpacking *)object)->owned);
+    end_instance(object);
+}
+
+static PyMemberDef unpacking_members[] = {
+    {"__vectorcalloffset__", T_PYSSIZET, offsetof(struct unpacking, call), READONLY, NULL},
+    {NULL, 0, 0, 0, NULL},
+};
+
+static PyType_Slot unpacking_parts[] = {
+    {Py_tp_doc, "A plain method as a handler: (actor, message, context)."},
+    {Py_tp_dealloc, unpacking_end},
+    {Py_tp_traverse, unpacking_traverse},
+    {Py_tp_call, PyVectorcall_Call},
+    {Py_tp_members, unpacking_members},
+    {0, NULL},
+};
+
+static PyTypeObject *unpacking_type;
+static PyType_Spec unpacking_spec = {
+    .name = "leftfold.actors._native.Unpacking",
+    .basicsize = sizeof(struct unpacking),
+    .flags = Py_TPFLAGS_DEFAULT | Py_TPFLAGS_HAVE_GC | Py_TPFLAGS_IMMUTABLETYPE | Py_TPFLAGS_DISALLOW_INSTANTIATION | HAS_VECTORCALL,
+    .slots = unpacking_parts,
+};
+
 static PyObject *new_unpacking(PyObject *module, PyObject *arguments)
 {
     (void)module;
-    static PyMethodDef definition = {"unpacked", (PyCFunction)(void (*)(void))call_unpacked, METH_FASTCALL, NULL};
-    struct unpacking unpacking = {0};
+    struct unpacking unpacking = {.call = call_unpacked, .owned = arguments};
     PyObject *names, *box;
     if (!PyArg_ParseTuple(arguments, "OppO!O!O!OIO", &unpacking.function, &unpacking.takes_actor, &unpacking.takes_context,
                           &PyType_Type, &unpacking.message, &PyTuple_Type, &names, &PyTuple_Type, &unpacking.keywords, &box,
@@ -189,10 +226,13 @@ static PyObject *new_unpacking(PyObject *module, PyObject *arguments)
         unpacking.keywords = NULL;
     if (PyType_Check(box) && !(unpacking.box_offset = slot_offset(unpacking.box = (PyTypeObject *)box, "value")))
         return NULL;
-    PyObject *new_self = Py_BuildValue("y#O", &unpacking, (Py_ssize_t)sizeof unpacking, arguments);
-    PyObject *new_function = new_self ? PyCFunction_New(&definition, new_self) : NULL;
-    Py_XDECREF(new_self);
-    return new_function;
+    struct unpacking *self = new_instance(unpacking_type);
+    if (self) {
+        unpacking.ob_base = self->ob_base;
+        *self = unpacking;
+        Py_INCREF(self->owned);
+    }
+    return (PyObject *)self;
 }
 
 int add_method_functions(PyObject *module)
@@ -203,5 +243,6 @@ int add_method_functions(PyObject *module)
          "of the boxed reply or None, plain replies, function that boxes the others): the function as a handler."},
         {NULL, NULL, 0, NULL},
     };
-    return PyModule_AddFunctions(module, functions) == 0 && PyModule_AddIntMacro(module, ARGUMENTS_MAX) == 0;
+    return (unpacking_type = (PyTypeObject *)PyType_FromSpec(&unpacking_spec)) && PyModule_AddFunctions(module, functions) == 0 &&
+           PyModule_AddIntMacro(module, ARGUMENTS_MAX) == 0;
 }

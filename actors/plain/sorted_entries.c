@@ -3,6 +3,7 @@
 
 #include <stdlib.h>
 #include <string.h>
+#include <sys/mman.h>
 
 /* Entries */
 
@@ -67,55 +68,81 @@ int compare_entries(const struct entry *one, const struct entry *other) { return
 
 /* Places */
 
-/* Load the whole leaf at once: a search would wait for one cache line after another, and a change moves half of them anyway. */
-static inline __attribute__((always_inline)) void prefetch_leaf(const struct leaf *leaf)
+/* Load the rest of a leaf at once: a search would wait for one cache line after another, and a change moves them anyway. */
+static inline __attribute__((always_inline)) void prefetch_leaf(const struct leaf *leaf, size_t start)
 {
-    for (size_t at = 0; at <= leaf->count && at < LEAF_ENTRIES_MAX; at += 2)
+    for (size_t at = start; at <= leaf->count && at < LEAF_ENTRIES_MAX; at += 2)
         __builtin_prefetch(&leaf->entries[at]);
 }
 
-void guess_leaves(const struct sorted_entries *tree, const struct entry entries[2], size_t guesses[2])
+/* The first leaf of the group to which this word belongs. It prefetches the group. */
+static inline size_t guess_group(const struct sorted_entries *tree, uint64_t word)
 {
-    size_t left = 0, right = 0;
-    for (size_t count = tree->count, half; (half = count / 2); count -= half) {
-        left += half & -(size_t)(tree->firsts[left + half] < entries[0].words[0]);
-        right += half & -(size_t)(tree->firsts[right + half] < entries[1].words[0]);
+    size_t group = 0;
+    for (size_t count = (tree->count + GROUP_LEAVES - 1) / GROUP_LEAVES, half; (half = count / 2); count -= half)
+        group += half & -(size_t)(tree->groups[group + half] < word);
+    size_t first = group * GROUP_LEAVES;
+    for (size_t number = first; number <= first + GROUP_LEAVES && number < tree->count; number += 2)
+        __builtin_prefetch(&tree->leaves[number]);
+    return first;
+}
+
+/* Find the leaf, then interpolate between its word and the next leaf's. The margin covers the scatter of random values. */
+static inline struct place guess_in_group(const struct sorted_entries *tree, size_t number, uint64_t word)
+{
+    enum { MARGIN_ENTRIES = 6 };
+    size_t remaining = tree->count - number;
+    for (size_t count = remaining < GROUP_LEAVES ? remaining : GROUP_LEAVES, half; (half = count / 2); count -= half)
+        number += half & -(size_t)(tree->leaves[number + half].word < word);
+    uint64_t low = tree->leaves[number].word, high = number + 1 < tree->count ? tree->leaves[number + 1].word : low;
+    size_t at = low < word && word < high ? (word - low) / ((high - low) / tree->leaves[number].count + 1) : 0;
+    return (struct place){number, at > MARGIN_ENTRIES ? at - MARGIN_ENTRIES : 0};
+}
+
+void guess_places(const struct sorted_entries *tree, const struct entry entries[2], struct place guesses[2])
+{
+    if (!tree->count) {
+        guesses[0] = guesses[1] = NO_GUESS;
+        return;
     }
-    guesses[0] = left;
-    guesses[1] = right;
-    if (tree->count) {
-        __builtin_prefetch(tree->leaves[right].entries); /* so that the two TLB misses overlap too */
-        prefetch_leaf(&tree->leaves[left]);
-        prefetch_leaf(&tree->leaves[right]);
-    }
+    size_t left = guess_group(tree, entries[0].words[0]), right = guess_group(tree, entries[1].words[0]);
+    guesses[0] = guess_in_group(tree, left, entries[0].words[0]);
+    guesses[1] = guess_in_group(tree, right, entries[1].words[0]);
+    __builtin_prefetch(tree->leaves[guesses[1].leaf].entries + guesses[1].at); /* so that the two TLB misses overlap too */
+    prefetch_leaf(&tree->leaves[guesses[0].leaf], guesses[0].at);
+    prefetch_leaf(&tree->leaves[guesses[1].leaf], guesses[1].at);
 }
 
 /* The last leaf whose first entry is not greater than this one, or else the first leaf. */
 static size_t find_leaf(const struct sorted_entries *tree, const struct entry *entry, size_t guess)
 {
     uint64_t word = entry->words[0];
-    if (guess < tree->count && tree->firsts[guess] < word && (guess + 1 == tree->count || word < tree->firsts[guess + 1]))
+    if (guess < tree->count && tree->leaves[guess].word < word && (guess + 1 == tree->count || word < tree->leaves[guess + 1].word))
         return guess;
     size_t low = 0, high = tree->count;
     while (high - low > 1) {
         size_t middle = low + (high - low) / 2;
-        uint64_t first = tree->firsts[middle];
-        int is_after = first == word ? compare(&tree->leaves[middle].first, entry) > 0 : first > word;
+        uint64_t first = tree->leaves[middle].word;
+        int is_after = first == word ? compare(&tree->firsts[middle], entry) > 0 : first > word;
         high = is_after ? middle : high;
         low = is_after ? low : middle;
     }
-    prefetch_leaf(&tree->leaves[low]);
+    prefetch_leaf(&tree->leaves[low], 0);
     return low;
 }
 
-struct place find_place(const struct sorted_entries *tree, const struct entry *entry, size_t guess)
+struct place find_place(const struct sorted_entries *tree, const struct entry *entry, struct place guess)
 {
     if (!tree->count)
         return (struct place){0, 0};
-    size_t number = find_leaf(tree, entry, guess), at = 0;
+    size_t number = find_leaf(tree, entry, guess.leaf), at = number == guess.leaf ? guess.at : 0;
     const struct leaf *leaf = &tree->leaves[number];
+    if (at && (at >= leaf->count || leaf->entries[at].words[0] >= entry->words[0])) { /* the guess was too high */
+        at = 0;
+        prefetch_leaf(leaf, 0);
+    }
     /* The first word usually decides, and comparing it needs no branch. */
-    for (size_t count = leaf->count, half; (half = count / 2); count -= half)
+    for (size_t count = leaf->count - at, half; (half = count / 2); count -= half)
         at += half & -(size_t)(leaf->entries[at + half].words[0] < entry->words[0]);
     at += leaf->entries[at].words[0] < entry->words[0];
     size_t end = at < leaf->count && compare(&leaf->entries[at], entry) < 0 ? leaf->count : at;
@@ -144,12 +171,67 @@ int step_back(const struct sorted_entries *tree, struct place *place)
     return 1;
 }
 
+/* Memory */
+
+enum { LEAF_BYTES = LEAF_ENTRIES_MAX * sizeof(struct entry), HUGE_PAGE_BYTES = 2 << 20 };
+
+static void release_leaf(struct sorted_entries *tree, void *memory)
+{
+    memcpy(memory, &tree->unused, sizeof tree->unused);
+    tree->unused = memory;
+}
+
+/* A small tree grows by one leaf. A large one grows by a huge page, without which each write would miss the TLB twice. */
+static int add_block(struct sorted_entries *tree)
+{
+    void **blocks = realloc(tree->blocks, (tree->blocks_count + 1) * sizeof *blocks);
+    if (!blocks)
+        return 0;
+    tree->blocks = blocks;
+    int is_large = tree->count * LEAF_BYTES >= HUGE_PAGE_BYTES;
+    size_t bytes = is_large ? HUGE_PAGE_BYTES : LEAF_BYTES;
+    char *block = is_large ? aligned_alloc(bytes, bytes) : malloc(bytes);
+    if (!block)
+        return 0;
+    if (is_large)
+        (void)madvise(block, bytes, MADV_HUGEPAGE);
+    blocks[tree->blocks_count++] = block;
+    for (; bytes; bytes -= LEAF_BYTES)
+        release_leaf(tree, block + bytes - LEAF_BYTES);
+    return 1;
+}
+
+static struct entry *allocate_leaf(struct sorted_entries *tree)
+{
+    void *memory = tree->unused || add_block(tree) ? tree->unused : NULL;
+    if (memory)
+        memcpy(&tree->unused, memory, sizeof tree->unused);
+    return memory;
+}
+
+static void free_blocks(struct sorted_entries *tree)
+{
+    while (tree->blocks_count)
+        free(tree->blocks[--tree->blocks_count]);
+    tree->unused = NULL;
+}
+
 /* Changes */
 
 static void note_first(struct sorted_entries *tree, size_t number)
 {
-    tree->leaves[number].first = tree->leaves[number].entries[0];
-    tree->firsts[number] = tree->leaves[number].first.words[0];
+    struct leaf *leaf = &tree->leaves[number];
+    tree->firsts[number] = leaf->entries[0];
+    leaf->word = leaf->entries[0].words[0];
+    if (number % GROUP_LEAVES == 0)
+        tree->groups[number / GROUP_LEAVES] = leaf->word;
+}
+
+/* The leaves from this one on have moved. */
+static void regroup(struct sorted_entries *tree, size_t number)
+{
+    for (size_t group = number / GROUP_LEAVES; group * GROUP_LEAVES < tree->count; group++)
+        tree->groups[group] = tree->leaves[group * GROUP_LEAVES].word;
 }
 
 static int add_leaf(struct sorted_entries *tree, size_t number)
@@ -158,28 +240,33 @@ static int add_leaf(struct sorted_entries *tree, size_t number)
         size_t capacity = tree->capacity ? 2 * tree->capacity : 4;
         struct leaf *leaves = realloc(tree->leaves, capacity * sizeof *leaves);
         tree->leaves = leaves ? leaves : tree->leaves;
-        uint64_t *firsts = leaves ? realloc(tree->firsts, capacity * sizeof *firsts) : NULL;
-        if (!firsts)
+        struct entry *firsts = leaves ? realloc(tree->firsts, capacity * sizeof *firsts) : NULL;
+        tree->firsts = firsts ? firsts : tree->firsts;
+        uint64_t *groups = firsts ? realloc(tree->groups, (capacity / GROUP_LEAVES + 1) * sizeof *groups) : NULL;
+        if (!groups)
             return 0;
-        tree->firsts = firsts;
+        tree->groups = groups;
         tree->capacity = capacity;
     }
-    struct entry *entries = malloc(LEAF_ENTRIES_MAX * sizeof *entries);
+    struct entry *entries = allocate_leaf(tree);
     if (!entries)
         return 0;
     memmove(tree->leaves + number + 1, tree->leaves + number, (tree->count - number) * sizeof *tree->leaves);
     memmove(tree->firsts + number + 1, tree->firsts + number, (tree->count - number) * sizeof *tree->firsts);
     tree->leaves[number] = (struct leaf){.entries = entries};
     tree->count++;
+    regroup(tree, number);
     return 1;
 }
 
 static void drop_leaf(struct sorted_entries *tree, size_t number)
 {
-    free(tree->leaves[number].entries);
-    tree->count--;
+    release_leaf(tree, tree->leaves[number].entries);
+    if (!--tree->count)
+        free_blocks(tree);
     memmove(tree->leaves + number, tree->leaves + number + 1, (tree->count - number) * sizeof *tree->leaves);
     memmove(tree->firsts + number, tree->firsts + number + 1, (tree->count - number) * sizeof *tree->firsts);
+    regroup(tree, number);
 }
 
 /* Move entries from a full leaf to the next one, if that has room. A split would have to shift the whole array of leaves. */
@@ -250,12 +337,13 @@ struct entry remove_entry(struct sorted_entries *tree, struct place place)
 
 void clear_entries(struct sorted_entries *tree)
 {
-    for (size_t number = 0; number < tree->count; number++) {
+    for (size_t number = 0; number < tree->count; number++)
         for (size_t at = 0; at < tree->leaves[number].count; at++)
             free_entry(&tree->leaves[number].entries[at]);
-        free(tree->leaves[number].entries);
-    }
+    free_blocks(tree);
+    free(tree->blocks);
     free(tree->leaves);
     free(tree->firsts);
+    free(tree->groups);
     *tree = (struct sorted_entries){0};
 }

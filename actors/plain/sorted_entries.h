@@ -8,7 +8,7 @@
 #include <stddef.h>
 #include <stdint.h>
 
-enum { ENTRY_INLINE_BYTES = 24, LEAF_ENTRIES_MAX = 64 };
+enum { ENTRY_INLINE_BYTES = 24, LEAF_ENTRIES_MAX = 64, GROUP_LEAVES = 16 };
 
 struct entry {
     uint64_t words[3]; /* its first bytes, as big-endian numbers; zeros follow a shorter one */
@@ -21,15 +21,19 @@ struct long_entry {
 };
 
 struct leaf {
-    struct entry first; /* a copy, for the search */
+    uint64_t word; /* the first word of its first entry */
     struct entry *entries;
     size_t count;
 };
 
 struct sorted_entries {
-    struct leaf *leaves; /* none is empty */
-    uint64_t *firsts;    /* the first word of each leaf, close together */
+    struct leaf *leaves;  /* none is empty */
+    struct entry *firsts; /* a copy of each leaf's first entry, for when its word does not decide */
+    uint64_t *groups;     /* the word of the first leaf in each group: few enough to stay in the CPU cache */
     size_t count, capacity;
+    void **blocks; /* the memory of the leaves, which is freed when the tree becomes empty */
+    size_t blocks_count;
+    void *unused; /* memory for one leaf, which begins with a pointer to the next such piece; or NULL */
 };
 
 struct place {
@@ -43,11 +47,11 @@ void free_entry(struct entry *entry);
 const uint8_t *entry_bytes(const struct entry *entry, uint8_t buffer[ENTRY_INLINE_BYTES], size_t *length, size_t *value_length);
 int compare_entries(const struct entry *one, const struct entry *other);
 
-#define NO_GUESS SIZE_MAX
-/* Guess the leaves of two entries and prefetch both, so that their cache misses overlap. */
-void guess_leaves(const struct sorted_entries *tree, const struct entry entries[2], size_t guesses[2]);
-/* The position of the first entry that is not less than this one. A wrong guess of its leaf only costs time. */
-struct place find_place(const struct sorted_entries *tree, const struct entry *entry, size_t guess);
+#define NO_GUESS ((struct place){SIZE_MAX, 0})
+/* Guess a place shortly before each of two entries and prefetch from there, so that their cache misses overlap. */
+void guess_places(const struct sorted_entries *tree, const struct entry entries[2], struct place guesses[2]);
+/* The position of the first entry that is not less than this one. A wrong guess only costs time. */
+struct place find_place(const struct sorted_entries *tree, const struct entry *entry, struct place guess);
 /* NULL: it is after the last. */
 static inline struct entry *entry_at(const struct sorted_entries *tree, struct place place)
 {
