@@ -34,18 +34,24 @@ class RingRow:
 
 
 RINGS = (
-    RingRow("ingress", GATEWAY, CONSENSUS, False, "commands, openings, queries, controls, drain"),
+    RingRow(
+        "ingress",
+        GATEWAY,
+        CONSENSUS,
+        False,
+        "commands, session opens, queries, control requests, drain",
+    ),
     RingRow("egress", LOGIC, GATEWAY, True, "replies, answers, events, drain"),
     RingRow("receive", GATEWAY, CONSENSUS, False, "Raft messages from peers"),
-    RingRow("send", CONSENSUS, GATEWAY, False, "Raft messages, refusals, answers to controls"),
+    RingRow("send", CONSENSUS, GATEWAY, False, "Raft messages, rejections, control replies"),
     RingRow("bulk_receive", GATEWAY, CONSENSUS, False, "snapshot chunks, catch-up entries"),
     RingRow("bulk_send", CONSENSUS, GATEWAY, False, "snapshot chunks, catch-up entries"),
     RingRow("persist", CONSENSUS, JOURNAL, False, "entries, hard state, truncation, requests"),
-    RingRow("persisted", JOURNAL, CONSENSUS, True, "durable (term, index), snapshots, room"),
-    RingRow("read", JOURNAL, CONSENSUS, True, "recovered state, entries asked for"),
+    RingRow("persisted", JOURNAL, CONSENSUS, True, "durable (term, index), snapshots, free space"),
+    RingRow("read", JOURNAL, CONSENSUS, True, "recovered state, requested entries"),
     RingRow("apply", CONSENSUS, LOGIC, False, "committed entries, queries, skips, requests, drain"),
     RingRow("applied", LOGIC, CONSENSUS, True, "builds, index, digest, next deadline"),
-    RingRow("snapshot", LOGIC, JOURNAL, True, "that a child writes a snapshot, how it ended"),
+    RingRow("snapshot", LOGIC, JOURNAL, True, "the start and the outcome of a snapshot"),
     RingRow("restore", JOURNAL, LOGIC, False, "the content of a snapshot"),
 )
 

@@ -95,7 +95,7 @@ def test_what_is_not_there_is_a_sentence(
         assert call(["trace", str(running.directory), line["session"], "99"]) == 1
         assert "is not in the log" in capsys.readouterr().err
         assert call(["trace", str(running.directory), "abc", "1"]) == 1
-        assert "32 digits" in capsys.readouterr().err
+        assert "32 hex digits" in capsys.readouterr().err
 
 
 def test_a_trail_keeps_the_last_entries_and_no_others(tmp_path: Path) -> None:
