@@ -27,7 +27,10 @@ static const uint8_t *put_reply(struct command_loop *self, const struct executio
         PyErr_NoMemory();
         return NULL;
     }
-    struct reply reply = {
+    memset(room + padded - 8, 0, 8);
+    /* Written in place: copying a struct whose small fields were just stored would stall the CPU. */
+    struct reply *reply = (struct reply *)room;
+    *reply = (struct reply){
         .length = (uint32_t)length,
         .type = TYPE_REPLY,
         .tag = id,
@@ -37,9 +40,7 @@ static const uint8_t *put_reply(struct command_loop *self, const struct executio
         .status = (uint16_t)status,
         .version = version_of(self, id),
     };
-    memcpy(reply.session, execution->command->session, SESSION_ID_BYTES);
-    memset(room + padded - 8, 0, 8);
-    memcpy(room, &reply, sizeof reply);
+    memcpy(reply->session, execution->command->session, SESSION_ID_BYTES);
     memcpy(room + REPLY_BYTES, text, text_bytes);
     fifo_grow(&self->slots->run, padded);
     return room;
@@ -383,6 +384,7 @@ int run(struct command_loop *self, const struct execution *execution)
     PyObject *instance = record ? object_in(record->value) : NULL;
     if (!instance)
         return run_slowly(self, execution);
+    __builtin_prefetch(instance, 1); /* it arrives while the message is decoded */
     int quarantined = is_quarantined(self, target);
     if (quarantined)
         return quarantined < 0 ? 0 : run_slowly(self, execution);

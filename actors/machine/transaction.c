@@ -36,20 +36,15 @@ static int call_context(struct transaction *self, int name, PyObject *first, PyO
 
 /* Visits */
 
-int add_visit(struct visits *visits, struct visit visit)
+int grow_visits(struct visits *visits)
 {
-    if (visits->count == visits->capacity) {
-        size_t capacity = visits->capacity ? 2 * visits->capacity : 16;
-        struct visit *all = realloc(visits->all, capacity * sizeof *all);
-        if (!all) {
-            PyErr_NoMemory();
-            return 0;
-        }
-        *visits = (struct visits){all, visits->count, capacity};
+    size_t capacity = visits->capacity ? 2 * visits->capacity : 16;
+    struct visit *all = realloc(visits->all, capacity * sizeof *all);
+    if (!all) {
+        PyErr_NoMemory();
+        return 0;
     }
-    Py_INCREF(visit.key);
-    Py_INCREF(visit.object);
-    visits->all[visits->count++] = visit;
+    *visits = (struct visits){all, visits->count, capacity};
     return 1;
 }
 
@@ -145,6 +140,19 @@ static inline void set_read_only(struct transaction *self, int is_read_only)
 /* Precision, rounding, traps and flags lie within the object, and its pointers never change. */
 static inline void *decimal_settings(const struct transaction *self) { return self->decimal_context + 1; }
 
+/* Two overlapping copies of a fixed size are inlined, which matters because every transaction ends with this. */
+static inline void copy_decimal_settings(const struct transaction *self, void *to, const void *from)
+{
+    enum { HALF = DECIMAL_BYTES_MAX / 2 };
+    if (self->decimal_bytes < HALF) {
+        memcpy(to, from, self->decimal_bytes);
+        return;
+    }
+    size_t tail = self->decimal_bytes - HALF;
+    memcpy(to, from, HALF);
+    memcpy((char *)to + tail, (const char *)from + tail, HALF);
+}
+
 int note_decimal_context(struct transaction *self)
 {
     PyObject *new_context = PyObject_CallNoArgs(self->get_decimal_context);
@@ -154,7 +162,7 @@ int note_decimal_context(struct transaction *self)
     self->decimal_context = new_context;
     size_t bytes = (size_t)((struct type_object *)Py_TYPE(new_context))->instance_bytes - sizeof(PyObject);
     self->decimal_bytes = bytes <= DECIMAL_BYTES_MAX ? bytes : 0;
-    memcpy(self->decimal_settings, decimal_settings(self), self->decimal_bytes);
+    copy_decimal_settings(self, self->decimal_settings, decimal_settings(self));
     return 1;
 }
 
@@ -201,7 +209,7 @@ static int deliver_sends(struct transaction *self)
         struct visit send = self->sends.all[at];
         self->delivering = send.route;
         self->send_depth = send.depth;
-        memcpy(decimal_settings(self), self->decimal_settings, self->decimal_bytes);
+        copy_decimal_settings(self, decimal_settings(self), self->decimal_settings);
         PyObject *new_reply = run_checked(self, send.route, send.key, send.object);
         if (!new_reply)
             return 0;
@@ -240,7 +248,7 @@ static inline void end_transaction(struct transaction *self)
 {
     drop_visits(&self->sends, 0);
     drop_visits(&self->touched, 0);
-    memcpy(decimal_settings(self), self->decimal_settings, self->decimal_bytes);
+    copy_decimal_settings(self, decimal_settings(self), self->decimal_settings);
     self->current = NULL;
 }
 
@@ -313,7 +321,7 @@ int begin_call(struct transaction *self, struct savepoint *savepoint, struct act
     savepoint->current = self->current;
     savepoint->key = Py_NewRef(*context_slot(self, self->key_at));
     savepoint->is_read_only = self->is_read_only;
-    memcpy(savepoint->decimal_settings, decimal_settings(self), self->decimal_bytes);
+    copy_decimal_settings(self, savepoint->decimal_settings, decimal_settings(self));
     self->log.floor = self->log.count;
     self->call_depth++;
     enter_actor(self, actors, key);
@@ -349,7 +357,7 @@ PyObject *end_call(struct transaction *self, struct savepoint *savepoint, PyObje
         if (!roll_back(self, savepoint->changes, savepoint->outputs))
             Py_CLEAR(new_reply);
     }
-    memcpy(decimal_settings(self), savepoint->decimal_settings, self->decimal_bytes);
+    copy_decimal_settings(self, decimal_settings(self), savepoint->decimal_settings);
     self->log.floor = savepoint->floor;
     self->call_depth--;
     enter_actor(self, savepoint->current, savepoint->key);

@@ -111,7 +111,18 @@ int roll_back_transaction(struct transaction *self);
 
 /* The actor with this key, borrowed; it is created if there is none. */
 PyObject *reach_actor(struct transaction *self, struct actors *actors, PyObject *key, PyObject *instance);
-int add_visit(struct visits *visits, struct visit visit);
+int grow_visits(struct visits *visits);
+
+static inline int add_visit(struct visits *visits, struct visit visit)
+{
+    if (visits->count == visits->capacity && !grow_visits(visits))
+        return 0;
+    Py_INCREF(visit.key);
+    Py_INCREF(visit.object);
+    visits->all[visits->count++] = visit;
+    return 1;
+}
+
 /* Around a call of a handler of this actor. `end_call` takes and returns the reply, which is NULL after a failure. */
 int begin_call(struct transaction *self, struct savepoint *savepoint, struct actors *actors, PyObject *key, int is_query);
 PyObject *end_call(struct transaction *self, struct savepoint *savepoint, PyObject *new_reply, int is_query);

@@ -44,7 +44,9 @@ static int check_field(struct check *check, struct change *change)
         PyErr_Format(PyExc_TypeError, "the field %U is missing", field->name);
         return 0;
     }
-    change->is_pending = field && (shape->function || !is_settled(field->shape, value));
+    /* What has replaced this write has a change of its own. Checking it for each write would take quadratic time. */
+    int is_replaced = change->value && change->value != value;
+    change->is_pending = field && (shape->function || !(is_replaced || is_settled(field->shape, value)));
     return !change->is_pending || (check_value(check, field->shape, value, 0) && validate_object(check, shape, change->owner));
 }
 
@@ -82,6 +84,18 @@ static int log_read(struct undo_log *log, PyObject *object)
     return change != NULL;
 }
 
+/* Whether the commit can skip this write. Deciding that now costs less than a visit to the change later. */
+static inline int needs_no_check(struct undo_log *log, PyObject *object, const struct part *field, PyObject *value)
+{
+    const struct shape *shape = class_shape(log, Py_TYPE(object));
+    if (!shape || shape->function || !field->offset)
+        return 0;
+    for (const struct part *part = shape->parts; part < shape->parts + shape->count; part++)
+        if (part->offset == field->offset)
+            return is_settled(part->shape, value);
+    return 0;
+}
+
 static inline int write_field(PyObject *object, const struct part *field, PyObject *old, PyObject *value)
 {
     struct undo_log *log = active_log;
@@ -92,16 +106,18 @@ static inline int write_field(PyObject *object, const struct part *field, PyObje
     /* A field that is not set belongs to an object under construction, or was deleted, which is logged. */
     if (log && old && old != value) {
         struct change *change = log->count > log->floor && log->count > log->indexed ? &log->changes[log->count - 1] : NULL;
+        int is_scalar = value && kind_of(value);
         int is_repeated = change && change->owner == object && change->kind == &field_written && field->offset &&
-                          (size_t)change->at == field->offset && change->is_pending && !change->value && value && kind_of(value);
+                          (size_t)change->at == field->offset && !change->value && is_scalar;
         if (!is_repeated) {
             if (!(change = log_change(log, &field_written, object)))
                 return -1;
             change->key = Py_XNewRef(field->name);
             change->at = (Py_ssize_t)field->offset;
             change->old = Py_NewRef(old);
-            set_pending(change, value && !kind_of(value) ? value : NULL);
         }
+        if (!is_scalar || !needs_no_check(log, object, field, value))
+            set_pending(change, is_scalar ? NULL : value);
     }
     return set_field(object, field, Py_XNewRef(value)) ? 0 : -1;
 }

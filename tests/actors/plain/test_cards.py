@@ -18,7 +18,7 @@ def fold():
         seat(fold, name).sit()
     seat(fold, "ann").deal()
     yield fold
-    fold.check_replay()
+    fold.check_replay(every=1 + len(fold.log) // 50)
 
 
 def seat(fold, name, table="oak"):

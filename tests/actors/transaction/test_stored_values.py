@@ -122,6 +122,12 @@ def test_the_limit_of_depth_holds_across_commands():
         fold.ask("a", Run(CHAIN.format(1_001)))
 
 
+@pytest.mark.parametrize("last", ["[[0.5]]", "0", "first; first[0].append(0.5)"])
+def test_the_last_of_several_writes_to_a_field_is_checked(last):
+    with pytest.raises(ActorFailed, match="rows"):
+        filled().ask("a", Run(f"first = self.rows = [[1]]; self.rows = [[2]]; self.rows = {last}"))
+
+
 def test_only_what_is_left_at_the_end_is_checked():
     fold = filled()
     fold.ask("a", Run("self.cents['1'] /= 2; self.cents['1'] = round(self.cents['1'])"))
