@@ -1,6 +1,6 @@
 """The bank of `bank_app.py` with plain actors, and a variant whose balance has an ordered index."""
 
-from leftfold import Actor, App, Rejected, command, event, index, query
+from leftfold import Actor, App, Rejected, Table, command, event, index, query
 
 
 @event
@@ -69,6 +69,7 @@ class Holder(Actor[str]):
 
     items: list[int] = []
     values: dict[int, int] = {}
+    table: Table[int, int] = Table()
 
     @command
     def fill(self, count: int) -> None:
@@ -78,6 +79,15 @@ class Holder(Actor[str]):
     def write(self, position: int) -> None:
         self.items[position] += 1
         self.values[position] += 1
+
+    @command
+    def fill_table(self, count: int) -> None:
+        self.table = Table((key, 0) for key in range(count))
+
+    @command
+    def delete_and_reject(self, key: int) -> None:
+        del self.table[key]
+        raise Rejected("on purpose")
 
 
 app = App(actors=[Account, Ranked, Holder])

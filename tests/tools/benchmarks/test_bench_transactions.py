@@ -1,0 +1,21 @@
+"""The benchmark of transactions runs, in a short form."""
+
+import tarfile
+from pathlib import Path
+
+import pytest
+
+from leftfold.tools.benchmarks import transactions
+
+
+@pytest.mark.campaign
+def test_every_row_is_compared_with_the_other_release(tmp_path, capsys):
+    with tarfile.open(Path(__file__).parents[2] / "released/1acb925/leftfold.tar.xz") as tar:
+        tar.extractall(tmp_path, filter="data")
+    report = transactions.run(tmp_path, runs=1, entries=2, accounts=2000)
+    transactions.show(report)
+
+    assert report["cpu_ns"].keys() == transactions.TIMED.keys()
+    assert all(row["ratio"] > 0 for row in report["cpu_ns"].values())
+    assert 0 < report["rollback_ns"]["median"] <= report["rollback_ns"]["max"]
+    assert "a Table of 2,000 keys is rolled back" in capsys.readouterr().out
