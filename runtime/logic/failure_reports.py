@@ -23,6 +23,8 @@ REPORT_NS = 1_000_000_000
 TRACEBACK_NS = 60 * REPORT_NS
 NAMED_MAX = 5
 """The most handlers shown with their last failure, and the most tracebacks sent at once."""
+FRAMES_HEADER = "The handler's stack (most recent call last):\n"
+"""Not Python's usual header, so that a search of the output for that finds only real crashes."""
 
 Facts = dict[str, Any]
 
@@ -138,7 +140,7 @@ def traceback_text(failure: Facts, directory: object) -> str:
     return (
         f"{failure['handler']} failed at {where}{actor} and was "
         f"{outcome}{count}.\n"
-        + "".join(["Traceback (most recent call last):\n", *frames] if frames else [])
+        + "".join([FRAMES_HEADER, *frames] if frames else [])
         + f"{one_line(failure['error'])} ({failure['code']})\n"
         f"To debug it: leftfold replay {directory} --to {where} --pdb"
     )

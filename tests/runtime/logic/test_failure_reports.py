@@ -41,7 +41,7 @@ def test_a_failure_is_reported_with_its_traceback_and_the_command_to_debug_it():
         *bank.sent_as("handler_failed"), "data"
     ).splitlines()
     assert first == "Account.deposit failed at 3.0, for Account 'a', and was rolled back."
-    assert header.startswith("Traceback") and frames[0].endswith("in Account.deposit")
+    assert header.startswith("The handler's stack") and frames[0].endswith("in Account.deposit")
     assert "raise IndexError" in frames[-1] and error == "IndexError: with 5 cents (A101)"
     assert command.endswith("leftfold replay data --to 3.0 --pdb")
     assert not bank.reports.has_news(bank.fold.machine)
