@@ -1,14 +1,35 @@
-"""The console's page in Chromium: from a wrong balance to the guilty line in three clicks."""
+"""The console's page in Chromium: from a wrong balance to the guilty line in three clicks, the
+slider, both themes and the Live tab."""
 
+from collections.abc import Iterator
 from pathlib import Path
 
+import pytest
 from browser import Page, browser
 from console_server import console, saved
 from planted import rounding
+from replica import DEADLINE_S, replica, wait_until
 
+from leftfold import BlockingClient, Rejected
 from leftfold.testing import Folded
+from leftfold.tools.metrics.sample import HOPS
 
 MARKUP = '<img src="x" onerror="window.injected = true">'
+BARS = """[...document.querySelectorAll('#live .track')].map((track) => {
+  const [wait, work] = [...track.children].map(({style}) => style);
+  return [track.closest('tr').cells[1].textContent, parseFloat(wait.marginLeft),
+    parseFloat(wait.width) + parseFloat(work.width), track.lastChild.getBoundingClientRect().height];
+})"""
+"""Each bar of the waterfall: its name, its start and length in percent, and its height in pixels."""
+
+
+@pytest.fixture(scope="module")
+def page() -> Iterator[Page]:
+    with browser() as tabs:
+        opened = tabs.open()
+        size = {"width": 1400, "height": 800}
+        opened.call("Emulation.setDeviceMetricsOverride", **size, deviceScaleFactor=1, mobile=False)
+        yield opened
 
 
 def click(page: Page, selector: str, text: str) -> None:
@@ -30,25 +51,34 @@ def shows(page: Page, selector: str, text: str) -> None:
     page.wait(f"document.querySelector({selector!r}).textContent.includes({text!r})")
 
 
-def test_three_clicks_lead_from_a_balance_to_the_guilty_command(tmp_path: Path):
+def drag_slider(page: Page, start: float, end: float) -> None:
+    """Drag with the mouse between two fractions of the slider's width."""
+    box = page.run("document.querySelector('#slider').getBoundingClientRect().toJSON()")
+    y = box["y"] + box["height"] / 2
+    for kind, at in (("mousePressed", start), ("mouseMoved", end), ("mouseReleased", end)):
+        x = box["x"] + 8 + at * (box["width"] - 16)
+        page.call("Input.dispatchMouseEvent", type=kind, x=x, y=y, button="left", clickCount=1)
+
+
+def brightness(page: Page, theme: str) -> list[float]:
+    """Of the page's background and its text, from 0 to 255, when the system prefers this theme."""
+    preference = {"name": "prefers-color-scheme", "value": theme}
+    page.call("Emulation.setEmulatedMedia", features=[preference])
+    page.wait(f"matchMedia('(prefers-color-scheme: {theme})').matches")
+    return page.run(
+        "['backgroundColor', 'color'].map((name) => getComputedStyle(document.body)[name]"
+        ".match(/[0-9]+/g).slice(0, 3).reduce((sum, channel) => sum + channel / 3, 0))"
+    )
+
+
+def test_three_clicks_lead_from_a_balance_to_the_guilty_command(page: Page, tmp_path: Path):
     fold = Folded(rounding.app)
     fold.ask("alice", rounding.Deposit(100))
     fold.ask("alice", rounding.Split(31, "bob", "carol"))
     fold.ask("bob", rounding.Deposit(4))
     fold.ask(MARKUP, rounding.Deposit(1), caller=MARKUP)
-    with (
-        console(saved(fold, "planted.rounding:app", tmp_path / "data")) as running,
-        browser() as tabs,
-    ):
+    with console(saved(fold, "planted.rounding:app", tmp_path / "data")) as running:
         running.indexed()
-        page = tabs.open()
-        page.call(
-            "Emulation.setDeviceMetricsOverride",
-            width=1400,
-            height=800,
-            deviceScaleFactor=1,
-            mobile=False,
-        )
         page.go(running.url)
         click(page, "#actors .row", "bob")
         click(page, "#fields .row", "cents")
@@ -72,6 +102,19 @@ def test_three_clicks_lead_from_a_balance_to_the_guilty_command(tmp_path: Path):
         page.reload()
         shows(page, "#fields mark", "69")
 
+        # With the slider: back to the first deposit, then to before it.
+        drag_slider(page, 0.5, 0.25)
+        shows(page, "#fields mark", "100")
+        page.wait("document.querySelectorAll('#actors .row').length === 1")
+        drag_slider(page, 0.25, 0)
+        shows(page, "#fields", "It does not exist at this position.")
+        shows(page, "#moment", "before the first command")
+
+        background, text = brightness(page, "dark")
+        assert background < 64 and text > 192
+        background, text = brightness(page, "light")
+        assert background > 192 and text < 64
+
         click(page, "#latest", "Latest")
         press(page, "2")
         click(page, "#steps .row", MARKUP)
@@ -85,4 +128,54 @@ def test_three_clicks_lead_from_a_balance_to_the_guilty_command(tmp_path: Path):
         assert page.run("[document.images.length, window.injected]") == [0, None]
         loaded = page.run("performance.getEntriesByType('resource').map((one) => one.name)")
         assert all(name.startswith(running.url) for name in loaded)
+        assert page.errors == []
+
+
+def test_the_live_tab_shows_rates_a_waterfall_and_recent_failures(page: Page, tmp_path: Path):
+    directory = tmp_path / "data"
+    with (
+        replica(directory, "planted.rounding:app") as served,
+        console(directory) as running,
+        BlockingClient("127.0.0.1", served.port, deadline_s=DEADLINE_S) as client,
+    ):
+        with pytest.raises(Rejected):
+            client.ask("bob", rounding.Split(5, "alice", "carol"))
+        running.indexed(steps=1)
+        page.go(running.url)
+        page.wait("document.querySelector('#app').textContent")  # It moves the buttons.
+        click(page, "nav button", "Live")
+        shows(page, "#live", "leader")
+
+        def shows_rates() -> bool:
+            client.ask("alice", rounding.Deposit(1))
+            cells = "document.querySelector('#live table').rows[1].cells"
+            name, state, role, _, commands, entries, _ = page.run(
+                f"[...{cells}].map((cell) => cell.textContent)"
+            )
+            return (name, state, role) == ("data", "ready", "leader") and "0" not in (
+                commands,
+                entries,
+            )
+
+        wait_until(shows_rates, "rates above zero")
+        shows(page, "#live", "Account.deposit")
+
+        def waterfall() -> list[list] | None:
+            bars = page.run(BARS)
+            return bars if bars and all(length > 0 for _, _, length, _ in bars) else None
+
+        bars = wait_until(waterfall, "a bar for each step")
+        assert [name for name, *_ in bars] == [hop.name for hop in HOPS]
+        assert all(height > 0 for *_, height in bars)
+        ends = [start + length for _, start, length, _ in bars]
+        assert [start for _, start, *_ in bars] == pytest.approx([0, *ends[:-1]], abs=0.01)
+        assert ends[-1] == pytest.approx(100, abs=0.01)
+
+        failures = "#live > :last-child"
+        shows(page, failures, "Account bob")
+        shows(page, failures, "insufficient funds")
+        assert page.run(f"document.querySelectorAll('{failures} button').length") == 1
+        # The tab is redrawn every second, which could come between a mouse's press and release.
+        page.run(f"document.querySelector('{failures} button').click()")
+        shows(page, "#detail h2", 'Split(cents=5, first="alice", second="carol")')
         assert page.errors == []

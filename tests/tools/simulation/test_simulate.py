@@ -1,6 +1,7 @@
 """`simulate` finds planted bugs, shrinks them, and leaves a test and a data directory behind."""
 
 import importlib
+import os
 import subprocess
 import sys
 from collections.abc import Mapping
@@ -45,6 +46,14 @@ PLANTED = {
     "hash_order": (Nondeterminism, "another hash seed"),
     "cents": (BrokenInvariant, "Jar.adds_up"),
 }
+FOUND_WITHIN_S = 60
+
+
+def cpu_s() -> float:
+    """CPU time of this process and its finished children. Unlike elapsed time, it does not grow
+    with the machine's load."""
+    times = os.times()
+    return times.user + times.system + times.children_user + times.children_system
 
 
 def leftfold(*arguments: object) -> "subprocess.CompletedProcess[str]":
@@ -56,8 +65,12 @@ def leftfold(*arguments: object) -> "subprocess.CompletedProcess[str]":
 @pytest.mark.parametrize("name", PLANTED)
 def test_a_planted_bug_is_found_shrunk_and_written_as_a_test(name: str, tmp_path: Path):
     app, (error, text) = importlib.import_module(f"planted.{name}").app, PLANTED[name]
+    before_s = cpu_s()
     with pytest.raises(SimulationFailed, match=text) as raised:
         simulate(app, previous=euros.app if app is cents.app else None, directory=tmp_path)
+    spent_s = cpu_s() - before_s
+    print(f"{name}: found and shrunk in {spent_s:.2f} s of CPU time")
+    assert spent_s < FOUND_WITHIN_S
     failure = raised.value
     assert len(failure.history) <= 5
     assert failure.test in str(failure) and failure.directory.parent == tmp_path

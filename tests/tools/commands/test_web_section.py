@@ -1,0 +1,52 @@
+"""`leftfold run` and `up` start a web server with the options under [web] in leftfold.toml."""
+
+import re
+import subprocess
+import sys
+import urllib.request
+from pathlib import Path
+
+import pytest
+from paths import APPS
+from replica import DEADLINE_S, wait_until
+
+from leftfold.tools.commands.web import DEFAULT_WEB_PORT
+
+CONFIG = """
+[web]
+port = 0
+static = "site"
+prefix = "/chat"
+"""
+
+
+@pytest.mark.parametrize("command", [["run"], ["up", "--replicas=1"]], ids=["run", "up"])
+def test_the_web_section_starts_and_configures_a_web_server(command: list[str], tmp_path: Path):
+    (tmp_path / "leftfold.toml").write_text(CONFIG)
+    (tmp_path / "whispers.py").write_text((APPS / "whispers.py").read_text())
+    (tmp_path / "site").mkdir()
+    (tmp_path / "site/hello.txt").write_text("hello")
+    log = tmp_path / "log"
+    with log.open("wb") as output:
+        process = subprocess.Popen(
+            [sys.executable, "-P", "-m", "leftfold.tools", *command, "whispers:app", "--port=0"],
+            cwd=tmp_path,
+            stdout=output,
+            stderr=output,
+        )
+
+    def announced() -> re.Match[str] | None:
+        assert process.poll() is None, log.read_text()
+        return re.search(r"For browsers on (http://127\.0\.0\.1:(\d+))\.", log.read_text())
+
+    try:
+        url, port = wait_until(announced, "the web server").groups()
+        assert int(port) != DEFAULT_WEB_PORT
+        with urllib.request.urlopen(f"{url}/chat/hello.txt", timeout=DEADLINE_S) as response:
+            assert response.read() == b"hello"
+    finally:
+        process.terminate()
+        try:
+            process.wait(DEADLINE_S)
+        finally:
+            process.kill()
