@@ -26,6 +26,7 @@ DATETIME = (datetime,)
 """In a tuple, because freezegun patches module-level names."""
 ALIAS = getattr(typing, "TypeAliasType", ())
 GENERIC = "generic classes are not supported; write one class for each type"
+RECURSIVE = "are not supported; use a @state class that holds itself, or keep JSON as a str"
 
 
 @define
@@ -104,13 +105,14 @@ def _rewrite(hint: Any, where: str, contents: Contents, aliases: tuple[Any, ...]
     origin, arguments = get_origin(hint), get_args(hint)
     if isinstance(hint, ALIAS):
         if hint in aliases:
-            raise DefinitionError(
-                f"{where}: recursive aliases such as {hint} are not supported; use a @state class "
-                "that holds itself, or keep JSON as a str"
-            )
+            raise DefinitionError(f"{where}: recursive aliases such as {hint} {RECURSIVE}")
         value = hint.__value__
         rewritten = _rewrite(value, where, contents, (*aliases, hint))
         return hint if rewritten is value else rewritten
+    if not aliases and isinstance(hint, typing.ForwardRef):
+        # get_type_hints resolves every quoted name, except an alias that it is already expanding.
+        name = hint.__forward_arg__
+        raise DefinitionError(f"{where}: recursive aliases such as {name} {RECURSIVE}")
     if is_tagged_union(hint):
         contents.has_union = True
         for alternative in hint.alternatives:

@@ -1,5 +1,8 @@
 """Mistakes that a new user makes fail their command, with the cause and the remedy."""
 
+from dataclasses import dataclass
+from typing import Generic, TypeVar
+
 import pytest
 
 from leftfold import (
@@ -72,3 +75,35 @@ def test_a_field_without_a_default_after_one_with():
         class Late(Actor[str]):
             name: str = ""
             count: int
+
+
+T = TypeVar("T")
+Json = int | list["Json"]
+Tree = dict[str, "Tree"]
+
+
+@dataclass
+class Box(Generic[T]):
+    item: T
+
+
+@pytest.mark.parametrize(
+    ("hint", "remedy"),
+    [
+        (Box[int], "generic classes .* write one class for each type"),
+        (list[Box[int]], "generic classes .* write one class for each type"),
+        (Json, "recursive aliases such as Json .* use a @state class that holds itself"),
+        (Tree, "recursive aliases such as Tree .* use a @state class that holds itself"),
+    ],
+)
+def test_an_unsupported_type_is_refused_when_the_class_is_defined(hint, remedy):
+    with pytest.raises(DefinitionError, match=rf"Shelf\.content: {remedy}"):
+
+        class Shelf(Actor[str]):
+            content: hint | None = None
+
+    with pytest.raises(DefinitionError, match=rf"Clerk\.put\.content: {remedy}"):
+
+        class Clerk(Actor[str]):
+            @command
+            def put(self, content: hint) -> None: ...
