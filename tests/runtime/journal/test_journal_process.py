@@ -11,6 +11,7 @@ from journal_samples import OWNER, SMALL, FailingDisk, entries, entry, everythin
 from replica import wait_until
 from snapshot_samples import pieces_of, put, sample
 
+from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.runtime.errors import (
     DISK_FULL,
     FSYNC_FAILED,
@@ -78,6 +79,25 @@ def test_any_number_of_terms_is_reported_in_parts(journal, between):
     assert len(parts) > 8 and parts[-1][1] == slots.RECOVERED_LAST
     whole = b"".join(slot[slots.HEADER_BYTES :] for _, _, slot in parts)
     assert slots.unpack_recovered(memoryview(whole)) == journal.recovered
+    journal.close()
+
+
+def test_a_journal_starts_with_any_number_of_membership_changes(tmp_path, between):
+    changes = tuple((index, b"members %d " % index * 8) for index in range(1, 5_001))
+    run = b"".join(entry(index, 1, body, EntryKind.CONFIGURATION) for index, body in changes)
+    journal = Journal.open(tmp_path / "journal", OWNER, segment_bytes=MIB)
+    write(journal, slots.pack_hard_state(1, 1, 0) + run)
+    journal.close()
+
+    journal = Journal.open(tmp_path / "journal", OWNER, segment_bytes=MIB)
+    rings = between(journal, read=4096)
+    parts = []
+    while rings.process.work():
+        parts += rings.take(rings.read)
+
+    assert len(parts) > 100 and parts[-1][1] == slots.RECOVERED_LAST
+    whole = b"".join(slot[slots.HEADER_BYTES :] for _, _, slot in parts)
+    assert slots.unpack_recovered(memoryview(whole)).configurations == changes
     journal.close()
 
 

@@ -23,7 +23,9 @@ from hdrh.histogram import HdrHistogram
 from hdrh.log import HistogramLogReader
 from replica import DEADLINE_S, RunningReplica, replica, wait_until
 from rich.console import Console
+from shaky_bank import Deposit
 
+from leftfold import ActorFailed, BlockingClient
 from leftfold.runtime.metrics.definitions import schema
 from leftfold.runtime.metrics.recording import DOORBELL, VARIABLE
 from leftfold.runtime.replica.topology import LOGIC, PROCESSES
@@ -254,6 +256,26 @@ def test_top_shows_a_replica_under_load_until_q(tmp_path: Path) -> None:
     for ring in ("ingress", "persist", "apply", "egress"):
         assert row_of(picture, ring)[1] == "→"
     assert terminal.received.endswith("\x1b[?25h") or "\x1b[?1049l" in terminal.received
+
+
+def test_top_counts_the_failures_of_a_handler(tmp_path: Path) -> None:
+    with (
+        replica(tmp_path / "replica", "shaky_bank:app") as running,
+        BlockingClient(port=running.port, deadline_s=DEADLINE_S) as client,
+    ):
+        for cents in (5, 7):
+            with pytest.raises(ActorFailed) as failed:
+                client.ask("a", Deposit(cents, "bug"))
+        where = f"{failed.value.index}.{failed.value.ordinal}"
+        line = f"Account.deposit failed 2 times, last at {where}: IndexError: with 7 cents"
+        terminal = Terminal("top", str(running.directory), "--interval", "0.5")
+        try:
+            wait_until(lambda: line in terminal.picture(), f"top shows: {line}")
+        finally:
+            terminal.press(b"q")
+            code = terminal.end()
+
+    assert code == 0
 
 
 @pytest.fixture(scope="module")

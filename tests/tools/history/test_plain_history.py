@@ -10,9 +10,10 @@ from shutil import copytree, rmtree
 from zlib import crc32
 
 import pytest
-from replica import replica
+from replica import DEADLINE_S, replica
 
 from leftfold.tools.cli import call
+from leftfold.tools.history.state_difference import ABSENT
 
 pytestmark = pytest.mark.campaign
 
@@ -216,6 +217,55 @@ def test_a_declared_rename_passes_the_check_of_an_upgrade(place: Path, tmp_path:
     (again / "till.py").write_text(text.replace("return [cents]", "return [cents, 0]"))
     said = tool(again, "upgrade", "--check", "till:app", "--dir", data, code=1)
     assert "gift(to='b', cents=3): was [3], would be [3, 0]" in said
+
+
+def test_diff_names_the_call_and_the_field_that_differ(place: Path, tmp_path: Path) -> None:
+    text = RENAMED.replace(
+        "self.context.emit", "self.cents += cents // 40\n        self.context.emit"
+    )
+    generous = sources(tmp_path / "generous", text)
+
+    shown = tool(place, "diff", "../bare", "--path-b", generous, code=3)
+
+    rows = [line.split() for line in shown.splitlines()]
+    assert "Wallet.add(cents=40) to a" in shown
+    assert ["A", "75"] in rows and ["B", "76"] in rows
+    assert ["Wallet", "a", "cents", "75", "76"] in rows
+
+
+def test_diff_shows_changed_created_and_deleted_actors(place: Path, commands: list[dict]) -> None:
+    def changes(first: int, last: int) -> dict[tuple[str, str], tuple]:
+        span = "--from", commands[first]["index"], "--to", commands[last]["index"]
+        state = json.loads(tool(place, "diff", "../bare", *span, "--json", code=3))["state"]
+        return {(row["key"], row["field"]): (row["a"], row["b"]) for row in state["differences"]}
+
+    assert changes(1, 4) == {("a", "cents"): (15, 35), ("b", ""): (ABSENT, {"cents": 3})}
+    assert changes(5, 6) == {("b", ""): ({"cents": 3}, ABSENT)}
+
+
+def test_an_argument_with_a_default_needs_no_change_to_the_log_or_to_clients(
+    tmp_path: Path,
+) -> None:
+    text = PLAIN.replace(SECOND, "add")
+    old = sources(tmp_path / "old", text)
+    text = text.replace("cents: int) -> int", "cents: int, bonus: int = 0) -> int")
+    text = text.replace("self.context.emit", "self.cents += bonus\n        self.context.emit")
+    new = sources(tmp_path / "new", text)
+    data = tmp_path / "data"
+
+    def add(client: Path, port: int, arguments: str) -> int:
+        connect = f"with BlockingClient('127.0.0.1', {port}, deadline_s={DEADLINE_S}) as c"
+        script = f"from till import *\n{connect}: print(c.at(Account, 'a').add({arguments}))"
+        return int(python(client, "-c", script))
+
+    with replica(data, "till:app", app_directory=str(old)) as running:
+        assert add(old, running.port, "10") == 10
+    # The replica was killed and took no snapshot, so the new code reads the old command.
+    check = json.loads(tool(new, "upgrade", "--check", "till:app", "--dir", data, "--json"))
+    assert (check["passes"], check["commands"]) == (True, 1)
+    with replica(data, "till:app", app_directory=str(new)) as running:
+        assert add(new, running.port, "20, bonus=3") == 33
+        assert add(old, running.port, "5") == 38
 
 
 def test_the_frozen_schema_follows_names(
