@@ -129,6 +129,7 @@ def test_the_sanitizers_report_nothing(tmp_path: Path) -> None:
     assert " passed" in found.stdout
 
 
+@pytest.mark.timeout(1200)  # It compiles the extension too.
 def test_a_slot_that_is_read_beyond_its_end_is_reported(tmp_path: Path) -> None:
     """A mutant shows that the sanitizer is active; otherwise the test above could pass without
     it."""
