@@ -313,12 +313,14 @@ int hash_table_restore(struct hash_table *table, const struct key *key, uint64_t
     return 1;
 }
 
-void hash_table_release_places(struct hash_table *table)
+void hash_table_release_places(struct hash_table *table, int is_commit)
 {
-    /* A table that both loses and gains keys in each transaction would otherwise fill up within one, and grow twice. */
+    /* A table that both loses and gains keys in each transaction would otherwise fill up within one, and grow twice.
+     * A rollback leaves that to the next commit, so that it takes constant time. */
     uint32_t nearly_full = capacity_of(table) - capacity_of(table) / 16;
     table->keeps_places = 0;
-    if (table->cells && (table->has_kept_holes || table->end >= nearly_full || table->used_cells >= nearly_full))
+    int makes_room = is_commit && (table->end >= nearly_full || table->used_cells >= nearly_full);
+    if (table->cells && (table->has_kept_holes || makes_room))
         (void)rebuild(table, table->row_bytes);
 }
 

@@ -82,7 +82,7 @@ void hash_table_remove(struct hash_table *table, struct record *record);
 /* Put a removed record back in its place, while places are kept. 0: no memory. */
 int hash_table_restore(struct hash_table *table, const struct key *key, uint64_t value, uint32_t place);
 /* No removed record comes back any more. Records may move. */
-void hash_table_release_places(struct hash_table *table);
+void hash_table_release_places(struct hash_table *table, int is_commit);
 /* Give each record a row, which moves with it; the table has none so far. 0: no memory, and nothing has changed. */
 int hash_table_add_rows(struct hash_table *table, uint32_t row_bytes);
 /* Fill an empty table with the same keys and values, without rows. 0: no memory, and it stays empty. */

@@ -50,7 +50,7 @@ static int adopt_written(struct undo_log *log, struct change *change)
 
 static int release_places(struct change *change)
 {
-    hash_table_release_places(items_of(change->owner));
+    hash_table_release_places(items_of(change->owner), 1);
     return 1;
 }
 
@@ -59,7 +59,9 @@ static int undo_removal(struct change *change)
     PyObject *new_value = old_value(change);
     int done = new_value && table_restore(change->owner, change->key, new_value, (uint32_t)change->at);
     Py_XDECREF(new_value);
-    return done && (!change->removed || release_places(change));
+    if (done && change->removed)
+        hash_table_release_places(items_of(change->owner), 0);
+    return done;
 }
 
 static int undo_clear(struct change *change)
