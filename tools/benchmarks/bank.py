@@ -1,11 +1,11 @@
 """What users get: an app with an actor for each account, called through leftfold's own clients.
 
     python -m leftfold.tools.benchmarks.bank [--accounts N] [--seconds S] [--runs N] [--load NAME ...]
-    [--plain] [--beside DIR] [--dir DIR] [--json]
+    [--plain] [--baseline DIR] [--dir DIR] [--json]
 
 One replica syncs each command before it replies. The client is one Python process, which builds each
-message and decodes each reply (load/bank_client.py). `--beside` names a directory with another release
-of leftfold, such as an unpacked wheel: its replica and its client run the same loads, in turns.
+message and decodes each reply (load/bank_client.py). `--baseline` names a directory with another
+release, such as an unpacked wheel: its replica and client run the same loads, alternating with ours.
 """
 
 import json
@@ -54,11 +54,11 @@ def bank_replica(
 ) -> Generator[Child]:
     """A replica of the bank, which is the module `bank` in the parent of its directory."""
     with tempfile.TemporaryDirectory(prefix="leftfold-bench-", dir=directory) as name:
-        place = Path(name).absolute()
-        shutil.copy(SOURCES / source, place / "bank.py")
-        paths = [release and release.absolute(), place, os.environ.get("PYTHONPATH")]
+        root = Path(name).absolute()
+        shutil.copy(SOURCES / source, root / "bank.py")
+        paths = [release and release.absolute(), root, os.environ.get("PYTHONPATH")]
         environment = {"PYTHONPATH": os.pathsep.join(str(path) for path in paths if path)}
-        child = Child("bank:app", place / "replica", environment=environment)
+        child = Child("bank:app", root / "replica", environment=environment)
         child.start()
         try:
             yield child
@@ -105,18 +105,18 @@ def run(
     seconds: Annotated[float, Flag("the length of each run")] = 2.0,
     runs: int = 3,
     loads: Annotated[Sequence[str], Flag("only these", "--load", list(LOADS))] = (),
-    beside: Annotated[Path | None, Flag("an unpacked release to compare with")] = None,
+    baseline: Annotated[Path | None, Flag("an unpacked release to compare with")] = None,
     directory: Directory = None,
     plain: Annotated[bool, Flag("this release runs the bank with plain methods")] = False,
 ) -> dict[str, Any]:
     """For each load and release, the results of each run."""
-    if beside is not None and not (beside / "leftfold").is_dir():
-        raise OperatorError(f"{beside} has no folder leftfold: unpack a wheel there.")
+    if baseline is not None and not (baseline / "leftfold").is_dir():
+        raise OperatorError(f"{baseline} has no leftfold package: unpack a wheel there.")
     releases = {
         "this": bank_replica(directory, None, "bank_plain_app.py" if plain else "bank_app.py")
     }
-    if beside is not None:
-        releases["other"] = bank_replica(directory, beside)
+    if baseline is not None:
+        releases["other"] = bank_replica(directory, baseline)
     rows: dict[str, dict[str, list[Results]]] = {load: {} for load in loads or LOADS}
     with ExitStack() as stack, progress("the bank", runs * len(rows), "runs") as done:
         clients = {
@@ -136,7 +136,7 @@ def show(report: dict[str, Any]) -> None:
     formats |= {"client_us": "{:.1f}", "logic_us": "{:.1f}"}
     table = Table("", "calls/s", "p50 µs", "p99 µs", "client CPU µs", "logic CPU µs", box=None)
     if any("other" in row for row in report["loads"].values()):
-        table.add_column("x the other")
+        table.add_column("x baseline")
     for load, row in report["loads"].items():
         runs = row["this"]
         cells = [

@@ -1,6 +1,6 @@
 """What transactions cost: CPU time and memory compared with another release, and a large rollback.
 
-    python -m leftfold.tools.benchmarks.transactions [--beside DIR] [--runs N] [--json]
+    python -m leftfold.tools.benchmarks.transactions [--baseline DIR] [--runs N] [--json]
 
 Each app is copied out of the package, so that both releases treat it as any user's app. One process
 per release applies the same entries (load/machine_worker.py). They alternate entry by entry on one
@@ -120,19 +120,19 @@ def measure_rollback(keys: int) -> list[float]:
 
 
 def run(
-    beside: Annotated[Path | None, Flag("an unpacked release to compare with")] = None,
+    baseline: Annotated[Path | None, Flag("an unpacked release to compare with")] = None,
     runs: int = 3,
     entries: Annotated[int, Flag("in each run, of 500 commands")] = 100,
     accounts: Annotated[int, Flag("for the memory and the rollback")] = 1_000_000,
 ) -> dict[str, Any]:
     """All measurements."""
-    if beside is not None and not (beside / "leftfold").is_dir():
-        raise OperatorError(f"{beside} has no folder leftfold: unpack a wheel there.")
+    if baseline is not None and not (baseline / "leftfold").is_dir():
+        raise OperatorError(f"{baseline} has no folder leftfold: unpack a wheel there.")
     with tempfile.TemporaryDirectory(prefix="leftfold-bench-") as directory:
         releases = {"this": [_copy_apps(Path(ledger.__file__).parent, Path(directory, "this"))]}
-        if beside is not None:
-            apps = _copy_apps(beside / "leftfold/actors", Path(directory, "other"))
-            releases["other"] = [apps, beside]
+        if baseline is not None:
+            apps = _copy_apps(baseline / "leftfold/actors", Path(directory, "other"))
+            releases["other"] = [apps, baseline]
         cpu_ns = {name: measure_cpu(releases, name, entries, runs) for name in TIMED}
         resident = {name: measure_memory(releases, name, accounts) for name in WEIGHED}
     rollbacks_ns = measure_rollback(accounts)

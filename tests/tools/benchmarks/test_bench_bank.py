@@ -12,17 +12,17 @@ from leftfold.tools.benchmarks import bank
 def test_it_runs_every_load(
     plain: bool, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    found = bank.run(accounts=50, seconds=0.01, runs=1, directory=tmp_path, plain=plain)
-    bank.show(found)
+    report = bank.run(accounts=50, seconds=0.01, runs=1, directory=tmp_path, plain=plain)
+    bank.show(report)
 
-    assert found["loads"].keys() == bank.LOADS.keys()
-    assert all(row["this"][0]["per_s"] > 0 for row in found["loads"].values())
-    assert found["loads"]["transfer 1000"]["this"][0]["calls"] >= 1000
-    assert found["loads"]["events asyncio"]["this"][0]["calls"] == 500
+    assert report["loads"].keys() == bank.LOADS.keys()
+    assert all(row["this"][0]["per_s"] > 0 for row in report["loads"].values())
+    assert report["loads"]["transfer 1000"]["this"][0]["calls"] >= 1000
+    assert report["loads"]["events asyncio"]["this"][0]["calls"] == 500
     assert "ask_many" in capsys.readouterr().out
     assert list(tmp_path.iterdir()) == []
 
 
 def test_a_directory_without_a_release_is_an_error(tmp_path: Path) -> None:
     with pytest.raises(SystemExit, match="unpack a wheel there"):
-        bank.main(["--beside", str(tmp_path)])
+        bank.main(["--baseline", str(tmp_path)])
