@@ -1,14 +1,15 @@
 """A replica with a large state: how long it takes to start, and how a snapshot affects clients.
 
     python -m leftfold.tools.benchmarks.large_state [--commands N] [--accounts N] [--tail N]
-    [--seconds N] [--part PART]... [--shape SHAPE]... [--json]
+    [--seconds N] [--runs N] [--part PART]... [--shape SHAPE]... [--json]
 
 log       startup with N commands in the log and no snapshot, compared with the time that the same
           commands took live; and the log's overhead in bytes per command
 snapshot  startup from a snapshot of all accounts plus a tail of commands, and when reading the
           snapshot and the log began (the processes start before that)
 service   an open loop at half of the peak load, without a snapshot and with one: client latency,
-          the memory (PSS) of all processes, and the duration of the fork
+          the memory (PSS) of all processes, the duration of the fork, and the steal time; of
+          several runs without a snapshot, the table shows the one with the median p99.9
 
 The last two are measured for one ledger with all accounts (`--shape ledger`) and for an actor per
 account (`--shape actors`). Every replica is new, in a temporary directory (`--dir` picks the disk),
@@ -23,7 +24,8 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable, Generator, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, closing, contextmanager
+from operator import itemgetter
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -135,30 +137,35 @@ def from_a_snapshot(parent: Path, shape: load.Shape, accounts: int, tail: int) -
     }
 
 
-def in_service(parent: Path, shape: load.Shape, accounts: int, seconds: int) -> Results:
-    """Half of the peak load, without a snapshot and with one."""
+def in_service(parent: Path, shape: load.Shape, accounts: int, seconds: int, runs: int) -> Results:
+    """Half of the peak load: `runs` times without a snapshot, then once with one."""
     directory = parent / "replica"
     with replica(directory) as child:
         load.prepare("127.0.0.1", child.port, accounts, shape)
-        full = load.throughput(
+        peak_per_s = load.throughput(
             "127.0.0.1",
             child.port,
             commands=FULL_LOAD,
             accounts=accounts,
             shape=shape,
             prepared=True,
-        )
-        results: Results = {"full_load_per_s": full["per_second"]}
-        for name, with_snapshot in (("without", False), ("with", True)):
+        )["per_second"]
+
+        def at_half_load(meanwhile: AbstractContextManager[Results]) -> Results:
             paced = OpenLoop.connect(
-                "127.0.0.1", child.port, shape, accounts, full["per_second"] / 2, seconds
+                "127.0.0.1", child.port, shape, accounts, peak_per_s / 2, seconds
             )
-            try:
-                with _watched(directory, with_snapshot, min(SNAPSHOT_AFTER_S, seconds / 4)) as seen:
-                    latencies = paced.run()
-            finally:
-                paced.close()
-            results[name] = asdict(latencies) | seen
+            with closing(paced), meanwhile as observed:
+                latencies = paced.run()
+            return asdict(latencies) | {"steal_percent": paced.steal_percent} | observed
+
+        windows = [at_half_load(_no_snapshot(directory)) for _ in range(runs)]
+        results: Results = {
+            "full_load_per_s": peak_per_s,
+            "runs": windows,
+            "without": sorted(windows, key=itemgetter("p999_ms"))[runs // 2],
+            "with": at_half_load(_snapshot(directory, min(SNAPSHOT_AFTER_S, seconds / 4))),
+        }
         logic = Counters.read(directory / "counters")["logic"]
         results["fork_ms"] = logic.histograms["fork_ns"].max / 1e6
     results["p999_ratio"] = results["with"]["p999_ms"] / results["without"]["p999_ms"]
@@ -167,50 +174,56 @@ def in_service(parent: Path, shape: load.Shape, accounts: int, seconds: int) -> 
 
 
 @contextmanager
-def _watched(directory: Path, with_snapshot: bool, after_s: float) -> Generator[Results]:
-    """Observe the replica from a separate process; the result is filled in at the end of the
-    block.
+def _no_snapshot(directory: Path) -> Generator[Results]:
+    """Read the memory only after the block, because reading it takes a core for milliseconds."""
+    observed: Results = {}
+    yield observed
+    observed.update(pss_bytes_max=footprint(directory), snapshot_s=0.0)
+
+
+@contextmanager
+def _snapshot(directory: Path, after_s: float) -> Generator[Results]:
+    """Have a separate process request a snapshot and watch the memory; the result is filled in at
+    the end of the block.
     """
     context = multiprocessing.get_context("spawn")
     here, there = context.Pipe()
-    process = context.Process(
-        target=_watch, args=(directory, with_snapshot, after_s, there), daemon=True
-    )
+    process = context.Process(target=_watch_snapshot, args=(directory, after_s, there), daemon=True)
     process.start()
     there.close()  # So `recv` raises if the process ends.
-    seen: Results = {}
+    observed: Results = {}
     try:
         here.recv()
-        yield seen
+        yield observed
         here.send(None)
-        seen.update(here.recv())
+        observed.update(here.recv())
     finally:
         process.join(READY_S_MAX)
 
 
-def _watch(directory: Path, with_snapshot: bool, after_s: float, connection: Any) -> None:
+def _watch_snapshot(directory: Path, after_s: float, connection: Any) -> None:
     address = address_of(directory)
     assert address is not None
     peak_bytes = footprint(directory)
     connection.send(None)
     started_s = time.monotonic()
-    asked_s = taken_s = 0.0
+    requested_s = taken_s = 0.0
     index = 0
     with AdminClient(address) as client:
         # On busy cores a snapshot may outlast the load; `snapshot_s` shows that.
-        while not connection.poll() or (with_snapshot and not taken_s):
+        while not connection.poll() or not taken_s:
             time.sleep(POLL_S)
             peak_bytes = max(peak_bytes, footprint(directory))
             now_s = time.monotonic()
-            if with_snapshot and not asked_s and now_s - started_s >= after_s:
+            if not requested_s and now_s - started_s >= after_s:
                 index = json.loads(client.control(CONTROL_SNAPSHOT).body)["index"]
-                asked_s = now_s
-            elif asked_s and not taken_s:
+                requested_s = now_s
+            elif requested_s and not taken_s:
                 state = json.loads(client.control(CONTROL_STATUS).body)["snapshot"]
                 if state["index"] >= index:
                     taken_s = now_s
-                assert now_s - asked_s < READY_S_MAX, "the snapshot never finished"
-    connection.send({"pss_bytes_max": peak_bytes, "snapshot_s": taken_s - asked_s})
+                assert now_s - requested_s < READY_S_MAX, "the snapshot never finished"
+    connection.send({"pss_bytes_max": peak_bytes, "snapshot_s": taken_s - requested_s})
 
 
 PARTS = ("log", "snapshot", "service")
@@ -224,6 +237,7 @@ def run(
     wanted: Annotated[Sequence[str], Flag("only these", "--part", PARTS)] = PARTS,
     directory: Directory = None,
     shapes: Annotated[Sequence[str], Flag("only these", "--shape", SHAPE_NAMES)] = SHAPE_NAMES,
+    runs: Annotated[int, Flag("how often to measure the service without a snapshot")] = 1,
 ) -> Results:
     """Measure the selected parts."""
     results: Results = {
@@ -248,7 +262,7 @@ def run(
                 (
                     "service",
                     shape.name,
-                    lambda parent, shape=shape: in_service(parent, shape, accounts, seconds),
+                    lambda parent, shape=shape: in_service(parent, shape, accounts, seconds, runs),
                 )
             )
     for part, shape, measure in parts:
@@ -285,6 +299,10 @@ def show(results: Results) -> None:
             table.add_row("fork_ms", "", f"{result['fork_ms']:,.2f}")
             table.add_row("full load per s", f"{result['full_load_per_s']:,.0f}", "")
             console.print(table)
+            each = (
+                f"{run['p999_ms']:.1f} ms ({run['steal_percent']:.1f}%)" for run in result["runs"]
+            )
+            console.print(f"p99.9 (steal time) of each run without a snapshot: {', '.join(each)}")
 
 
 def _ratios(result: Results) -> str:

@@ -14,8 +14,8 @@ pytestmark = pytest.mark.campaign
 def test_all_parts_at_a_hundredth_of_their_size(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    sizes = ["--commands", "20000", "--accounts", "10000", "--tail", "2000", "--seconds", "2"]
-    monkeypatch.setattr(sys, "argv", ["bench_large_state", *sizes, "--json"])
+    sizes = ["--commands", "20000", "--accounts", "10000", "--tail", "2000", "--seconds", "1"]
+    monkeypatch.setattr(sys, "argv", ["bench_large_state", *sizes, "--runs", "2", "--json"])
     monkeypatch.setattr(bench_large_state, "FULL_LOAD", 20_000)
     bench_large_state.main()
     found: dict[str, Any] = json.loads(capsys.readouterr().out)
@@ -30,5 +30,8 @@ def test_all_parts_at_a_hundredth_of_their_size(
             assert figures["commands"] > 0
             assert 0 < figures["p50_ms"] <= figures["p99_ms"] <= figures["p999_ms"]
             assert figures["p999_ms"] <= figures["max_ms"]
+            assert 0 <= figures["steal_percent"] <= 100
+        assert len(measured["runs"]) == 2
+        assert measured["without"] in measured["runs"]
         assert measured["fork_ms"] > 0
         assert measured["with"]["snapshot_s"] > 0 == measured["without"]["snapshot_s"]

@@ -15,6 +15,7 @@ from collections.abc import Sequence
 from attrs import define, field, frozen
 
 from ....runtime.errors import OperatorError
+from ..measure.steal_time import CpuTicks
 from .connection import STALLED_S
 from .frames_load import FramesConnection, Replies, Shape, connect_frames, transfers
 from .resp_load import RespConnection, connect_resp
@@ -75,6 +76,7 @@ class OpenLoop:
     schedule: "Schedule"
     took_ns: "array[int]" = field(factory=lambda: array("q"), init=False)
     stall_ns: int = field(default=0, init=False)
+    steal_percent: float = field(default=0.0, init=False)
 
     @classmethod
     def connect(
@@ -104,10 +106,12 @@ class OpenLoop:
         """Send every burst when it is due."""
         gc.collect()
         gc.disable()
+        ticks = CpuTicks.now()
         try:
             arrivals = self._run()
         finally:
             gc.enable()
+        self.steal_percent = ticks.steal_percent()
         self._compute_latencies(arrivals)
         tally = self.replies.tally
         if tally.failures or tally.refused:

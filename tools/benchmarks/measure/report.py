@@ -13,8 +13,10 @@ from typing import Annotated, Any, get_args, get_origin
 import attrs
 
 from ....runtime.errors import OperatorError
+from .steal_time import CpuTicks
 
 Show = Callable[[dict[str, Any]], None]
+NOISY_STEAL_PERCENT = 5
 
 
 @attrs.frozen
@@ -41,11 +43,19 @@ def program(run: Callable[..., dict[str, Any]], show: Show) -> Callable[..., Non
         parser = command_line(run.__globals__["__doc__"])
         call = _add_flags(parser, run)
         options = parser.parse_args(arguments)
+        ticks = CpuTicks.now()
         try:
             result = call(options)
         except OperatorError as error:
             sys.exit(str(error))
+        steal_percent = ticks.steal_percent()
         print_report(result, show, as_json=options.json)
+        if steal_percent >= NOISY_STEAL_PERCENT:
+            print(
+                f"The hypervisor withheld {steal_percent:.0f}% of the cores' time (steal time), "
+                "which lowers rates and raises latencies. Repeat the run when the host is quieter.",
+                file=sys.stderr,
+            )
 
     return main
 
