@@ -89,7 +89,9 @@ def as_written(actor: ActorType, instances: Table[bytes, Any], state: State) -> 
     replaced = {
         key: actor.cls()
         for id, key in state.quarantined
-        if id == actor.id and key in instances and not writer.comes_back(stored, instances[key])
+        if id == actor.id
+        and key in instances
+        and not writer.survives_serialization(stored, instances[key])
     }
     return instances | replaced if replaced else instances
 

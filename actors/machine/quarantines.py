@@ -36,7 +36,7 @@ from ..protocol.failure import Code
 from ..schema.routes import ActorType, encode_body
 from ..snapshot.actor_codec import ActorCodec
 from ..snapshot.depth import more_depth
-from ..snapshot.writer import comes_back
+from ..snapshot.writer import survives_serialization
 from ..table import Table
 
 STATE_BYTES_MAX = 192 * 1024
@@ -143,7 +143,7 @@ def with_state(actor: ActorType, state: State, key: bytes) -> QuarantineRecord |
     stored = ActorCodec(actor)
     if quarantine.code != Code.DIFFERENT_STATES or stored.large(instance):
         return None
-    if not comes_back(stored, instance):
+    if not survives_serialization(stored, instance):
         return None
     found = encode_body([instance])
     if len(found) > STATE_BYTES_MAX:
@@ -183,7 +183,7 @@ def _give_timers(state: State, record: QuarantineRecord) -> None:
 def marked(quarantine: Quarantine, actor: ActorType, instance: Any) -> Quarantine:
     """The quarantine of an actor whose handler failed. A state that no snapshot can hold is
     lost at the next one, so the actor must not be released."""
-    if instance is None or comes_back(ActorCodec(actor), instance):
+    if instance is None or survives_serialization(ActorCodec(actor), instance):
         return quarantine
     return evolve(quarantine, code=str(Code.LOST_STATE))
 

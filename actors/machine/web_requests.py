@@ -9,7 +9,7 @@ from attrs import define
 from ..app import App
 from ..context import Context
 from ..limits import OUTSIDE_BYTES_MAX
-from ..machine_state.receipts import KEPT_NS, Receipt
+from ..machine_state.receipts import RETENTION_NS, Receipt
 from ..machine_state.state import State
 from ..machine_state.wills import OnBehalf
 from ..post import EncodedCommand
@@ -55,7 +55,7 @@ class WebRequests:
         outcome = self._outcome(self._run(request.command, None))
         if outcome.status not in NOT_RUN:
             reply = outcome.status, outcome.message_id, outcome.version, outcome.body
-            expires_ns = state.clock_ns + KEPT_NS
+            expires_ns = state.clock_ns + RETENTION_NS
             state.receipts.add(
                 Receipt(request.key, request.fingerprint, caller, expires_ns, *reply)
             )

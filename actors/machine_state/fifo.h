@@ -4,17 +4,17 @@
  *   bytes:  ........ [slot][slot][slot] ........
  *                    start            end         capacity
  *
- * When the free room at the front is at least half of the memory, everything is moved down. So a byte is moved at most
- * once for each byte that passes through, and the capacity is at most twice the most that was ever in the queue.
- * `fifo_trim` gives memory back after a burst; the owner calls it after dropping slots. A queue of zeros is empty and
- * has no memory. This file does not use Python.
+ * When the free space at the front is at least half of the buffer, everything is moved down. So a byte is moved at most
+ * once for each byte that passes through, and the capacity is at most twice the queue's peak size. `fifo_trim` gives
+ * memory back after a burst; the owner calls it after dropping slots. A zeroed queue is empty and owns no memory. This
+ * file does not use Python.
  */
 #pragma once
 #include <stdint.h>
 #include <stdlib.h>
 #include <string.h>
 
-enum { FIFO_LEAST_BYTES = 256, FIFO_SMALL_BYTES = 4096 };
+enum { FIFO_BYTES_MIN = 256, FIFO_SMALL_BYTES = 4096 };
 
 struct fifo {
     uint8_t *bytes;
@@ -55,10 +55,10 @@ static inline int fifo_move(struct fifo *fifo, size_t capacity)
 
 static inline size_t fifo_capacity_for(size_t bytes)
 {
-    return bytes < FIFO_LEAST_BYTES / 2 ? FIFO_LEAST_BYTES : 2 * bytes;
+    return bytes < FIFO_BYTES_MIN / 2 ? FIFO_BYTES_MIN : 2 * bytes;
 }
 
-/* Where the next `size` bytes, one slot, go; NULL: no memory. They count only after fifo_grow. */
+/* Reserve `size` bytes for the next slot; NULL: out of memory. The slot is not queued until fifo_grow. */
 static inline uint8_t *fifo_room(struct fifo *fifo, size_t size)
 {
     size_t used = fifo_bytes(fifo);

@@ -1,9 +1,9 @@
 """Effects that were started and have no result yet.
 
-Each is kept as a timer of its actor, with message id 0 and a `PendingEffect` as its body. The timer's
-deadline is the next time at which something happens to it: a pause or a lease ends, or it is given
-up. So effects share with timers their limit, their place in snapshots, and their fate when an actor
-is quarantined. `EffectIndex` is not state: timers.py keeps it in sync with the timers.
+Each is kept as a timer of its actor, with message id 0 and a `PendingEffect` as its body. The
+timer's deadline is the next time at which something happens to it: a pause or a lease ends, or it
+times out. Effects therefore share the timers' limit, their snapshot records, and their treatment
+under quarantine. `EffectIndex` is not state: timers.py keeps it in sync with the timers.
 """
 
 import re
@@ -31,7 +31,7 @@ class Phase(StrEnum):
 
 @frozen
 class Outcome:
-    """A result as bytes. That of a returned post is the `Post`."""
+    """An encoded result. For a returned post, this is the `Post`."""
 
     message_id: int
     version: int
@@ -74,8 +74,8 @@ HOST_BYTES_MAX = 100
 def host_of(effect: PendingEffect) -> str:
     """The host and port in the effect's field `url`; empty if it has none."""
     with suppress(msgspec.MsgspecError, ValueError, RecursionError):
-        if found := HOST.match(_decode_url(effect.body).url):
-            return found[1].lower().encode()[:HOST_BYTES_MAX].decode(errors="ignore")
+        if match := HOST.match(_decode_url(effect.body).url):
+            return match[1].lower().encode()[:HOST_BYTES_MAX].decode(errors="ignore")
     return ""
 
 
@@ -85,10 +85,10 @@ class EffectIndex:
 
     by_key: dict[str, int] = Factory(dict[str, int])
     ready: dict[int, dict[str, dict[str, None]]] = Factory(dict[int, dict[str, dict[str, None]]])
-    """By message id and host, the keys of those that wait for a worker. The host that was served
-    last comes last."""
+    """The keys of the effects that are waiting for a worker, by message id and host. The most
+    recently served host comes last."""
     _hosts: dict[str, str] = Factory(dict[str, str])
-    """By key, of those that are ready."""
+    """The host of each ready effect, by key."""
 
     def add(self, timer_id: int, body: bytes) -> None:
         """Record that a timer was added with this body, or changed to it."""

@@ -11,7 +11,7 @@ from attrs import Factory, define, frozen
 
 from ..limits import SECOND_NS
 
-KEPT_NS = 3_600 * SECOND_NS
+RETENTION_NS = 3_600 * SECOND_NS
 UNIT_BYTES = 256
 UNITS_MAX = 400_000
 UNITS_LOW = 300_000

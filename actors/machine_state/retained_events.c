@@ -177,7 +177,7 @@ static int is_wanted(const struct wanted *wanted, const struct event *event, con
            (event->key_length == wanted->key_length && memcmp(key, wanted->key, event->key_length) == 0);
 }
 
-static int is_behind(const uint8_t *slot, const struct position *position)
+static int is_after(const uint8_t *slot, const struct position *position)
 {
     struct event event;
     memcpy(&event, slot, sizeof event);
@@ -193,19 +193,19 @@ static int is_behind(const uint8_t *slot, const struct position *position)
 static size_t bytes_up_to(const struct retained_events *events, const struct position *position)
 {
     const struct fifo *kept = &events->kept;
-    size_t found = 0;
+    size_t offset = 0;
     for (size_t low = 0, high = events->marks.count; low < high;) {
         size_t middle = low + (high - low) / 2, at = mark_offset(events, middle) - events->first_offset;
-        if (is_behind(fifo_first(kept) + at, position)) {
+        if (is_after(fifo_first(kept) + at, position)) {
             high = middle;
         } else {
-            found = at;
+            offset = at;
             low = middle + 1;
         }
     }
-    while (found < fifo_bytes(kept) && !is_behind(fifo_first(kept) + found, position))
-        found += slot_padded(slot_length(fifo_first(kept) + found));
-    return found;
+    while (offset < fifo_bytes(kept) && !is_after(fifo_first(kept) + offset, position))
+        offset += slot_padded(slot_length(fifo_first(kept) + offset));
+    return offset;
 }
 
 static PyObject *events_after(PyObject *self, PyObject *arguments)
@@ -233,10 +233,10 @@ static PyObject *events_after(PyObject *self, PyObject *arguments)
             return NULL;
         }
     }
-    PyObject *found = Py_BuildValue("y#nO", run.count ? (const char *)fifo_first(&run) : "",
+    PyObject *result = Py_BuildValue("y#nO", run.count ? (const char *)fifo_first(&run) : "",
                                     (Py_ssize_t)fifo_bytes(&run), (Py_ssize_t)run.count, partial ? Py_True : Py_False);
     fifo_free(&run);
-    return found;
+    return result;
 }
 
 static int parse_position(PyObject *value, struct position *position)
@@ -302,7 +302,7 @@ static PyObject *events_memory(PyObject *self, void *unused)
 
 static Py_ssize_t events_count(PyObject *self) { return (Py_ssize_t)as_events(self)->kept.count; }
 
-static void events_end(PyObject *self)
+static void events_dealloc(PyObject *self)
 {
     fifo_free(&as_events(self)->kept);
     fifo_free(&as_events(self)->marks);
@@ -310,10 +310,10 @@ static void events_end(PyObject *self)
 }
 
 static PyMethodDef methods[] = {
-    {"keep", events_keep, METH_O, "Append an EVENT slot and push out the oldest beyond the limits; ValueError."},
+    {"keep", events_keep, METH_O, "Append an EVENT slot and evict the oldest beyond the limits; ValueError."},
     {"all", events_all, METH_NOARGS, "Every kept event, oldest first."},
-    {"hold", events_hold, METH_O, "Keep all events behind this position, which has passed; None: no longer."},
-    {"bytes_after", events_bytes_after, METH_O, "The size of the kept events behind a position."},
+    {"hold", events_hold, METH_O, "Keep all events after this past position; None releases the hold."},
+    {"bytes_after", events_bytes_after, METH_O, "The size of the kept events after a position."},
     {"after", events_after, METH_VARARGS,
      "(index, ordinal, number, actor type or 0, key or b'', bytes_max, caller or None): the kept events after that "
      "position that match, as a run of at most bytes_max, one at least; how many; whether any were left out."},
@@ -323,14 +323,14 @@ static PyMethodDef methods[] = {
 static PyGetSetDef properties[] = {
     {"floor", events_floor, events_set_floor, "The position of the newest event that is no longer kept.", NULL},
     {"size_bytes", events_size, NULL, "The size of the kept events.", NULL},
-    {"memory_bytes", events_memory, NULL, "What the kept events take.", NULL},
+    {"memory_bytes", events_memory, NULL, "The memory used by the kept events.", NULL},
     {NULL, NULL, NULL, NULL, NULL},
 };
 
 static PyType_Slot parts[] = {
     {Py_tp_doc, "(kept_max, kept_bytes_max): the retained events; see retained_events.py."},
     {Py_tp_new, events_new},
-    {Py_tp_dealloc, events_end},
+    {Py_tp_dealloc, events_dealloc},
     {Py_tp_methods, methods},
     {Py_tp_getset, properties},
     {Py_sq_length, events_count},

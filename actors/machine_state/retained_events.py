@@ -5,7 +5,7 @@ subscriber that reconnects, to any replica, resumes after the last event that it
 100,000 events are kept, up to 16 MiB (actors/limits.py). `floor` is the position of the newest
 event that is gone: a client that resumes from an earlier position is told that some are lost. The
 gateway knows which connection gets a new event. A private one goes only to its audience, and to
-those who ask for all of them (private_events.py).
+subscribers that asked for all private events (private_events.py).
 
 While an exporter has a hold (streams.py), all events after it are kept, plus 16 MiB before it, to
 refill a sink that has lost its tail.
@@ -28,8 +28,8 @@ SUBSCRIBED_TYPE = int(SlotType.SUBSCRIBED)
 EVENTS_LOST_TYPE = int(SlotType.EVENTS_LOST)
 
 ANSWER_BYTES_MAX = 256 * 1024
-"""How many bytes of events one answer to SUBSCRIBE holds. If there are more, its tag is 1, and the
-subscriber asks again from the last of them. So a late subscriber cannot fill a ring or a
+"""The maximum size of the events in one answer to SUBSCRIBE. If more remain, the answer's tag is 1
+and the subscriber asks again from the last one, so a late subscriber cannot fill a ring or a
 connection's buffer."""
 
 
@@ -40,13 +40,13 @@ def position_of(slot: bytes) -> Position:
 
 
 class RetainedEvents:
-    """The kept EVENT slots, oldest first. C keeps them, because it makes most of them."""
+    """The retained EVENT slots, oldest first. They are stored in C, which produces most of them."""
 
     def __init__(self, kept_max: int, kept_bytes_max: int) -> None:
         self.kept = _native.RetainedEvents(kept_max, kept_bytes_max)
 
     def __repr__(self) -> str:
-        # A handler's failure that shows its context shows this, so it is part of a reply.
+        # This is replicated: it appears in the reply if a handler's error includes its context.
         return f"<leftfold.actors.events.Events object at {id(self):#x}>"
 
     def __len__(self) -> int:

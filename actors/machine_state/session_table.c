@@ -140,7 +140,7 @@ static PyObject *sessions_restore(PyObject *self, PyObject *arguments)
     if (!id)
         return NULL;
     if (sessions_find(table, id) || floor > last || (uint64_t)PyList_Size(replies) != last - floor) {
-        PyErr_SetString(PyExc_ValueError, "a session is there twice, or does not hold the replies it says");
+        PyErr_SetString(PyExc_ValueError, "a session is duplicated, or its replies do not match its request numbers");
         return NULL;
     }
     struct session *session = sessions_add(table, id, active_ns);
@@ -186,7 +186,7 @@ static PyObject *sessions_memory(PyObject *self, void *unused)
 
 static Py_ssize_t sessions_count(PyObject *self) { return (Py_ssize_t)as_sessions(self)->table.count; }
 
-static void sessions_end(PyObject *self)
+static void sessions_dealloc(PyObject *self)
 {
     sessions_free(&as_sessions(self)->table);
     end_instance(self);
@@ -198,13 +198,13 @@ static PyMethodDef methods[] = {
     {"expire", sessions_expire, METH_O, "Forget every session that was silent for the timeout."},
     {"find", sessions_find_one, METH_O, "(id, last, floor, active_ns, replies, caller), or None."},
     {"ids", sessions_ids, METH_NOARGS, "The ids, in order of opening."},
-    {"restore", sessions_restore, METH_VARARGS, "Add what `find` gave, in order of opening; ValueError."},
+    {"restore", sessions_restore, METH_VARARGS, "Add a result of `find`, in order of opening; ValueError."},
     {NULL, NULL, 0, NULL},
 };
 
 static PyGetSetDef properties[] = {
-    {"caller", sessions_caller, NULL, "For whom the session of the present command was opened; None: nobody said.", NULL},
-    {"memory_bytes", sessions_memory, NULL, "What all sessions take, with the replies they keep.", NULL},
+    {"caller", sessions_caller, NULL, "The caller of the current command's session; None if it has none.", NULL},
+    {"memory_bytes", sessions_memory, NULL, "The memory used by all sessions, including their replies.", NULL},
     {"next_check_ns", sessions_next_check, NULL, "The session clock at which one may expire; None if never.", NULL},
     {NULL, NULL, NULL, NULL, NULL},
 };
@@ -212,7 +212,7 @@ static PyGetSetDef properties[] = {
 static PyType_Slot parts[] = {
     {Py_tp_doc, "(sessions_max, timeout_ns): the session table; see sessions.py."},
     {Py_tp_new, sessions_new},
-    {Py_tp_dealloc, sessions_end},
+    {Py_tp_dealloc, sessions_dealloc},
     {Py_tp_methods, methods},
     {Py_tp_getset, properties},
     {Py_sq_length, sessions_count},

@@ -1,20 +1,20 @@
 /* The session table, and which requests a session admits; see sessions.h. */
 #include "sessions.h"
 
-static inline uint64_t turned(uint64_t word, int bits) { return word << bits | word >> (64 - bits); }
+static inline uint64_t rotate_left(uint64_t word, int bits) { return word << bits | word >> (64 - bits); }
 
 static inline void sip_round(uint64_t v[4])
 {
     v[0] += v[1];
     v[2] += v[3];
-    v[1] = turned(v[1], 13) ^ v[0];
-    v[3] = turned(v[3], 16) ^ v[2];
-    v[0] = turned(v[0], 32);
+    v[1] = rotate_left(v[1], 13) ^ v[0];
+    v[3] = rotate_left(v[3], 16) ^ v[2];
+    v[0] = rotate_left(v[0], 32);
     v[2] += v[1];
     v[0] += v[3];
-    v[1] = turned(v[1], 17) ^ v[2];
-    v[3] = turned(v[3], 21) ^ v[0];
-    v[2] = turned(v[2], 32);
+    v[1] = rotate_left(v[1], 17) ^ v[2];
+    v[3] = rotate_left(v[3], 21) ^ v[0];
+    v[2] = rotate_left(v[2], 32);
 }
 
 /* SipHash-1-3 of an id: its two words, and a last word with the length of the message. */
@@ -52,9 +52,9 @@ struct session *sessions_find(const struct sessions *sessions, const uint8_t id[
     if (memcmp(sessions->youngest->id, id, SESSION_ID_BYTES) == 0)
         return sessions->youngest;
     for (size_t at = place_of(sessions, id);; at = (at + 1) & (sessions->capacity - 1)) {
-        struct session *found = sessions->places[at];
-        if (!found || memcmp(found->id, id, SESSION_ID_BYTES) == 0)
-            return found;
+        struct session *session = sessions->places[at];
+        if (!session || memcmp(session->id, id, SESSION_ID_BYTES) == 0)
+            return session;
     }
 }
 
@@ -164,7 +164,7 @@ void sessions_remove(struct sessions *sessions, struct session *session)
     size_t at = place_of(sessions, session->id);
     while (sessions->places[at] != session)
         at = (at + 1) & mask;
-    /* Close the gap: move each following session into it that the gap would make unreachable. */
+    /* Close the gap: move into it each later session that it would make unreachable. */
     for (size_t next = (at + 1) & mask; sessions->places[next]; next = (next + 1) & mask) {
         size_t home = place_of(sessions, sessions->places[next]->id);
         if (((next - home) & mask) >= ((next - at) & mask)) {

@@ -17,30 +17,30 @@ struct session {
     uint64_t last;       /* request: applied up to here */
     uint64_t floor;      /* request: the client has the answers up to here */
     int64_t active_ns;   /* session clock */
-    struct fifo replies; /* of floor + 1 ... last, as they were sent */
-    char *caller;        /* for whom it was opened, UTF-8; NULL: not specified */
+    struct fifo replies; /* for requests floor + 1 ... last, as they were sent */
+    char *caller;        /* the caller that opened it, in UTF-8; NULL: not specified */
     size_t caller_bytes;
     struct session *before, *after;  /* by opening */
     struct session *older, *younger; /* by activity */
 };
 
 struct sessions {
-    struct session **places; /* capacity many, a power of two, at most half full */
+    struct session **places; /* `capacity` buckets, a power of two; at most half are used */
     size_t capacity, count;
-    uint64_t key[2];                   /* random; set before the first session comes, and never again */
+    uint64_t key[2];                   /* random; set once, before the first session is added */
     struct session *first, *newest;    /* by opening */
     struct session *oldest, *youngest; /* by activity, unless `unsorted` */
     int unsorted;
-    const struct session *current; /* whose command is being applied; NULL: nobody's */
+    const struct session *current; /* the session of the command being applied, or NULL */
 };
 
 /* The outcome of admitting a request. */
 enum verdict { VERDICT_APPLY, VERDICT_AGAIN, VERDICT_GAP, VERDICT_BAD, VERDICT_FORGOTTEN, VERDICT_WINDOW };
 
 struct session *sessions_find(const struct sessions *sessions, const uint8_t id[SESSION_ID_BYTES]);
-/* A new session, the last by opening; NULL: no memory. The id must not be there. */
+/* Add a session, last in opening order; NULL: out of memory. The id must be new. */
 struct session *sessions_add(struct sessions *sessions, const uint8_t id[SESSION_ID_BYTES], int64_t active_ns);
-/* Note for whom a new session was opened; 0: no memory. */
+/* Record the caller of a new session; 0: out of memory. */
 int session_set_caller(struct session *session, const char *caller, size_t bytes);
 /* The session that has been idle longest; NULL: there is none. */
 struct session *sessions_oldest(struct sessions *sessions);
@@ -52,5 +52,5 @@ void sessions_free(struct sessions *sessions);
 int64_t session_expiry_ns(const struct session *session, int64_t timeout_ns);
 enum verdict session_admit(struct session *session, uint64_t request, uint32_t unanswered, uint64_t window,
                            uint64_t bytes_max);
-/* The kept reply of a request that session_admit found to be there AGAIN; it walks, over at most a window. */
+/* The stored reply to a request whose verdict was VERDICT_AGAIN. This scans at most one window of replies. */
 const uint8_t *session_reply(const struct session *session, uint64_t request);

@@ -1,16 +1,16 @@
 """Sessions: each request changes the state at most once (I9).
 
-A client numbers its requests 1, 2, 3, ... without gaps, and says with each how many are unanswered.
-So `request - unanswered` is the floor: the client has the answers to all requests up to it. Replies
-above the floor are kept, and a retried request gets the same bytes. A request that
-does not fit changes nothing, but replies that it confirms are dropped.
+A client numbers its requests 1, 2, 3, ... without gaps, and reports with each how many are still
+unanswered. So `request - unanswered` is the floor: the client has the answers to all requests up to
+it. Replies above the floor are kept, and a retried request gets the same bytes. A request that is
+not admitted changes nothing, except that the replies it acknowledges are dropped.
 
 Age is measured in log time without the jumps at the start of a term. So no session ages
 during an election or while the cluster is stopped. Old sessions are removed only at TIME entries
 and when a session is opened.
 
 The table is in C (sessions.h), because every command needs it; actors/machine/command_loop.c admits
-requests and keeps replies. This file is how Python sees the table.
+requests and keeps replies. This file is its Python interface.
 """
 
 from collections.abc import Iterator
@@ -22,7 +22,8 @@ from .. import _native
 
 @frozen
 class Session:
-    """One client's identity, as it is now: what was applied, and the replies it may ask for."""
+    """A snapshot of one client's session: what was applied, and the replies it may still ask
+    for."""
 
     id: bytes
     last: int
@@ -31,11 +32,11 @@ class Session:
     # The padded REPLY slots of the requests floor+1 ... last.
     replies: list[bytes]
     caller: bytes = b""
-    """For whom it was opened, if the client said so."""
+    """The caller for whom it was opened, if the client named one."""
 
     @property
     def replies_bytes(self) -> int:
-        """What is kept."""
+        """The total size of the stored replies."""
         return sum(map(len, self.replies))
 
 
@@ -47,7 +48,7 @@ class Sessions:
         self.table = _native.Sessions(sessions_max, timeout_ns)
 
     def __repr__(self) -> str:
-        # A handler's failure that shows its context shows this, so it is part of a reply.
+        # This is replicated: it appears in the reply if a handler's error includes its context.
         return f"<leftfold.actors.sessions.Sessions object at {id(self):#x}>"
 
     def __len__(self) -> int:
@@ -55,18 +56,18 @@ class Sessions:
 
     def __iter__(self) -> Iterator[Session]:
         for id in self.table.ids():
-            found = self.find(id)
-            assert found is not None
-            yield found
+            session = self.find(id)
+            assert session is not None
+            yield session
 
     def find(self, id: bytes) -> Session | None:
         """A read-only view of a session."""
-        found = self.table.find(id)
-        return None if found is None else Session(*found)
+        fields = self.table.find(id)
+        return None if fields is None else Session(*fields)
 
     def open(self, id: bytes, clock_ns: int, caller: bytes = b"") -> int | None:
-        """Open a session, or find it open; its last request applied. None: there are too many.
-        -1: it is open for another caller."""
+        """Open a session unless it is already open, and return its last applied request. Returns
+        None if there are too many sessions, and -1 if it belongs to another caller."""
         return self.table.open(id, clock_ns, caller)
 
     def close(self, id: bytes) -> None:
@@ -79,7 +80,7 @@ class Sessions:
 
     @property
     def next_check_ns(self) -> int | None:
-        """The session clock at which the next may expire."""
+        """The earliest session clock time at which a session may expire."""
         return self.table.next_check_ns
 
     def restore(

@@ -53,7 +53,7 @@ class State:
     previous_build: bytes = b""
     # The name of the build that an operator rolled back. Only an UPGRADE entry reactivates it.
     withdrawn_build: str = ""
-    # A context that a handler shows is part of its reply, so this is left out.
+    # Left out of the repr, which can reach a reply through a handler's context.
     streams: Streams = field(factory=Streams, repr=False)
     # The name of the build that was active before calls were checked (rules.py), if it stayed.
     unchecked_build: str = field(default="", repr=False)
@@ -63,7 +63,8 @@ class State:
     wills: Wills = field(factory=Wills, repr=False)
     # The ids that the log has given to names (protocol/assigned_ids.py).
     ids: dict[str, int] = field(factory=dict[str, int], repr=False)
-    # Where in the log the actors were created to which posts may return (machine/lifetimes.py).
+    # The log position at which each actor was created, for actors to which a post may be returned
+    # (machine/lifetimes.py).
     creations: dict[tuple[int, bytes], tuple[int, int]] = field(
         factory=dict[tuple[int, bytes], tuple[int, int]], repr=False
     )

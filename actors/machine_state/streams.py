@@ -1,11 +1,12 @@
 """The replicated state of streams: a retention hold for each exporter, a position for each importer.
 
 A hold keeps the events that its exporter has not written yet, beyond those that are kept anyway. It
-has a limit in bytes and one in time, so that a forgotten exporter cannot fill memory and disk. A hold
-that passes one is dropped: it keeps nothing any more, and stays in the list with the reason.
+has a limit in bytes and one in time, so that a forgotten exporter cannot fill memory and disk. A
+hold that exceeds either is dropped: it no longer retains anything, and stays in the list with the
+reason.
 
 A source's position changes in the same step as the command that its message became
-(machine/imports.py), so each message is taken once.
+(machine/imports.py), so each message is applied exactly once.
 """
 
 from attrs import Factory, define, evolve, frozen
@@ -38,7 +39,8 @@ class Hold:
     """Where the export began. An empty sink is filled from there."""
     position: Position
     sink_end: SinkEnd | None = None
-    """A sink with this end lacks nothing up to `position`: the exporter left out what is between."""
+    """A sink that ends here is complete up to `position`: the exporter filtered out the events in
+    between."""
     bytes_max: int = HOLD_BYTES
     age_max_ns: int = HOLD_AGE_NS
     renewed_ns: int = 0
@@ -51,7 +53,8 @@ class DeadLetter:
     """A message that was read from a stream but not executed."""
 
     position: str
-    """In the stream; if a retry has failed, RETRY_MARK and the number of what was retried."""
+    """Its position in the stream. After a failed retry: RETRY_MARK and the number of the retried
+    letter."""
     reason: str
 
 
@@ -60,13 +63,13 @@ class Source:
     """How far a stream was imported."""
 
     position: str = ""
-    """Of the last message that was taken, as the stream writes it."""
+    """The position of the last consumed message, in the stream's own format."""
     checksum: int = 0
-    """Of that message, to notice when another stream has taken the name."""
+    """The checksum of that message, to detect that another stream has taken over the name."""
     taken: int = 0
     returned: int = 0
     repeated: int = 0
-    """Posts that had come before, by another stream."""
+    """The number of posts that had already arrived through another stream."""
     set_aside: int = 0
     dead_letters: list[DeadLetter] = Factory(list[DeadLetter])
     """The most recent dead letters."""
@@ -74,17 +77,19 @@ class Source:
 
 @define
 class Tracking:
-    """What is known of a source whose importer stores dead letters. They are numbered by `set_aside`."""
+    """The state of a source whose importer stores dead letters. They are numbered by
+    `set_aside`."""
 
     series: int
     """The log time at which this began. It distinguishes these dead letters from those of another cluster, or
     of a source of the same name that was forgotten."""
     stored: int
-    """Those up to this number are in the importer's file."""
+    """Dead letters up to this number are in the importer's file."""
     retried: int
-    """Those up to this number were retried or discarded."""
+    """Dead letters up to this number were retried or discarded."""
     skipped: int = 0
-    """Messages before the position that were not taken, in a stream that can only count its losses."""
+    """The number of messages lost before the position, for a stream that can only count its
+    losses."""
 
 
 @define
@@ -94,11 +99,12 @@ class Streams:
     holds: dict[str, Hold] = Factory(dict[str, Hold])
     sources: dict[str, Source] = Factory(dict[str, Source])
     cluster_name: str = ""
-    """By which other clusters post to this one."""
+    """The name under which other clusters post to this one."""
     senders: dict[str, Stamp] = Factory(dict[str, Stamp])
     """The last post of each other cluster."""
     forgotten: int = 0
-    """How many sources were forgotten. What is imported again then starts effects with new keys."""
+    """How many sources were forgotten. A message that is imported again therefore starts effects
+    with new keys."""
     tracking: dict[str, Tracking] | UnsetType = UNSET
     """By source. While unset it is left out of snapshots, as cluster versions before 6 require."""
 
@@ -113,7 +119,7 @@ class Streams:
         self.tracking = (others | {source: tracking} if tracking else others) or UNSET
 
     def has_room_for(self, hold: str, *, with_reserve: bool = False) -> bool:
-        """Whether there is a hold of this name, or may be one."""
+        """Whether a hold with this name exists or can be created."""
         reserve = HOLDS_RESERVE if with_reserve else 0
         return hold in self.holds or len(self.holds) < HOLDS_MAX + reserve
 
@@ -123,19 +129,19 @@ class Streams:
         events.kept.hold(min(positions, default=None))
 
     def drop_holds(self, events: RetainedEvents, time_ns: int, clock_ns: int) -> dict[str, str]:
-        """Drop the holds that have passed a limit; returns the reason for each."""
+        """Drop the holds that have exceeded a limit; returns the reason for each."""
         dropped: dict[str, str] = {}
         for name, hold in self.holds.items():
-            if not hold.dropped and (why := _excess(hold, events, time_ns, clock_ns)):
-                self.holds[name] = evolve(hold, dropped=why)
+            if not hold.dropped and (reason := _exceeded_limit(hold, events, time_ns, clock_ns)):
+                self.holds[name] = evolve(hold, dropped=reason)
                 self.protect(events)
-                dropped[name] = why
+                dropped[name] = reason
         return dropped
 
 
-def _excess(hold: Hold, events: RetainedEvents, time_ns: int, clock_ns: int) -> str:
-    """Which limit the hold has passed, if any. It runs after each entry: the first test of each
-    limit spares the search."""
+def _exceeded_limit(hold: Hold, events: RetainedEvents, time_ns: int, clock_ns: int) -> str:
+    """The limit that the hold has exceeded, if any. This runs after every entry, so each limit has
+    a cheap check before the search."""
     kept = events.kept
     if kept.size_bytes > hold.bytes_max and kept.bytes_after(hold.position) > hold.bytes_max:
         return f"more than {hold.bytes_max} bytes of events waited"

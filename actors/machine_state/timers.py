@@ -3,12 +3,11 @@ id).
 
 Timers fire only in TIME entries. Logic reports the next deadline, and the leader writes such an
 entry when it is due, so an idle replica writes nothing, and the ordinals of an entry's commands are
-their positions. A command that arrives meanwhile may run first; its handler sees the time, and can
-tell.
+their positions. A command that arrives meanwhile may run first; its handler can tell from the time.
 
-A timer gets its id when a handler sets it, so the order is the same on every replica. The dict is
-the state. The heap is only an index, which is rebuilt after a restore; a cancelled
-timer, or a deadline that was moved, stays in it until it comes to the top.
+A timer gets its id when a handler sets it, so the order is deterministic. The dict is the state.
+The heap is only an index, which is rebuilt after a restore; a cancelled timer, or a deadline that
+was moved, stays in it until it comes to the top.
 """
 
 from collections.abc import Container
@@ -21,11 +20,11 @@ from attrs import Factory, define, evolve, field, frozen
 from .pending_effects import CANCELLED_NS, EFFECT, NEVER_NS, EffectIndex, Phase, decode_effect
 
 ORDINAL_SHIFT = 14
-"""More timers than one command sets."""
+"""Enough bits for all the timers that one command can set."""
 INDEX_SHIFT = 13 + ORDINAL_SHIFT
-"""More commands than an entry holds."""
+"""Enough bits for all the commands in one entry."""
 PARKED_RUNS_MAX = 100
-"""Of one schedule."""
+"""Per schedule."""
 
 
 @frozen
@@ -118,12 +117,15 @@ class Timers:
         self.restore(evolve(timer, deadline_ns=NEVER_NS))
         self.parked[timer.id] = Parked(timer.id, timer.deadline_ns, failure)
 
-    def park_run(self, run: Timer, failure: str, position: tuple[int, int], most: int) -> None:
+    def park_run(
+        self, run: Timer, failure: str, position: tuple[int, int], timers_max: int
+    ) -> None:
         """Park the failed run of a schedule as a timer of its own, so that the schedule continues.
-        Without room for that, or at `most` timers, the schedule itself is parked at this run."""
+        If too many runs are parked, or there are `timers_max` timers, the schedule itself is parked
+        at this run."""
         schedule = self.schedules[run.id]
         failed = tuple(id for id in schedule.failed_runs if id in self.by_id)
-        if len(failed) < PARKED_RUNS_MAX and len(self.by_id) < most:
+        if len(failed) < PARKED_RUNS_MAX and len(self.by_id) < timers_max:
             run = evolve(run, id=self.reserve(position))
             self.schedules[schedule.timer_id] = evolve(schedule, failed_runs=(*failed, run.id))
         self.park(run, failure)

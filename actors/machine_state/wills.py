@@ -16,13 +16,13 @@ from ..post import EncodedCommand
 OWNERS_MAX = 200_000
 WILLS_PER_OWNER_MAX = 8
 WILL_BYTES_MAX = 256
-"""Of key and body together."""
+"""For key and body together."""
 STEP_NS = SECOND_NS // 4
 """Deadlines are rounded up to this, so that they need few TIME entries."""
 
 
 class OnBehalf(NamedTuple):
-    """The cause of a command that runs for a caller whose session is not there."""
+    """The cause of a command that runs for a caller without a session."""
 
     caller: str
     owner: bytes
@@ -31,7 +31,7 @@ class OnBehalf(NamedTuple):
 
 
 @define
-class Testator:
+class WillOwner:
     """An owner of wills."""
 
     owner: bytes
@@ -44,7 +44,7 @@ class Testator:
 class Wills:
     """All wills, by owner and by deadline."""
 
-    by_owner: dict[bytes, Testator] = Factory(dict[bytes, Testator])
+    by_owner: dict[bytes, WillOwner] = Factory(dict[bytes, WillOwner])
     _by_deadline: dict[int, set[bytes]] = Factory(dict[int, set[bytes]])
 
     @property
@@ -62,7 +62,7 @@ class Wills:
         if owner not in self.by_owner:
             if len(self.by_owner) >= OWNERS_MAX:
                 raise Rejected("too many users have commands for leaving: try again later")
-            self.restore(Testator(owner, caller, 0, []))
+            self.restore(WillOwner(owner, caller, 0, []))
         self.by_owner[owner].commands = [*others, command]
         self.postpone(owner, deadline_ns)
 
@@ -75,14 +75,14 @@ class Wills:
 
     def postpone(self, owner: bytes, deadline_ns: int) -> None:
         """Move an owner's deadline, but never to an earlier time."""
-        testator = self.by_owner.get(owner)
+        will_owner = self.by_owner.get(owner)
         deadline_ns = -(-deadline_ns // STEP_NS) * STEP_NS
-        if testator is not None and deadline_ns > testator.deadline_ns:
-            self._unschedule(testator)
-            testator.deadline_ns = deadline_ns
-            self.restore(testator)
+        if will_owner is not None and deadline_ns > will_owner.deadline_ns:
+            self._unschedule(will_owner)
+            will_owner.deadline_ns = deadline_ns
+            self.restore(will_owner)
 
-    def take_due(self, clock_ns: int, count_max: int) -> list[Testator]:
+    def take_due(self, clock_ns: int, count_max: int) -> list[WillOwner]:
         """Remove and return those whose deadline has passed, by deadline and then by owner."""
         due = sorted(
             (deadline_ns, owner)
@@ -92,24 +92,24 @@ class Wills:
         )
         return [self._remove(owner) for _, owner in due[:count_max]]
 
-    def restore(self, testator: Testator) -> None:
+    def restore(self, will_owner: WillOwner) -> None:
         """Add an owner as it is."""
-        self.by_owner[testator.owner] = testator
-        self._by_deadline.setdefault(testator.deadline_ns, set()).add(testator.owner)
+        self.by_owner[will_owner.owner] = will_owner
+        self._by_deadline.setdefault(will_owner.deadline_ns, set()).add(will_owner.owner)
 
     def _others(self, owner: bytes, command: EncodedCommand) -> list[EncodedCommand]:
-        testator = self.by_owner.get(owner)
-        commands = [] if testator is None else testator.commands
+        will_owner = self.by_owner.get(owner)
+        commands = [] if will_owner is None else will_owner.commands
         name = command.message_id, command.key
         return [other for other in commands if (other.message_id, other.key) != name]
 
-    def _remove(self, owner: bytes) -> Testator:
-        testator = self.by_owner.pop(owner)
-        self._unschedule(testator)
-        return testator
+    def _remove(self, owner: bytes) -> WillOwner:
+        will_owner = self.by_owner.pop(owner)
+        self._unschedule(will_owner)
+        return will_owner
 
-    def _unschedule(self, testator: Testator) -> None:
-        owners = self._by_deadline[testator.deadline_ns]
-        owners.remove(testator.owner)
+    def _unschedule(self, will_owner: WillOwner) -> None:
+        owners = self._by_deadline[will_owner.deadline_ns]
+        owners.remove(will_owner.owner)
         if not owners:
-            del self._by_deadline[testator.deadline_ns]
+            del self._by_deadline[will_owner.deadline_ns]

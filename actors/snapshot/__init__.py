@@ -6,7 +6,7 @@ actor_codec.py    how the instances of one actor type are encoded
 large_fields.py   large dicts and lists, which are written piece by piece
 table_runs.py     the items of a Table, which C encodes in place
 batching.py       how many actors are encoded at once
-depth.py          room for deeply nested states
+depth.py          a higher recursion limit for deeply nested states
 comparison.py     the digests by which replicas compare their states
 round_trip.py     whether a value survives serialization
 """

@@ -29,11 +29,11 @@ class ActorCodec:
         return self.actor.decode_states(version, payload)
 
     @cached_property
-    def cuts(self) -> tuple[large_fields.LargeField, ...]:
+    def splittable_fields(self) -> tuple[large_fields.LargeField, ...]:
         """The fields that are written piece by piece if they are large."""
-        return large_fields.cuts(self.actor.cls)
+        return large_fields.splittable_fields(self.actor.cls)
 
     def large(self, instance: Any) -> list[tuple[large_fields.LargeField, large_fields.Container]]:
         """The large dicts and lists of this actor."""
-        found = [(cut, cut.container(instance)) for cut in self.cuts]
-        return [(cut, container) for cut, container in found if container is not None]
+        candidates = [(field, field.container(instance)) for field in self.splittable_fields]
+        return [(field, container) for field, container in candidates if container is not None]

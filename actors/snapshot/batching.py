@@ -1,8 +1,8 @@
 """Divides many items into batches that are encoded in one call each.
 
-The size of a batch depends only on the items: it begins small, grows, and follows the bytes of the
-batch before; one that became too large is halved. So the same items in the same order are always
-divided in the same places, in every process.
+The size of a batch depends only on the items: it starts small, grows, and adapts to the encoded
+size of the previous batch; one that became too large is halved. So the same items in the same order
+are always divided at the same points: batching is deterministic.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -11,8 +11,8 @@ from typing import Any, Protocol, TypeVar
 
 COUNT_FIRST = 256
 COUNT_MAX = 4_096
-BYTES_GOAL = 256 << 10
-BYTES_MAX = 4 * BYTES_GOAL
+BYTES_TARGET = 256 << 10
+BYTES_MAX = 4 * BYTES_TARGET
 
 
 class Piece(Protocol):
@@ -26,19 +26,19 @@ Column = list[Any]
 
 
 def cut(columns: Sequence[Iterable[Any]], encode: Callable[..., P]) -> Iterator[P]:
-    """The encoded batches, in order. `encode` gets as many items of each column.
+    """The encoded batches, in order. `encode` receives the same number of items from each column.
 
     A batch is larger than BYTES_MAX only if it is a single item.
     """
-    rest = [iter(column) for column in columns]
+    iterators = [iter(column) for column in columns]
     count = COUNT_FIRST
-    while (batch := [list(islice(column, count)) for column in rest])[0]:
+    while (batch := [list(islice(column, count)) for column in iterators])[0]:
         size = 0
         for piece in halved(batch, encode):
             yield piece
             size += len(piece.payload)
-        fitting = BYTES_GOAL * len(batch[0]) // size
-        count = max(1, min(COUNT_MAX, 4 * count, fitting))
+        count_for_target = BYTES_TARGET * len(batch[0]) // size
+        count = max(1, min(COUNT_MAX, 4 * count, count_for_target))
 
 
 def halved(batch: list[Column], encode: Callable[..., P]) -> Iterator[P]:

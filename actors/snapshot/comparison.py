@@ -1,13 +1,13 @@
 """The digests by which replicas compare their states, and find the actor that differs.
 
-`digest` is that of the whole state except what affects no later command: replies and events that
-are kept for clients (they were compared when they went out), holds and sources (they follow from
+`digest` covers the whole state, except for what cannot affect a later command: the replies and
+events retained for clients (compared when they were emitted), holds and sources (derived from
 those), and quarantined actors.
 
-Where two digests differ, `table` has a number for each of 4,096 groups of actors, and one for what
-belongs to no actor. Replicas compare these numbers, and then those of the group that differs, until
-it holds a single actor. A CHECK entry without a body asks for a digest, one with a `Group` for a
-table.
+If two digests differ, `table` computes a checksum for each of 4,096 groups of actors, and one for
+the state that belongs to no actor. Replicas compare these checksums, and then those of the group
+that differs, until it holds a single actor. A CHECK entry without a body asks for a digest, one
+with a `Group` for a table.
 """
 
 from array import array
@@ -36,9 +36,9 @@ GROUP_BITS = 12
 GROUPS = 1 << GROUP_BITS
 HASH_BITS = 60
 REST = 0
-"""The place in a table of what belongs to no actor; the groups follow."""
+"""The index in a table of the state that belongs to no actor; the groups follow."""
 KEYS_BYTES_MAX = 32 * 1024
-SESSIONS_AT_ONCE = 1_000
+SESSIONS_PER_BATCH = 1_000
 _GROUP = Struct("<BQ")
 
 
@@ -50,7 +50,7 @@ class Group:
     prefix: int = 0
 
     def encode(self) -> bytes:
-        """The bytes that `read` reads."""
+        """The inverse of `read`."""
         return _GROUP.pack(self.bits, self.prefix)
 
     @classmethod
@@ -58,19 +58,19 @@ class Group:
         """The group in the body of a CHECK entry, if there is one."""
         return cls(*_GROUP.unpack(body)) if len(body) == _GROUP.size else None
 
-    def part(self, place: int) -> "Group | None":
-        """The group at this place of its table; None if a hash has no more bits."""
+    def part(self, index: int) -> "Group | None":
+        """The subgroup at this index of the group's table; None if the hash has no more bits."""
         bits = self.bits + GROUP_BITS
-        return Group(bits, self.prefix << GROUP_BITS | (place - 1)) if bits < HASH_BITS else None
+        return Group(bits, self.prefix << GROUP_BITS | (index - 1)) if bits < HASH_BITS else None
 
 
 @define
 class Table:
-    """The numbers of one group's parts."""
+    """The checksums of one group's subgroups."""
 
     values: "array[int]" = field(factory=lambda: array("I", bytes(4 * (GROUPS + 1))))
     actors: list[tuple[int, int, bytes]] = field(factory=list[tuple[int, int, bytes]])
-    """(place, actor type, key) of the actors in it."""
+    """(index, actor type, key) of the actors in it."""
     has_all: bool = True
     """Whether `actors` has all of them."""
 
@@ -78,13 +78,13 @@ class Table:
 def digest(app: App, state: State, seed: int) -> bytes:
     """BLAKE2b over all that later commands depend on."""
     if state.quarantined:
-        state = evolve(state, actors=_without(state))
+        state = evolve(state, actors=_healthy_actors(state))
     with more_depth():
         return _digest(app, state, seed)
 
 
 def _digest(app: App, state: State, seed: int) -> bytes:
-    found = records.Digest()
+    hasher = records.Digest()
     bare = evolve(
         state,
         sessions=Sessions(1, 1),
@@ -94,21 +94,21 @@ def _digest(app: App, state: State, seed: int) -> bytes:
         receipts=Receipts(),
     )
     for record in Writer(app, bare, seed, False).records():
-        found.add(record)
+        hasher.add(record)
     for part in _sessions(state):
-        found.add(part)
-    return found.value()
+        hasher.add(part)
+    return hasher.value()
 
 
 def table(state: State, group: Group) -> Table:
-    """The numbers of the parts of this group. The order of actors does not matter."""
+    """The checksums of this group's subgroups. The order of actors does not matter."""
     with more_depth():
         return _table(state, group)
 
 
 def _table(state: State, group: Group) -> Table:
-    found = Table()
-    values = found.values
+    result = Table()
+    values = result.values
     shift = HASH_BITS - group.bits - GROUP_BITS
     keys_bytes = 0
 
@@ -116,9 +116,9 @@ def _table(state: State, group: Group) -> Table:
         hashed = hash_of(actor_type, key)
         if hashed >> (HASH_BITS - group.bits) != group.prefix:
             return 0
-        place = 1 + (hashed >> shift & (GROUPS - 1))
-        values[place] = (values[place] + crc32(encoded, place)) & 0xFFFFFFFF
-        return place
+        index = 1 + (hashed >> shift & (GROUPS - 1))
+        values[index] = (values[index] + crc32(encoded, index)) & 0xFFFFFFFF
+        return index
 
     for id, instances in state.actors.items():
         for key, instance in instances.items():
@@ -130,11 +130,11 @@ def _table(state: State, group: Group) -> Table:
                 raise
             except Exception:  # noqa: BLE001 (a value that no snapshot can hold)
                 encoded = b""
-            place = add(id, key, encoded)
-            if place and found.has_all:
+            index = add(id, key, encoded)
+            if index and result.has_all:
                 keys_bytes += len(key) + 8
-                found.has_all = keys_bytes <= KEYS_BYTES_MAX
-                found.actors.append((place, id, key))
+                result.has_all = keys_bytes <= KEYS_BYTES_MAX
+                result.actors.append((index, id, key))
     for name, quarantine in state.quarantined.items():
         add(*name, encode_body(quarantine))
     for timer in state.timers.by_id.values():
@@ -147,7 +147,7 @@ def _table(state: State, group: Group) -> Table:
     for part in _sessions(state):
         rest = crc32(part, rest)
     values[REST] = rest
-    return found
+    return result
 
 
 def hash_of(actor_type: int, key: bytes) -> int:
@@ -158,30 +158,37 @@ def hash_of(actor_type: int, key: bytes) -> int:
 
 def _sessions(state: State) -> Iterator[bytes]:
     """All sessions, without the replies that they keep."""
-    found = ((one.id + one.caller, one.last, one.floor, one.active_ns) for one in state.sessions)
-    while part := list(islice(found, SESSIONS_AT_ONCE)):
-        yield encode_body(part)
+    rows = (
+        (session.id + session.caller, session.last, session.floor, session.active_ns)
+        for session in state.sessions
+    )
+    while batch := list(islice(rows, SESSIONS_PER_BATCH)):
+        yield encode_body(batch)
 
 
-def _without(state: State) -> dict[int, StateTable[bytes, object]]:
+def _healthy_actors(state: State) -> dict[int, StateTable[bytes, object]]:
     """The actors that are not quarantined."""
     types = {id for id, _ in state.quarantined}
     return {
         id: StateTable(
-            (key, one) for key, one in found.items() if (id, key) not in state.quarantined
+            (key, instance)
+            for key, instance in instances.items()
+            if (id, key) not in state.quarantined
         )
         if id in types
-        else found
-        for id, found in state.actors.items()
+        else instances
+        for id, instances in state.actors.items()
     }
 
 
 def _timers(state: State) -> Timers:
     """The timers of actors that are not quarantined, without the id of the next one."""
     timers = state.timers
-    kept = {
+    healthy = {
         id: timer
         for id, timer in timers.by_id.items()
         if (timer.actor_type, timer.key) not in state.quarantined
     }
-    return Timers(0, kept, schedules={id: s for id, s in timers.schedules.items() if id in kept})
+    return Timers(
+        0, healthy, schedules={id: s for id, s in timers.schedules.items() if id in healthy}
+    )

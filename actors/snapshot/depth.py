@@ -1,4 +1,4 @@
-"""Room for states that are nested more deeply than Python calls may be.
+"""Raises the recursion limit for states that are nested more deeply than Python allows.
 
 A handler can add one level with each command, so a tree or a linked list gets deeper than any single
 command could make it. Snapshots must be able to hold it.

@@ -1,6 +1,6 @@
-"""What a snapshot holds: a stream of records, which is the same for the same state.
+"""The snapshot format: a stream of records that depends only on the state.
 
-    u32 length of all of it │ u8 kind │ u32 CRC-32 of length, kind and payload │ payload
+    u32 total length │ u8 kind │ u32 CRC-32 of length, kind and payload │ payload
 
     BUILD        a msgpack array: the records of the active build and of the previous one
                  (build_record.py), and the name of one that was rolled back; then, if there is one,
@@ -20,7 +20,7 @@
     RANDOM_KEY   32 bytes; from cluster version 6 on, if the app uses `context.secure_rng`
     STREAMS      a msgpack map: `Streams`; missing if it is empty
     RECEIPTS     a msgpack array of `Receipt`, oldest first; from cluster version 6 on
-    WILLS        a msgpack array of `Testator`; from cluster version 6 on
+    WILLS        a msgpack array of `WillOwner`; from cluster version 6 on
     EVENTS       a msgpack array of EVENT slots
     END          the number of records before it, and BLAKE2b over them
 
@@ -48,7 +48,7 @@ from ..machine_state.receipts import Receipt
 from ..machine_state.state import Quarantine
 from ..machine_state.streams import Streams
 from ..machine_state.timers import Parked, Schedule, Timer
-from ..machine_state.wills import Testator
+from ..machine_state.wills import WillOwner
 from ..schema.routes import encode_body
 
 FORMAT = 2
@@ -66,7 +66,7 @@ PART = Struct("<HHIHHI")
 class Builds(NamedTuple):
     """The payload of BUILD."""
 
-    in_force: bytes
+    active: bytes
     previous: bytes
     withdrawn: str
     unchecked: str = ""
@@ -106,7 +106,7 @@ ORDER: tuple[int, ...] = (
     Kind.EVENTS,
     Kind.END,
 )
-"""Holds come before the events, since they say how many of them are kept."""
+"""Holds come before the events, since they determine how many of them are kept."""
 
 
 @frozen
@@ -125,13 +125,13 @@ class TimerSummary:
 
     name: str
     actor_type: int
-    # Of the message, which is the same in all timers.
+    # The message's version, which is the same in all timers.
     version: int
 
 
 @frozen
 class Header:
-    """The scalars of the state, and what must fit the App that restores it."""
+    """The scalars of the state, and the metadata that the restoring App must match."""
 
     app: str
     seed: int
@@ -180,7 +180,7 @@ decode_creations = msgspec.msgpack.Decoder(list[tuple[tuple[int, bytes], tuple[i
 decode_schedules = msgspec.msgpack.Decoder(list[Schedule]).decode
 decode_streams = msgspec.msgpack.Decoder(Streams).decode
 decode_receipts = msgspec.msgpack.Decoder(list[Receipt]).decode
-decode_wills = msgspec.msgpack.Decoder(list[Testator]).decode
+decode_wills = msgspec.msgpack.Decoder(list[WillOwner]).decode
 decode_events = msgspec.msgpack.Decoder(list[bytes]).decode
 _decode_header = msgspec.msgpack.Decoder(Header).decode
 
@@ -189,7 +189,7 @@ class Record(NamedTuple):
     """One record of a stream."""
 
     kind: int
-    whole: memoryview
+    raw: memoryview
     payload: memoryview
 
 
@@ -219,10 +219,10 @@ def record(kind: Kind, *payload: bytes) -> bytes:
     length = RECORD.size + sum(map(len, payload))
     if length >= 1 << 32:
         raise OverflowError(f"a record of {length} bytes is longer than 4 GiB")
-    check = crc32(LENGTH_AND_KIND.pack(length, kind))
+    checksum = crc32(LENGTH_AND_KIND.pack(length, kind))
     for piece in payload:
-        check = crc32(piece, check)
-    return b"".join((RECORD.pack(length, kind, check), *payload))
+        checksum = crc32(piece, checksum)
+    return b"".join((RECORD.pack(length, kind, checksum), *payload))
 
 
 def encode_header(header: Header) -> bytes:
@@ -251,7 +251,7 @@ def read_header(chunks: Iterable[bytes]) -> Header:
         try:
             return decode_header(payload)
         except (msgspec.MsgspecError, ValueError) as error:
-            raise SnapshotRefused(f"the snapshot's header does not decode: {error}") from error
+            raise SnapshotRefused(f"the snapshot's header cannot be decoded: {error}") from error
     raise SnapshotRefused("the snapshot does not begin with its header")
 
 
@@ -259,29 +259,31 @@ def split(chunks: Iterable[bytes]) -> Iterator[Record]:
     """The records of a stream, each checked against its CRC. A record's views are valid until the next."""
     number = 0
     pieces: list[bytes] = []
-    have, need = 0, RECORD.size
+    available, needed = 0, RECORD.size
     for chunk in chunks:
         pieces.append(chunk)
-        have += len(chunk)
-        if have < need:
+        available += len(chunk)
+        if available < needed:
             continue
         data = memoryview(pieces[0] if len(pieces) == 1 else b"".join(pieces))
-        start, need = 0, RECORD.size
-        while have - start >= RECORD.size:
-            length, kind, check = RECORD.unpack_from(data, start)
+        start, needed = 0, RECORD.size
+        while available - start >= RECORD.size:
+            length, kind, checksum = RECORD.unpack_from(data, start)
             if length < RECORD.size:
                 raise SnapshotRefused(f"record {number + 1} of the snapshot has no length")
-            if have - start < length:
-                need = length
+            if available - start < length:
+                needed = length
                 break
-            whole = data[start : start + length]
-            payload = whole[RECORD.size :]
+            raw = data[start : start + length]
+            payload = raw[RECORD.size :]
             number += 1
-            if crc32(payload, crc32(LENGTH_AND_KIND.pack(length, kind))) != check:
-                raise SnapshotRefused(f"record {number} of the snapshot does not fit its checksum")
-            yield Record(kind, whole, payload)
+            if crc32(payload, crc32(LENGTH_AND_KIND.pack(length, kind))) != checksum:
+                raise SnapshotRefused(
+                    f"record {number} of the snapshot does not match its checksum"
+                )
+            yield Record(kind, raw, payload)
             start += length
         pieces = [bytes(data[start:])]
-        have -= start
-    if have:
+        available -= start
+    if available:
         raise SnapshotRefused("the snapshot ends within a record")

@@ -1,8 +1,8 @@
 """Large dicts and lists in an actor, which are written and read piece by piece.
 
-An actor may hold a million accounts in one dict. Encoding it at once would take as much memory
-again, and twice as much while it is verified. So a dict or list with more than `CUT_ITEMS` items is
-left empty in its actor's record, and its items follow in records of their own.
+An actor may hold a million accounts in one dict. Encoding it at once would take the same amount of
+memory again, and twice that while it is verified. So a dict or list with more than `SPLIT_ITEMS`
+items is left empty in its actor's record, and its items follow in records of their own.
 
 It must be reachable from the actor through attrs fields alone (`accounts`, `book.bids.levels`). No
 class on the way may have a validator or an `__attrs_post_init__`, because they would see the actor
@@ -22,7 +22,7 @@ from ..codec.integers import decode_untyped, encode
 from ..table import Table
 from .round_trip import class_of
 
-CUT_ITEMS = 4_096
+SPLIT_ITEMS = 4_096
 
 Container = dict[Any, Any] | Table[Any, Any] | list[Any]
 
@@ -43,10 +43,10 @@ class LargeField:
     def container(self, instance: Any) -> Container | None:
         """The dict or list in this field, if it is large."""
         try:
-            found = self.find(instance)
+            value = self.find(instance)
         except AttributeError:
             return None
-        return found if class_of(found) is self.kind and len(found) > CUT_ITEMS else None
+        return value if class_of(value) is self.kind and len(value) > SPLIT_ITEMS else None
 
 
 @define(eq=False)
@@ -60,17 +60,17 @@ class Part:
 
     @property
     def count(self) -> int:
-        """How many there are."""
+        """The number of items."""
         return len(self.values)
 
 
-def cuts(cls: type) -> tuple[LargeField, ...]:
+def splittable_fields(cls: type) -> tuple[LargeField, ...]:
     """The fields of this class that may be large."""
-    return tuple(_cuts(cls, "", ()))
+    return tuple(_splittable_fields(cls, "", ()))
 
 
-def _cuts(cls: type, prefix: str, above: tuple[type, ...]) -> Iterator[LargeField]:
-    if cls in above or not _is_plain(cls):
+def _splittable_fields(cls: type, prefix: str, ancestors: tuple[type, ...]) -> Iterator[LargeField]:
+    if cls in ancestors or not _is_plain(cls):
         return
     hints = get_type_hints(cls)
     for field in attrs.fields(cls):
@@ -82,11 +82,11 @@ def _cuts(cls: type, prefix: str, above: tuple[type, ...]) -> Iterator[LargeFiel
                 path, kind, get_args(hint), attrgetter(path), decoder(*key), decoder(value)
             )
         elif isinstance(hint, type) and attrs.has(hint):
-            yield from _cuts(hint, f"{path}.", (*above, cls))
+            yield from _splittable_fields(hint, f"{path}.", (*ancestors, cls))
 
 
 def decoder(item: Any = None) -> Callable[[bytes | memoryview], list[Any]]:
-    """Decodes a run of such items."""
+    """A decoder for a list of such items."""
     return integers.decoder(GenericAlias(list, (item,)))  # type: ignore[arg-type]
 
 
@@ -104,11 +104,11 @@ def stand_in(instance: Any, paths: list[str]) -> Any:
     copy: Any = object.__new__(cls)
     for field in attrs.fields(cls):
         value = getattr(instance, field.name)
-        deeper = [path for path in paths if path.split(".")[0] == field.name]
-        if deeper == [field.name]:
+        nested = [path for path in paths if path.split(".")[0] == field.name]
+        if nested == [field.name]:
             value = type(value)()
-        elif deeper:
-            value = stand_in(value, [path.split(".", 1)[1] for path in deeper])
+        elif nested:
+            value = stand_in(value, [path.split(".", 1)[1] for path in nested])
         object.__setattr__(copy, field.name, value)
     return copy
 
@@ -123,8 +123,8 @@ def columns(container: dict[Any, Any] | list[Any]) -> tuple[Iterable[Any], ...]:
 def encode_part(*run: list[Any]) -> Part:
     """A run of a dict's keys and values, or of a list's items."""
     *keys, values = run
-    found = keys[0] if keys else []
-    return Part(found, values, encode(found), encode(values))
+    key_list = keys[0] if keys else []
+    return Part(key_list, values, encode(key_list), encode(values))
 
 
 def append(container: Container, keys: list[Any], values: list[Any]) -> None:
@@ -137,7 +137,7 @@ def append(container: Container, keys: list[Any], values: list[Any]) -> None:
     else:
         container.extend(values)
     if len(container) != before + len(values):
-        raise ValueError("a key comes twice")
+        raise ValueError("a key is duplicated")
 
 
 def decode_untyped_keys(payload: bytes | memoryview) -> list[Any]:
@@ -153,7 +153,7 @@ def _hashable(key: Any) -> Any:
 
 def find_untyped(state: dict[str, Any], path: str) -> Container:
     """The dict or list at this path. An actor of an older version is a dict of its fields."""
-    found: Any = state
+    value: Any = state
     for name in path.split("."):
-        found = found[name]
-    return found
+        value = value[name]
+    return value

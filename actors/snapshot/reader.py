@@ -36,7 +36,7 @@ from .writer import empty, named
 
 Warn = Callable[[str], None]
 LoadBuild = Callable[[BuildRecord], App]
-"""Gives the App of a build that the log has named."""
+"""Loads the App of a build that is recorded in the log."""
 
 
 def read(
@@ -67,10 +67,10 @@ def read(
 
 
 @define(eq=False)
-class Older:
+class OutdatedActors:
     """Actors of an older version, whose large fields may follow in other records."""
 
-    stored: ActorCodec
+    codec: ActorCodec
     version: int
     keys: list[bytes]
     states: dict[bytes, dict[str, Any]]
@@ -90,14 +90,14 @@ class Reader:
     # The expected number of actors, by type.
     _counts: dict[int, int] = Factory(dict[int, int])
     _types: dict[int, ActorCodec] = Factory(dict[int, ActorCodec])
-    _older: Older | None = None
+    _outdated: OutdatedActors | None = None
     _schema: bytes = b""
     # The ids of the messages in pending effects.
     _effects: set[int] = Factory(set[int])
 
     def read(self, chunks: Iterable[bytes]) -> None:
         """Read all records, and check that none is missing."""
-        takers = {
+        readers = {
             Kind.HEADER: self._header,
             Kind.ACTORS: self._actors,
             Kind.PART: self._part,
@@ -116,12 +116,12 @@ class Reader:
         }
         digest = records.Digest()
         last = -1
-        for kind, whole, payload in records.split(chunks):
+        for kind, raw, payload in records.split(chunks):
             number = digest.records + 1
             if last == Kind.END:
-                raise SnapshotRefused("the snapshot goes on after its end")
-            begins = kind in (Kind.BUILD, Kind.HEADER)
-            if begins != (last < Kind.HEADER) or (begins and kind == last):
+                raise SnapshotRefused("the snapshot has data after its end")
+            is_leading = kind in (Kind.BUILD, Kind.HEADER)
+            if is_leading != (last < Kind.HEADER) or (is_leading and kind == last):
                 raise SnapshotRefused("the snapshot does not begin with its header")
             if kind not in records.ORDER:
                 raise SnapshotRefused(
@@ -129,18 +129,18 @@ class Reader:
                 )
             is_early = last >= 0 and records.ORDER.index(kind) < records.ORDER.index(last)
             if is_early and (last, kind) != (Kind.PART, Kind.ACTORS):
-                raise SnapshotRefused(f"record {number} of the snapshot is out of its order")
+                raise SnapshotRefused(f"record {number} of the snapshot is out of order")
             last = kind
             if kind == Kind.END and bytes(payload) != digest.end():
-                raise SnapshotRefused("the snapshot's digest does not fit its records")
-            digest.add(whole)
+                raise SnapshotRefused("the snapshot's digest does not match its records")
+            digest.add(raw)
             if kind == Kind.BUILD:
                 self._build(payload)
                 continue
             try:
-                if self._older is not None and kind != Kind.PART:
-                    self._lift()
-                takers[Kind(kind)](payload)
+                if self._outdated is not None and kind != Kind.PART:
+                    self._upcast()
+                readers[Kind(kind)](payload)
             except (SnapshotRefused, MemoryError):
                 raise
             except Exception as error:
@@ -161,11 +161,11 @@ class Reader:
             raise SnapshotRefused(f"record 1 of the snapshot, BUILD: {error}") from error
         state.build, state.previous_build, state.withdrawn_build, state.unchecked_build = builds[:4]
         state.ids = builds.ids or {}
-        found = BuildRecord.read(state.build)
-        if found is not None:
-            DefaultValue.rules = Rules(found.rules)
+        build = BuildRecord.read(state.build)
+        if build is not None:
+            DefaultValue.rules = Rules(build.rules)
             if self.load is not None:
-                self.app = self.load(found)
+                self.app = self.load(build)
         self.app = self.app.numbered(state.ids)
 
     def _header(self, payload: memoryview) -> None:
@@ -182,57 +182,61 @@ class Reader:
         state.digest = header.digest
         state.timers.next_id = header.next_timer_id
         state.events.floor = header.events_floor
-        self._timer_versions = {id: held.version for id, held in header.timers.items()}
+        self._timer_versions = {id: summary.version for id, summary in header.timers.items()}
         self._schema = header.schema
-        self._counts = {id: held.actors for id, held in header.actor_types.items()}
+        self._counts = {id: summary.actors for id, summary in header.actor_types.items()}
 
     def _actors(self, payload: memoryview) -> None:
         id, version, count, keys_bytes = records.ACTORS.unpack_from(payload)
-        stored = self._type(id)
+        codec = self._type(id)
         states_at = records.ACTORS.size + keys_bytes
         keys = records.decode_keys(payload[records.ACTORS.size : states_at])
-        if version == stored.version:
-            states = self._decoded(stored, version, keys, payload[states_at:])
+        if version == codec.version:
+            states = self._decoded(codec, version, keys, payload[states_at:])
         else:
             states = decode_untyped(payload[states_at:])
-            self._older = Older(stored, version, keys, dict(zip(keys, states, strict=True)))
+            self._outdated = OutdatedActors(
+                codec, version, keys, dict(zip(keys, states, strict=True))
+            )
         instances = self.state.actors.setdefault(id, Table())
         before = len(instances)
-        # Actors of an older version are dicts of their fields until `_lift` replaces them.
+        # Actors of an older version are dicts of their fields until `_upcast` replaces them.
         instances.extend(keys, states)
         if not len(keys) == count == len(instances) - before:
-            raise ValueError(f"{count} actors were to come")
+            raise ValueError(f"expected {count} actors")
         self.state.actors_count += count
 
     def _part(self, payload: memoryview) -> None:
         id, version, count, key_bytes, path_bytes, keys_bytes = records.PART.unpack_from(payload)
-        stored = self._type(id)
+        codec = self._type(id)
         path_at = records.PART.size + key_bytes
         keys_at = path_at + path_bytes
         values_at = keys_at + keys_bytes
         key = bytes(payload[records.PART.size : path_at])
         path = bytes(payload[path_at:keys_at]).decode()
-        if version != stored.version:
-            if self._older is None:
+        if version != codec.version:
+            if self._outdated is None:
                 raise ValueError("a part without its actor")
-            container = large_fields.find_untyped(self._older.states[key], path)
+            container = large_fields.find_untyped(self._outdated.states[key], path)
             decode, decode_keys = decode_untyped, large_fields.decode_untyped_keys
         else:
-            place = next((cut for cut in stored.cuts if cut.path == path), None)
-            if place is None:
+            field = next(
+                (candidate for candidate in codec.splittable_fields if candidate.path == path), None
+            )
+            if field is None:
                 # The class no longer has this field. What was in it is dropped, as for a small
                 # field.
                 return
-            decode, decode_keys = place.decode, place.decode_keys
-            container = place.find(self.state.actors[id][key])
+            decode, decode_keys = field.decode, field.decode_keys
+            container = field.find(self.state.actors[id][key])
         values = decode(payload[values_at:])
         large_fields.append(container, decode_keys(payload[keys_at:values_at]), values)
         if len(values) != count:
-            raise ValueError(f"{count} items were to come")
+            raise ValueError(f"expected {count} items")
 
     def _quarantines(self, payload: memoryview) -> None:
-        for found in records.decode_quarantines(payload):
-            self.state.quarantined[found.actor_type, found.key] = found.quarantine
+        for entry in records.decode_quarantines(payload):
+            self.state.quarantined[entry.actor_type, entry.key] = entry.quarantine
 
     def _sessions(self, payload: memoryview) -> None:
         for id, last, floor, active_ns, replies in records.decode_sessions(payload):
@@ -254,21 +258,24 @@ class Reader:
             self.state.timers.restore(timer)
 
     def _parked(self, payload: memoryview) -> None:
-        self.state.timers.parked |= {one.timer_id: one for one in records.decode_parked(payload)}
+        self.state.timers.parked |= {
+            parked.timer_id: parked for parked in records.decode_parked(payload)
+        }
 
     def _creations(self, payload: memoryview) -> None:
         self.state.creations.update(records.decode_creations(payload))
 
     def _schedules(self, payload: memoryview) -> None:
-        found = records.decode_schedules(payload)
-        self.state.timers.schedules |= {schedule.timer_id: schedule for schedule in found}
+        schedules = records.decode_schedules(payload)
+        self.state.timers.schedules |= {schedule.timer_id: schedule for schedule in schedules}
 
     def _random_key(self, payload: memoryview) -> None:
         self.state.random_key = bytes(payload)
 
     def _streams(self, payload: memoryview) -> None:
         self.state.streams = records.decode_streams(payload)
-        # There are no events yet, so a hold keeps all that come. `_end` puts it in its place.
+        # No events have been read yet, so a hold retains all that follow. `_end` corrects its
+        # position.
         self.state.streams.protect(self.state.events)
 
     def _receipts(self, payload: memoryview) -> None:
@@ -276,8 +283,8 @@ class Reader:
             self.state.receipts.add(receipt)
 
     def _wills(self, payload: memoryview) -> None:
-        for testator in records.decode_wills(payload):
-            self.state.wills.restore(testator)
+        for will_owner in records.decode_wills(payload):
+            self.state.wills.restore(will_owner)
 
     def _events(self, payload: memoryview) -> None:
         for slot in records.decode_events(payload):
@@ -291,43 +298,43 @@ class Reader:
                     raise SnapshotRefused(f"an effect is pending: {change.sentence}")
         for id, count in self._counts.items():
             if len(self.state.actors.get(id, ())) != count:
-                raise ValueError(f"{count} actors of type {id} were to come")
+                raise ValueError(f"expected {count} actors of type {id}")
 
     # Actors
 
     def _type(self, id: int) -> ActorCodec:
-        found = self._types.get(id)
-        if found is None:
-            found = self._types[id] = ActorCodec(self.app.actor_types[id])
-        return found
+        codec = self._types.get(id)
+        if codec is None:
+            codec = self._types[id] = ActorCodec(self.app.actor_types[id])
+        return codec
 
     def _decoded(
-        self, stored: ActorCodec, version: int, keys: list[bytes], payload: bytes | memoryview
+        self, codec: ActorCodec, version: int, keys: list[bytes], payload: bytes | memoryview
     ) -> list[Any]:
         """The states of a record; SnapshotRefused names the one that does not fit its class."""
         try:
-            return stored.decode(version, payload)
+            return codec.decode(version, payload)
         except MemoryError:
             raise
         except Exception as error:
             for key, state in zip(keys, decode_untyped(payload), strict=True):
                 try:
-                    stored.decode(version, encode_body([state]))
+                    codec.decode(version, encode_body([state]))
                 except Exception as first:
                     raise SnapshotRefused(
-                        f"the snapshot's {named(stored.actor, key)} (version {version}) does not "
-                        f"fit the class (version {stored.version}): {first}"
+                        f"the snapshot's {named(codec.actor, key)} (version {version}) does not "
+                        f"fit the class (version {codec.version}): {first}"
                     ) from first
-            raise SnapshotRefused(f"actors of type {stored.actor.name}: {error}") from error
+            raise SnapshotRefused(f"actors of type {codec.actor.name}: {error}") from error
 
-    def _lift(self) -> None:
-        """Put the actors of an older version in their places."""
-        older, self._older = self._older, None
-        assert older is not None
-        payload = encode_body(list(older.states.values()))
-        states = self._decoded(older.stored, older.version, older.keys, payload)
-        instances = self.state.actors[older.stored.actor.id]
-        instances.extend(older.keys, states)
+    def _upcast(self) -> None:
+        """Upcast the actors of an older version, and replace them in the state."""
+        outdated, self._outdated = self._outdated, None
+        assert outdated is not None
+        payload = encode_body(list(outdated.states.values()))
+        states = self._decoded(outdated.codec, outdated.version, outdated.keys, payload)
+        instances = self.state.actors[outdated.codec.actor.id]
+        instances.extend(outdated.keys, states)
 
 
 def check_fits(app: App, header: Header) -> list[str]:
@@ -336,47 +343,47 @@ def check_fits(app: App, header: Header) -> list[str]:
     Returns warnings if it is readable but something is lost or may be refused.
     """
     refusals = [
-        *(_actor_refusal(app, id, held) for id, held in header.actor_types.items()),
-        *(_timer_refusal(app, id, held) for id, held in header.timers.items()),
+        *(_actor_refusal(app, id, summary) for id, summary in header.actor_types.items()),
+        *(_timer_refusal(app, id, summary) for id, summary in header.timers.items()),
     ]
-    found = [refusal for refusal in refusals if refusal is not None]
+    problems = [refusal for refusal in refusals if refusal is not None]
     warnings: list[str] = []
-    if not found and header.schema != app.schema_json():
+    if not problems and header.schema != app.schema_json():
         try:
-            stored = of_stored(header.schema, app.schema(), header.actor_types, header.timers)
+            changes = of_stored(header.schema, app.schema(), header.actor_types, header.timers)
         except ValueError as error:
-            found = [f"the schema in it: {error}"]
+            problems = [f"the schema in it: {error}"]
         else:
-            found = [one.sentence for one in stored if one.breaks]
-            warnings = [one.sentence for one in stored if not one.breaks]
-    if found:
-        raise SnapshotRefused("; ".join(sentence.removesuffix(".") for sentence in found))
+            problems = [change.sentence for change in changes if change.breaks]
+            warnings = [change.sentence for change in changes if not change.breaks]
+    if problems:
+        raise SnapshotRefused("; ".join(problem.removesuffix(".") for problem in problems))
     return warnings
 
 
-def _actor_refusal(app: App, id: int, held: ActorTypeSummary) -> str | None:
-    """Why the App cannot take these actors."""
+def _actor_refusal(app: App, id: int, summary: ActorTypeSummary) -> str | None:
+    """Why the App cannot load these actors."""
     actor = app.actor_types.get(id)
-    where = f"the snapshot holds {held.actors} actors of type {id} ({held.name})"
+    where = f"the snapshot holds {summary.actors} actors of type {id} ({summary.name})"
     if actor is None:
         return f"{where}, which App {app.name!r} lacks: start an App that has it"
-    if actor.key.__name__ != held.key:
+    if actor.key.__name__ != summary.key:
         return (
-            f"{where} with keys of type {held.key}, and {actor.name} has keys of type "
+            f"{where} with keys of type {summary.key}, and {actor.name} has keys of type "
             f"{actor.key.__name__}: the type of a key cannot change"
         )
-    refusal = actor.versions.refusal(held.version)
+    refusal = actor.versions.refusal(summary.version)
     return None if refusal is None else f"{where}: {refusal}"
 
 
-def _timer_refusal(app: App, id: int, held: TimerSummary) -> str | None:
-    """Why the App cannot take these timers."""
-    where = f"the snapshot holds a timer with message {id} ({held.name})"
+def _timer_refusal(app: App, id: int, summary: TimerSummary) -> str | None:
+    """Why the App cannot load these timers."""
+    where = f"the snapshot holds a timer with message {id} ({summary.name})"
     route = app.timers.get(id)
-    if route is None or route.actor.id != held.actor_type:
+    if route is None or route.actor.id != summary.actor_type:
         return (
-            f"{where}, which no @on_timer method of actor type {held.actor_type} takes: start an "
+            f"{where}, which no @on_timer method of actor type {summary.actor_type} takes: start an "
             "App that has one"
         )
-    refusal = route.versions.refusal(held.version)
+    refusal = route.versions.refusal(summary.version)
     return None if refusal is None else f"{where}: {refusal}"

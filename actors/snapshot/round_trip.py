@@ -3,7 +3,7 @@
 Equal bytes are not enough. A tuple in a list field, a defaultdict and a value of a subclass have
 the same bytes and come back as something else, and one mutable object in two places comes back as
 two. So live and decoded values are compared type by type, a column at a time, which costs no Python
-call for each value. A mutable object with more than one reference is remembered, in case it comes
+call for each value. A mutable object with more than one reference is remembered, in case it appears
 again. If something differs, `fault` finds the innermost value that changes.
 """
 
@@ -27,7 +27,8 @@ SCALARS = frozenset((int, str, bytes, bool, float, type(None)))
 MISSING = object()
 
 Places = dict[int, tuple[str, object]]
-"""Objects with their places, by id. They are kept, since a Table uses its free instances again."""
+"""Objects and their paths, by id. The objects are kept alive, because a Table reuses free
+instances."""
 
 
 def _references() -> int:
@@ -42,8 +43,8 @@ SOLE_REFERENCES = _references()
 
 @define(eq=False)
 class Seen:
-    """The mutable objects so far that have more than one reference. They are kept, so that no other
-    object gets their id."""
+    """The mutable objects seen so far that have more than one reference. They are kept alive, so
+    that their ids are not reused."""
 
     by_id: dict[int, object] = Factory(dict[int, object])
 
@@ -64,7 +65,7 @@ class Seen:
         return True
 
 
-def alike(live: list[Any], decoded: list[Any], seen: Seen | None) -> bool:
+def same_types(live: list[Any], decoded: list[Any], seen: Seen | None) -> bool:
     """Whether two columns with equal bytes have equal types, and hold nothing that is in `seen`."""
     if not live:
         return True
@@ -83,7 +84,7 @@ def alike(live: list[Any], decoded: list[Any], seen: Seen | None) -> bool:
             holders = 2
         if seen is not None and is_mutable(cls) and not seen.add(ours, holders):
             return False
-        if not _alike_of(cls, ours, theirs, seen):
+        if not _same_types_within(cls, ours, theirs, seen):
             return False
     return True
 
@@ -94,69 +95,71 @@ def class_of(value: object) -> type[Any]:
     return cls.__mro__[1] if "__shape__" in vars(cls) else cls
 
 
-def _alike_of(cls: type, live: list[Any], decoded: list[Any], seen: Seen | None) -> bool:
-    """The same for the parts of values of one type."""
+def _same_types_within(cls: type, live: list[Any], decoded: list[Any], seen: Seen | None) -> bool:
+    """Like `same_types`, for the contents of values of one class."""
     if is_record(cls):
         for name in field_names(cls):
             get = attrgetter(name)
-            if not alike(list(map(get, live)), list(map(get, decoded)), seen):
+            if not same_types(list(map(get, live)), list(map(get, decoded)), seen):
                 return False
         return True
     if issubclass(cls, set | frozenset):
-        live, decoded = ([in_order(list(one)) for one in column] for column in (live, decoded))
+        live, decoded = (
+            [in_order(list(members)) for members in column] for column in (live, decoded)
+        )
         seen = None  # Members cannot change.
     elif not issubclass(cls, dict | Table | list | tuple):
         return True
     flat = chain.from_iterable
-    if not alike(list(flat(live)), list(flat(decoded)), seen):
+    if not same_types(list(flat(live)), list(flat(decoded)), seen):
         return False
     if not issubclass(cls, dict | Table):
         return True
     values: Any = methodcaller("values")
-    return alike(list(flat(map(values, live))), list(flat(map(values, decoded))), seen)
+    return same_types(list(flat(map(values, live))), list(flat(map(values, decoded))), seen)
 
 
 def is_mutable(cls: type[Any]) -> bool:
-    """Whether an object must not be in two places, as it can change. Messages and frozen ones
-    may."""
+    """Whether instances can change, and so must not be shared. Messages and frozen records may
+    be."""
     if is_record(cls):
         return "__message_id__" not in vars(cls) and not is_frozen(cls)
     return issubclass(cls, dict | Table | list | set)
 
 
-def fault(declared: Any, value: Any, where: str) -> str | None:
-    """The innermost value that does not come back the same, and how; None if all do."""
+def fault(declared: Any, value: Any, path: str) -> str | None:
+    """The innermost value that does not survive serialization, and why; None if all do."""
     if value is MISSING:
-        return f"{where} is missing"
-    why = _why(declared, value)
-    if why is None:
+        return f"{path} is missing"
+    reason = _mismatch(declared, value)
+    if reason is None:
         return None
     for part, item, inner in _parts(declared, value):
-        found = fault(inner, item, where + part)
-        if found is not None:
-            return found
-    return f"{where} is {shown(value)}, {why}"
+        problem = fault(inner, item, path + part)
+        if problem is not None:
+            return problem
+    return f"{path} is {shown(value)}, {reason}"
 
 
-def shared(value: Any, where: str, seen: Places) -> str | None:
-    """A message about two places that hold one mutable object; None if there are none. `seen`: the
-    places so far, by id."""
+def shared(value: Any, path: str, seen: Places) -> str | None:
+    """Describe two paths that lead to the same mutable object; None if there are none. `seen` holds
+    the paths visited so far, by object id."""
     if is_mutable(cast(type[Any], type(value))):
-        first, _ = seen.setdefault(id(value), (where, value))
-        if first != where:
-            return f"{where} and {first} are one object, which would become two: copy it"
+        first, _ = seen.setdefault(id(value), (path, value))
+        if first != path:
+            return f"{path} and {first} are one object, which would become two: copy it"
     # `Folded` does this at each command, so it skips type hints and scalars.
     for part, item, _ in _parts(Any, value, with_hints=False):
-        found = None if type(item) in KINDS else shared(item, where + part, seen)
-        if found is not None:
-            return found
+        problem = None if type(item) in KINDS else shared(item, path + part, seen)
+        if problem is not None:
+            return problem
     return None
 
 
-def _why(declared: Any, value: Any) -> str | None:
-    """Why a value does not come back as declared; None if it does."""
+def _mismatch(declared: Any, value: Any) -> str | None:
+    """Why a value does not survive serialization as its declared type; None if it does."""
     if is_tagged_union(declared):  # A member gets its tag from what holds it.
-        return _why(list[declared], [value])
+        return _mismatch(list[declared], [value])
     try:
         body = encode(value)
     except Exception as error:  # noqa: BLE001 (an encoder may call the application's code)
@@ -171,7 +174,7 @@ def _why(declared: Any, value: Any) -> str | None:
         return f"of type {type(value).__name__}, and comes back as {type(decoded).__name__}"
     if encode(decoded) != body:
         return f"and comes back as {shown(decoded)}"
-    if not alike([value], [decoded], None):
+    if not same_types([value], [decoded], None):
         return "and holds values that come back with another type"
     return None
 
@@ -188,7 +191,7 @@ def _parts(declared: Any, value: Any, *, with_hints: bool = True) -> Iterator[tu
             yield f".{name}", getattr(value, name, MISSING), hints.get(name, Any)
         return
     options = [declared, *get_args(declared)]
-    inner = next((get_args(o) for o in options if get_origin(o) is cls), ())
+    inner = next((get_args(option) for option in options if get_origin(option) is cls), ())
     if isinstance(value, dict | Table):
         mapping = cast(dict[Any, Any], value)
         key_type, value_type = inner if len(inner) == 2 else (Any, Any)

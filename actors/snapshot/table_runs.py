@@ -30,17 +30,18 @@ class Run:
 def runs(
     table: Table[Any, Any], key: Any, value: Any, encode: Callable[[list[Any], list[Any]], P]
 ) -> Iterator[Run | P]:
-    """The batches of a `Table[key, value]`. `encode` gets the keys and values of those that C leaves."""
+    """The batches of a `Table[key, value]`. `encode` gets the keys and values of the batches that C
+    cannot encode."""
     codec = None
     if isinstance(value, type) and attrs.has(value) and not tag_of(value):
-        noted = vars(value).get("__row_codec__")
-        codec = noted or row_codec(value)
+        cached = vars(value).get("__row_codec__")
+        codec = cached or row_codec(value)
     declared = _plain_kinds(key), _plain_kinds(value), codec
 
     def encode_run(places: list[int]) -> Run | P:
         first, count = places[0], len(places)
-        if found := table._encode(first, count, BYTES_MAX, *declared):
-            return Run(count, *found)
+        if encoded := table._encode(first, count, BYTES_MAX, *declared):
+            return Run(count, *encoded)
         keys, values = (
             list(islice(table._walk(part, False, first), count)) for part in (KEYS, VALUES)
         )

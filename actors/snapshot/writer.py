@@ -1,13 +1,13 @@
 """Writes a snapshot: the state of a machine as the records of format.py.
 
 Many actors are encoded at once, and large dicts and lists in them piece by piece, so a writer needs
-little memory besides the state. With `verify`, each record is decoded at once by the code that
+little memory besides the state. With `verify`, each record is decoded immediately by the code that
 restores it, encoded again and compared: the bytes, and the live values with the decoded ones by
-type and identity. A value that would not come back the same is refused, by actor, key and field.
-Plain values in a Table are checked while they are written instead (table_runs.py).
+type and identity. A value that would not survive serialization is refused, with its actor, key and
+field. Plain values in a Table are checked while they are written instead (table_runs.py).
 
-A quarantined actor that would not come back is written as a new one, with or without `verify`: no
-handler will see it again, and only its quarantine matters.
+A quarantined actor that would not survive serialization is written as a new one, with or without
+`verify`: no handler will see it again, and only its quarantine matters.
 """
 
 from collections.abc import Iterable, Iterator
@@ -70,11 +70,11 @@ def _chunks(writer: "Writer", chunk_bytes: int) -> Iterator[bytes]:
 
 def digest(app: App, state: State, seed: int) -> bytes:
     """BLAKE2b over the records of the state."""
-    found = records.Digest()
+    hasher = records.Digest()
     with more_depth():
         for record in Writer(app, state, seed, False).records():
-            found.add(record)
-    return found.value()
+            hasher.add(record)
+    return hasher.value()
 
 
 def header(app: App, state: State, seed: int) -> Header:
@@ -89,13 +89,13 @@ class Actors:
     keys: list[bytes]
     # As written: an actor with large fields, or a quarantined one, is replaced by another object.
     states: list[Any]
-    cuts: list[tuple[bytes, large_fields.LargeField, large_fields.Container]]
+    split_fields: list[tuple[bytes, large_fields.LargeField, large_fields.Container]]
     encoded_keys: bytes
     payload: bytes
 
     @property
     def count(self) -> int:
-        """How many there are."""
+        """The number of actors."""
         return len(self.keys)
 
 
@@ -135,10 +135,20 @@ class Writer:
         for id in sorted(state.actors):
             if state.actors[id]:
                 yield from self._actors(ActorCodec(self.app.actor_types[id]), state.actors[id])
-        quarantines = (records.Quarantined(*at, q) for at, q in state.quarantined.items())
+        quarantines = (
+            records.Quarantined(*actor, quarantine)
+            for actor, quarantine in state.quarantined.items()
+        )
         yield from self._items(Kind.QUARANTINES, quarantines, records.decode_quarantines)
         sessions = (
-            (s.id + s.caller, s.last, s.floor, s.active_ns, s.replies) for s in state.sessions
+            (
+                session.id + session.caller,
+                session.last,
+                session.floor,
+                session.active_ns,
+                session.replies,
+            )
+            for session in state.sessions
         )
         yield from self._items(Kind.SESSIONS, sessions, records.decode_sessions)
         yield from self._items(Kind.TIMERS, state.timers.by_id.values(), records.decode_timers)
@@ -159,7 +169,7 @@ class Writer:
     def header(self) -> Header:
         """What is in the state, and which classes wrote it."""
         state, app = self.state, self.app
-        counts = {id: len(found) for id, found in state.actors.items() if found}
+        counts = {id: len(instances) for id, instances in state.actors.items() if instances}
         for id, _ in state.quarantined:
             counts.setdefault(id, 0)
         types: dict[int, records.ActorTypeSummary] = {}
@@ -169,7 +179,7 @@ class Writer:
             types[id] = records.ActorTypeSummary(
                 actor.name, actor.key.__name__, version, counts[id]
             )
-        waiting = {(t.message_id, t.actor_type) for t in state.timers.by_id.values()}
+        waiting = {(timer.message_id, timer.actor_type) for timer in state.timers.by_id.values()}
         timers = {
             id: records.TimerSummary(
                 app.messages[id].__qualname__, actor_type, app.versions.get(id, 0)
@@ -192,49 +202,49 @@ class Writer:
         )
 
     def _items(self, kind: Kind, items: Iterable[Any], decode: Any) -> Iterator[bytes]:
-        """The records of what is not an actor."""
+        """The records for anything other than actors."""
 
         def encode(batch: list[Any]) -> Items:
             return Items(encode_body(batch))
 
         for piece in cut((items,), encode):
             payload = piece.payload
-            # These classes are leftfold's own, so a difference is a bug of leftfold.
+            # These classes are leftfold's own, so a difference is a bug in leftfold.
             assert not self.verify or encode_body(decode(payload)) == payload, kind
             yield records.record(kind, payload)
 
     # Actors
 
-    def _actors(self, stored: ActorCodec, instances: Table[bytes, Any]) -> Iterator[bytes]:
+    def _actors(self, codec: ActorCodec, instances: Table[bytes, Any]) -> Iterator[bytes]:
         """The records of one type, each followed by the parts of its actors."""
-        actor = stored.actor
+        actor = codec.actor
         quarantined = {key for id, key in self.state.quarantined if id == actor.id}
 
         def encode(keys: list[bytes], states: list[Any]) -> Actors:
-            return self._encode(stored, keys, states, quarantined)
+            return self._encode(codec, keys, states, quarantined)
 
-        for found in runs(instances, bytes, actor.cls, encode):
-            if self.verify and not isinstance(found, Run):
-                self._verify(stored, found)
+        for batch in runs(instances, bytes, actor.cls, encode):
+            if self.verify and not isinstance(batch, Run):
+                self._verify(codec, batch)
             head = records.ACTORS.pack(
-                actor.id, stored.version, found.count, len(found.encoded_keys)
+                actor.id, codec.version, batch.count, len(batch.encoded_keys)
             )
-            yield records.record(Kind.ACTORS, head, found.encoded_keys, found.payload)
-            for key, place, container in () if isinstance(found, Run) else found.cuts:
-                yield from self._parts(stored, key, place, container, instances[key])
+            yield records.record(Kind.ACTORS, head, batch.encoded_keys, batch.payload)
+            for key, field, container in () if isinstance(batch, Run) else batch.split_fields:
+                yield from self._parts(codec, key, field, container, instances[key])
 
     def _encode(
-        self, stored: ActorCodec, keys: list[bytes], states: list[Any], quarantined: set[bytes]
+        self, codec: ActorCodec, keys: list[bytes], states: list[Any], quarantined: set[bytes]
     ) -> Actors:
         replaced: dict[int, Any] = {}
-        cuts: list[tuple[bytes, large_fields.LargeField, large_fields.Container]] = []
-        if quarantined or stored.cuts:
+        split_fields: list[tuple[bytes, large_fields.LargeField, large_fields.Container]] = []
+        if quarantined or codec.splittable_fields:
             for number, (key, instance) in enumerate(zip(keys, states, strict=True)):
-                if key in quarantined and not comes_back(stored, instance):
-                    replaced[number] = stored.actor.cls()
-                elif found := stored.large(instance):
-                    cuts += [(key, place, held) for place, held in found]
-                    paths = [place.path for place, _ in found]
+                if key in quarantined and not survives_serialization(codec, instance):
+                    replaced[number] = codec.actor.cls()
+                elif large := codec.large(instance):
+                    split_fields += [(key, field, container) for field, container in large]
+                    paths = [field.path for field, _ in large]
                     replaced[number] = large_fields.stand_in(instance, paths)
         if replaced:
             states = [replaced.get(number, state) for number, state in enumerate(states)]
@@ -243,30 +253,30 @@ class Writer:
         except MemoryError:
             raise
         except Exception as error:
-            raise self._refusal(stored, keys, states, error) from error
-        return Actors(keys, states, cuts, encode_body(keys), payload)
+            raise self._refusal(codec, keys, states, error) from error
+        return Actors(keys, states, split_fields, encode_body(keys), payload)
 
-    def _verify(self, stored: ActorCodec, found: Actors) -> None:
+    def _verify(self, codec: ActorCodec, batch: Actors) -> None:
         """Refuse a record that would not survive serialization."""
         try:
-            decoded = stored.decode(stored.version, found.payload)
+            decoded = codec.decode(codec.version, batch.payload)
             same = (
-                encode_body(decoded) == found.payload
-                and records.decode_keys(found.encoded_keys) == found.keys
-                and round_trip.alike(found.states, decoded, self.seen)
+                encode_body(decoded) == batch.payload
+                and records.decode_keys(batch.encoded_keys) == batch.keys
+                and round_trip.same_types(batch.states, decoded, self.seen)
             )
         except MemoryError:
             raise
         except Exception as error:
-            raise self._refusal(stored, found.keys, found.states, error) from error
+            raise self._refusal(codec, batch.keys, batch.states, error) from error
         if not same:
-            raise self._refusal(stored, found.keys, found.states, None)
+            raise self._refusal(codec, batch.keys, batch.states, None)
 
     def _parts(
         self,
-        stored: ActorCodec,
+        codec: ActorCodec,
         key: bytes,
-        place: large_fields.LargeField,
+        field: large_fields.LargeField,
         container: large_fields.Container,
         instance: Any,
     ) -> Iterator[bytes]:
@@ -278,21 +288,21 @@ class Writer:
             except MemoryError:
                 raise
             except Exception as error:
-                raise self._refusal(stored, [key], [instance], error) from error
+                raise self._refusal(codec, [key], [instance], error) from error
 
         if self.verify and not self.seen.add([container], 1):
-            raise self._refusal(stored, [key], [instance], None)
-        path = place.path.encode()
+            raise self._refusal(codec, [key], [instance], None)
+        path = field.path.encode()
         if isinstance(container, Table):
-            parts = runs(container, place.hints[0], place.hints[1], encode)
+            parts = runs(container, field.hints[0], field.hints[1], encode)
         else:
             parts = cut(large_fields.columns(container), encode)
         for part in parts:
             if self.verify and not isinstance(part, Run):
-                self._verify_part(stored, key, place, part, instance)
+                self._verify_part(codec, key, field, part, instance)
             head = records.PART.pack(
-                stored.actor.id,
-                stored.version,
+                codec.actor.id,
+                codec.version,
                 part.count,
                 len(key),
                 len(path),
@@ -302,47 +312,47 @@ class Writer:
 
     def _verify_part(
         self,
-        stored: ActorCodec,
+        codec: ActorCodec,
         key: bytes,
-        place: large_fields.LargeField,
+        field: large_fields.LargeField,
         part: large_fields.Part,
         instance: Any,
     ) -> None:
         try:
-            keys, values = place.decode_keys(part.encoded_keys), place.decode(part.payload)
+            keys, values = field.decode_keys(part.encoded_keys), field.decode(part.payload)
             same = (
                 encode_body(keys) == part.encoded_keys
                 and encode_body(values) == part.payload
-                and round_trip.alike(part.keys, keys, self.seen)
-                and round_trip.alike(part.values, values, self.seen)
+                and round_trip.same_types(part.keys, keys, self.seen)
+                and round_trip.same_types(part.values, values, self.seen)
             )
         except MemoryError:
             raise
         except Exception as error:
-            raise self._refusal(stored, [key], [instance], error) from error
+            raise self._refusal(codec, [key], [instance], error) from error
         if not same:
-            raise self._refusal(stored, [key], [instance], None)
+            raise self._refusal(codec, [key], [instance], None)
 
     def _refusal(
-        self, stored: ActorCodec, keys: list[bytes], states: list[Any], error: Exception | None
+        self, codec: ActorCodec, keys: list[bytes], states: list[Any], error: Exception | None
     ) -> StateNotEncodable:
         """The error for these actors, one of which would not survive serialization."""
-        actor, place = stored.actor, None
+        actor, culprit = codec.actor, None
         for key, instance in zip(keys, states, strict=True):
-            found = trouble(actor, named(actor, key), instance)
-            if found is not None:
-                place = actor.id, key
+            problem = serialization_problem(actor, named(actor, key), instance)
+            if problem is not None:
+                culprit = actor.id, key
                 break
         else:
             if error is not None:
-                found = f"{actor.name}: {error}"
+                problem = f"{actor.name}: {error}"
             else:
-                found, place = self._shared()
+                problem, culprit = self._shared()
         return StateNotEncodable(
-            f"no snapshot can hold the state: {found}; correct the handler that put it there, and replace the value by a "
-            "command or fold the log again with the corrected code",
-            place,
-            found,
+            f"no snapshot can hold the state: {problem}; correct the handler that put it there, "
+            "and replace the value with a command or replay the log with the corrected code",
+            culprit,
+            problem,
         )
 
     def _shared(self) -> tuple[str, tuple[int, bytes]]:
@@ -351,10 +361,10 @@ class Writer:
         for id, instances in sorted(self.state.actors.items()):
             actor = self.app.actor_types[id]
             for key, instance in instances.items():
-                found = round_trip.shared(instance, named(actor, key), places)
-                if found is not None:
-                    return found, (id, key)
-        raise AssertionError("a record does not come back, and each value in it does")
+                problem = round_trip.shared(instance, named(actor, key), places)
+                if problem is not None:
+                    return problem, (id, key)
+        raise AssertionError("a record does not survive serialization, but each value in it does")
 
 
 def named(actor: ActorType, key: bytes) -> str:
@@ -362,7 +372,7 @@ def named(actor: ActorType, key: bytes) -> str:
     return f"{actor.name} {decode_key(actor.key, key)!r}"
 
 
-def trouble(actor: ActorType, name: str, instance: Any) -> str | None:
+def serialization_problem(actor: ActorType, name: str, instance: Any) -> str | None:
     """What in this actor would not survive serialization, if anything."""
     try:
         return round_trip.fault(actor.cls, instance, name) or round_trip.shared(instance, name, {})
@@ -370,13 +380,13 @@ def trouble(actor: ActorType, name: str, instance: Any) -> str | None:
         return f"{name} holds itself"
 
 
-def comes_back(stored: ActorCodec, instance: Any) -> bool:
+def survives_serialization(codec: ActorCodec, instance: Any) -> bool:
     """Whether one actor survives serialization."""
     try:
         with more_depth():
             payload = encode_body([instance])
-            decoded = stored.decode(stored.version, payload)
-            return encode_body(decoded) == payload and round_trip.alike(
+            decoded = codec.decode(codec.version, payload)
+            return encode_body(decoded) == payload and round_trip.same_types(
                 [instance], decoded, round_trip.Seen()
             )
     except MemoryError:

@@ -3,10 +3,10 @@
     balances: Table[str, int] = Table()
 
 Keys of up to 23 bytes and integers of 63 bits are stored inline rather than as objects; longer keys
-and all other values work as well. A large Table also keeps records of plain fields in its own memory.
-While a handler runs, the machine has already fetched what the next commands name (machine/prefetch.c).
-In schemas and snapshots a Table is the dict with the same items, byte for byte, so a field may change
-between the two without a new version.
+and all other values work as well. A large Table also keeps records of plain fields in its own
+memory. While a handler runs, the machine has already prefetched the keys in the next commands
+(machine/prefetch.c). In schemas and snapshots a Table is the dict with the same items, byte for
+byte, so a field may change between the two without a new version.
 
 hash_table.c  the records and their index        table.c     the mapping
 rows.c        instances of a @state class        encoding.c  its items for a snapshot
@@ -48,17 +48,17 @@ class _View:
 
 
 class TableKeys(_View, KeysView[K]):
-    """As those of a dict."""
+    """Like a dict's view."""
 
 
 class TableValues(_View, ValuesView[V]):
-    """As those of a dict."""
+    """Like a dict's view."""
 
     _part = VALUES
 
 
 class TableItems(_View, ItemsView[K, V]):
-    """As those of a dict."""
+    """Like a dict's view."""
 
     _part = ITEMS
 
@@ -92,8 +92,8 @@ class Table(_native.Table, Generic[K, V], MutableMapping[K, V]):  # noqa: PYI059
 
     def __init__(self, items: Mapping[K, V] | Iterable[tuple[K, V]] = (), /) -> None:
         if items:
-            given = dict[K, V](items)
-            self.extend(given, given.values())
+            initial = dict[K, V](items)
+            self.extend(initial, initial.values())
 
     def extend(self, keys: Iterable[K], values: Iterable[V]) -> None:
         """A faster `update(zip(keys, values))`."""
@@ -153,9 +153,9 @@ def table_hint(info: msgspec.inspect.Type) -> Any:
     return dict_hint(info.cls) if isinstance(info, msgspec.inspect.CustomType) else None
 
 
-def equals_base(one: Any, other: object) -> Any:
+def equals_base(instance: Any, other: object) -> Any:
     """`__eq__` for a state class that has Tables where its base class has dicts. attrs would not
     compare instances of the two."""
-    if type(other) not in (one.__class__, one.__class__.__base__):
+    if type(other) not in (instance.__class__, instance.__class__.__base__):
         return NotImplemented
-    return all(getattr(one, name) == getattr(other, name) for name in one.__match_args__)
+    return all(getattr(instance, name) == getattr(other, name) for name in instance.__match_args__)

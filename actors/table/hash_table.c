@@ -9,7 +9,7 @@
 
 #define EMPTY 0u
 #define REMOVED UINT32_MAX
-enum { RECORDS_LEAST = 4, RECORDS_MOST = 1 << 30, HUGE_PAGE_BYTES = 2 << 20, REBUILD_BATCH = 32 };
+enum { RECORDS_MIN = 4, RECORDS_MAX = 1 << 30, HUGE_PAGE_BYTES = 2 << 20, REBUILD_BATCH = 32 };
 
 _Static_assert(sizeof(struct record) == 32, "a record never crosses a cache line");
 
@@ -55,9 +55,9 @@ static inline uint64_t word_of(const uint8_t *bytes, size_t length)
     return word;
 }
 
-void make_key(struct key *key, unsigned int kind, const void *given, uint32_t length)
+void make_key(struct key *key, unsigned int kind, const void *source, uint32_t length)
 {
-    const uint8_t *bytes = given;
+    const uint8_t *bytes = source;
     union stored_key *stored = &key->stored;
     if (length <= KEY_INLINE_BYTES) {
         uint64_t head = kind << KEY_KIND_SHIFT | length;
@@ -77,12 +77,12 @@ void make_key(struct key *key, unsigned int kind, const void *given, uint32_t le
     stored->words[2] = length | (uint64_t)(kind << KEY_KIND_SHIFT | KEY_IS_LONG) << 56;
 }
 
-static int is_equal(const union stored_key *one, const union stored_key *other)
+static int is_equal(const union stored_key *left, const union stored_key *right)
 {
-    if (one->words[1] != other->words[1] || one->words[2] != other->words[2])
+    if (left->words[1] != right->words[1] || left->words[2] != right->words[2])
         return 0;
-    return is_long(one) ? memcmp(one->outside.bytes, other->outside.bytes, one->outside.length) == 0
-                        : one->words[0] == other->words[0];
+    return is_long(left) ? memcmp(left->outside.bytes, right->outside.bytes, left->outside.length) == 0
+                        : left->words[0] == right->words[0];
 }
 
 /* Give a long key bytes of its own. */
@@ -107,7 +107,7 @@ static void make_hole(struct record *record)
 
 static uint32_t tag_of(const struct hash_table *table, uint64_t hash) { return (uint32_t)(hash >> 32) & ~table->mask; }
 
-/* The next record from cell `*at` on whose cell fits the hash; `*at` is then that cell. */
+/* The next record, starting at cell `*at`, whose cell matches the hash; `*at` is left at that cell. */
 static inline struct record *candidate(const struct hash_table *table, uint64_t hash, uint32_t *at)
 {
     for (uint32_t cell; (cell = table->cells[*at &= table->mask]) != EMPTY; ++*at)
@@ -192,25 +192,25 @@ static void release(const struct hash_table *table)
         free(table->records);
 }
 
-/* Give `made` the mapped block of `table`, at least as large as before and with empty cells. Copying the records to
+/* Give `rebuilt` the mapped block of `table`, at least as large as before and with empty cells. Copying the records to
  * fresh pages would take most of a rebuild's time in page faults. `table` still describes where records and rows are. */
-static int remap(struct hash_table *made, struct hash_table *table, size_t capacity)
+static int remap(struct hash_table *rebuilt, struct hash_table *table, size_t capacity)
 {
     size_t before = capacity_of(table), bytes = bytes_for(table, before);
     char *block = mremap(table->records, bytes, bytes_for(table, capacity), MREMAP_MAYMOVE);
     if (block == MAP_FAILED)
         return 0;
     count_release(table);
-    lay_out(made, block, capacity);
+    lay_out(rebuilt, block, capacity);
     memset(block + bytes - 2 * before * sizeof(uint32_t), 0, 2 * before * sizeof(uint32_t));
     if (capacity > before) {
-        char *rows = (char *)(made->records + before), *moved_rows = (char *)(made->records + capacity);
+        char *rows = (char *)(rebuilt->records + before), *moved_rows = (char *)(rebuilt->records + capacity);
         size_t rows_bytes = before * table->row_bytes, gap = (size_t)(moved_rows - rows);
         memmove(moved_rows, rows, rows_bytes);
         memset(rows, 0, rows_bytes < gap ? rows_bytes : gap);
     }
-    table->records = made->records;
-    table->mask = made->mask;
+    table->records = rebuilt->records;
+    table->mask = rebuilt->mask;
     return 1;
 }
 
@@ -218,45 +218,45 @@ static int remap(struct hash_table *made, struct hash_table *table, size_t capac
 static int rebuild(struct hash_table *table, uint32_t row_bytes)
 {
     size_t keeps = table->keeps_places, needed = keeps ? table->end : table->count;
-    size_t capacity = keeps ? capacity_of(table) : RECORDS_LEAST;
+    size_t capacity = keeps ? capacity_of(table) : RECORDS_MIN;
     while (capacity <= needed + needed / 2)
         capacity *= 2;
-    struct hash_table made = {
+    struct hash_table rebuilt = {
         .count = table->count, .row_bytes = row_bytes, .keeps_places = keeps, .has_kept_holes = keeps, .changes = table->changes};
-    if (capacity > RECORDS_MOST)
+    if (capacity > RECORDS_MAX)
         return 0;
     int is_in_place =
-        is_mapped(table) && capacity >= capacity_of(table) && row_bytes == table->row_bytes && remap(&made, table, capacity);
-    if (!is_in_place && !allocate(&made, capacity))
+        is_mapped(table) && capacity >= capacity_of(table) && row_bytes == table->row_bytes && remap(&rebuilt, table, capacity);
+    if (!is_in_place && !allocate(&rebuilt, capacity))
         return 0;
     for (uint32_t at = table->first; at < table->end;) {
         uint64_t hashes[REBUILD_BATCH];
         uint32_t places[REBUILD_BATCH], count = 0;
         for (; at < table->end && count < REBUILD_BATCH; at++) {
-            struct record *source = &table->records[at], *target = &made.records[keeps ? at : made.end];
+            struct record *source = &table->records[at], *target = &rebuilt.records[keeps ? at : rebuilt.end];
             if (!source->value)
                 continue;
             if (target != source) {
                 *target = *source;
                 if (table->row_bytes)
-                    memcpy(row_of(&made, target), row_of(table, source), row_bytes);
+                    memcpy(row_of(&rebuilt, target), row_of(table, source), row_bytes);
                 if (is_in_place)
                     memset(source, 0, sizeof *source);
             }
-            places[count] = keeps ? at : made.end++;
+            places[count] = keeps ? at : rebuilt.end++;
             hashes[count] = hash_of(&target->key);
-            __builtin_prefetch(&made.cells[hashes[count++] & made.mask]);
+            __builtin_prefetch(&rebuilt.cells[hashes[count++] & rebuilt.mask]);
         }
         for (uint32_t number = 0; number < count; number++)
-            add_cell(&made, hashes[number], places[number]);
+            add_cell(&rebuilt, hashes[number], places[number]);
     }
     if (keeps) {
-        made.first = table->first;
-        made.end = table->end;
+        rebuilt.first = table->first;
+        rebuilt.end = table->end;
     }
     if (!is_in_place)
         release(table);
-    *table = made;
+    *table = rebuilt;
     return 1;
 }
 

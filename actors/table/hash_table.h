@@ -1,10 +1,10 @@
 /* A hash table that keeps the order of insertion: dense records plus an index of 4-byte cells.
  *
- * A record has 32 bytes and holds its key, so a lookup reads two cache lines, and both can be prefetched from the
- * hash alone. A cell holds the number of a record in its low bits and a part of the hash in the others, so records of
- * other keys are rarely read. A removed record leaves a hole until the table is rebuilt. Neither holes nor the hash's
- * secret can be seen from outside, so replicas need not agree on them. A table of zeros is empty and has no memory.
- * This file does not use Python; table.c says what keys and values mean.
+ * A record has 32 bytes and holds its key, so a lookup reads two cache lines, and both can be prefetched from the hash
+ * alone. A cell holds the number of a record in its low bits and a part of the hash in the others, so records of other
+ * keys are rarely read. A removed record leaves a hole until the table is rebuilt. Neither holes nor the hash's secret
+ * can be seen from outside, so replicas need not agree on them. A zeroed table is empty and owns no memory. This file
+ * does not use Python; table.c says what keys and values mean.
  */
 #pragma once
 #include <stddef.h>
@@ -40,13 +40,13 @@ struct record {
 struct hash_table {
     struct record *records;
     uint32_t *cells;
-    uint32_t mask;       /* the number of cells less one; there is room for half as many records */
+    uint32_t mask;       /* the number of cells minus one; there is room for half as many records */
     uint32_t first, end; /* the oldest record, and the position after the newest */
     uint32_t count;
-    uint32_t used_cells; /* with those of removed records */
+    uint32_t used_cells; /* including those of removed records */
     uint32_t row_bytes;  /* further bytes of each record, in an array after the records */
     uint16_t keeps_places; /* a removed record may come back, so the holes stay */
-    uint16_t has_kept_holes; /* it has grown meanwhile */
+    uint16_t has_kept_holes; /* it grew while holes were kept */
     uint64_t changes;    /* insertions and removals so far */
 };
 
@@ -81,7 +81,7 @@ int hash_table_append(struct hash_table *table, const struct key *key, uint64_t 
 void hash_table_remove(struct hash_table *table, struct record *record);
 /* Put a removed record back in its place, while places are kept. 0: no memory. */
 int hash_table_restore(struct hash_table *table, const struct key *key, uint64_t value, uint32_t place);
-/* No removed record comes back any more. Records may move. */
+/* Stop keeping the holes: no removed record will be restored. Records may move. */
 void hash_table_release_places(struct hash_table *table, int is_commit);
 /* Give each record a row, which moves with it; the table has none so far. 0: no memory, and nothing has changed. */
 int hash_table_add_rows(struct hash_table *table, uint32_t row_bytes);

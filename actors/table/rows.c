@@ -3,8 +3,8 @@
 
 #include <math.h>
 
-/* Fewer objects than ROWS_LEAST stay in the CPU cache, and are faster than rows. */
-enum { ROWS_LEAST = 32768, CONSIDER_EVERY = 4096, SWEEP_STEPS = 2, SWEEP_FROM_ONE_IN = 16 };
+/* Fewer objects than ROWS_MIN stay in the CPU cache, and are faster than rows. */
+enum { ROWS_MIN = 32768, CONSIDER_EVERY = 4096, SWEEP_STEPS = 2, SWEEP_FROM_ONE_IN = 16 };
 
 /* Returns the instance without its fields, as a new reference; NULL: the value stays as it is. */
 static PyObject *pack(struct table *table, uint32_t place)
@@ -78,7 +78,7 @@ static int unpack(struct table *table, struct record *record, PyObject *new_empt
     return 1;
 }
 
-/* Note a record as the newest, and pack the oldest. */
+/* Mark a record as the newest, and pack the oldest. */
 static PyObject *take_turn(struct table *table, const struct record *record)
 {
     uint32_t *recent = &table->rows->recent[table->rows->turn++ % ROWS_RECENT], oldest = *recent;
@@ -135,7 +135,7 @@ void rows_release(struct table *table, const struct record *record)
     table->rows->count--;
 }
 
-/* What @state has noted for this very class, as a new reference; NULL, without an exception: nothing. */
+/* The codec that @state recorded for this exact class, as a new reference; NULL, without an exception, if none. */
 static struct message_codec *codec_of(PyTypeObject *class)
 {
     if (!PyType_CheckExact((PyObject *)class))
@@ -152,7 +152,7 @@ static struct message_codec *codec_of(PyTypeObject *class)
 
 void rows_consider(struct table *table, PyObject *value)
 {
-    if (table->objects < ROWS_LEAST || table->items.end % CONSIDER_EVERY)
+    if (table->objects < ROWS_MIN || table->items.end % CONSIDER_EVERY)
         return;
     struct message_codec *new_codec = codec_of(Py_TYPE(value));
     struct rows *rows = new_codec ? calloc(1, sizeof *rows) : NULL;

@@ -1,4 +1,4 @@
-/* A hash table (hash_table.h) as a mapping of Python; __init__.py adds the methods that need no speed.
+/* A hash table (hash_table.h) as a Python mapping; __init__.py adds the methods that are not performance-critical.
  *
  * Releasing a reference may run arbitrary code, which may change the table. So that is always the last step, and no record
  * is used after it.
@@ -236,14 +236,14 @@ int table_restore(PyObject *self, PyObject *object, PyObject *value, uint32_t pl
 
 void table_swap(PyObject *self, PyObject *other)
 {
-    struct table *one = (struct table *)self, *two = (struct table *)other, before = *one;
-    one->items = two->items;
-    one->objects = two->objects;
-    one->rows = two->rows;
-    two->items = before.items;
-    two->objects = before.objects;
-    two->rows = before.rows;
-    one->items.changes = before.items.changes + 1; /* for its iterators */
+    struct table *left = (struct table *)self, *right = (struct table *)other, before = *left;
+    left->items = right->items;
+    left->objects = right->objects;
+    left->rows = right->rows;
+    right->items = before.items;
+    right->objects = before.objects;
+    right->rows = before.rows;
+    left->items.changes = before.items.changes + 1; /* for its iterators */
 }
 
 static Py_ssize_t table_length(PyObject *self) { return items_of(self)->count; }
@@ -335,7 +335,7 @@ static PyObject *table_clear_method(PyObject *self, PyObject *unused)
     Py_RETURN_NONE;
 }
 
-static void table_end(PyObject *self)
+static void table_dealloc(PyObject *self)
 {
     PyObject_GC_UnTrack(self);
     table_clear(self);
@@ -384,7 +384,7 @@ static PyObject *iterator_next(PyObject *self)
     if (!iterator->table)
         return NULL;
     const struct hash_table *items = items_of(iterator->table);
-    /* Also if the size is the same again: what came next would depend on the holes, which differ between replicas. */
+    /* Fail even if the size is unchanged: the next item would depend on the holes, which differ between replicas. */
     if (items->changes != iterator->changes)
         return PyErr_Format(PyExc_RuntimeError, "keys of a Table were added or removed during iteration");
     while (iterator->at >= items->first && iterator->at < items->end) {
@@ -416,7 +416,7 @@ static int iterator_traverse(PyObject *self, visitproc visit, void *arg)
     return 0;
 }
 
-static void iterator_end(PyObject *self)
+static void iterator_dealloc(PyObject *self)
 {
     PyObject_GC_UnTrack(self);
     Py_XDECREF(((struct iterator *)self)->table);
@@ -439,7 +439,7 @@ static PyMethodDef methods[] = {
 static PyType_Slot parts[] = {
     {Py_tp_doc, "The base of leftfold.Table."},
     {Py_tp_new, PyType_GenericNew},
-    {Py_tp_dealloc, table_end},
+    {Py_tp_dealloc, table_dealloc},
     {Py_tp_traverse, table_traverse},
     {Py_tp_clear, table_clear},
     {Py_tp_iter, table_iter},
@@ -460,7 +460,7 @@ PyType_Spec table_spec = {
 };
 
 static PyType_Slot iterator_parts[] = {
-    {Py_tp_dealloc, iterator_end},
+    {Py_tp_dealloc, iterator_dealloc},
     {Py_tp_traverse, iterator_traverse},
     {Py_tp_iter, PyObject_SelfIter},
     {Py_tp_iternext, iterator_next},

@@ -23,7 +23,7 @@ static inline PyObject *object_in(uint64_t value) { return value & VALUE_TAG ? N
 
 static inline struct hash_table *items_of(PyObject *table) { return &((struct table *)table)->items; }
 
-/* The object under these bytes; NULL, without an exception, if there is none. */
+/* The object stored under this bytes key; NULL, without an exception, if there is none. */
 static inline PyObject *table_object(PyObject *table, const uint8_t *bytes, uint32_t length)
 {
     struct key key;

@@ -131,7 +131,7 @@ def test_keys_of_bytes_are_shown_in_hexadecimal() -> None:
 def test_an_actor_too_large_for_an_answer_is_told_so_at_once() -> None:
     folded = Folded(ledger_app, strict=False)
     machine = folded.machine
-    count = large_fields.CUT_ITEMS + 1
+    count = large_fields.SPLIT_ITEMS + 1
     machine.state.actors[2][b"all"] = Ledger(Table({f"a{n}": n for n in range(count)}))
     status, text = inspect(machine, "Ledger", b"all")
 

@@ -35,7 +35,7 @@ def cut_items(sizes: list[int]) -> list[Run]:
 @given(st.lists(st.sampled_from([0, 10, 100, 700, 3_000]), max_size=200))
 def test_every_item_comes_once_and_a_piece_is_too_large_only_alone(sizes: list[int]) -> None:
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(batch, "BYTES_GOAL", 250)
+        patch.setattr(batch, "BYTES_TARGET", 250)
         patch.setattr(batch, "BYTES_MAX", 1_000)
         runs = cut_items(sizes)
 
@@ -61,4 +61,4 @@ def test_many_large_items_after_many_small_ones_are_halved() -> None:
 
 def test_nothing_becomes_no_piece() -> None:
     assert cut_items([]) == []
-    assert batch.BYTES_GOAL < BYTES_MAX
+    assert batch.BYTES_TARGET < BYTES_MAX

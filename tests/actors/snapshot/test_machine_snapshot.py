@@ -165,7 +165,7 @@ def test_a_command_that_replaces_what_no_snapshot_holds_is_the_way_out() -> None
     bank.machine.check_calls(False)  # So that the wrong value gets in.
     bank.ask("bad", Misbehave("true state"))
     with pytest.raises(
-        StateNotEncodable, match=r"held\[0\] is True.*replace the value by a command"
+        StateNotEncodable, match=r"held\[0\] is True.*replace the value with a command"
     ):
         list(bank.machine.snapshot())
     bank.ask("bad", Unhold(0))

@@ -37,7 +37,7 @@ def small_records() -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(batch, "COUNT_FIRST", 2)
         patch.setattr(batch, "COUNT_MAX", 5)
-        patch.setattr(large_fields, "CUT_ITEMS", 2)
+        patch.setattr(large_fields, "SPLIT_ITEMS", 2)
         yield
 
 
@@ -57,7 +57,7 @@ def restored(chunks: list[bytes]) -> Machine:
 
 
 def records_of(found: bytes) -> list[bytes]:
-    return [bytes(record.whole) for record in split([found])]
+    return [bytes(record.raw) for record in split([found])]
 
 
 def kind_of(record: bytes) -> int:

@@ -298,7 +298,9 @@ class Sliced:
     def _copies(self, id: int, instance: Any) -> list[large_fields.Container]:
         """The large containers of an actor as they are now."""
         stored = self._stored[id]
-        return [held.copy() for _, held in stored.large(instance)] if stored.cuts else []
+        return (
+            [held.copy() for _, held in stored.large(instance)] if stored.splittable_fields else []
+        )
 
     def _write(self, keys: dict[int, list[bytes]]) -> Iterator[int]:
         """Encode slice by slice; each step returns how many items it encoded."""
@@ -310,7 +312,7 @@ class Sliced:
                 kept = [early.pop(key) for key in early.keys() & run]
                 whole = [instances[key] for key in run if key not in done]
                 done.update(run)
-                if self._stored[id].cuts:
+                if self._stored[id].splittable_fields:
                     copies = [self._copies(id, instance) for instance in whole]
                     whole = [one for one, held in zip(whole, copies, strict=True) if not held]
                     kept += copies
