@@ -104,8 +104,17 @@ def handler(method: Any = None, /, *, internal: bool = False) -> Any:
 
     With `internal=True`, only other actors may send it, and a client gets `UnknownMessage`.
 
-        @handler
-        def bid(self, command: Bid, context: Context) -> Price: ...
+        @message(id=1)
+        class Reset(Command[None]):
+            pass
+
+        @actor(id=1, key=str)
+        class Counter:
+            count: int = 0
+
+            @handler
+            def reset(self, command: Reset, context: Context) -> None:
+                self.count = 0
     """
 
     def decorate(function: Any) -> Any:
@@ -124,8 +133,17 @@ def query(method: F, /) -> F:
 def on_timer(method: F, /) -> F:
     """Mark a method that runs when a timer is due: `(self, message, context) -> None`.
 
-        @on_timer
-        def close(self, timer: Close, context: Context) -> None: ...
+        @message(id=1)
+        class Close:
+            pass
+
+        @actor(id=1, key=str)
+        class Lot:
+            is_open: bool = True
+
+            @on_timer
+            def close(self, timer: Close, context: Context) -> None:
+                self.is_open = False
 
     A plain actor uses `@timer` instead.
     """
@@ -137,8 +155,14 @@ def on_result(method: F, /) -> F:
     """Mark a method that receives the result of one of this actor's effects, or `GaveUp`: `(self,
     effect, result, context) -> None`. A plain actor's method takes no `context`.
 
+    ```python
+    class User(Actor[str]):
+        is_notified: bool = False
+
         @on_result
-        def sent(self, mail: SendMail, result: str | GaveUp) -> None: ...
+        def sent(self, mail: SendMail, result: str | GaveUp) -> None:
+            self.is_notified = isinstance(result, str)
+    ```
     """
     method.__leftfold__ = Mark("on_result", True)  # type: ignore[attr-defined]
     return method
@@ -148,8 +172,19 @@ def on_returned(method: F, /) -> F:
     """Mark a method that receives a posted command that the other cluster did not execute: `(self,
     command, returned, context) -> None`.
 
+    ```python
+    @message(id=1)
+    class Credit(Command[None]):
+        cents: int
+
+    @actor(id=1, key=str)
+    class Payer:
+        cents: int = 0
+
         @on_returned
-        def refund(self, command: Credit, returned: Returned, context: Context) -> None: ...
+        def refund(self, command: Credit, returned: Returned, context: Context) -> None:
+            self.cents += command.cents
+    ```
     """
     method.__leftfold__ = Mark("on_returned", True)  # type: ignore[attr-defined]
     return method
@@ -158,11 +193,12 @@ def on_returned(method: F, /) -> F:
 def returned(posted: object, /) -> Callable[[F], F]:
     """Mark a method that receives failed posts of a plain command, as `@on_returned` does.
 
-    For example:
+        class Payer(Actor[str]):
+            cents: int = 0
 
-        @returned(Account.deposit)
-        def refund(self, command: Any, returned: Returned) -> None:
-            self.cents += command.cents
+            @returned(Account.deposit)
+            def refund(self, command: Any, returned: Returned) -> None:
+                self.cents += command.cents
 
     Within the class of that method, and below it, write `@returned(deposit)`.
     """
@@ -179,10 +215,12 @@ def state(cls: C, /) -> C:
     """Declare a class for objects nested in an actor's state, with the same field rules as an
     actor.
 
-        @state
-        class Seat:
-            holder: str = ""
-            cents: int = 0
+    ```python
+    @state
+    class Seat:
+        holder: str = ""
+        cents: int = 0
+    ```
     """
     check_body(cls, "state")
     for name, _, _ in upcasters(cls):
@@ -217,9 +255,19 @@ def actor(
       other than adding fields with defaults.
     - `oldest`: the oldest version that can still be read.
 
-        @actor(id=1, key=str, emits=(Sold,))
+        @message(id=1)
+        class Bid(Command[None]):
+            cents: int
+
+        @actor(id=1, key=str)
         class Lot:
             cents: int = 0
+
+            @handler
+            def bid(self, command: Bid, context: Context) -> None:
+                self.cents = max(self.cents, command.cents)
+
+        Folded(App(actors=[Lot])).ask("lamp", Bid(100))
 
     Its fields are its state, and each needs a default.
     """

@@ -53,7 +53,7 @@ BUILD_MAX = 200
 class App:
     """An application: the actor types that a replica runs, and the messages that they accept.
 
-        app = App(actors=[Wallet, Listing], name="market")
+        app = App(actors=[Account], name="bank")
 
     Serve it with `leftfold run module:app`, or test it in memory with `Folded(app)`.
     """

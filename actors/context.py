@@ -124,10 +124,12 @@ def _by_rule(rule: str, active: object, before: object) -> Any:
 class Context:
     """A handler's deterministic access to time, randomness, events, timers and other actors.
 
-        @command
-        def open(self) -> None:
-            self.opened = self.context.now
-            self.context.set_timer(Lot.close(), after=timedelta(hours=1))
+        class Door(Actor[str]):
+            @command
+            def knock(self) -> str:
+                return f"{self.context.caller} knocked at {self.context.now:%H:%M}"
+
+        print(Folded(App(actors=[Door])).at(Door, "front", caller="ann").knock())
 
     A plain actor has it as `self.context`, and a `@handler` receives it as an argument. Fields that
     start with an underscore are internal.
@@ -141,8 +143,8 @@ class Context:
     _position: memoryview
     # A handler may put its context's repr in a reply, so newer fields are left out of it.
     _rules: Rules = attrs.field(default=Rules(FIRST), alias="rules", kw_only=True, repr=False)
-    # Log time in nanoseconds since 1970, the same for all commands of an entry.
     time_ns: int = 0
+    """Log time in nanoseconds since 1970, the same for all commands of an entry."""
     _index: int = 0
     _actor: ActorType | None = None
     _key: bytes = b""

@@ -51,8 +51,12 @@ class GaveUp:
     """The result of an effect that was abandoned, for example after its retry deadline or by an
     operator. A failed attempt may still have reached the external system: look for `key` there.
 
-        if isinstance(result, GaveUp):
-            self.error = result.last_error
+    ```python
+    def describe(result: str | GaveUp) -> str:
+        return f"failed: {result.last_error}" if isinstance(result, GaveUp) else result
+
+    assert describe(GaveUp(last_error="timeout")) == "failed: timeout"
+    ```
     """
 
     key: str = ""
@@ -65,17 +69,38 @@ class Cancelled(GaveUp):
     """The result of an effect that its actor cancelled with `context.cancel_effect`. If `attempts` is
     0, it never ran. Otherwise a failed attempt may have had an effect, as with any `GaveUp`.
 
-        if isinstance(result, Cancelled) and result.attempts == 0:
-            self.state = "never charged"
+    ```python
+    def never_ran(result: str | GaveUp) -> bool:
+        return isinstance(result, Cancelled) and result.attempts == 0
+
+    assert never_ran(Cancelled())
+    ```
     """
 
 
 class PermanentError(Exception):
-    """Raised by an effect's function when no attempt can succeed. The actor gets `GaveUp` at once."""
+    """Raise this in an effect's function if no attempt can succeed. The actor gets `GaveUp` at
+    once.
+
+    ```python
+    @runs(SendMail)
+    def send(mail: SendMail, key: str) -> str:
+        if "@" not in mail.to:
+            raise PermanentError("not an email address")
+        return "sent"
+    ```
+    """
 
 
 class RetryAfter(Exception):
-    """Raise this in an effect's function to fail the attempt and wait at least this many seconds."""
+    """Raise this in an effect's function to fail the attempt and wait at least this many seconds.
+
+    ```python
+    def check(status: int) -> None:
+        if status == 429:
+            raise RetryAfter(60, "rate limited")
+    ```
+    """
 
     def __init__(self, seconds: float, reason: str = "") -> None:
         self.seconds = max(0.0, min(float(seconds), SECONDS_MAX))
@@ -90,7 +115,8 @@ class Retry:
     effect is retried forever.
 
         @effect(retry=Retry(first_s=5, give_up_after_s=3600))
-        class SendMail(Effect[str]): ...
+        class SendText(Effect[str]):
+            to: str
     """
 
     first_s: float = 1
@@ -177,9 +203,9 @@ def options_of(cls: type) -> EffectOptions:
 def runs(cls: type[Effect[Any]], /, *, concurrency: int | None = None) -> Callable[[F], F]:
     """Mark the function, sync or async, that `leftfold work` calls to run effects of this class.
 
-        @runs(Charge)
-        def charge(effect: Charge, key: str) -> str:
-            return payments.charge(effect.card, effect.cents, idempotency_key=key)
+        @runs(SendMail)
+        def send(mail: SendMail, key: str) -> str:
+            return f"sent to {mail.to}"  # pass `key` to the mail service as an idempotency key
 
     If it raises, it is retried later with the same key. `concurrency` limits how many effects of
     this class one worker runs at once.

@@ -11,8 +11,14 @@ to the caller: it becomes the reply.
 class Rejected(Exception):
     """Raise this in a handler, at any point, to roll the command back and give the client a reason.
 
-        if self.cents < cents:
-            raise Rejected("insufficient funds")
+        class Seat(Actor[int]):
+            holder: str = ""
+
+            @command
+            def book(self, name: str) -> None:
+                if self.holder:
+                    raise Rejected("already taken")
+                self.holder = name
 
     The client raises it too, with the same `reason`.
     """
@@ -26,15 +32,44 @@ class Rejected(Exception):
 
 
 class TargetQuarantined(Rejected):
-    """A call or a send was refused, since the receiving actor is quarantined."""
+    """A call or a send was refused, because the receiving actor is quarantined.
+
+    ```python
+    class Payer(Actor[str]):
+        owed: int = 0
+
+        @command
+        def pay(self, to: str, cents: int) -> None:
+            try:
+                Account.at(to).deposit(cents)
+            except TargetQuarantined:
+                self.owed += cents
+    ```
+    """
 
 
 class ActorsError(Exception):
-    """The base class of errors in defining or running actors."""
+    """The base class of errors in defining or running actors.
+
+    ```python
+    try:
+        app = App(actors=[Account, Account])
+    except ActorsError as error:
+        print(error)
+    ```
+    """
 
 
 class DefinitionError(ActorsError, TypeError):
-    """A message class, an actor class or an App is invalid. The message says how to fix it."""
+    """A message class, an actor class or an App is invalid. The message says how to fix it.
+
+    ```python
+    with pytest.raises(DefinitionError, match="default"):
+
+        class Wallet(Actor[str]):
+            cents: int
+    ```
+    """
 
 
 class ContextMisuse(ActorsError, TypeError):

@@ -31,7 +31,16 @@ F = TypeVar("F", bound=Invariant)
 
 
 class BrokenInvariant(ActorsError, AssertionError):
-    """An invariant returned a false value, or raised; what it raised is the cause."""
+    """An invariant returned a false value, or raised; what it raised is the cause.
+
+    ```python
+    def is_small() -> bool:
+        return all(account.cents < 100 for account in Account.all())
+
+    with pytest.raises(BrokenInvariant, match="is_small"):
+        Scenario(app, invariants=[is_small]).ask("alice", Account.deposit(100))
+    ```
+    """
 
     def __init__(self, name: str, detail: str = "") -> None:
         super().__init__(f"invariant {name} is broken{detail}")
@@ -46,9 +55,12 @@ def invariant(function: F, /) -> F:
     look actors up, and each parameter such as `accounts: Mapping[str, Account]` receives all actors
     of that class by key.
 
-        @invariant
-        def is_not_overdrawn(self) -> bool:
-            return self.cents >= 0
+        class Wallet(Actor[str]):
+            cents: int = 0
+
+            @invariant
+            def is_not_overdrawn(self) -> bool:
+                return self.cents >= 0
     """
     code = getattr(function, "__code__", None)
     if code is None or code.co_flags & (inspect.CO_COROUTINE | inspect.CO_GENERATOR):

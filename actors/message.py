@@ -39,6 +39,10 @@ class Command(_native.Message, Generic[Reply_co]):
 
     The type parameter is the reply: a message class, a union of several, or None.
 
+        @message(id=1)
+        class Balance:
+            cents: int
+
         @message(id=2)
         class Deposit(Command[Balance]):
             cents: int
@@ -75,7 +79,7 @@ def message(
     command or a query.
 
         @message(id=3)
-        class Bid(Command[Price]):
+        class Bid(Command[None]):
             cents: int
     """
     check_id(id, "@message(")

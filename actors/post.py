@@ -34,8 +34,12 @@ Stamp = tuple[Int63, Int63, Int63, Int63]
 class Returned:
     """Explains why a post came back: the actor `key` in `cluster` did not execute it.
 
-        @returned(credit)
-        def refund(self, command, returned: Returned) -> None: ...
+        class Payer(Actor[str]):
+            last_error: str = ""
+
+            @returned(Account.deposit)
+            def failed(self, command: Any, returned: Returned) -> None:
+                self.last_error = f"{returned.key} in {returned.cluster}: {returned.reason}"
 
     `reason` is the receiver's error.
     """

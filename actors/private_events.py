@@ -34,9 +34,12 @@ def audience(method: F, /) -> F:
     The method takes `(self)` or `(self, context)` and returns the callers who may see this actor's
     events. It is called for each event that is emitted without `to=`.
 
-        @audience
-        def readers(self) -> list[str]:
-            return self.members
+        class Club(Actor[str]):
+            members: list[str] = []
+
+            @audience
+            def readers(self) -> list[str]:
+                return self.members
     """
     method.__audience__ = True  # type: ignore[attr-defined]
     return method

@@ -59,8 +59,14 @@ START_NS = 1_700_000_000 * SECOND_NS
 
 
 class CommandFailed(ActorsError):
-    """A command, query, timer or result ended with a status other than OK and REJECTED. What `Folded`
-    raises is also an instance of the error that a client would raise, such as `ActorFailed`."""
+    """In `Folded`, a command, query, timer or result failed without being rejected. The exception
+    is also an instance of the class that a client would raise, such as `ActorFailed`.
+
+    ```python
+    with pytest.raises(CommandFailed, match="NO_SUCH_ACTOR"):
+        Folded(app).at(Account, "nobody").balance()
+    ```
+    """
 
     def __init__(self, status: Status, text: str) -> None:
         Exception.__init__(self, f"{status.name}: {text}")
@@ -342,7 +348,23 @@ class Folded:
 
 
 def carry(clusters: dict[str, Folded]) -> None:
-    """Bring all posts to the clusters of these names, and those that fail there back."""
+    """Deliver all posts to the clusters with these names, and return those that fail there.
+
+    ```python
+    class Payer(Actor[str]):
+        @command
+        def pay(self, to: str, cents: int) -> None:
+            self.context.post("bank", to, Account.deposit(cents))
+
+        @returned(Account.deposit)
+        def failed(self, command: Any, returned: Returned) -> None: ...
+
+    shop, bank = Folded(App(actors=[Payer, Account])), Folded(app)
+    shop.at(Payer, "ann").pay("bob", 30)
+    carry({"shop": shop, "bank": bank})
+    assert bank.actor(Account, "bob").cents == 30
+    ```
+    """
     while any(fold.posts for fold in clusters.values()):
         for name, fold in clusters.items():
             while fold.posts:

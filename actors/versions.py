@@ -40,7 +40,13 @@ from .errors import DefinitionError, UnreadableVersion, UpcastFailed
 from .protocol.failure import describe_error
 
 Fields: TypeAlias = dict[str, Any]
-"""The plain values of an object by field name, which an `@upcast` method takes and returns."""
+"""The plain values of an object by field name, which an `@upcast` method takes and returns.
+
+```python
+def from_euros(fields: Fields) -> Fields:
+    return {"cents": 100 * fields["euros"]}
+```
+"""
 Lift = Callable[[Fields], Fields]
 L = TypeVar("L", bound=Lift)
 
@@ -53,10 +59,13 @@ _decode_many = msgspec.msgpack.Decoder(list[Fields], ext_hook=read_extension).de
 def upcast(*, from_version: int) -> Callable[[L], L]:
     """Mark a static method that migrates the stored fields of one version to the next.
 
-        @upcast(from_version=0)
-        @staticmethod
-        def from_euros(fields: Fields) -> Fields:
-            return {"cents": 100 * fields["euros"]}
+        class Wallet(Actor[str], version=1):
+            cents: int = 0
+
+            @upcast(from_version=0)
+            @staticmethod
+            def from_euros(fields: Fields) -> Fields:
+                return {"cents": 100 * fields["euros"]}
 
     Data that is several versions old passes through each upcaster in turn.
     """

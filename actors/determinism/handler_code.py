@@ -71,8 +71,9 @@ def unchecked() -> Generator[None]:
 
     The block may use the clock, files and the like, but must not affect any state, reply or event.
 
-        with leftfold.unchecked():
-            statsd.increment("orders")
+        def count(name: str) -> None:
+            with unchecked(), open("counts.txt", "a") as file:
+                print(name, file=file)
     """
     mode = _native.swap_call_mode(0)
     _native.swap_call_mode(mode & ~_native.CHECKED_CALLS)

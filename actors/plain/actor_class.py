@@ -137,13 +137,16 @@ def _takes_message(function: FunctionType) -> bool:
 class Actor(_native.ActorBase, Generic[K], metaclass=ActorClass):
     """The base of an actor type. There is one actor for each key, here a `str`:
 
-        class Account(Actor[str]):
-            cents: int = 0
+        class Counter(Actor[str]):
+            count: int = 0
 
             @command
-            def transfer(self, to: str, cents: int) -> None:
-                self.cents -= cents
-                Account.at(to).deposit(cents)
+            def add(self, amount: int) -> int:
+                self.count += amount
+                return self.count
+
+        fold = Folded(App(actors=[Counter]))
+        assert fold.at(Counter, "visits").add(2) == 2
 
     The first command for a key creates its actor, with the defaults of the fields. Options go after
     the base class: `was="OldName"` after a rename; `id=` to keep the data of an `@actor` class;
@@ -191,8 +194,10 @@ class Actor(_native.ActorBase, Generic[K], metaclass=ActorClass):
     ) -> list[Self]:
         """The actors whose fields meet all conditions.
 
-            Wallet.find(email="ann@example.com")
-            Wallet.find(cents__gte=100, order_by="-cents", limit=10)
+            @query
+            def richest() -> list[str]:
+                accounts = Account.find(cents__gte=100, order_by="-cents", limit=10)
+                return [account.key for account in accounts]
 
         A condition is `field=value`, or a range with `__gt`, `__gte`, `__lt` or `__lte`. The result is
         sorted by `order_by`, descending after a `-`, and then by key. For the next page, `after` is

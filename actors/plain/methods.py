@@ -111,10 +111,15 @@ def command(
 ) -> Any:
     """Mark a method of an `Actor`, or a function of its module, that changes the state.
 
-        @command
-        def deposit(self, cents: int) -> int:
-            self.cents += cents
-            return self.cents
+        class Jar(Actor[str]):
+            cents: int = 0
+
+            @command
+            def tip(self, cents: int) -> int:
+                self.cents += cents
+                return self.cents
+
+        assert Folded(App(actors=[Jar])).at(Jar, "bar").tip(50) == 50
 
     It runs as a transaction. `internal`: only other actors may call it. `web`: browsers may.
     `was`: its former name, after a rename. `id`: that of the message class which it replaces.
@@ -153,9 +158,12 @@ def query(  # pyright: ignore[reportInconsistentOverload]
     """Mark a method or a function that reads the state. Queries are not in the log, and whatever
     they write is rolled back.
 
-        @query
-        def balance(self) -> int:
-            return self.cents
+        class Jar(Actor[str]):
+            cents: int = 0
+
+            @query
+            def is_empty(self) -> bool:
+                return self.cents == 0
 
     The options are those of `@command`. In a class that is made with `@actor`, the method takes
     `(self, query)` or `(self, query, context)`, where `query` is a message class.
@@ -170,7 +178,14 @@ def timer(*, was: str | Iterable[str] = (), id: int | None = None) -> Decorator:
 def timer(method: Any = None, /, *, was: str | Iterable[str] = (), id: int | None = None) -> Any:
     """Mark a method of an `Actor` that a timer calls.
 
-        self.context.set_timer(Order.expire(), after=timedelta(minutes=15))
+        class Order(Actor[str]):
+            @command
+            def place(self) -> None:
+                self.context.set_timer(Order.expire(), after=timedelta(minutes=15))
+
+            @timer
+            def expire(self) -> None:
+                self.context.delete()
 
     The method returns None, and clients cannot call it.
     """

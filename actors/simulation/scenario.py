@@ -29,15 +29,29 @@ IGNORED_SLOT = COMMAND.pack(COMMAND.size, SlotType.PING, 0, bytes(16), 0, 0, 0, 
 
 
 class UpgradeRefused(ActorsError, AssertionError):
-    """The new App cannot read the state that the old one left."""
+    """The new App cannot read the state that the old one left.
+
+    ```python
+    class Lamp(Actor[str]):
+        @command
+        def switch(self) -> None: ...
+
+    scenario = Scenario(app)
+    scenario.ask("alice", Account.deposit(100))
+    with pytest.raises(UpgradeRefused):
+        scenario.upgrade(App(actors=[Lamp]))  # it has no Account
+    ```
+    """
 
 
 class Scenario(Folded):
-    """Run an App in memory, and raise BrokenInvariant from the call that breaks an invariant.
+    """A `Folded` that checks the invariants after every entry, and raises BrokenInvariant.
 
-    >>> scenario = Scenario(app)
-    >>> scenario.attempt("alice", Deposit(100))
-    >>> scenario.restart()
+    ```python
+    scenario = Scenario(app)
+    scenario.attempt("alice", Account.deposit(100))
+    scenario.restart()
+    ```
     """
 
     app: App

@@ -74,8 +74,8 @@ the key None stands for all other ids."""
 class Event(Generic[M_co]):
     """An event delivered by a subscription. To resume after it, pass `after=event.position`.
 
-        async for event in client.subscribe(actor=Account):
-            print(event.key, event.message)
+        event = next(client.events(actor=Account))
+        print(event.key, event.message)
 
     Events arrive once each, in log order.
     """

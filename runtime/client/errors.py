@@ -31,7 +31,15 @@ from ..protocol.client_frames import END_OF_INDEX, Answer, Position, Reply
 
 
 class ClientError(LeftfoldError):
-    """The base class of a client's errors. `applied` and `may_retry` say what is safe to do next."""
+    """The base class of a client's errors. `applied` and `may_retry` say what is safe to do next.
+
+    ```python
+    try:
+        client.ask("alice", Account.deposit(100))
+    except ClientError as error:
+        print("try again later" if error.may_retry else f"applied: {error.applied}")
+    ```
+    """
 
     applied: bool | None = None
     """Whether the command changed anything; None if that is unknown."""
@@ -40,7 +48,15 @@ class ClientError(LeftfoldError):
 
 
 class Disconnected(ClientError):
-    """There is no connection to the cluster. The command was not sent."""
+    """There is no connection to the cluster. The command was not sent.
+
+    ```python
+    try:
+        client.ask("alice", Account.deposit(100))
+    except Disconnected as error:
+        print(f"the bank cannot be reached: {error}")
+    ```
+    """
 
     applied = False
     may_retry = True
@@ -48,21 +64,46 @@ class Disconnected(ClientError):
 
 class ClientClosed(Disconnected):
     """The client was closed, or belongs to the parent process. A pending command may have been
-    applied."""
+    applied.
+
+    ```python
+    try:
+        client.ask("alice", Account.deposit(100))
+    except ClientClosed:
+        print("shutting down; the deposit may have been made")
+    ```
+    """
 
     applied = None
     may_retry = False
 
 
 class WrongCluster(Disconnected):
-    """The replica at this address belongs to another cluster."""
+    """The replica at this address belongs to another cluster.
+
+    ```python
+    try:
+        with BlockingClient.connect(address, cluster=cluster_id) as client:
+            client.ask("alice", Account.deposit(100))
+    except WrongCluster:
+        print(f"{address} is not the bank")
+    ```
+    """
 
     applied = None
     may_retry = False
 
 
 class Unknown(ClientError):
-    """No reply arrived in time, so the command may or may not be applied. Call `resolve(unknown)`."""
+    """No reply arrived in time, so the command may or may not be applied. Call `resolve(unknown)`.
+
+    ```python
+    try:
+        cents = client.ask("alice", Account.deposit(100))
+    except Unknown as unknown:
+        cents = client.resolve(unknown)
+    ```
+    """
 
     def __init__(self, request: int, why: str = "") -> None:
         super().__init__(f"request {request} was not answered in time{': ' + why if why else ''}")
@@ -70,7 +111,15 @@ class Unknown(ClientError):
 
 
 class NotApplied(ClientError):
-    """An earlier process's request was not applied and never will be. It is safe to send again."""
+    """An earlier process's request was not applied and never will be. It is safe to send again.
+
+    ```python
+    try:
+        cents = client.resolve(number)
+    except NotApplied:
+        cents = client.ask("alice", Account.deposit(100))
+    ```
+    """
 
     applied = False
     may_retry = True
@@ -79,6 +128,13 @@ class NotApplied(ClientError):
 class Unreadable(ClientError):
     """This client's classes differ from the cluster's, so it cannot decode a reply or an event. The
     command was applied.
+
+    ```python
+    try:
+        client.ask("alice", Account.deposit(100))
+    except Unreadable:
+        print("the deposit was made, but this client needs an update")
+    ```
     """
 
     applied = True
@@ -87,25 +143,54 @@ class Unreadable(ClientError):
 
 
 class DiskFull(ClientError):
-    """The replica's disk is full. The command was not applied and never will be."""
+    """The replica's disk is full. The command was not applied and never will be.
+
+    ```python
+    try:
+        client.ask("alice", Account.deposit(100))
+    except DiskFull:
+        print("the bank is read-only for now")
+    ```
+    """
 
     applied = False
     may_retry = True
 
 
 class TimedOut(ClientError, TimeoutError):
-    """A query was not answered in time; ask again."""
+    """A query was not answered in time. It is safe to send again.
+
+    ```python
+    try:
+        cents = client.query("alice", Account.balance(), deadline_s=0.1)
+    except TimedOut:
+        cents = client.query("alice", Account.balance())
+    ```
+    """
 
     applied = False
     may_retry = True
 
 
 class SessionExpired(ClientError):
-    """The session has expired, or the cluster never knew it."""
+    """The session has expired, or the cluster never knew it.
+
+    ```python
+    try:
+        cents = client.resolve(number)
+    except SessionExpired:
+        print("the outcome is no longer known: check the balance")
+    ```
+    """
 
 
 class RequestFailed(ClientError):
     """The cluster answered the request with an error, at the log position `index` and `ordinal`.
+
+        try:
+            client.ask("alice", Account.deposit(100))
+        except RequestFailed as error:
+            print(f"{error.reason}, at {error.index}.{error.ordinal}")
 
     For a query, that position is after all commands of the entry.
     """
@@ -125,60 +210,156 @@ class RequestFailed(ClientError):
 
 
 class ActorFailed(RequestFailed):
-    """A handler raised, or stored a value of the wrong type. The command was rolled back, and its
-    actors stay in service. (Up to cluster version 5 they were quarantined.)"""
+    """A handler raised an exception, or stored a value of the wrong type. The command was rolled
+    back, and its actors stay in service (up to cluster version 5, they are quarantined).
+
+    ```python
+    try:
+        client.ask("alice", Account.deposit(100))
+    except ActorFailed as error:
+        print(f"debug it: leftfold replay DIR --to {error.index}.{error.ordinal} --pdb")
+    ```
+    """
 
 
 class Quarantined(RequestFailed):
-    """The actor takes no commands: the replicas disagreed about it, or it failed in an older log."""
+    """The actor takes no commands: the replicas disagreed about it, or it failed in an older log.
+
+    ```python
+    try:
+        client.ask("alice", Account.deposit(100))
+    except Quarantined as error:
+        print(f"this account is out of service: {error.reason}")
+    ```
+    """
 
 
 class RequestRefused(RequestFailed):
-    """The request was refused before it reached an actor."""
+    """The request was refused before it reached an actor.
+
+    ```python
+    try:
+        client.ask("alice", Account.deposit(100))
+    except RequestRefused as error:
+        print(f"refused: {error.reason}")
+    ```
+    """
 
 
 class OutOfOrder(RequestRefused):
-    """An earlier request of the session was never applied."""
+    """An earlier request of the session was never applied.
+
+    ```python
+    try:
+        client.ask("alice", Account.deposit(100))
+    except OutOfOrder:
+        print("open a new client, and check the balance")
+    ```
+    """
 
     applied = None
 
 
 class UnknownMessage(RequestRefused):
-    """No actor accepts this message from a client."""
+    """No actor accepts this message from a client.
+
+    ```python
+    try:
+        client.ask("alice", Account.deposit(100))
+    except UnknownMessage:
+        print("upgrade the cluster before this client")
+    ```
+    """
 
 
 class BadRequest(RequestRefused):
-    """The request's key or body cannot be decoded, or is too large."""
+    """The request's key or body cannot be decoded, or is too large.
+
+    ```python
+    try:
+        client.ask(name, Account.deposit(100))
+    except BadRequest as error:
+        print(f"invalid request: {error.reason}")
+    ```
+    """
 
 
 class WindowExceeded(RequestRefused):
-    """The session has too many requests in flight."""
+    """The session has too many requests in flight.
+
+    ```python
+    try:
+        client.ask("alice", Account.deposit(100))
+    except WindowExceeded:
+        client.ask("alice", Account.deposit(100))  # the first one was not applied
+    ```
+    """
 
     may_retry = True
 
 
 class TooManySessions(RequestRefused):
-    """The cluster has reached its limit of sessions."""
+    """The cluster has reached its limit of sessions.
+
+    ```python
+    try:
+        client.ask("alice", Account.deposit(100))
+    except TooManySessions:
+        print("share one client for each process, and close those that are done")
+    ```
+    """
 
     may_retry = True
 
 
 class TooManyActors(RequestRefused):
-    """The cluster has reached its limit of actors."""
+    """The cluster has reached its limit of actors.
+
+    ```python
+    try:
+        client.ask(name, Account.deposit(100))
+    except TooManyActors:
+        print("no new account can be opened")
+    ```
+    """
 
 
 class NoSuchActor(RequestRefused):
-    """The query addressed an actor that does not exist."""
+    """The query addressed an actor that does not exist.
+
+    ```python
+    try:
+        cents = client.query("alice", Account.balance())
+    except NoSuchActor:
+        cents = 0
+    ```
+    """
 
 
 class AnswerForgotten(RequestRefused):
-    """The session has already acknowledged this reply, so the cluster no longer stores it."""
+    """The session has already acknowledged this reply, so the cluster no longer stores it.
+
+    ```python
+    try:
+        cents = client.resolve(number)
+    except AnswerForgotten:
+        cents = client.query("alice", Account.balance())
+    ```
+    """
 
     applied = True
 
 
 class ReplyTooLarge(RequestRefused):
-    """The reply is larger than the limit. A command was applied nevertheless."""
+    """The reply is larger than the limit. A command was applied nevertheless.
+
+    ```python
+    try:
+        cents = client.ask("alice", Account.deposit(100))
+    except ReplyTooLarge:
+        cents = client.query("alice", Account.balance())  # do not repeat the command
+    ```
+    """
 
     applied = True
 
@@ -194,15 +375,39 @@ class ReplyTooLarge(RequestRefused):
 
 
 class Forbidden(RequestRefused):
-    """The role of the client's token does not permit this request."""
+    """The role of the client's token does not permit this request.
+
+    ```python
+    try:
+        client.ask("alice", Account.deposit(100))
+    except Forbidden:
+        print("this token may only read")
+    ```
+    """
 
 
 class Skipped(RequestRefused):
-    """An operator skipped this command, so it was not applied."""
+    """An operator skipped this command, so it was not applied.
+
+    ```python
+    try:
+        client.ask("alice", Account.deposit(100))
+    except Skipped:
+        print("the deposit was not made")
+    ```
+    """
 
 
 class EventsLost(ClientError):
-    """The events up to `floor` are no longer retained. Subscribe after `floor` to accept the gap."""
+    """The events up to `floor` are no longer retained. Subscribe after `floor` to accept the gap.
+
+    ```python
+    try:
+        event = next(client.events(actor=Account, after=position))
+    except EventsLost as error:
+        event = next(client.events(actor=Account, after=error.floor))
+    ```
+    """
 
     def __init__(self, floor: tuple[int, int, int]) -> None:
         super().__init__(f"events up to {floor} are no longer kept")

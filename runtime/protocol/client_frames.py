@@ -51,10 +51,21 @@ UNSUBSCRIBE = Struct("<IHH16sQ")
 
 Position: TypeAlias = tuple[int, int, int]
 """The position of an event: the log index of its entry, the ordinal of the command in the entry,
-and the number of the event in the command's output."""
+and the number of the event in the command's output.
+
+```python
+position: Position = next(client.events(actor=Account)).position
+later_events = client.events(actor=Account, after=position)
+```
+"""
 
 BEFORE_ALL: Position = (0, 0, 0)
-"""The position before every event, as in `client.subscribe(after=BEFORE_ALL)`."""
+"""The position before every event.
+
+```python
+first = next(client.events(actor=Account, after=BEFORE_ALL))
+```
+"""
 END_OF_INDEX = 0xFFFF_FFFF
 """Greater than any ordinal or event number, so it marks the position just after an entry or a
 command."""

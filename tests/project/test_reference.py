@@ -1,40 +1,18 @@
 """The generated pages of the manual are current, and the site lists every page."""
 
-import inspect
 import re
 
 from paths import ROOT
 
-import leftfold
 from leftfold.actors import limits
 from leftfold.raft.membership import MEMBERS_MAX
 from leftfold.runtime.replica.config import TransportLimits
-from leftfold.tools.reference import api_page, pages
+from leftfold.tools.reference import pages
 
 
 def test_the_reference_is_not_stale():
     for name, text in pages().items():
         assert (ROOT / "docs" / name).read_text() == text, "run `make docs`"
-
-
-def test_every_public_class_and_function_has_a_docstring():
-    values = [getattr(leftfold, name) for name in leftfold.__all__]
-    defined = [value for value in values if inspect.isclass(value) or inspect.isfunction(value)]
-
-    assert len(defined) > 50 and [value for value in defined if not value.__doc__] == []
-
-
-def test_every_public_name_is_in_the_reference_and_shows_its_use():
-    sections = dict(
-        re.findall(r"^## (\w+)\n(.*?)(?=^## |\Z)", api_page(), re.MULTILINE | re.DOTALL)
-    )
-
-    assert set(sections) == set(leftfold.__all__)
-    for name, text in sections.items():
-        value = getattr(leftfold, name)
-        is_error = isinstance(value, type) and issubclass(value, Exception)
-        if not is_error and name not in ("BEFORE_ALL", "Fields", "Position"):
-            assert "\n\n    " in text, f"{name} has no example"
 
 
 def constant_in_c(header, name):

@@ -24,7 +24,15 @@ HASH_SEEDS = (1, 2)
 
 
 class Nondeterminism(ActorsError, AssertionError):
-    """The same log gave different outputs or a different state. Replicas would disagree."""
+    """The same log gave different outputs or a different state. Replicas would disagree.
+
+    ```python
+    try:
+        check_determinism(Scenario(app))
+    except Nondeterminism as error:
+        print(error)
+    ```
+    """
 
 
 def name_of(app: App) -> AppName:
@@ -93,7 +101,14 @@ class Replayers:
 
 
 def check_determinism(scenario: Scenario) -> None:
-    """Replay a scenario in processes with other hash seeds; raise Nondeterminism if they disagree."""
+    """Replay a scenario in processes with other hash seeds; raise Nondeterminism if they disagree.
+
+    ```python
+    scenario = Scenario(app)
+    scenario.ask("alice", Account.deposit(100))
+    check_determinism(scenario)
+    ```
+    """
     with Replayers() as replayers:
         if found := replayers.first_difference([scenario]):
             raise found[1]

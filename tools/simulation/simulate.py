@@ -32,7 +32,13 @@ BATCH = 50
 
 @frozen
 class Simulation:
-    """What a simulation that found nothing has covered."""
+    """What a simulation that found nothing has covered.
+
+    ```python
+    simulation = simulate(app, histories=10, determinism=False)
+    print(simulation.commands / simulation.seconds)
+    ```
+    """
 
     histories: int
     commands: int
@@ -41,7 +47,18 @@ class Simulation:
 
 
 class SimulationFailed(ActorsError, AssertionError):
-    """A history failed. The message has the cause, a test that reproduces it, and where its log is."""
+    """A history failed. The message has the cause, a test that reproduces it, and where its log is.
+
+    ```python
+    def is_small() -> bool:
+        return all(account.cents < 3 for account in Account.all())
+
+    try:
+        simulate(app, invariants=[is_small], determinism=False, directory="failures")
+    except SimulationFailed as failure:
+        print(failure.test)
+    ```
+    """
 
     def __init__(self, text: str, history: History, test: str, directory: Path | None) -> None:
         super().__init__(text)
@@ -69,14 +86,17 @@ def simulate(
 ) -> Simulation:
     """Look for bugs with random histories. Raises SimulationFailed with the smallest one found.
 
+        simulate(app, histories=10, keys={Account: ["alice", "bob"]})
+
     A bug is a broken invariant, an exception other than `Rejected`, or nondeterminism.
 
-    `strategies`: Hypothesis strategies that replace the generated ones, by command or by type.
-    `keys`: the keys to use, by actor class. `callers`: who sends the commands; "" is anonymous.
-    `invariants`: checked in addition to the App's. Default: those in the calling module.
-    `previous`: an older version of the App. Every other history begins with it, and is upgraded.
-    `determinism`: whether each history is replayed in processes with other hash seeds.
-    `directory`: where a failing history is saved, in a new subdirectory. Default: a temporary one.
+    - `strategies`: Hypothesis strategies that replace the generated ones, by command or by type.
+    - `keys`: the keys to use, by actor class.
+    - `callers`: who sends the commands; "" is anonymous.
+    - `invariants`: checked in addition to the App's. Default: those in the calling module.
+    - `previous`: an older version of the App. Every other history starts with it, and is upgraded.
+    - `determinism`: whether each history is replayed in processes with other hash seeds.
+    - `directory`: where a failing history is saved, in a new folder. Default: a temporary one.
     """
     __tracebackhide__ = True
     if MARKER in os.environ:

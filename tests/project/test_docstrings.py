@@ -1,0 +1,110 @@
+"""Every public name has a docstring that says what it is for and shows its use, and each of these
+examples runs.
+
+They are read from the API reference, which test_reference.py keeps current. Each becomes a module
+with the imports that it leaves out, next to the page's shared app, which a replica serves.
+"""
+
+import ast
+import asyncio
+import importlib
+import inspect
+import re
+import sys
+from collections.abc import Iterator
+from types import ModuleType
+from typing import Any
+
+import pytest
+from attrs import define
+from paths import ROOT
+from replica import replica
+
+import leftfold
+import leftfold.testing
+from leftfold import BlockingClient, ClientError, EventsLost, Unknown
+
+PAGE = (ROOT / "docs/reference/api.md").read_text()
+SECTIONS = dict(re.findall(r"^### (\w+)\n(.*?)(?=^##|\Z)", PAGE, re.MULTILINE | re.DOTALL))
+EXAMPLE = re.compile(r"^```python\n(.*?)^```$", re.MULTILINE | re.DOTALL)
+SHARED_APP, *_ = EXAMPLE.findall(PAGE)
+EXAMPLES = [(name, text) for name, section in SECTIONS.items() for text in EXAMPLE.findall(section)]
+IMPORTS = """\
+from datetime import timedelta
+from typing import Any
+import pytest
+from leftfold import *
+from leftfold.testing import *
+from shared_app import Account, SendMail, app
+"""
+IMPLICIT = ("Context", "Event", "Simulation")
+"""Their examples get an instance from leftfold, without naming the class."""
+
+
+def test_every_public_name_has_a_description_and_an_example():
+    assert set(SECTIONS) == {*leftfold.__all__, *leftfold.testing.__all__}
+    assert len(EXAMPLES) == len(EXAMPLE.findall(PAGE)) - 1
+    for name, section in SECTIONS.items():
+        description, _, rest = section.partition("```python\n")
+        example = rest.partition("```")[0]
+
+        assert re.search(r"^[A-Z].{15}", description, re.MULTILINE), f"{name} is not described"
+        assert re.search(rf"\b{name}\b", example) or (example and name in IMPLICIT), name
+
+
+@pytest.fixture(scope="module")
+def address(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    directory = tmp_path_factory.mktemp("docstrings")
+    (directory / "shared_app.py").write_text(f"from leftfold import *\n{SHARED_APP}")
+    with (
+        pytest.MonkeyPatch.context() as patch,
+        replica(directory / "data", "shared_app:app", app_directory=str(directory)) as running,
+    ):
+        patch.syspath_prepend(directory)
+        yield f"127.0.0.1:{running.port}"
+        sys.modules.pop("shared_app", None)
+
+
+@define
+class FailsOnce:
+    """A client whose first call ends in an error, most of which are hard to provoke."""
+
+    client: BlockingClient
+    error: type[ClientError] | None
+
+    def __getattr__(self, name: str) -> Any:
+        def call(*arguments: Any, **options: Any) -> Any:
+            method, error, self.error = getattr(self.client, name), self.error, None
+            if error is None:
+                return method(*arguments, **options)
+            if error is Unknown:
+                return method(*arguments, deadline_s=0)
+            inspect.signature(method).bind(*arguments, **options)
+            raise error(leftfold.BEFORE_ALL if error is EventsLost else "the reason")
+
+        return call
+
+
+@pytest.mark.parametrize(("name", "example"), EXAMPLES, ids=[name for name, _ in EXAMPLES])
+def test_the_example_runs(name, example, address, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    file = tmp_path / "example.py"
+    file.write_text(IMPORTS + example.replace("127.0.0.1:7700", address))
+    module = ModuleType("example")
+    module.__file__ = str(file)
+    monkeypatch.setitem(sys.modules, "example", module)
+    value = getattr(leftfold, name, None)
+    is_error = inspect.isclass(value) and issubclass(value, ClientError)
+    with BlockingClient.connect(address) as client:
+        client.ask("alice", importlib.import_module("shared_app").Account.deposit(1))
+        vars(module).update(
+            client=FailsOnce(client, value) if is_error else client,
+            address=address,
+            cluster_id=b"another cluster.",
+            name="bob",
+            number=1,
+            position=leftfold.BEFORE_ALL,
+        )
+        code = compile(file.read_text(), file, "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT)
+        if coroutine := eval(code, vars(module)):
+            asyncio.run(coroutine)
