@@ -1,21 +1,21 @@
 """The `leftfold` command and the benchmarks.
 
-cli.py         which commands there are, and how each of them ends
+cli.py         the list of commands, and their exit codes
 __main__.py    starts cli.py so that Ctrl-C never shows a traceback
-commands/      each command in the file of its name
-history/       reads logs and snapshots, and folds them to any position
+commands/      one file per command, named after it
+history/       reads logs and snapshots, and replays them to any position
 sql/           runs SQL over the state and the log, in a worker process with DuckDB
 console/       the page of `leftfold console`, and the index behind it
 simulation/    `leftfold.testing.simulate`: its processes and files
 replicas/      starts replicas, finds them, and sends them an operator's requests
 backups/       a series of backups: when they are taken, where they are kept, and for how long
 deployment/    the files that `leftfold deploy` fills in, and the script that builds wheels
-metrics/       a replica's figures, for people and for other tools
+metrics/       a replica's metrics, for people and for other tools
 orders/        order flow for the exchange: from files, or generated
-terminal/      what commands share that write to a terminal: width, progress, ranges of options
-benchmarks/    programs that measure leftfold, and others beside it
-typing/        types of C modules that have none of their own
+terminal/      terminal output and option handling that the commands share
+benchmarks/    programs that measure leftfold and compare it with other systems
+typing/        type stubs for C modules that have none
 
-Commands use the folders below them, and no folder uses commands/: what two commands share lies in
-one of the others.
+commands/ imports the other folders, and none of them imports it. Code that two commands share goes
+in one of the others.
 """

@@ -1,8 +1,8 @@
-"""The program `leftfold`: it runs cli.py so that Ctrl-C never shows a traceback.
+"""The `leftfold` program: runs cli.py so that Ctrl-C never shows a traceback.
 
-Importing the command line takes a third of a second. A signal that came during the import, or while
-the interpreter shuts down, would be shown as a traceback. What a command does about Ctrl-C while it
-runs is up to the command.
+Importing the command line takes a third of a second. A signal during the import, or while
+the interpreter shuts down, would otherwise print a traceback. Each command handles Ctrl-C itself
+while it runs.
 """
 
 import gc
@@ -15,10 +15,10 @@ EXIT_INTERRUPTED = 130
 
 def main() -> None:
     """Run the command line and exit with its code."""
-    # A shell starts a background job with Ctrl-C ignored: then it stays ignored.
-    handled = signal.getsignal(signal.SIGINT) is signal.default_int_handler
-    if handled:
-        signal.signal(signal.SIGINT, _leave)
+    # A shell starts a background job with SIGINT ignored, and it must stay ignored.
+    handles_sigint = signal.getsignal(signal.SIGINT) is signal.default_int_handler
+    if handles_sigint:
+        signal.signal(signal.SIGINT, _exit_immediately)
     code = EXIT_INTERRUPTED
     try:
         from .terminal.streams import prepare_streams
@@ -30,22 +30,22 @@ def main() -> None:
         from . import cli
 
         cli.import_command(sys.argv[1:])
-        # The collections at the exit then leave out leftfold's modules. An application's, which come
-        # later, must be collected: that closes their files.
+        # Garbage collection at exit then skips leftfold's modules. The app's are imported later,
+        # and must be collected so that their files are closed.
         gc.freeze()
 
-        if handled:
+        if handles_sigint:
             signal.signal(signal.SIGINT, signal.default_int_handler)
         code = cli.call(sys.argv[1:])
     except KeyboardInterrupt:
         pass
     finally:
-        if handled:
-            signal.signal(signal.SIGINT, _leave)
+        if handles_sigint:
+            signal.signal(signal.SIGINT, _exit_immediately)
     raise SystemExit(code)
 
 
-def _leave(number: int, frame: object) -> None:
+def _exit_immediately(number: int, frame: object) -> None:
     del number, frame
     os._exit(EXIT_INTERRUPTED)
 

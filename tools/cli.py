@@ -1,9 +1,8 @@
-"""The `leftfold` command: which commands there are, and how each of them ends.
+"""The `leftfold` command line: the list of commands, and their exit codes.
 
-A command that cannot do its work prints one sentence on stderr and exits with code 1, or with 2
-where its options are wrong. Ctrl-C is exit code 130, and a reader that goes away (`| head`) ends
-the output with code 0; neither shows a traceback. Each command is in commands/, in the file of its
-name, and is imported when it is called.
+A command that fails prints one message on stderr and exits with code 1, or with 2 for a usage
+error. Ctrl-C exits with 130, and a closed pipe (`| head`) with 0; neither shows a traceback. Each
+command has a module of the same name in commands/, which is imported only when it is called.
 """
 
 import contextlib
@@ -36,7 +35,8 @@ TASKS = {
     "Develop": {
         "demo": "Send orders to an exchange, kill its leader, and check that no order was lost.",
         "new": "Create a project with an app, a test and a page.",
-        "dev": "Run a replica that restarts when its app is saved, and shows which answers changed.",
+        "dev": "Run a replica that restarts when its app is saved, and shows which answers "
+        "changed.",
         "up": "Run a whole cluster of an app on this machine, with a live view.",
         "kill": "Kill a replica of a local cluster, to watch the others take over.",
         "pause": "Suspend a replica of a local cluster for some seconds, then resume it.",
@@ -69,7 +69,8 @@ TASKS = {
         "console": "Browse actors, commands and metrics in a web page, at any point of the log.",
         "log": "Print a replica's log as JSON lines; `log stat` shows what fills it.",
         "trace": "Show a command's position in the log, its path through the processes, its reply.",
-        "replay": "Replay a replica's log to any position; show the state there, or debug a handler.",
+        "replay": "Replay a replica's log to any position; show the state there, or debug a "
+        "handler.",
         "parked": "List the timers and results whose method has failed; retry or discard them.",
         "diff": "Compare two positions of a log, two replicas, or two versions of an app.",
     },
@@ -94,13 +95,12 @@ TASKS = {
 COMMANDS = tuple(command for commands in TASKS.values() for command in commands.items())
 
 
-def _worth_showing(default: object) -> str | None:
-    """The default as the help shows it; None for an option that is off or empty unless it is
-    given."""
+def _shown_default(default: object) -> str | None:
+    """The default to show in the help; None for an option that is off or empty by default."""
     return str(default) if default else None
 
 
-def _file_of(command: str) -> str:
+def _module_of(command: str) -> str:
     return f"{command}_" if iskeyword(command) else command.replace("-", "_")
 
 
@@ -110,8 +110,8 @@ def _version() -> str:
     return version("leftfold")
 
 
-def _settings(app: App, commands: tuple[str, ...], arguments: ArgumentCollection) -> None:
-    """Add what the environment and leftfold.toml say to the flags of `leftfold run` and `web`."""
+def _apply_settings(app: App, commands: tuple[str, ...], arguments: ArgumentCollection) -> None:
+    """Fill in the options of `leftfold run` and `web` from the environment and leftfold.toml."""
     if commands == ("run",):
         from .replicas.run_settings import fill_in
 
@@ -128,32 +128,32 @@ cli = App(
     "Wherever a command takes a data directory, `--dir DIR` names it. Wherever it talks to a "
     "cluster, `--connect HOST:PORT,...` names the replicas.",
     version=_version,
-    config=_settings,
+    config=_apply_settings,
     help_format="markdown",
-    default_parameter=Parameter(negative=(), show_default=_worth_showing),
+    default_parameter=Parameter(negative=(), show_default=_shown_default),
     result_action="return_value",
     suppress_keyboard_interrupt=False,
 )
 EXIT_CODES = {
     "status": "Exit codes: 0, clients are served; 3, the replica is not running; 4, it is running "
     "but not serving (starting, stopping, stuck or without a leader); 1, there is no replica.",
-    "run": "Exit codes: 0, stopped; 1, an operator has to act, and the message says how; 3, the same "
-    "command repeatedly crashed the logic process.",
+    "run": "Exit codes: 0, stopped; 1, an operator has to act, and the message says how; 3, the "
+    "same command repeatedly crashed the logic process.",
 }
-"""What the help of a command ends with."""
+"""The epilogue of a command's help."""
 GROUPS = {"bench": "benches", "log": "logs", "schema": "schemas"}
 """Commands that have subcommands: the name of the group in the command's file."""
 
 for _rank, (_task, _commands) in enumerate(TASKS.items()):
     _group = Group(_task, sort_key=_rank)
-    for _place, (_name, _help) in enumerate(_commands.items()):
-        _file = _file_of(_name)
+    for _position, (_name, _help) in enumerate(_commands.items()):
+        _module = _module_of(_name)
         cli.command(
-            f"leftfold.tools.commands.{_file}:{GROUPS.get(_name, _file)}",
+            f"leftfold.tools.commands.{_module}:{GROUPS.get(_name, _module)}",
             name=_name,
             help=_help,
             group=_group,
-            sort_key=_place,
+            sort_key=_position,
             # A command with subcommands takes no such argument, not even None.
             **({"help_epilogue": EXIT_CODES[_name]} if _name in EXIT_CODES else {}),
         )
@@ -164,15 +164,15 @@ for _name in ("--help", "--version", "--install-completion"):
 
 
 def import_command(arguments: Sequence[str]) -> None:
-    """Import the file of the command that these arguments name, if they name one."""
+    """Import the module of the command that these arguments name, if any."""
     if arguments and arguments[0] in dict(COMMANDS):
-        import_module(f"leftfold.tools.commands.{_file_of(arguments[0])}")
+        import_module(f"leftfold.tools.commands.{_module_of(arguments[0])}")
 
 
 def call(arguments: Sequence[str]) -> int:
     """Run one command, and return its exit code."""
     try:
-        code = _code_of(arguments)
+        code = _dispatch(arguments)
         sys.stdout.flush()
     except BrokenPipeError:
         _close_stdout()
@@ -180,41 +180,39 @@ def call(arguments: Sequence[str]) -> int:
     return code
 
 
-def _code_of(arguments: Sequence[str]) -> int:
+def _dispatch(arguments: Sequence[str]) -> int:
     try:
         outcome = cli(respell(cli, arguments), exit_on_error=False, print_error=False)
     except CycloptsError as error:
-        return _complain(_sentence(error), EXIT_USAGE)
+        return _report_error(_usage_message(error), EXIT_USAGE)
     except OperatorError as error:
-        return _complain(str(error), EXIT_OPERATOR)
+        return _report_error(str(error), EXIT_OPERATOR)
     except KeyboardInterrupt:
         return EXIT_INTERRUPTED
     return outcome if isinstance(outcome, int) else 0
 
 
-def _complain(sentence: str, code: int) -> int:
+def _report_error(message: str, code: int) -> int:
     level = f"<{ERROR}>" if is_journal(sys.stderr) else ""
-    with contextlib.suppress(OSError):  # The code says enough where nobody can read.
-        print(f"{level}leftfold: {several_lines(sentence)}", file=sys.stderr)
+    with contextlib.suppress(OSError):  # If stderr is unwritable, the exit code must do.
+        print(f"{level}leftfold: {several_lines(message)}", file=sys.stderr)
     return code
 
 
-def _sentence(error: CycloptsError) -> str:
-    """Cyclopts' message as plain text on one line, with the command whose help says more."""
+def _usage_message(error: CycloptsError) -> str:
+    """Cyclopts' message as plain text on one line, with a pointer to the command's help."""
     command = " ".join(("leftfold", *(error.command_chain or ())))
-    said = " ".join(str(error).split())
+    message = " ".join(str(error).split())
     if isinstance(error, UnusedCliTokensError) and error.unused_tokens:
-        said = f"`{command}` takes fewer arguments: {error.unused_tokens[0]!r} is one too many."
+        message = f"`{command}` takes fewer arguments: {error.unused_tokens[0]!r} is one too many."
     if isinstance(error, MissingArgumentError) and error.argument is not None:
         name = error.argument.name
-        said = f"`{command}` needs {'a value for ' if name.startswith('-') else ''}{name}."
-    return f"{said} See `{command} --help`."
+        message = f"`{command}` needs {'a value for ' if name.startswith('-') else ''}{name}."
+    return f"{message} See `{command} --help`."
 
 
 def _close_stdout() -> None:
-    """Point stdout to /dev/null, so that the interpreter does not flush into the closed pipe at its
-    exit.
-    """
+    """Point stdout at /dev/null, so that the flush at exit does not hit the closed pipe."""
     os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
 
 

@@ -30,6 +30,8 @@ PRESENT = {
     **{f"{TOOLS}.bench_{name}": f"{TOOLS}.benchmarks.{name}" for name in BENCHMARKS.split()},
     f"{TOOLS}.bench_large": f"{TOOLS}.benchmarks.large_state",
     f"{TOOLS}.bench_profiling": f"{TOOLS}.benchmarks.recording",
+    f"{TOOLS}.backups.beside": f"{TOOLS}.backups.sidecar",
+    f"{TOOLS}.replicas.web_beside": f"{TOOLS}.replicas.web_sidecar",
     f"{TOOLS}.orderflow": f"{TOOLS}.orders.order_flow",
     f"{TOOLS}.demo": f"{TOOLS}.commands.demo",
 }

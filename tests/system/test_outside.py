@@ -77,7 +77,7 @@ def test_an_operator_sees_a_failing_effect_retries_it_and_gives_it_up(tmp_path, 
     with replica(data, "charging:app") as running, BlockingClient(port=running.port) as client:
         at = ("--connect", f"127.0.0.1:{running.port}")
         client.ask("a", Buy(-1))
-        status_with(typed, data, "effects: 1 wait")
+        status_with(typed, data, "effects: 1 pending")
         assert "attempts: 0, waits for a worker" in typed("effects", *at)
         with charging_worker(tmp_path, at[1], "--json") as worker:
             shown = "last error: ConnectionError: the bank \\x1b[31mis closed"
@@ -415,7 +415,7 @@ def test_an_operator_lists_corrects_retries_and_discards_dead_letters(tmp_path, 
 def test_no_output_shows_a_password(url, tmp_path, typed, monkeypatch):
     """Nothing listens at the port, so the errors of each library are printed."""
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(service, "PATIENCE_S", 0)
+    monkeypatch.setattr(service, "ONCE_TIMEOUT_S", 0)
     monkeypatch.setenv("PASSWORD", password := "hush1/hush2@hush3#hush4")
     with socket.socket() as unused:
         unused.bind(("127.0.0.1", 0))

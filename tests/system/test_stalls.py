@@ -75,7 +75,9 @@ def test_one_command_gets_a_stuck_cluster_going_again(tmp_path: Path) -> None:
             "stuck",
         )
         health = health_of(one.directory)
-        assert not health.serves and f"{stuck['index']}.0 (Work, message 2)" in health.says
+        assert (
+            not health.is_serving and f"{stuck['index']}.0 (Work, message 2)" in health.description
+        )
 
         with pytest.raises(OperatorError, match="a client may have been answered"):
             running.control(1, CONTROL_SKIP, operation="skip", index=answered, ordinal=0)

@@ -3,7 +3,7 @@
 series.py     backup names, retention, and which backup a restore uses
 stores.py     the folder or the bucket: list, put, get, remove
 schedule.py   when a backup is due, and on which replica
-beside.py     runs the schedule as a child of `leftfold run`
+sidecar.py    runs the schedule as a child of `leftfold run`
 
 One backup is written by tools/commands/backup.py, and read by tools/commands/restore.py.
 """

@@ -26,7 +26,7 @@ UNITS_S = {"s": 1, "m": 60, "h": 3_600, "d": 86_400}
 FOLLOWER_TURNS = 7
 TURNS = 30
 """The number of turns in a period: with 1h, each replica gets a two-minute head start."""
-LOOK_S = 1.0
+POLL_S = 1.0
 RETRY_S = 300.0
 ELECTION_S = 10.0
 """How long a replica may be out of service before that deserves a warning."""
@@ -34,12 +34,12 @@ ELECTION_S = 10.0
 
 def parse_period(text: str) -> int:
     """Parse an interval such as 1h into seconds. Raises OperatorError."""
-    parts = re.fullmatch(r"([1-9]\d{0,5})([smhd])", text)
-    if parts is None:
+    match = re.fullmatch(r"([1-9]\d{0,5})([smhd])", text)
+    if match is None:
         raise OperatorError(
             f"{text!r} is not a valid backup interval: write a number with s, m, h or d, as in 1h."
         )
-    return int(parts[1]) * UNITS_S[parts[2]]
+    return int(match[1]) * UNITS_S[match[2]]
 
 
 @define
@@ -52,9 +52,9 @@ class Schedule:
     take: Callable[[], int]
     """Returns the last entry of the new backup."""
     warn: Callable[[str], None]
-    _done: int | None = field(default=None, init=False)
+    _done_period: int | None = field(default=None, init=False)
     """The last period that is known to have a backup."""
-    _failed: int | None = field(default=None, init=False)
+    _failed_period: int | None = field(default=None, init=False)
     """The period of the last attempt, if it has failed."""
     _served_s: float | None = field(default=None, init=False)
     _record: BackupRecord | None = field(default=None, init=False)
@@ -65,53 +65,56 @@ class Schedule:
         try:
             stored = backups_among(self.store.sizes(), cluster)
         except OperatorError as error:
-            self._note_failure(error, now_s)
+            self._record_failure(error, now_s)
             raise
-        self._note_newest(stored, now_s)
+        self._record_newest(stored, now_s)
         self._save(now_s)
 
     def run(self) -> NoReturn:
         """Run until the process is interrupted, whatever fails."""
         while True:
-            time.sleep(self.look(time.time()))
+            time.sleep(self.poll(time.time()))
 
-    def look(self, now_s: float) -> float:
+    def poll(self, now_s: float) -> float:
         """Take a backup if one is due, and return the seconds until the next check."""
         try:
             self._take_if_due(now_s)
         except OperatorError as error:
-            self._note_failure(error, now_s)
+            self._record_failure(error, now_s)
             retry_s = min(RETRY_S, self.every_s / 4)
-            self.warn(f"The backup failed, and is tried again in {retry_s:g} s. {error}")
+            self.warn(f"The backup failed, and will be retried in {retry_s:g} s. {error}")
             return retry_s
-        return min(LOOK_S, self.every_s / TURNS)
+        return min(POLL_S, self.every_s / TURNS)
 
     def _take_if_due(self, now_s: float) -> None:
         period = int(now_s // self.every_s)
-        if period == self._done or self._served_s is None:
+        if period == self._done_period or self._served_s is None:
             self._served_s = now_s
-        if period == self._done:
+        if period == self._done_period:
             return
         identity, health = load_identity(self.directory), health_of(self.directory)
-        if not health.serves:
+        if not health.is_serving:
             if now_s - self._served_s < ELECTION_S:
                 return
             raise OperatorError(
-                f"The replica serves nobody ({health.says}): see `leftfold status {self.directory}`."
+                f"The replica is not serving ({health.description}): see `leftfold status "
+                f"{self.directory}`."
             )
         self._served_s = now_s
-        turn = FOLLOWER_TURNS if health.leads else (identity.replica_id - 1) % FOLLOWER_TURNS
+        turn = FOLLOWER_TURNS if health.is_leader else (identity.replica_id - 1) % FOLLOWER_TURNS
         if now_s % self.every_s < turn * self.every_s / TURNS:
             return
         stored = backups_among(self.store.sizes(), identity.cluster_id.hex())
-        self._note_newest(stored, now_s)
+        self._record_newest(stored, now_s)
         record = self._record_at(now_s)
         if not any(backup.taken.timestamp() // self.every_s == period for backup in stored):
             record.last_s, record.last_entry = now_s, self.take()
-            self._failed = None
-        if self._failed != period:  # Another replica's backup does not hide this one's failure.
+            self._failed_period = None
+        if (
+            self._failed_period != period
+        ):  # Another replica's backup does not hide this one's failure.
             record.failures, record.error = 0, None
-        self._done = period
+        self._done_period = period
         self._save(now_s)
 
     def _record_at(self, now_s: float) -> BackupRecord:
@@ -120,17 +123,17 @@ class Schedule:
             self._record.every_s = self.every_s
         return self._record
 
-    def _note_newest(self, stored: list[StoredBackup], now_s: float) -> None:
+    def _record_newest(self, stored: list[StoredBackup], now_s: float) -> None:
         """A backup that a wrong clock has dated in the future must not look fresh forever."""
         dated = [backup for backup in stored if backup.taken.timestamp() < now_s + self.every_s]
         record = self._record_at(now_s)
         record.last_s = dated[-1].taken.timestamp() if dated else None
         record.last_entry = dated[-1].last if dated else None
 
-    def _note_failure(self, error: OperatorError, now_s: float) -> None:
+    def _record_failure(self, error: OperatorError, now_s: float) -> None:
         record = self._record_at(now_s)
         record.failures, record.error = record.failures + 1, str(error)
-        self._failed = int(now_s // self.every_s)
+        self._failed_period = int(now_s // self.every_s)
         self._save(now_s)
 
     def _save(self, now_s: float) -> None:

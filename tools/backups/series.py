@@ -48,10 +48,10 @@ def backups_among(names: Iterable[str], cluster: str = "") -> list[StoredBackup]
     """The backups whose cluster id has this prefix, grouped by cluster, oldest first."""
     backups: list[StoredBackup] = []
     for name in names:
-        if (parts := NAME.fullmatch(name)) and parts[4].startswith(cluster):
+        if (match := NAME.fullmatch(name)) and match[4].startswith(cluster):
             with suppress(ValueError):
-                taken, begins = datetime.fromisoformat(parts[1]), datetime.fromisoformat(parts[2])
-                backups.append(StoredBackup(taken, begins, int(parts[3]), parts[4], int(parts[5])))
+                taken, begins = datetime.fromisoformat(match[1]), datetime.fromisoformat(match[2])
+                backups.append(StoredBackup(taken, begins, int(match[3]), match[4], int(match[5])))
     first_taken = {
         backup.cluster: backup.taken for backup in sorted(backups, key=_log_order, reverse=True)
     }
@@ -82,8 +82,8 @@ class Retention:
             match = re.fullmatch(r"([1-9]\d{0,5})([a-z]*)", part.strip())
             if match is None or match[2] not in PERIODS:
                 raise OperatorError(
-                    f"{text!r} does not say which backups to keep: write numbers with h, d, w, mo or y, as in "
-                    "24h,7d,4w; a number alone for the newest ones; or all."
+                    f"{text!r} does not say which backups to keep: write numbers with h, d, w, mo "
+                    "or y, as in 24h,7d,4w; a number alone for the newest ones; or all."
                 )
             rules.append((int(match[1]), match[2]))
         return cls(tuple(rules))
@@ -111,14 +111,14 @@ def choose(backups: Sequence[StoredBackup], moment: int | datetime | None) -> St
     if isinstance(moment, int):
         return next((backup for backup in backups if backup.last >= moment), backups[-1])
     # `begins` is log time, which no single wrong clock can spoil.
-    reaching = [backup for backup in backups if backup.begins <= moment]
-    if not reaching:
+    covering = [backup for backup in backups if backup.begins <= moment]
+    if not covering:
         begins = local_text(min(backup.begins for backup in backups))
         raise OperatorError(
             f"No backup reaches back to {local_text(moment)}: name a time after {begins}."
         )
     # Prefer the later one: a follower may have lacked the last entries before its backup.
-    return reaching[-1]
+    return covering[-1]
 
 
 def local_text(at: datetime) -> str:

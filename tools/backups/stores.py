@@ -20,10 +20,10 @@ from attrs import frozen
 from ...runtime.errors import OperatorError
 from ...runtime.redaction import redact
 from ...runtime.replica.durable_files import create_directory, sync_directory
-from ..replicas.temporary_directory import directory_beside
+from ..replicas.temporary_directory import sibling_directory
 
 S3 = "s3://"
-PIECE_BYTES = 1 << 20
+CHUNK_BYTES = 1 << 20
 
 
 class Store(Protocol):
@@ -38,18 +38,18 @@ class Store(Protocol):
         ...
 
     def get(self, name: str, scratch: Path) -> Path:
-        """A local file with this content, which may be made in the directory `scratch`."""
+        """A local file with this content, which may be created in the directory `scratch`."""
         ...
 
     def remove(self, name: str) -> None:
-        """Remove a file, unless another writer has."""
+        """Remove a file, unless another writer already has."""
         ...
 
 
-def require_store(place: str) -> None:
+def require_store(location: str) -> None:
     """Raise OperatorError if this is not a valid store, without contacting it."""
-    if place.startswith(S3):
-        if redact(place) != place:
+    if location.startswith(S3):
+        if redact(location) != location:
             raise OperatorError(
                 "Write s3://BUCKET/PREFIX without keys: they belong in AWS_ACCESS_KEY_ID and "
                 "AWS_SECRET_ACCESS_KEY."
@@ -58,18 +58,19 @@ def require_store(place: str) -> None:
             raise OperatorError(
                 "Backups in S3 need boto3, which is not installed: pip install boto3."
             )
-    elif "://" in place or place in ("", "-") or place.endswith(".tar"):
+    elif "://" in location or location in ("", "-") or location.endswith(".tar"):
         raise OperatorError(
-            f"{redact(place)!r} cannot hold a series of backups: name a folder, or s3://BUCKET/PREFIX."
+            f"{redact(location)!r} cannot hold a series of backups: name a folder, or "
+            "s3://BUCKET/PREFIX."
         )
 
 
-def open_store(place: str) -> Store:
-    """The store of this name."""
-    require_store(place)
-    if not place.startswith(S3):
-        return Folder(Path(place))
-    bucket, _, prefix = place.removeprefix(S3).partition("/")
+def open_store(location: str) -> Store:
+    """Open the store at this location."""
+    require_store(location)
+    if not location.startswith(S3):
+        return Folder(Path(location))
+    bucket, _, prefix = location.removeprefix(S3).partition("/")
     return Bucket(bucket, f"{prefix.strip('/')}/".lstrip("/"))
 
 
@@ -81,14 +82,14 @@ class Folder:
 
     def sizes(self) -> dict[str, int]:
         """The size of each file."""
-        found: dict[str, int] = {}
+        sizes: dict[str, int] = {}
         with self._errors():
             for path in self.path.iterdir() if self.path.exists() else ():
                 try:
-                    found[path.name] = path.stat().st_size
+                    sizes[path.name] = path.stat().st_size
                 except FileNotFoundError:  # Another replica has just expired it.
                     continue
-        return found
+        return sizes
 
     def put(self, source: Path, name: str) -> None:
         """Copy, sync, compare, and rename."""
@@ -96,7 +97,7 @@ class Folder:
         writer = self.path / os.uname().nodename
         with self._errors():
             create_directory(self.path)
-            with directory_beside(writer, "writing") as scratch:
+            with sibling_directory(writer, "writing") as scratch:
                 shutil.copyfile(source, scratch / name)
                 with (scratch / name).open("rb") as copy:
                     os.fsync(copy.fileno())
@@ -120,7 +121,8 @@ class Folder:
             yield
         except OSError as error:
             raise OperatorError(
-                f"Cannot use {self.path} for backups: {error.strerror}. It must be a folder with room, which this user can write to."
+                f"Cannot use {self.path} for backups: {error.strerror}. It must be a writable "
+                "folder with enough free space."
             ) from None
 
 
@@ -180,9 +182,9 @@ class Bucket:
             with closing(boto3.Session().client("s3", config=_s3_config())) as client:
                 yield client
         except failures as error:
-            why = redact(" ".join(str(error).split()).rstrip("."))
+            reason = redact(" ".join(str(error).split()).rstrip("."))
             raise OperatorError(
-                f"Cannot use {S3}{self.bucket}/{self.prefix}: {why}. Check the bucket's name, "
+                f"Cannot use {S3}{self.bucket}/{self.prefix}: {reason}. Check the bucket's name, "
                 "AWS_ENDPOINT_URL, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY."
             ) from None
 
@@ -203,12 +205,13 @@ def _s3_config() -> Any:
     )
 
 
-def _compare(source: Path, copy: BinaryIO, place: str) -> None:
+def _compare(source: Path, copy: BinaryIO, location: str) -> None:
     digest = hashlib.sha256()
-    while piece := copy.read(PIECE_BYTES):
-        digest.update(piece)
+    while chunk := copy.read(CHUNK_BYTES):
+        digest.update(chunk)
     with source.open("rb") as original:
         if hashlib.file_digest(original, "sha256").digest() != digest.digest():
             raise OperatorError(
-                f"The backup reads back differently from {place}, and was removed: check that storage."
+                f"The backup reads back differently from {location}, and was removed: check that "
+                "storage."
             )

@@ -25,7 +25,7 @@ from rich.table import Table
 from ...runtime.errors import OperatorError
 from ...runtime.supervisor.supervisor import read_status
 from ..metrics.sample import cpu_of
-from ..replicas.child_process import Child, ending_with_parent
+from ..replicas.child_process import Child, tied_to_parent
 from ..terminal.console import stdout_console
 from ..terminal.progress_bar import progress
 from .measure.report import Directory, Flag, machine, program
@@ -72,7 +72,7 @@ def _client(replica: Child, accounts: int, seconds: float) -> Generator[Callable
     logic = read_status(replica.directory)["pids"]["logic"]
     arguments = map(str, (SOURCES / "bank_client.py", replica.port, accounts, seconds))
     with subprocess.Popen(
-        ending_with_parent([sys.executable, "-P", *arguments]),
+        tied_to_parent([sys.executable, "-P", *arguments]),
         env=os.environ | replica.environment,
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,

@@ -35,7 +35,7 @@ from ...runtime.web.browser_protocol import EVENTS, PATH, VERSION
 from ...runtime.web.config import WebLimits
 from ..metrics.sample import cpu_of
 from ..replicas.child_process import Child
-from ..replicas.web_beside import web_sidecar
+from ..replicas.web_sidecar import web_sidecar
 from .measure.memory_use import pss_bytes
 from .measure.report import machine, program
 

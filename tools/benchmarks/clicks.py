@@ -27,8 +27,8 @@ from attrs import frozen
 from rich.table import Table
 
 from ...runtime.errors import OperatorError
-from ..replicas.child_process import Child, ending_with_parent
-from ..replicas.web_beside import web_sidecar
+from ..replicas.child_process import Child, tied_to_parent
+from ..replicas.web_sidecar import web_sidecar
 from ..terminal.console import stdout_console
 from .measure.report import Flag, machine, program
 
@@ -62,7 +62,7 @@ class Node:
         command = [self.program, "--experimental-websocket", *map(str, words)]
         environment = os.environ | {"NODE_PATH": str(self.modules), "NODE_ENV": "production"}
         with subprocess.Popen(
-            ending_with_parent(command), stdout=subprocess.PIPE, text=True, env=environment
+            tied_to_parent(command), stdout=subprocess.PIPE, text=True, env=environment
         ) as process:
             try:
                 assert process.stdout is not None

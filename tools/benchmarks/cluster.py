@@ -41,7 +41,7 @@ from ...runtime.client.blocking_client import BlockingClient
 from ...runtime.errors import OperatorError
 from ...runtime.replica.shared_memory import remove_leftovers
 from ..metrics.hops import read_trails
-from ..replicas.local_cluster import Layout, Members, figures, leader_of
+from ..replicas.local_cluster import Layout, Members, consensus_counters, leader_of
 from ..replicas.local_cluster import kill as kill_replica
 from .load import frames_load as load
 from .load.open_loop import OpenLoop
@@ -106,16 +106,18 @@ class Cluster:
 
     def address(self) -> tuple[str, int]:
         """Where the leader serves clients."""
-        place = self.layout.places[self.leader()]
-        return place.host, place.port
+        replica = self.layout.replicas[self.leader()]
+        return replica.host, replica.port
 
     def term(self) -> int:
         """The highest term that any replica knows."""
-        return max(figures(place).get("term", 0) for place in self.layout.places.values())
+        return max(
+            consensus_counters(replica).get("term", 0) for replica in self.layout.replicas.values()
+        )
 
     def figure(self, id: int, name: str) -> int:
         """One counter of a replica."""
-        return figures(self.layout.places[id]).get(name, 0)
+        return consensus_counters(self.layout.replicas[id]).get(name, 0)
 
     def kill(self, id: int) -> None:
         """Kill the replica's process group with SIGKILL, and wait until its processes are gone."""
@@ -123,7 +125,7 @@ class Cluster:
         assert process is not None
         os.killpg(process.pid, signal.SIGKILL)
         self.members.members[id].close()
-        kill_replica(self.layout.places[id])
+        kill_replica(self.layout.replicas[id])
 
     def catch_up(self, id: int) -> float:
         """Wait until a restarted replica lags by at most BEHIND_S; return the seconds it took."""
@@ -143,11 +145,11 @@ class Cluster:
 @contextmanager
 def running(directory: Path) -> Generator[Cluster]:
     """Run a new cluster in this directory for the duration of the block."""
-    layout = Layout.found(directory / "cluster", APP, 3, 0)
+    layout = Layout.bootstrap(directory / "cluster", APP, 3, 0)
     with (directory / "output.txt").open("ab") as errors:
         members = Members(layout, errors=errors)
         try:
-            for id in layout.places:
+            for id in layout.replicas:
                 members.start(id)
             members.wait_ready()
             yield Cluster(members)
@@ -157,8 +159,8 @@ def running(directory: Path) -> Generator[Cluster]:
             raise OperatorError(f"{error} The replicas printed:\n{output}") from error
         finally:
             members.kill()
-            for place in layout.places.values():
-                remove_leftovers(place.directory)
+            for replica in layout.replicas.values():
+                remove_leftovers(replica.directory)
 
 
 def latency(directory: Path, sizes: Sizes) -> dict[str, Any]:
@@ -166,7 +168,7 @@ def latency(directory: Path, sizes: Sizes) -> dict[str, Any]:
     results: dict[str, Any] = {}
     with running(directory) as cluster:
         alone = load.latency(*cluster.address(), commands=sizes.singles, warm_up=WARM_UP)
-        trails = read_trails(place.directory for place in cluster.layout.places.values())
+        trails = read_trails(replica.directory for replica in cluster.layout.replicas.values())
     results["leftfold"] = {"p50_us": alone["p50_us"], "p99_us": alone["p99_us"]}
     if syncs := [
         row.released_ns - row.taken_ns for trail in trails for row in trail.rows["persist"]
@@ -192,10 +194,10 @@ def restart(directory: Path, sizes: Sizes) -> dict[str, Any]:
     """How long a client waits after all three start at once, including its retry backoff."""
     with running(directory) as cluster:
         load.prepare(*cluster.address())
-        for id in cluster.layout.places:
+        for id in cluster.layout.replicas:
             cluster.kill(id)
         began_s = time.monotonic()
-        for id in cluster.layout.places:
+        for id in cluster.layout.replicas:
             cluster.members.start(id)
         with BlockingClient.connect(cluster.layout.addresses, connect_s=LEADER_S) as client:
             balance = client.ask(load.LEDGER, Deposit(load.account(0), 1))
@@ -382,7 +384,7 @@ def away(directory: Path, sizes: Sizes) -> dict[str, Any]:
         host, port = cluster.address()
         full = load.throughput(host, port, commands=min(RATE_COMMANDS, sizes.away))
         leader = cluster.leader()
-        follower = next(id for id in cluster.layout.places if id != leader)
+        follower = next(id for id in cluster.layout.replicas if id != leader)
         cluster.kill(follower)
         missed = load.throughput(host, port, commands=sizes.away, prepared=True)
         pace = full["per_second"] / 2

@@ -4,7 +4,6 @@
     python -m leftfold.tools.benchmarks.connections [--connections N] [--sessions N] [--active N]
     [--commands N] [--dir DIR] [--json]
 
-One replica of the ledger. Each active session has a connection of its own and one transfer in
 The server is one replica of the ledger. Each active session has its own connection and always one
 transfer in flight: first alone, then with all idle connections and their sessions open. Every idle
 connection must then get a reply to a PING, and the replica is killed and restarted. One Python
@@ -65,7 +64,7 @@ class IdleConnection:
     """A connection that holds some sessions and sends nothing."""
 
     link: socket.socket
-    expects: int
+    pending: int
     """The number of frames still expected."""
     decoder: frames.Decoder = field(factory=frames.Decoder)
 
@@ -79,8 +78,8 @@ class IdleConnection:
                 isinstance(frame, frames.Reply) and frame.status
             ):
                 raise OperatorError(f"The replica did not serve a client: {frame}.")
-            self.expects -= 1
-        return self.expects
+            self.pending -= 1
+        return self.pending
 
 
 @define(eq=False)
@@ -94,26 +93,26 @@ class IdleConnections:
         """Connect, and open the sessions, spread over the connections."""
         for first in range(0, connections, AT_ONCE):
             batch = range(first, min(connections, first + AT_ONCE))
-            fresh = [self._opened(number, connections, sessions) for number in batch]
-            self.all += fresh
-            _await(fresh)
+            opened = [self._connect(number, connections, sessions) for number in batch]
+            self.all += opened
+            _await(opened)
             done(len(self.all))
 
-    def _opened(self, number: int, connections: int, sessions: int) -> IdleConnection:
+    def _connect(self, number: int, connections: int, sessions: int) -> IdleConnection:
         link = socket.socket()
         link.bind((f"127.0.0.{2 + number % SOURCES}", 0))
         link.connect((LOOPBACK, self.port))
-        own = (number + 1) * sessions // connections - number * sessions // connections
-        opens = (frames.open_session(secrets.token_bytes(16)) for _ in range(own))
+        count = (number + 1) * sessions // connections - number * sessions // connections
+        opens = (frames.open_session(secrets.token_bytes(16)) for _ in range(count))
         link.sendall(frames.hello() + b"".join(opens))
-        return IdleConnection(link, 1 + own)
+        return IdleConnection(link, 1 + count)
 
     def ping(self) -> None:
         """Check that every connection gets a reply."""
         for first in range(0, len(self.all), AT_ONCE):
             batch = self.all[first : first + AT_ONCE]
             for connection in batch:
-                connection.expects = 1
+                connection.pending = 1
                 connection.link.sendall(frames.ping(7))
             _await(batch)
 
@@ -155,7 +154,7 @@ def active(port: int, sizes: Sizes) -> dict[str, float]:
     finally:
         for connection in connections:
             connection.close()
-    return {"per_second": per_second} | curve.figures()
+    return {"per_second": per_second} | curve.percentiles()
 
 
 def memory(directory: Path) -> dict[str, int]:
@@ -168,7 +167,7 @@ def run(sizes: Sizes, directory: Directory = None) -> dict[str, Any]:
     """Return all results. Raises OperatorError if a client was not served."""
     idle = sizes.connections - sizes.active
     assert idle > 0 and sizes.sessions > sizes.active, "there are more than the active ones"
-    _allow(sizes.connections + SPARE_DESCRIPTORS)
+    _raise_file_limit(sizes.connections + SPARE_DESCRIPTORS)
     results: dict[str, Any] = {}
     with tempfile.TemporaryDirectory(prefix="leftfold-bench-", dir=directory) as scratch:
         child = Child(LEDGER_APP, Path(scratch) / "replica")
@@ -205,7 +204,7 @@ def run(sizes: Sizes, directory: Directory = None) -> dict[str, Any]:
     }
 
 
-def _allow(descriptors: int) -> None:
+def _raise_file_limit(descriptors: int) -> None:
     """Raise the open-file limit of this process and its children."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if soft >= descriptors:
@@ -222,14 +221,15 @@ def show(results: dict[str, Any]) -> None:
     """Print the tables."""
     console = Console()
     console.print(
-        f"{results['connections']:,} connections and {results['sessions']:,} sessions idle, {results['active']:,} active; "
-        f"{results['machine']}, load average {results['load_average']}"
+        f"{results['connections']:,} connections and {results['sessions']:,} sessions idle, "
+        f"{results['active']:,} active; {results['machine']}, load average "
+        f"{results['load_average']}"
     )
     table = Table("one in flight each", "per s", "p50", "p99", "max")
     for name in ("alone", "among_all"):
-        one = results[name]
-        times = (f"{one[figure] / 1e3:,.1f} ms" for figure in ("p50_us", "p99_us", "max_us"))
-        table.add_row(name.replace("_", " "), f"{one['per_second']:,.0f}", *times)
+        result = results[name]
+        times = (f"{result[metric] / 1e3:,.1f} ms" for metric in ("p50_us", "p99_us", "max_us"))
+        table.add_row(name.replace("_", " "), f"{result['per_second']:,.0f}", *times)
     console.print(table)
     table = Table("PSS", "before", "with all of them")
     for name, size in results["pss_bytes"].items():

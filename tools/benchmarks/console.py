@@ -82,10 +82,10 @@ def run(commands: int = 1_000_000, actors: int = 10_000, runs: int = 10) -> dict
     """Seconds for indexing, and for each click of each run."""
     if min(actors, runs) < 1 or commands < 8 * actors:
         raise OperatorError("Give at least one run, one actor, and eight commands per actor.")
-    with tempfile.TemporaryDirectory(prefix="leftfold-bench-") as place:
-        _write_log(Path(place) / "ledger", commands, actors)
+    with tempfile.TemporaryDirectory(prefix="leftfold-bench-") as scratch:
+        _write_log(Path(scratch) / "ledger", commands, actors)
         began_s = time.perf_counter()
-        with Sidecar(["console", f"{place}/ledger", "--port=0"]) as console:
+        with Sidecar(["console", f"{scratch}/ledger", "--port=0"]) as console:
             url = console.wait_until_ready()["url"]
             steps = _wait_for_index(url)
             indexing_s = time.perf_counter() - began_s

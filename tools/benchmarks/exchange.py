@@ -35,7 +35,7 @@ from .replica import EXCHANGE_APP
 
 TICKS_PER_S = os.sysconf("SC_CLK_TCK")
 SEED = 1
-Figures = dict[str, float]
+Results = dict[str, float]
 
 
 @define
@@ -46,7 +46,7 @@ class Spent:
     ns: int = 0
 
 
-def measure(orders: Sequence[traffic.Order]) -> tuple[Figures, dict[str, Spent]]:
+def measure(orders: Sequence[traffic.Order]) -> tuple[Results, dict[str, Spent]]:
     """One run: the costs per order, and the time spent in each handler."""
     with tempfile.TemporaryDirectory() as directory:
         child = Child(EXCHANGE_APP, Path(directory) / "exchange")

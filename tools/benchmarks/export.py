@@ -30,7 +30,7 @@ from ...runtime.streams.exporter import Exporter
 from ...runtime.streams.importer import Importer
 from ...runtime.streams.jetstream import POSITION, TIME, JetStream
 from ...runtime.streams.records import EventRecords, MessageReader, Record, position_text
-from ..replicas.child_process import Child, ending_with_parent
+from ..replicas.child_process import Child, tied_to_parent
 from ..replicas.local_cluster import free_ports
 from .measure.report import program
 from .replica import LEDGER_APP
@@ -59,7 +59,7 @@ def run(events: int = 100_000, runs: int = 3) -> dict[str, Any]:
         if command is None:
             raise SystemExit("nats-server is not installed.")
         child = Child(LEDGER_APP, Path(scratch) / "replica")
-        with subprocess.Popen(ending_with_parent(command), stderr=subprocess.DEVNULL) as server:
+        with subprocess.Popen(tied_to_parent(command), stderr=subprocess.DEVNULL) as server:
             try:
                 child.start()
                 url, letters = f"nats://127.0.0.1:{port}", DeadLetterFile(Path(scratch) / "letters")
@@ -82,7 +82,7 @@ async def _measure(
     async with ServiceClient(f"127.0.0.1:{port}", lambda level, message: None) as cluster:
         sinks = [RecordingStream(url, f"events{number}") for number in range(runs)]
         exporters = [
-            Exporter(cluster, one, EventRecords(app), one.name, once=True) for one in sinks
+            Exporter(cluster, sink, EventRecords(app), sink.name, once=True) for sink in sinks
         ]
         for exporter in exporters:
             await exporter.run()  # This creates its retention hold.

@@ -26,7 +26,7 @@ TURNS_PER_TICK = 0.2
 SEED = 1
 
 
-def _played(players: int, ticks: int) -> Folded:
+def _play(players: int, ticks: int) -> Folded:
     fold, rng = Folded(app, seed=SEED, strict=False), random.Random(SEED)
     snakes: dict[int, int] = {}
     for _ in range(ticks):
@@ -40,13 +40,13 @@ def _played(players: int, ticks: int) -> Folded:
 
 
 def _measure(players: int, ticks: int) -> dict[str, float]:
-    log = _played(players, ticks).log
-    folding = Machine(app, None, SEED)
+    log = _play(players, ticks).log
+    replayer = Machine(app, None, SEED)
     spent_ns = dict.fromkeys(EntryKind, 0)
     for index, entry in enumerate(log, 1):
         outputs = Outputs()
         began_ns = time.process_time_ns()
-        folding.apply(index, entry.time_ns, entry.kind, entry.body, outputs=outputs)
+        replayer.apply(index, entry.time_ns, entry.kind, entry.body, outputs=outputs)
         spent_ns[entry.kind] += time.process_time_ns() - began_ns
         assert outputs.egress == entry.egress, "the same game is measured as was played"
     return {

@@ -23,7 +23,7 @@ from typing import Annotated, Any
 from rich.table import Table
 
 from ...runtime.errors import OperatorError
-from ..replicas.child_process import Child, ending_with_parent
+from ..replicas.child_process import Child, tied_to_parent
 from ..terminal.console import stdout_console
 from .clicks import Node
 from .measure.report import Flag, machine, program
@@ -46,7 +46,7 @@ def _server(release: Path | None) -> Generator[int]:
         command += [f"--connect=127.0.0.1:{child.port}", "--caller=click_room:who"]
         web = stack.enter_context(
             subprocess.Popen(
-                ending_with_parent(command),
+                tied_to_parent(command),
                 env=os.environ | environment,
                 stdout=subprocess.PIPE,
                 text=True,

@@ -1,7 +1,7 @@
 """The costs and benefits of each `--placement` profile that this machine has enough cores for.
 
-    python -m leftfold.tools.benchmarks.placement [--commands N] [--singles N] [--runs N] [--dir
-    DIRECTORY] [--json]
+    python -m leftfold.tools.benchmarks.placement [--commands N] [--singles N] [--runs N]
+        [--dir DIR] [--json]
 
 Measures the latency of durable transfers sent one at a time, with each process's CPU time per
 transfer, and then the peak throughput. The profiles alternate within each run, so that drift in CPU
@@ -26,7 +26,7 @@ from .measure.report import Directory, program
 from .replica import LEDGER_APP
 
 WARM_UP = 200
-Figures = dict[str, float]
+Results = dict[str, float]
 ROWS = (
     ("one in flight, p50", "latency_p50_us", "µs"),
     ("one in flight, p99", "latency_p99_us", "µs"),
@@ -36,7 +36,7 @@ ROWS = (
 )
 
 
-def measure(profile: str, place: Path, commands: int, singles: int) -> Figures:
+def measure(profile: str, place: Path, commands: int, singles: int) -> Results:
     """Start a replica with this profile, and measure it."""
     child = Child(LEDGER_APP, place / profile, options=(f"--placement={profile}",))
     child.start()

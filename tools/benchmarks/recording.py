@@ -36,7 +36,7 @@ from ..metrics.sample import take_reading
 from ..replicas.child_process import Child
 from ..terminal.progress_bar import progress
 from .load import frames_load as load
-from .measure.recording_cost import cost_of_a_figure_ns, figures_of_a_command
+from .measure.recording_cost import sample_cost_ns, samples_per_command
 from .measure.report import Directory, program
 
 APP = "leftfold.actors.ledger:app"
@@ -53,7 +53,7 @@ SLICES = 20
 """Periods of load for each replica of a pair."""
 LIMIT = 0.05
 
-Figures = dict[str, float]
+Results = dict[str, float]
 
 
 def started(place: Path, *, recording: bool) -> Child:
@@ -76,30 +76,30 @@ def started(place: Path, *, recording: bool) -> Child:
 
 def pair(
     children: dict[bool, Child], commands: int, order: tuple[bool, bool]
-) -> tuple[Figures, Figures]:
+) -> tuple[Results, Results]:
     """CPU time per command in µs under each load: (with recording, without)."""
     spent = {recording: dict.fromkeys(LOADS, 0) for recording in order}
     pipelined, alone = max(100, commands // SLICES), max(20, commands // 50 // SLICES)
-    for turn in range(SLICES):
-        for recording in order if turn % 2 else reversed(order):
-            child, so_far = children[recording], spent[recording]
+    for period in range(SLICES):
+        for recording in order if period % 2 else reversed(order):
+            child, totals = children[recording], spent[recording]
             began_ns = _cpu_ns(child.directory)
             load.throughput(LOOPBACK, child.port, commands=pipelined, prepared=True)
             between_ns = _cpu_ns(child.directory)
             load.latency(LOOPBACK, child.port, commands=alone, warm_up=0, prepared=True)
-            so_far["pipelined"] += between_ns - began_ns
-            so_far["one_at_a_time"] += _cpu_ns(child.directory) - between_ns
+            totals["pipelined"] += between_ns - began_ns
+            totals["one_at_a_time"] += _cpu_ns(child.directory) - between_ns
     counts = {"pipelined": pipelined * SLICES, "one_at_a_time": alone * SLICES}
-    with_it, without = (
+    with_recording, without = (
         {name: spent[recording][name] / counts[name] / 1e3 for name in LOADS}
         for recording in (True, False)
     )
-    return with_it, without
+    return with_recording, without
 
 
-def _some_pairs(place: Path, wanted: range, commands: int) -> list[tuple[Figures, Figures]]:
+def _measure_pairs(place: Path, wanted: range, commands: int) -> list[tuple[Results, Results]]:
     """Measure several pairs on the same two replicas."""
-    results: list[tuple[Figures, Figures]] = []
+    results: list[tuple[Results, Results]] = []
     children: dict[bool, Child] = {}
     place.mkdir()
     try:
@@ -123,14 +123,14 @@ def _cpu_ns(directory: Path) -> int:
 
 def run(pairs: int = 40, commands: int = 60_000, directory: Directory = None) -> dict[str, Any]:
     """Measure all pairs and summarize them."""
-    results: list[tuple[Figures, Figures]] = []
+    results: list[tuple[Results, Results]] = []
     with (
         tempfile.TemporaryDirectory(prefix="leftfold-bench-", dir=directory) as scratch,
         progress("with and without", pairs, "pairs") as done,
     ):
         for first in range(0, pairs, PAIRS_EACH):
             wanted = range(first, min(pairs, first + PAIRS_EACH))
-            results += _some_pairs(Path(scratch) / str(first), wanted, commands)
+            results += _measure_pairs(Path(scratch) / str(first), wanted, commands)
             done(len(results))
     return {
         "pairs": pairs,
@@ -144,11 +144,11 @@ def run(pairs: int = 40, commands: int = 60_000, directory: Directory = None) ->
 
 def from_its_parts(pairs: int, commands: int, directory: Path | None) -> dict[str, Any]:
     """The upper bound for commands one at a time."""
-    costs_ns = cost_of_a_figure_ns(pairs)
+    costs_ns = sample_cost_ns(pairs)
     with tempfile.TemporaryDirectory(prefix="leftfold-bench-", dir=directory) as scratch:
         child = started(Path(scratch) / "on", recording=True)
         try:
-            samples, spent_ns = figures_of_a_command(child, LOOPBACK, max(100, commands // 50))
+            samples, spent_ns = samples_per_command(child, LOOPBACK, max(100, commands // 50))
         finally:
             child.kill()
 
@@ -168,7 +168,7 @@ def from_its_parts(pairs: int, commands: int, directory: Path | None) -> dict[st
     }
 
 
-def summary(name: str, pairs: list[tuple[Figures, Figures]]) -> dict[str, Any]:
+def summary(name: str, pairs: list[tuple[Results, Results]]) -> dict[str, Any]:
     """The overhead under one load: its mean over the pairs, with an interval."""
     ratios = [on[name] / off[name] - 1 for on, off in pairs]
     low, high = interval(ratios)
@@ -238,7 +238,7 @@ def show(results: dict[str, Any]) -> None:
     )
     console = Console()
     console.print(table)
-    console.print(f"{parts['figures']} figures for a command, at most {parts['figure_ns']} ns each")
+    console.print(f"{parts['figures']} samples per command, at most {parts['figure_ns']} ns each")
 
 
 main = program(run, show)

@@ -92,14 +92,14 @@ class RingPlace:
         self.name = f"/leftfold-bench-{os.getpid()}"
         self.segment = Segment.create(self.name, RING_OFFSET + ring_bytes(CAPACITY))
         format_ring(self.segment.memory[RING_OFFSET:], CAPACITY)
-        for who in ("p", "c"):
-            create_semaphore(f"{self.name}-{who}")
+        for end in ("p", "c"):
+            create_semaphore(f"{self.name}-{end}")
 
     def remove(self) -> None:
         """Unlink the segment and its semaphores."""
         self.segment.unlink()
-        for who in ("p", "c"):
-            unlink_semaphore(f"{self.name}-{who}")
+        for end in ("p", "c"):
+            unlink_semaphore(f"{self.name}-{end}")
 
 
 def bells(segment: Segment, name: str) -> tuple[Waiter, Waiter]:

@@ -43,7 +43,7 @@ LEVELS = (1, 3)
 SHAPES = ("one ledger", "an actor each")
 SEED = 1
 BATCHES = 10_000
-Figures = dict[str, float]
+Results = dict[str, float]
 
 
 def balances(count: int) -> Iterator[tuple[str, int]]:
@@ -79,12 +79,12 @@ def commands_of(shape: str, count: int) -> Callable[[Random], Keyed]:
     return deposit
 
 
-def measure(shape: str, count: int) -> Figures:
+def measure(shape: str, count: int) -> Results:
     """Measure one shape once."""
     machine = machine_of(shape, count)
     encode_s, _ = timed(lambda: list(machine.snapshot(verify=False)))
     verified_s, chunks = timed(lambda: list(machine.snapshot(verify=True)))
-    results: Figures = {
+    results: Results = {
         "encode_s": encode_s,
         "encode_and_verify_s": verified_s,
         "content_bytes": sum(map(len, chunks)),
@@ -176,14 +176,14 @@ def show(results: dict[str, Any]) -> None:
     )
     console.print(title)
     table = Table(
-        "metric", *(f"{shape}: {what}" for shape in SHAPES for what in ("median", "least"))
+        "metric", *(f"{shape}: {what}" for shape in SHAPES for what in ("median", "minimum"))
     )
     shapes = results["shapes"]
     for name in shapes[SHAPES[0]]["median"]:
         cells: list[str] = []
         for shape in SHAPES:
-            cells.append(_shown(name, shapes[shape]["median"][name]))
-            cells.append(_shown(name, min(shapes[shape]["runs"][name])))
+            cells.append(_format_value(name, shapes[shape]["median"][name]))
+            cells.append(_format_value(name, min(shapes[shape]["runs"][name])))
         table.add_row(name, *cells)
     console.print(table)
     forks = [(shape, fork) for shape in SHAPES for fork in shapes[shape]["forks"]]
@@ -192,7 +192,7 @@ def show(results: dict[str, Any]) -> None:
     table = Table("a forked child", *(_column(shape, fork["frozen"]) for shape, fork in forks))
     for name in forks[0][1]:
         if name != "frozen":
-            table.add_row(name, *(_shown(name, fork[name]) for _, fork in forks))
+            table.add_row(name, *(_format_value(name, fork[name]) for _, fork in forks))
     console.print(table)
     for shape in SHAPES:
         stalls = shapes[shape]["stalls"]
@@ -200,11 +200,11 @@ def show(results: dict[str, Any]) -> None:
         for name in next(iter(stalls.values()))[0]:
             if name not in ("kind", "batches"):
                 medians = (statistics.median(run[name] for run in runs) for runs in stalls.values())
-                table.add_row(name, *(_stall(name, median) for median in medians))
+                table.add_row(name, *(_format_stall(name, median) for median in medians))
         console.print(table)
 
 
-def _stall(name: str, value: float) -> str:
+def _format_stall(name: str, value: float) -> str:
     if name == "commands_per_s":
         return f"{value:,.0f}"
     return f"{value * 1e3:.3f} ms" if name.endswith("_s") else f"{value / MIB:.1f} MiB"
@@ -214,7 +214,7 @@ def _column(shape: str, frozen: bool) -> str:
     return f"{shape}, frozen" if frozen else f"{shape}, not frozen"
 
 
-def _shown(name: str, value: float) -> str:
+def _format_value(name: str, value: float) -> str:
     if name == "fork_s":
         return f"{value * 1e3:.1f} ms"
     return f"{value:.2f} s" if name.endswith("_s") else f"{value / MIB:.1f} MiB"

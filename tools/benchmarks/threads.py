@@ -53,8 +53,8 @@ def run(threads: int = 8, commands: int = 500, runs: int = 5) -> dict[str, Any]:
 def show(results: dict[str, Any]) -> None:
     """Print the medians."""
     print(
-        f"{results['threads']} threads: {median(results['shared']):,.0f} commands a second with one "
-        f"client, {median(results['own']):,.0f} with one each"
+        f"{results['threads']} threads: {median(results['shared']):,.0f} commands a second with "
+        f"one client, {median(results['own']):,.0f} with one each"
     )
 
 

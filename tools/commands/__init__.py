@@ -9,7 +9,7 @@ work.py  effects.py                          run effects, and list those that ar
 parked.py                                    list, retry and discard failed timers and results
 export.py  import_.py  streams.py            write to streams, and read from them
 dead_letters.py                              the imported messages that failed
-kill.py  pause.py                            disturb a cluster on this machine
+kill.py  pause.py                            inject faults into a local cluster
 status.py  stat.py  top.py  profile.py  metrics.py    show what a replica does
 log.py  trace.py  state.py  replay.py  diff.py        inspect a log
 console.py                                   the same in a browser

@@ -44,13 +44,13 @@ from ..history.log_reader import History, open_history
 from ..history.moment import NS_PER_S, index_at, parse_moment, time_ns_of, time_text
 from ..history.open_files import OpenFile
 from ..history.start_point import snapshot_content
-from ..replicas.temporary_directory import file_beside, temporary_directory
+from ..replicas.temporary_directory import sibling_file, temporary_directory
 from ..terminal.option_ranges import Pid
 from ..terminal.progress_bar import Advance, progress
 from ..terminal.sigterm import sigterm_as_interrupt
 from .restore import restore_history, unpacked
 
-PIECE_BYTES = 1 << 20
+CHUNK_BYTES = 1 << 20
 STDOUT = "-"
 
 
@@ -107,9 +107,9 @@ def backup(
             "Cannot write a tar to a terminal: redirect stdout, or name a file or a directory."
         )
     history = open_history(directory)
-    with _target(target) as writing:
+    with _target(target) as destination:
         first = index_at(history, parse_moment(from_)) if from_ else None
-        manifest = write_backup(history, writing, first)
+        manifest = write_backup(history, destination, first)
     output = sys.stderr if target == STDOUT else sys.stdout
     fields = {
         "target": target,
@@ -163,8 +163,8 @@ def add_backup(directory: Path, store: Store, retention: Retention) -> dict[str,
     history = open_history(directory)
     if existing and history.last < existing[-1].last:
         raise OperatorError(
-            f"{directory} ends at entry {history.last}, and the last backup at {existing[-1].last}: let this "
-            "replica catch up, or name another target."
+            f"{directory} ends at entry {history.last}, and the last backup at "
+            f"{existing[-1].last}: let this replica catch up, or name another target."
         )
     # Reach back to the last retained backup, if the log allows, so that the series has no gap.
     new = StoredBackup(taken, taken, history.last, cluster, identity.replica_id)
@@ -175,11 +175,11 @@ def add_backup(directory: Path, store: Store, retention: Retention) -> dict[str,
         with temporary_directory("leftfold-backup") as scratch:
             tar = scratch / "backup.tar"
             try:
-                with _target(str(tar)) as writing:
-                    manifest = write_backup(history, writing, first)
+                with _target(str(tar)) as destination:
+                    manifest = write_backup(history, destination, first)
             except CorruptSnapshot:  # An older snapshot is corrupt; the newest is enough.
-                with _target(str(tar)) as writing:
-                    manifest = write_backup(history, writing)
+                with _target(str(tar)) as destination:
+                    manifest = write_backup(history, destination)
             with unpacked(str(tar), scratch / "copy") as (copy, _):
                 (scratch / "restored").mkdir()
                 restore_history(open_history(copy), manifest.last, scratch / "restored")
@@ -191,8 +191,8 @@ def add_backup(directory: Path, store: Store, retention: Retention) -> dict[str,
     except (OSError, JournalFailed) as error:
         reason = error.strerror if isinstance(error, OSError) else error.sentence.partition(". ")[0]
         raise OperatorError(
-            f"Cannot check the backup: {reason}. Set TMPDIR to a directory with room for three times "
-            "its size."
+            f"Cannot check the backup: {reason}. Set TMPDIR to a directory with room for three "
+            "times its size."
         ) from None
     for stored in expired:
         store.remove(stored.name)
@@ -209,7 +209,7 @@ def add_backup(directory: Path, store: Store, retention: Retention) -> dict[str,
 class Target(Protocol):
     """Where a backup is written."""
 
-    def add(self, path: str, size: int, pieces: Iterable[bytes]) -> None:
+    def add(self, path: str, size: int, chunks: Iterable[bytes]) -> None:
         """Write one file. It is durable once `finish` has returned."""
         ...
 
@@ -249,7 +249,7 @@ def write_backup(history: History, target: Target, first: int | None = None) -> 
     with progress("copying", total, "bytes") as advance:
         for path, size, file in sources:
             copied = sum(member.size for member in members)
-            blocks = Blocks(_pieces(file, size, advance, copied))
+            blocks = Blocks(_read_chunks(file, size, advance, copied))
             target.add(path, size, blocks)
             members.append(blocks.member(path))
     manifest = evolve(manifest, members=tuple(members))
@@ -271,12 +271,12 @@ def _checked_snapshots(history: History, first: int | None) -> tuple[int, list[i
         try:
             with progress("checking the snapshot", 0, "bytes") as advance:
                 done = 0
-                for piece in snapshot_content(file, history.identity, index):
-                    done += len(piece)
+                for chunk in snapshot_content(file, history.identity, index):
+                    done += len(chunk)
                     advance(done)
-        except CorruptSnapshot as damage:
-            corruption = damage
-            print(f"leftfold: {damage} It is left out.", file=sys.stderr)
+        except CorruptSnapshot as error:
+            corruption = error
+            print(f"leftfold: {error} It is left out.", file=sys.stderr)
             continue
         intact.append(index)
         if first is None or index <= first:
@@ -289,8 +289,10 @@ def _checked_snapshots(history: History, first: int | None) -> tuple[int, list[i
 
 def _segments_after(history: History, snapshot: int) -> list[int]:
     """The ids of the segments that hold the entries after this index."""
-    reaching = [at for at, header in history.headers.items() if header.first <= snapshot + 1]
-    return [at for at in history.headers if at >= max(reaching)]
+    covering = [
+        segment for segment, header in history.headers.items() if header.first <= snapshot + 1
+    ]
+    return [segment for segment in history.headers if segment >= max(covering)]
 
 
 def _sources(
@@ -305,21 +307,21 @@ def _sources(
     for index in reversed(snapshots):
         file = history.snapshots[index]
         sources.append((f"snapshots/{file.path.name}", file.size, file))
-    for at in segments:
-        end = history.extents[at].end
-        sources.append((f"journal/{segment_name(at)}", end, history.segments[at]))
+    for segment in segments:
+        end = history.extents[segment].end
+        sources.append((f"journal/{segment_name(segment)}", end, history.segments[segment]))
     return sources
 
 
-def _pieces(file: OpenFile, size: int, advance: Advance, before: int) -> Iterator[bytes]:
+def _read_chunks(file: OpenFile, size: int, advance: Advance, copied: int) -> Iterator[bytes]:
     offset = 0
     while offset < size:
-        piece = file.read(min(PIECE_BYTES, size - offset), offset)
-        if not piece:
+        chunk = file.read(min(CHUNK_BYTES, size - offset), offset)
+        if not chunk:
             raise OperatorError(f"{file.path} became shorter while it was copied: try again.")
-        yield piece
-        offset += len(piece)
-        advance(before + offset)
+        yield chunk
+        offset += len(chunk)
+        advance(copied + offset)
 
 
 # Targets
@@ -357,27 +359,27 @@ class Directory:
     """A backup in a directory. Use `create` to make one."""
 
     path: Path
-    made: bool
+    created: bool
 
     @classmethod
     def create(cls, path: Path) -> "Directory":
         """Create the directory, or use an empty one. Raises OperatorError."""
         try:
-            made = not path.exists()
+            created = not path.exists()
             create_directory(path)
             if any(path.iterdir()):
                 raise OperatorError(f"{path} is not empty: name a target that does not exist yet.")
         except OSError as error:
             raise OperatorError(f"Cannot use {path}: {error.strerror}.") from None
-        return cls(path, made)
+        return cls(path, created)
 
-    def add(self, path: str, size: int, pieces: Iterable[bytes]) -> None:
+    def add(self, path: str, size: int, chunks: Iterable[bytes]) -> None:
         """Write and sync one file."""
         target = self.path / path
         target.parent.mkdir(exist_ok=True)
         with target.open("xb") as file:
-            for piece in pieces:
-                file.write(piece)
+            for chunk in chunks:
+                file.write(chunk)
             file.flush()
             os.fsync(file.fileno())
         assert target.stat().st_size == size
@@ -396,12 +398,12 @@ class Directory:
         """Leave the directory as it was found."""
         for entry in list(self.path.iterdir()):
             shutil.rmtree(entry) if entry.is_dir() else entry.unlink()
-        if self.made:
+        if self.created:
             self.path.rmdir()
 
 
 @define
-class Counted:
+class CountingStream:
     """A stream for tarfile that counts the bytes written, since a pipe has no `tell`."""
 
     file: BinaryIO
@@ -426,14 +428,14 @@ class Tar:
     archive: tarfile.TarFile = field(init=False)
 
     def __attrs_post_init__(self) -> None:
-        counted: Any = Counted(self.file)
+        counted: Any = CountingStream(self.file)
         self.archive = tarfile.TarFile(fileobj=counted, mode="w")
 
-    def add(self, path: str, size: int, pieces: Iterable[bytes]) -> None:
+    def add(self, path: str, size: int, chunks: Iterable[bytes]) -> None:
         """Write one member."""
         info = tarfile.TarInfo(path)
         info.size, info.mtime, info.mode = size, int(time.time()), 0o644
-        source: Any = Pieces(iter(pieces))
+        source: Any = ChunkReader(iter(chunks))
         self.archive.addfile(info, source)
 
     def finish(self, manifest: Manifest) -> None:
@@ -443,25 +445,23 @@ class Tar:
         self.file.flush()
 
     def remove(self) -> None:
-        """Do nothing: sent bytes cannot be taken back, and without a manifest they are no
-        backup.
-        """
+        """Do nothing: sent bytes cannot be taken back, and are not a backup without a manifest."""
 
 
 @define
-class Pieces:
+class ChunkReader:
     """A file for tarfile that reads from an iterator."""
 
-    pieces: Iterator[bytes]
+    chunks: Iterator[bytes]
     rest: bytes = b""
 
     def read(self, size: int) -> bytes:
         """Exactly `size` bytes, or what is left."""
         while len(self.rest) < size:
-            piece = next(self.pieces, None)
-            if piece is None:
+            chunk = next(self.chunks, None)
+            if chunk is None:
                 break
-            self.rest += piece
+            self.rest += chunk
         data, self.rest = self.rest[:size], self.rest[size:]
         return data
 
@@ -480,14 +480,14 @@ class TarFile:
         if path.exists():
             raise OperatorError(f"{path} exists: name a target that does not.")
         try:
-            temporary, file = file_beside(path)
+            temporary, file = sibling_file(path)
         except OSError as error:
             raise OperatorError(f"Cannot create {error.filename}: {error.strerror}.") from None
         return cls(path, temporary, Tar(file))
 
-    def add(self, path: str, size: int, pieces: Iterable[bytes]) -> None:
+    def add(self, path: str, size: int, chunks: Iterable[bytes]) -> None:
         """Write one member."""
-        self.tar.add(path, size, pieces)
+        self.tar.add(path, size, chunks)
 
     def finish(self, manifest: Manifest) -> None:
         """Sync, read back, compare, and rename."""
@@ -515,8 +515,8 @@ class TarFile:
 
 def _evict_from_cache(path: Path) -> None:
     """Ask the kernel to drop the file from the page cache, so that the next read hits the disk."""
-    opened = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+    descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
-        os.posix_fadvise(opened, 0, 0, os.POSIX_FADV_DONTNEED)
+        os.posix_fadvise(descriptor, 0, 0, os.POSIX_FADV_DONTNEED)
     finally:
-        os.close(opened)
+        os.close(descriptor)

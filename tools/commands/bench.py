@@ -49,7 +49,7 @@ Directory = Annotated[Path | None, Parameter(name="--dir")]
 BANK_ACCOUNTS, BANK_S = 100_000, 1.0
 ACCOUNTS = (1_000, 1_000_000)
 TRANSFERS = 200_000
-TURN_S, TURNS = 0.12, 3
+ROUND_S, ROUNDS = 0.12, 3
 SINGLES = 1_000
 
 
@@ -63,7 +63,7 @@ def overview(*, directory: Directory = None, json: bool = False) -> None:
     json
         Print one JSON object.
     """
-    _check(directory)
+    _require_writable(directory)
     absent = missing()
     overall: dict[str, Any] = {"absent": {"redis": absent} if absent else {}}
 
@@ -84,9 +84,9 @@ def overview(*, directory: Directory = None, json: bool = False) -> None:
         measured,
     )
     if absent:
-        print(f"Many clients are not measured: {absent}.", file=sys.stderr)
+        print(f"Skipping the many-clients benchmark: {absent}.", file=sys.stderr)
     else:
-        measured = bench_clients.run(TURN_S, TURNS, directory)
+        measured = bench_clients.run(ROUND_S, ROUNDS, directory)
         report("clients", "SET, compared with a Redis that syncs", bench_clients.show, measured)
     print("Measuring three replicas.", file=sys.stderr)
     sizes = bench_cluster.Sizes(commands=0, singles=SINGLES, kills=0, calm_s=0, away=0)
@@ -127,14 +127,14 @@ def ring(
     json
         Print the results as JSON.
     """
-    with progress("throughput", runs, "runs") as done:
-        results = bench_ring.run(messages, runs, native_messages, done=done)
+    with progress("throughput", runs, "runs") as advance:
+        results = bench_ring.run(messages, runs, native_messages, done=advance)
     systems = ring_latency.systems()
     curves: list[Curve] = []
-    with progress("latency", len(systems), "systems") as done:
+    with progress("latency", len(systems), "systems") as advance:
         for system in systems:
             curves.append(ring_latency.measure(system, rate, max(1, int(rate * seconds))))
-            done(len(curves))
+            advance(len(curves))
     title = f"From process to process, {rate:,.0f} messages a second"
     _write_svg(svg, curves, title)
     if json:
@@ -170,7 +170,7 @@ def replica(
     json
         Print the results as JSON.
     """
-    _check(directory)
+    _require_writable(directory)
     results: dict[str, Any] = {
         "machine": machine() | {"load_average": round(os.getloadavg()[0], 1)},
         "commands": commands,
@@ -179,18 +179,18 @@ def replica(
     curves: list[Curve] = []
     with (
         tempfile.TemporaryDirectory(prefix="leftfold-bench-", dir=directory) as scratch,
-        progress("a replica", 3, "parts") as done,
+        progress("a replica", 3, "parts") as advance,
     ):
         results |= sync_alone(Path(scratch))
-        done(1)
+        advance(1)
         rates = results["per_second"]
         rates["leftfold"] = _measure_ledger(Path(scratch), commands, rate, seconds, curves)
-        done(2)
+        advance(2)
         absent = missing()
         results["absent"] = {"redis": absent} if absent else {}
         if absent is None:
             rates["redis"] = _measure_redis(Path(scratch), commands, rate, seconds, curves)
-        done(3)
+        advance(3)
     title = f"A durable command, {rate:,.0f} a second"
     _write_svg(svg, curves, title)
     if json:
@@ -233,7 +233,7 @@ def bank(
     json
         Print one JSON object.
     """
-    _check(directory)
+    _require_writable(directory)
     results = bench_bank.run(accounts, seconds, runs, directory=directory)
     print_report(results, bench_bank.show, as_json=json)
     return 0
@@ -259,7 +259,7 @@ def accounts(
     json
         Print one JSON object.
     """
-    _check(directory)
+    _require_writable(directory)
     print_report(
         bench_accounts.run(bench_accounts.SIZES, commands, runs, directory=directory),
         bench_accounts.show,
@@ -288,12 +288,12 @@ def clients(
     json
         Print one JSON object.
     """
-    _check(directory)
+    _require_writable(directory)
     print_report(bench_clients.run(seconds, runs, directory), bench_clients.show, as_json=json)
     return 0
 
 
-def _check(directory: Path | None) -> None:
+def _require_writable(directory: Path | None) -> None:
     if directory is None:
         return
     if not directory.is_dir():
@@ -307,8 +307,8 @@ def _check(directory: Path | None) -> None:
 def _show_cluster(results: dict[str, Any]) -> None:
     table = Table("", "p50", "p99", box=None)
     for name, latency in results["latency"][0].items():
-        shown = "PySyncObj, which does not sync" if name == "pysyncobj" else name
-        table.add_row(shown, f"{latency['p50_us']:,.0f} µs", f"{latency['p99_us']:,.0f} µs")
+        label = "PySyncObj, which does not sync" if name == "pysyncobj" else name
+        table.add_row(label, f"{latency['p50_us']:,.0f} µs", f"{latency['p99_us']:,.0f} µs")
     stdout_console().print(table)
     if results["absent"]:
         print(f"Not installed, not measured: {', '.join(results['absent'])}.")
@@ -320,16 +320,16 @@ def _measure_ledger(
     child = Child(LEDGER_APP, directory / "ledger")
     child.start()
     try:
-        full = load.throughput(LOOPBACK, child.port, commands=commands)
-        if full["failures"] or full["refused"]:
-            raise OperatorError(f"The ledger refused transfers: {full}.")
-        paced = OpenLoop.connect(
+        peak = load.throughput(LOOPBACK, child.port, commands=commands)
+        if peak["failures"] or peak["refused"]:
+            raise OperatorError(f"The ledger refused transfers: {peak}.")
+        open_loop = OpenLoop.connect(
             LOOPBACK, child.port, load.ONE_LEDGER, load.ACCOUNTS, rate, seconds
         )
-        curves.append(_curve("leftfold, transfers", paced))
+        curves.append(_curve("leftfold, transfers", open_loop))
     finally:
         child.kill()
-    return full["per_second"]
+    return peak["per_second"]
 
 
 def _measure_redis(
@@ -337,21 +337,21 @@ def _measure_redis(
 ) -> float:
     server, port = synced_server(directory / "redis")
     with server:
-        full = benchmark(port, clients=CLIENTS, pipeline=PIPELINE, requests=commands)
+        peak = benchmark(port, clients=CLIENTS, pipeline=PIPELINE, requests=commands)
         curves.append(_curve("Redis, INCR", OpenLoop.connect_resp(LOOPBACK, port, rate, seconds)))
-    return full.per_second
+    return peak.per_second
 
 
-def _curve(name: str, paced: OpenLoop) -> Curve:
+def _curve(name: str, open_loop: OpenLoop) -> Curve:
     try:
-        paced.run()
+        open_loop.run()
     finally:
-        paced.close()
-    return Curve(name, sorted(paced.took_ns))
+        open_loop.close()
+    return Curve(name, sorted(open_loop.took_ns))
 
 
 def _latency(curves: Sequence[Curve], rate: float, seconds: float) -> dict[str, Any]:
-    latency = {curve.name: curve.figures() for curve in curves}
+    latency = {curve.name: curve.percentiles() for curve in curves}
     return {"rate_per_s": rate, "seconds": seconds, "latency": latency}
 
 
@@ -361,8 +361,8 @@ def _show(curves: Sequence[Curve], title: str) -> None:
     console.print(f"{title}; latency from each scheduled send:")
     table = Table("latency", *(f"p{percent:g}" for percent in percents), "max")
     for curve in curves:
-        shown = [*map(curve.at, percents), curve.values[-1]]
-        table.add_row(curve.name, *map(format_ns, shown))
+        values = [*map(curve.at, percents), curve.values[-1]]
+        table.add_row(curve.name, *map(format_ns, values))
     console.print(table)
     sys.stdout.write(plot(curves) + "\n")
 

@@ -91,7 +91,8 @@ def certificates(
     for host, options in issued.items():
         print(f"{host}: {' '.join(f'--{name} {file}' for name, file in options.items())}")
     print(
-        f"Clients and commands need {directory / 'ca.pem'}. Keep ca.key secret, and off these machines."
+        f"Clients and commands need {directory / 'ca.pem'}. Keep ca.key secret, and off these "
+        "machines."
     )
 
 
@@ -164,10 +165,10 @@ def _move(scratch: Path, directory: Path, name: str) -> None:
             new.replace(target)
 
 
-def _openssl(*words: str | Path) -> None:
+def _openssl(*arguments: str | Path) -> None:
     try:
-        done = subprocess.run(
-            ["openssl", *map(str, words)],
+        result = subprocess.run(
+            ["openssl", *map(str, arguments)],
             check=False,
             stdin=subprocess.DEVNULL,
             capture_output=True,
@@ -178,6 +179,6 @@ def _openssl(*words: str | Path) -> None:
         raise OperatorError(
             "The openssl program is missing: install it, for example with `apt install openssl`."
         ) from None
-    if done.returncode:
-        lines = done.stderr.strip().splitlines() or ["it gave no reason"]
+    if result.returncode:
+        lines = result.stderr.strip().splitlines() or ["it gave no reason"]
         raise OperatorError(f"openssl cannot make the certificate: {lines[0]}")

@@ -16,10 +16,10 @@ from ...runtime.logic import load_app
 from ...runtime.replica.config import ReplicaConfig
 from ...runtime.replica.settings_file import SettingsFile
 from ...runtime.replica.start_options import START_NAME, StartOptions
-from ..backups.beside import backup_arguments
+from ..backups.sidecar import backup_arguments
 from ..replicas.configured_app import configured_app
 from ..replicas.replica_tokens import HIDDEN
-from ..replicas.run_settings import Setting, misspelt_variables, options_of, settings_of
+from ..replicas.run_settings import Setting, misspelled_variables, options_of, settings_of
 from .run import run
 
 DEFAULT = "default"
@@ -46,17 +46,17 @@ def config(
     """
     file = SettingsFile.find(config)
     options = _options(file, directory)
-    warnings = list(misspelt_variables(list(options)))
+    warnings = list(misspelled_variables(list(options)))
     app_settings = {
         name: Setting(value, file.place("app", name)) for name, value in file.table("app").items()
     }
     if options["app"].value:
-        app, more = configured_app(options["app"].value, file)
+        app, app_warnings = configured_app(options["app"].value, file)
         defaults = load_app.settings_of(app).defaults
         app_settings = {
             name: Setting(value, DEFAULT) for name, value in defaults.items()
         } | app_settings
-        warnings += more
+        warnings += app_warnings
     if options["backup"].value:
         backup_arguments(
             *(options[name].value for name in ("dir", "backup", "backup-every", "backup-keep"))

@@ -101,25 +101,29 @@ def demo(
 
         with (
             sigterm_as_interrupt(),
-            temporary_directory("leftfold-demo") if keep is None else _kept(keep) as directory,
+            temporary_directory("leftfold-demo")
+            if keep is None
+            else _keep_directory(keep) as directory,
         ):
             return demo_web(directory, host, port)
-    flow = _actions(file, orders, seed)
+    flow = _orders(file, orders, seed)
     with (
         sigterm_as_interrupt(),
-        temporary_directory("leftfold-demo") if keep is None else _kept(keep) as directory,
+        temporary_directory("leftfold-demo")
+        if keep is None
+        else _keep_directory(keep) as directory,
     ):
         if replicas > 1:
             return demo_cluster(flow, directory / "cluster")
         child = Child(APP, directory / "exchange")
         try:
-            return _show(child, flow)
+            return _run_single_replica(child, flow)
         finally:
             if hasattr(child, "process"):
                 child.kill()
 
 
-def _actions(file: Path | None, orders: int | None, seed: int) -> OrderSource:
+def _orders(file: Path | None, orders: int | None, seed: int) -> OrderSource:
     """The orders to send: those of the file, or generated ones."""
     if file is None:
         return generated_orders(seed, orders or GENERATED_ORDERS)
@@ -129,7 +133,7 @@ def _actions(file: Path | None, orders: int | None, seed: int) -> OrderSource:
     return flow
 
 
-def _kept(keep: Path) -> contextlib.AbstractContextManager[Path]:
+def _keep_directory(keep: Path) -> contextlib.AbstractContextManager[Path]:
     """The directory given with --keep, which is not removed afterwards."""
     if keep.exists() and (not keep.is_dir() or any(keep.iterdir())):
         raise OperatorError(f"{keep} is not empty: choose another directory for --keep.")
@@ -137,14 +141,14 @@ def _kept(keep: Path) -> contextlib.AbstractContextManager[Path]:
     return contextlib.nullcontext(keep)
 
 
-def _show(child: Child, flow: OrderSource) -> int:
+def _run_single_replica(child: Child, flow: OrderSource) -> int:
     console = stdout_console(soft_wrap=True)
     child.start()
     console.print(f"An exchange runs on port {child.port}, its log in {child.directory}.")
     sent = _send(child, flow, console)
     symbols = sorted(flow.symbols)
     before = run_until_sigterm(query_books("127.0.0.1", child.port, symbols))
-    folded = digest_log(child.directory)
+    replayed_before = digest_log(child.directory)
     _print_sent(console, sent, len(symbols))
     _print_tops(console, before, flow)
 
@@ -157,7 +161,9 @@ def _show(child: Child, flow: OrderSource) -> int:
         f"Ready again after {restart_s:.2f} s, {child.ready['index']} entries replayed from disk."
     )
     after = run_until_sigterm(query_books("127.0.0.1", child.port, symbols))
-    same = _print_comparison(console, child, folded, books_digest(before), books_digest(after))
+    same = _print_comparison(
+        console, child, replayed_before, books_digest(before), books_digest(after)
+    )
     child.stop()
     return 0 if same and sent.orders == len(flow) else 1
 
@@ -212,9 +218,9 @@ def _print_comparison(
         ("the whole state, replayed from the log", before.state_digest, after.state_digest),
     )
     same = True
-    for what, old, new in rows:
+    for label, old, new in rows:
         same &= old == new
-        console.print(f"{'same' if old == new else 'DIFFERENT'}  {what}: {old[:32]}", markup=False)
+        console.print(f"{'same' if old == new else 'DIFFERENT'}  {label}: {old[:32]}", markup=False)
         if old != new:
             console.print(f"           after: {new[:32]}", markup=False)
     if not same:

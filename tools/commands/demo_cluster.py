@@ -36,20 +36,20 @@ from ..orders.send_orders import (
     send,
 )
 from ..replicas.find_leader import ask
-from ..replicas.local_cluster import Layout, Members, figures, kill, leader_of
+from ..replicas.local_cluster import Layout, Members, consensus_counters, kill, leader_of
 from ..terminal.console import stdout_console
 from ..terminal.progress_bar import progress
 from ..terminal.sigterm import run_until_sigterm
 
 APP = "leftfold.actors.exchange:app"
-AGREE_S = 60.0
+CONVERGE_S = 60.0
 POLL_S = 0.05
 FORGET_EVERY = 1000
 """The log and events are dropped after this many orders, since only the books are compared."""
 
 
 @define(eq=False)
-class Flow:
+class Sender:
     """Sends the orders from a separate thread."""
 
     addresses: Sequence[Address]
@@ -67,11 +67,11 @@ class Flow:
     def _run(self) -> None:
         (host, port), *others = self.addresses
         try:
-            self.sent = asyncio.run(send(host, port, self.orders, self._note, tuple(others)))
+            self.sent = asyncio.run(send(host, port, self.orders, self._on_progress, tuple(others)))
         except BaseException as failure:  # noqa: BLE001 - raised where it is waited for
             self.failure = failure
 
-    def _note(self, answered: int) -> None:
+    def _on_progress(self, answered: int) -> None:
         self.answered = answered
 
     def wait_for(self, answered: int) -> None:
@@ -82,7 +82,7 @@ class Flow:
                 time.sleep(POLL_S)
                 advance(self.answered - before)
 
-    def end(self) -> SendResult:
+    def finish(self) -> SendResult:
         """Wait until all orders are answered, and return the result."""
         self.wait_for(len(self.orders))
         self.thread.join()
@@ -95,14 +95,14 @@ class Flow:
 def demo_cluster(flow: OrderSource, directory: Path) -> int:
     """Run the demo, and return its exit code: 0 if everything agrees."""
     console = stdout_console(soft_wrap=True)
-    layout = Layout.found(directory, APP, 3, 0)
+    layout = Layout.bootstrap(directory, APP, 3, 0)
     with (directory / "output.txt").open("ab") as errors:
         members = Members(layout, errors=errors)
         try:
-            for id in layout.places:
+            for id in layout.replicas:
                 members.start(id)
             members.wait_ready()
-            return _show(console, members, flow)
+            return _run_scenario(console, members, flow)
         finally:
             members.kill()
 
@@ -114,28 +114,29 @@ def print_source(console: Console, flow: OrderSource) -> None:
         console.print(f"  {note}", markup=False)
 
 
-def _show(console: Console, members: Members, flow: OrderSource) -> int:
+def _run_scenario(console: Console, members: Members, flow: OrderSource) -> int:
     layout = members.layout
-    where = ", ".join(f"{place.host}:{place.port}" for place in layout.places.values())
+    addresses = ", ".join(f"{replica.host}:{replica.port}" for replica in layout.replicas.values())
     console.print(
-        f"An exchange runs on three replicas ({where}), their logs in {layout.directory}."
+        f"An exchange runs on three replicas ({addresses}), their logs in {layout.directory}."
     )
     print_source(console, flow)
-    sending = Flow(layout.addresses, flow)
-    sending.start()
-    sending.wait_for(len(flow) // 2)
+    sender = Sender(layout.addresses, flow)
+    sender.start()
+    sender.wait_for(len(flow) // 2)
     leader = leader_of(layout)
-    term = figures(layout.places[leader])["term"]
-    at = sending.answered
-    kill(layout.places[leader])
+    term = consensus_counters(layout.replicas[leader])["term"]
+    killed_at = sender.answered
+    kill(layout.replicas[leader])
     console.print(
-        f"\nkill -9 of replica {leader}, the leader of term {term}, after {at} orders: all five of its processes."
+        f"\nkill -9 of replica {leader}, the leader of term {term}, after {killed_at} orders: all "
+        "five of its processes."
     )
-    sent = sending.end()
+    sent = sender.finish()
     successor = _wait_for_leader(layout)
     console.print(
-        f"Replica {successor} leads term {figures(layout.places[successor])['term']}. The longest "
-        f"time without an answer was {sent.gap_ns / 1e6:.0f} ms."
+        f"Replica {successor} leads term {consensus_counters(layout.replicas[successor])['term']}. "
+        f"The longest time without an answer was {sent.gap_ns / 1e6:.0f} ms."
     )
     members.members[leader].close()
     members.start(leader)
@@ -156,7 +157,7 @@ def _show(console: Console, members: Members, flow: OrderSource) -> int:
 
 
 def _wait_for_leader(layout: Layout) -> int:
-    deadline = time.monotonic() + AGREE_S
+    deadline = time.monotonic() + CONVERGE_S
     while not (leader := leader_of(layout)):
         if time.monotonic() > deadline:
             raise OperatorError("The cluster has no leader.")
@@ -169,7 +170,7 @@ def _wait_until_caught_up(layout: Layout) -> tuple[int, list[str]]:
 
     Returns the index, and each replica's digest of its outputs.
     """
-    deadline = time.monotonic() + AGREE_S
+    deadline = time.monotonic() + CONVERGE_S
     reached = 0
     while True:
         statuses: list[dict[str, Any]] = [
@@ -180,7 +181,7 @@ def _wait_until_caught_up(layout: Layout) -> tuple[int, list[str]]:
         if min(applied) == last or time.monotonic() > deadline:
             return min(applied), [f"{status['digest']:08x}" for status in statuses]
         if min(applied) > reached:
-            reached, deadline = min(applied), time.monotonic() + AGREE_S
+            reached, deadline = min(applied), time.monotonic() + CONVERGE_S
         time.sleep(POLL_S)
 
 
@@ -192,18 +193,18 @@ def _compare(console: Console, members: Members, flow: OrderSource) -> bool:
     expected = books_digest(_reference_books(flow, symbols))
     index, outputs = _wait_until_caught_up(layout)
     members.stop()
-    replayed = [digest_log(place.directory, index) for place in layout.places.values()]
+    replayed = [digest_log(replica.directory, index) for replica in layout.replicas.values()]
     rows = (
         ("all books, against the same orders without a cluster", [expected, answered]),
         ("all outputs, as the three replicas report them", outputs),
         ("the whole state, replayed from each log", [digest.state_digest for digest in replayed]),
     )
     same = True
-    for what, values in rows:
+    for label, values in rows:
         equal = len(set(values)) == 1
         same &= equal
-        shown = values[0][:32] if equal else " / ".join(value[:32] for value in values)
-        console.print(f"{'same' if equal else 'DIFFERENT'}  {what}: {shown}", markup=False)
+        text = values[0][:32] if equal else " / ".join(value[:32] for value in values)
+        console.print(f"{'same' if equal else 'DIFFERENT'}  {label}: {text}", markup=False)
     return same
 
 

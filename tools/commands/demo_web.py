@@ -16,9 +16,9 @@ from ...runtime.client.errors import ClientError
 from ...runtime.replica.host_address import address_text, is_loopback
 from ..orders.live_exchange import Cluster, KillRequested, Report
 from ..orders.market_maker import make_market
-from ..replicas.local_cluster import Layout, Members, figures, kill, leader_of, pids_of
-from ..replicas.web_beside import web_sidecar
-from .up import Running
+from ..replicas.local_cluster import Layout, Members, consensus_counters, kill, leader_of, pids_of
+from ..replicas.web_sidecar import web_sidecar
+from .up import ClusterRunner
 
 APP = "leftfold.tools.orders.live_exchange:app"
 PAGE = Path(__file__).with_name("demo_web.html")
@@ -33,7 +33,7 @@ def demo_web(directory: Path, host: str, port: int) -> int:
     pages = directory / "pages"
     pages.mkdir()
     (pages / "index.html").write_text(PAGE.read_text())
-    layout = Layout.found(directory / "cluster", APP, 3, 0)
+    layout = Layout.bootstrap(directory / "cluster", APP, 3, 0)
     addresses = ",".join(map(address_text, layout.addresses))
     options = ["--static", str(pages), "--host", host, "--config", os.devnull]
     if not is_loopback(host):
@@ -42,7 +42,7 @@ def demo_web(directory: Path, host: str, port: int) -> int:
         print(f"An exchange for browsers: open {server.wait_until_ready()['url']}", flush=True)
         threading.Thread(target=lambda: asyncio.run(_drive_demo(layout)), daemon=True).start()
         with (layout.directory / "output.txt").open("ab") as errors:
-            return Running(Members(layout, errors=errors), RESTART_S, as_json=False).run()
+            return ClusterRunner(Members(layout, errors=errors), RESTART_S, as_json=False).run()
 
 
 async def _drive_demo(layout: Layout) -> None:
@@ -65,8 +65,10 @@ async def _report(client: Client, layout: Layout) -> None:
     while True:
         leader = leader_of(layout)
         if leader:
-            running = [id for id, place in layout.places.items() if pids_of(place)]
-            current = Report(leader, figures(layout.places[leader]).get("term", 0), running)
+            running = [id for id, replica in layout.replicas.items() if pids_of(replica)]
+            current = Report(
+                leader, consensus_counters(layout.replicas[leader]).get("term", 0), running
+            )
             if current != reported:
                 await client.ask("demo", current)
                 reported = current
@@ -79,6 +81,6 @@ async def _kill_on_request(client: Client, layout: Layout) -> None:
         if (
             isinstance(event.message, KillRequested)
             and leader
-            and figures(layout.places[leader]).get("term") == event.message.term
+            and consensus_counters(layout.replicas[leader]).get("term") == event.message.term
         ):
-            await asyncio.to_thread(kill, layout.places[leader])
+            await asyncio.to_thread(kill, layout.replicas[leader])

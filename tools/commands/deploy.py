@@ -17,15 +17,17 @@ from typing import Literal
 from ...runtime.errors import OperatorError
 from ...runtime.replica.token_file import ROLES
 from ..deployment.files import IMAGE_USER, Deployment
-from ..replicas.temporary_directory import directory_beside
+from ..replicas.temporary_directory import sibling_directory
 from .certificates import REPLICAS, certificates
 
 SECRETS = "*.key\n*.token\ntoken\ntokens\nenvironment\n"
-NEXT = {
-    "systemd": "On each machine: its folder becomes /etc/{name}, owned by the user {name}; the application goes to "
-    "/opt/{name}, with leftfold in /opt/{name}/venv; then install and start {name}.service.",
+NEXT_STEPS = {
+    "systemd": "On each machine: its folder becomes /etc/{name}, owned by the user {name}; the "
+    "application goes to /opt/{name}, with leftfold in /opt/{name}/venv; then install and start "
+    "{name}.service.",
     "compose": "With leftfold's wheels in dist: docker compose -f {to}/compose.yaml up --build -d",
-    "kubernetes": "With leftfold's wheels in dist, build and push the image of {to}/Containerfile; then: kubectl apply -k {to}",
+    "kubernetes": "With leftfold's wheels in dist, build and push the image of {to}/Containerfile; "
+    "then: kubectl apply -k {to}",
 }
 
 
@@ -96,7 +98,7 @@ def deploy(
         print(f"Wrote to {to}: {', '.join(files)}.")
         print(f"Clients need ca.pem and token from {to}/certificates. Keep ca.key there secret.")
         print("Operators, web servers, workers and readers each have a ROLE.token there.")
-        print(NEXT[platform].format(name=name, to=to))
+        print(NEXT_STEPS[platform].format(name=name, to=to))
 
 
 def _write(folder: Path, files: dict[str, str], hosts: tuple[str, ...], platform: str) -> None:
@@ -104,7 +106,7 @@ def _write(folder: Path, files: dict[str, str], hosts: tuple[str, ...], platform
         raise OperatorError(f"{folder} exists, and may hold a cluster's files: name a new folder.")
     try:
         folder.parent.mkdir(parents=True, exist_ok=True)
-        with directory_beside(folder, "writing") as staging:
+        with sibling_directory(folder, "writing") as staging:
             for path, text in (files | {".gitignore": SECRETS}).items():
                 (staging / path).parent.mkdir(exist_ok=True)
                 (staging / path).write_text(text, encoding="utf-8")

@@ -1,6 +1,6 @@
 """`leftfold dev`: run a replica that restarts when its app is saved, and show changed answers.
 
-On each save the last commands of the log are replayed twice, with the active code and with the saved
+On each save the log's last commands are replayed twice, with the active code and with the saved
 code, and the answers are compared, as `leftfold upgrade --check` does. Then the replica restarts,
 which activates the saved code and keeps the state. If the saved code cannot be imported, or cannot
 read the state, the replica keeps running unchanged.
@@ -36,9 +36,9 @@ from ..terminal.console import stdout_console
 from ..terminal.option_ranges import Port, between
 from ..terminal.sigterm import sigterm_as_interrupt
 
-LEFT_OUT = (".git", ".venv", "venv", "node_modules", "__pycache__", "build", "dist")
+IGNORED = (".git", ".venv", "venv", "node_modules", "__pycache__", "build", "dist")
 REPLIES_SHOWN_MAX = 40
-FOLD_S_MAX = 3_600
+REPLAY_S_MAX = 3_600
 
 
 def dev(
@@ -90,7 +90,7 @@ def dev(
                 console.start()
             for changes in watch(root, watch_filter=session.is_source, raise_interrupt=True):
                 forget_compiled(Path(path) for _, path in changes)
-                session.saved()
+                session.on_save()
         except KeyboardInterrupt:
             return 0
         finally:
@@ -103,8 +103,8 @@ def _configured_app(run_table: Mapping[str, Any]) -> str:
     app = run_table.get("app")
     if not isinstance(app, str):
         raise OperatorError(
-            "Name the app, as in `leftfold dev shop:app`, or set `app` under [run] in leftfold.toml. "
-            "`leftfold new NAME` creates a project."
+            "Name the app, as in `leftfold dev shop:app`, or set `app` under [run] in "
+            "leftfold.toml. `leftfold new NAME` creates a project."
         )
     return app
 
@@ -125,17 +125,17 @@ def _check_sources(app: str, root: Path) -> None:
     if str(root) not in sys.path:
         sys.path.insert(0, str(root))
     try:
-        found = importlib.util.find_spec(module)
+        spec = importlib.util.find_spec(module)
     except (ImportError, ValueError):
-        found = None
-    if found is None or not found.origin:
+        spec = None
+    if spec is None or not spec.origin:
         raise OperatorError(
             f"There is no module {module} in {root}: change to the directory that holds it."
         )
-    if not Path(found.origin).resolve().is_relative_to(root):
+    if not Path(spec.origin).resolve().is_relative_to(root):
         raise OperatorError(
-            f"`leftfold dev` watches {root}, but module {module} is {found.origin}: change to its directory, "
-            "or use `leftfold run`."
+            f"`leftfold dev` watches {root}, but module {module} is {spec.origin}: change to its "
+            "directory, or use `leftfold run`."
         )
 
 
@@ -151,15 +151,15 @@ class Session:
     replica: subprocess.Popen[bytes] | None = field(default=None, init=False)
     console: Console = field(factory=lambda: stdout_console(soft_wrap=True), init=False)
 
-    def saved(self) -> None:
+    def on_save(self) -> None:
         """Compare the answers, and restart the replica. If the saved code cannot continue the
         log, say why and leave the replica running.
         """
         if self.has_log():
-            found = self.check()
-            if found is None:
+            result = self.check()
+            if result is None:
                 return
-            self.show(found)
+            self.show(result)
         self.stop()
         self.start()
 
@@ -174,7 +174,7 @@ class Session:
         """Whether a changed file is one of the app's sources."""
         del change
         parts = Path(path).relative_to(self.root).parts
-        return path.endswith(".py") and not any(_is_left_out(part) for part in parts)
+        return path.endswith(".py") and not any(_is_ignored(part) for part in parts)
 
     def has_log(self) -> bool:
         """Whether there are commands to compare."""
@@ -188,38 +188,41 @@ class Session:
         the log, prints the reason and returns None.
         """
         command = (sys.executable, "-P", "-m", "leftfold.tools", "upgrade", "--json")
-        ended = subprocess.run(
+        process = subprocess.run(
             [*command, "--check", self.app, f"--dir={self.directory}", f"--last={self.last}"],
             cwd=self.root,
             stdin=subprocess.DEVNULL,
             capture_output=True,
-            timeout=FOLD_S_MAX,
+            timeout=REPLAY_S_MAX,
             check=False,
         )
-        found: dict[str, Any] = json_module.loads(ended.stdout or b"{}")
-        why = found.get("refused")
-        if not found:
-            why = ended.stderr.decode(errors="replace").strip().removeprefix("leftfold: ")
-        if why:
-            self.console.print(f"The saved code cannot go on with the log: {why}", markup=False)
+        result: dict[str, Any] = json_module.loads(process.stdout or b"{}")
+        reason = result.get("refused")
+        if not result:
+            reason = process.stderr.decode(errors="replace").strip().removeprefix("leftfold: ")
+        if reason:
+            self.console.print(f"The saved code cannot continue the log: {reason}", markup=False)
             return None
-        return found
+        return result
 
-    def show(self, found: dict[str, Any]) -> None:
+    def show(self, result: dict[str, Any]) -> None:
         """Print which answers differ."""
-        if not found["build_has_sources"]:
+        if not result["build_has_sources"]:
             self.console.print("Answers are not compared: the log does not have the old sources.")
             return
-        compared, count = found["commands"], found["different_answers"]
+        compared, count = result["commands"], result["different_answers"]
         if not count:
             self.console.print(f"The last {compared} commands are answered as before.")
             return
         table = Table(box=None, pad_edge=False, header_style="bold")
         for heading in ("at", "command", "was", "would be"):
             table.add_column(heading, overflow="fold")
-        for one in found["answers"][:REPLIES_SHOWN_MAX]:
-            texts = (command_text(one["command"]), *map(outputs_text, (one["old"], one["new"])))
-            table.add_row(f"{one['index']}.{one['ordinal']}", *texts)
+        for answer in result["answers"][:REPLIES_SHOWN_MAX]:
+            cells = (
+                command_text(answer["command"]),
+                *map(outputs_text, (answer["old"], answer["new"])),
+            )
+            table.add_row(f"{answer['index']}.{answer['ordinal']}", *cells)
         self.console.print(
             f"Of the last {compared} commands, the new code answers {count} differently:"
         )
@@ -228,7 +231,7 @@ class Session:
             self.console.print(f"and {count - REPLIES_SHOWN_MAX} more.")
 
     def start(self) -> None:
-        """Start the replica, in a process group of its own, so that Ctrl-C reaches dev alone. Where
+        """Start the replica in its own process group, so that Ctrl-C reaches only dev. If
         the log does not have the old sources, the saved code replays all of it."""
         self.replica = subprocess.Popen(
             [
@@ -251,8 +254,8 @@ class Session:
             self.replica = None
 
 
-def _is_left_out(name: str) -> bool:
-    return name in LEFT_OUT or (name.startswith(".") and name not in (".", ".."))
+def _is_ignored(name: str) -> bool:
+    return name in IGNORED or (name.startswith(".") and name not in (".", ".."))
 
 
 def forget_compiled(sources: Iterable[Path]) -> None:

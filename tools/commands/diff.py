@@ -231,10 +231,10 @@ def _outputs(a: Side, b: Side, index: int) -> tuple[dict[str, Any], Position]:
         raise AssertionError(f"the outputs of entry {index} differ, and none of its commands does")
     command = _without_outputs(line_a or line_b)
     assert command is not None
-    whole = command["kind"] not in ("command", "open", "close")
+    is_whole_entry = command["kind"] not in ("command", "open", "close")
     report = {"index": index, "ordinal": ordinal, "command": command}
     report |= {"a": outputs[0], "b": outputs[1]}
-    return report, (index, None if whole else ordinal)
+    return report, (index, None if is_whole_entry else ordinal)
 
 
 # The states
@@ -327,8 +327,8 @@ def print_fields(console: Console, state: dict[str, Any], a: str, b: str) -> Non
             difference["actor"],
             str(difference["key"]),
             difference["field"],
-            _short(difference["a"]),
-            _short(difference["b"]),
+            _truncated(difference["a"]),
+            _truncated(difference["b"]),
         )
         table.add_row(*cells)
     console.print(table)
@@ -337,6 +337,6 @@ def print_fields(console: Console, state: dict[str, Any], a: str, b: str) -> Non
         console.print(f"and {more} more fields; --json has the first {DIFFERENCES_MAX}.")
 
 
-def _short(value: Any) -> str:
+def _truncated(value: Any) -> str:
     text = value if value == "absent" else repr(value)
     return text if len(text) <= SHOWN_CHARACTERS else f"{text[:SHOWN_CHARACTERS]}…"

@@ -32,7 +32,7 @@ from ...runtime.replica.topology import RINGS
 from ..replicas.admin_client import AdminClient, address_of
 from ..terminal.console import stdout_console
 
-ANSWER_S = 2.0
+REPLY_TIMEOUT_S = 2.0
 SYNCS_MAX = 300
 SYNC_SECONDS_MAX = 1.0
 SYNC_BYTES = 4096
@@ -86,11 +86,11 @@ def doctor(directory: Path = Path("."), /, *, json: bool = False) -> None:
 
 
 def _print_json(findings: list[Finding]) -> None:
-    everything = {
+    report = {
         "ok": all(finding.ok for finding in findings),
         "findings": [attrs.asdict(finding) for finding in findings],
     }
-    print(json.dumps(everything, indent=2))
+    print(json.dumps(report, indent=2))
 
 
 def _print_table(findings: list[Finding]) -> None:
@@ -173,7 +173,7 @@ def _time_of_day(directory: Path) -> Iterator[Finding]:
         if address is None:
             continue
         try:
-            with AdminClient(address, ANSWER_S) as client:
+            with AdminClient(address, REPLY_TIMEOUT_S) as client:
                 status = json.loads(client.control(CONTROL_STATUS).body)
         except OperatorError as error:
             yield Finding("time of day", False, f"{record.parent} did not answer", str(error))
@@ -283,9 +283,7 @@ def _direct_io(directory: Path) -> Finding:
 
 
 def measure_syncs_ns(directory: Path) -> list[int]:
-    """Append to a file and fdatasync it, as the journal does, for up to a second; time each
-    sync.
-    """
+    """Append to a file and fdatasync it, as the journal does, for up to a second, timing each."""
     block = os.urandom(SYNC_BYTES)
     times_ns: list[int] = []
     descriptor, name = tempfile.mkstemp(prefix=".leftfold-doctor-", dir=directory)

@@ -59,8 +59,8 @@ def effects(
                 raise OperatorError(
                     f"No effect {key} is waiting for a result: see `leftfold effects`."
                 )
-            done = "goes to the next worker" if retry else "gets no further attempt"
-            print(json_module.dumps({"key": key}) if json else f"Effect {key} {done}.")
+            outcome = "goes to the next worker" if retry else "gets no further attempt"
+            print(json_module.dumps({"key": key}) if json else f"Effect {key} {outcome}.")
             return 0
         rows, total = _list(client, limit)
     if json:
@@ -84,9 +84,7 @@ def _list(client: BlockingClient, limit: int) -> tuple[list[EffectRow], int]:
 
 
 def _show(rows: list[EffectRow]) -> None:
-    """Print plain lines: in a narrow terminal, a table would truncate the key, which people
-    copy.
-    """
+    """Print plain lines: a table in a narrow terminal would truncate the key that people copy."""
     for row in rows:
         since = time_text(row.started_ns / SECOND_NS)
         print(f"{row.key}  {row.effect} of {one_line(row.actor)}")

@@ -85,7 +85,7 @@ def join(
             f"{directory} already holds a replica: start it with `leftfold run`, or name an empty "
             "directory."
         )
-    own_host, _ = host_and_port(peer_address)
+    peer_host, _ = host_and_port(peer_address)
     tokens, file_tokens, from_file = find_tokens(token, token_file)
     authority = tls_authority or Credentials.from_environment().authority
     credentials = Credentials(authority, secret_for("operator", (*unnamed(tokens), *file_tokens)))
@@ -93,7 +93,7 @@ def join(
     config = ReplicaConfig(
         directory=directory,
         app=membership["app"],
-        host=host or own_host,
+        host=host or peer_host,
         port=port,
         peer_address=peer_address,
         tls_certificate=tls_certificate,
@@ -108,7 +108,7 @@ def join(
     return run(
         membership["app"],
         directory=directory,
-        host=host or own_host,
+        host=host or peer_host,
         port=port,
         peer_address=peer_address,
         tls_certificate=tls_certificate,

@@ -26,6 +26,6 @@ def kill(
     directory
         The cluster's directory, as passed to `leftfold up`.
     """
-    if not kill_all(Layout.load(directory).place(replica)):
+    if not kill_all(Layout.load(directory).replica(replica)):
         raise OperatorError(f"Replica {replica} is not running: `leftfold up` starts the cluster.")
     print(f"Replica {replica} was killed.")

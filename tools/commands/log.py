@@ -57,8 +57,8 @@ def log(
     """
     history = open_history(directory)
     decoders = decoders_of(history, app)
-    wanted = TypeFilter(type)
-    wanted.check(decoders)
+    type_filter = TypeFilter(type)
+    type_filter.check(decoders)
     first, first_ordinal = parse_position(from_) if from_ else (history.first, None)
     last, last_ordinal = parse_position(to) if to else (history.last, None)
     if (
@@ -77,7 +77,7 @@ def log(
                 continue
             if entry.index == last and last_ordinal is not None and ordinal > last_ordinal:
                 continue
-            if wanted.takes(line, decoder):
+            if type_filter.matches(line, decoder):
                 output.write(json_for_terminals(encode(line)) + b"\n")
     output.flush()
 
@@ -92,17 +92,17 @@ class TypeFilter:
     _names: set[str] = field(factory=set[str], init=False)
 
     def __attrs_post_init__(self) -> None:
-        self._look_up(None)
+        self._resolve(None)
 
-    def takes(self, line: Line, app: App | None) -> bool:
+    def matches(self, line: Line, app: App | None) -> bool:
         """Whether to print this line, which the app has decoded."""
         if self.name is None or self.name in KINDS:
             return self.name in (None, line["kind"])
         if app is not self._app:
-            self._look_up(app)
+            self._resolve(app)
         return line.get("message_id") in self._numbers or line.get("message") in self._names
 
-    def _look_up(self, app: App | None) -> None:
+    def _resolve(self, app: App | None) -> None:
         self._app = app
         name, messages = self.name or "", {} if app is None else app.messages
         self._numbers = {id for id, message in messages.items() if message.__name__ == name}

@@ -69,7 +69,8 @@ def members(
             body["id"] = int(what)
         else:
             raise OperatorError(
-                f"{what!r} is not a replica's id: write a number, as in `leftfold members {operation} 3`."
+                f"{what!r} is not a replica's id: write a number, as in `leftfold members "
+                f"{operation} 3`."
             )
         change = ask(leader, CONTROL_MEMBERS, **body)
         leader, membership = wait_settled(
@@ -85,7 +86,8 @@ def members(
         if operation == "add":
             as_learner = " --learner" if learner else ""
             print(
-                f"Start it there: leftfold join {leader[0]}:{leader[1]} --peer-address {what} --dir DIRECTORY{as_learner}"
+                f"Start it there: leftfold join {leader[0]}:{leader[1]} --peer-address {what} "
+                f"--dir DIRECTORY{as_learner}"
             )
 
 
@@ -122,8 +124,8 @@ def _show(membership: dict[str, Any]) -> None:
     table.add_column("behind", justify="right")
     table.add_column("")
     for member in membership["members"]:
-        leads = member["id"] == membership["leader"]
-        state = "leads" if leads else member["state"] if member["heard"] else "not heard"
+        is_leader = member["id"] == membership["leader"]
+        state = "leads" if is_leader else member["state"] if member["heard"] else "unreachable"
         behind = "" if member["match"] is None else f"{membership['last'] - member['match']:,}"
         offers = member.get("offers", "")
         same = ("", str(Build()), membership.get("build"))

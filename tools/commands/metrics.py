@@ -57,7 +57,8 @@ def metrics(
         ) from None
     if not directory.is_dir():
         raise OperatorError(
-            f"There is no directory {directory}: name a replica's directory, or create it if the replica starts later."
+            f"There is no directory {directory}: name a replica's directory, or create it if the "
+            "replica starts later."
         )
     registry = CollectorRegistry()
     registry.register(Collector(directory))

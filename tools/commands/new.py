@@ -44,7 +44,8 @@ def _module_name(directory: str) -> str:
     module = directory.lower().replace("-", "_").replace(" ", "_")
     if not module.isidentifier() or not module.isascii() or keyword.iskeyword(module):
         raise OperatorError(
-            f"{directory!r} cannot name a Python module: use letters, digits and hyphens, as in my-shop."
+            f"{directory!r} cannot name a Python module: use letters, digits and hyphens, as in "
+            "my-shop."
         )
     if module in (*sys.stdlib_module_names, "leftfold"):
         raise OperatorError(f"A module named {module} already exists: try {module}-app.")

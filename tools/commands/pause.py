@@ -30,12 +30,12 @@ def pause(
     directory
         The cluster's directory, as passed to `leftfold up`.
     """
-    place = Layout.load(directory).place(replica)
-    if not send_signal(place, signal.SIGSTOP):
+    target = Layout.load(directory).replica(replica)
+    if not send_signal(target, signal.SIGSTOP):
         raise OperatorError(f"Replica {replica} is not running: `leftfold up` starts the cluster.")
     print(f"Replica {replica} is paused for {seconds:g} s.", flush=True)
     try:
         time.sleep(seconds)
     finally:
-        send_signal(place, signal.SIGCONT)
+        send_signal(target, signal.SIGCONT)
     print(f"Replica {replica} has resumed.")

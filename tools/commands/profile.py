@@ -22,12 +22,12 @@ from ...runtime.replica.topology import CONSENSUS, GATEWAY, PROCESSES
 from ...shm import HistogramSnapshot
 from ..metrics.flame_graph import MISSING, Flame, Flames, find
 from ..metrics.handler_times import HandlerNames, measure_handlers
-from ..metrics.sample import HOPS, WHOLE, Reading, Window, figures_of, take_reading
+from ..metrics.sample import END_TO_END, HOPS, Reading, Window, summarize, take_reading
 from ..replicas.status_file import DEFAULT_DIRECTORY
 from ..terminal.option_ranges import between
 
 PAGE = Path(__file__).with_name("profile.html")
-PLACE = '{"figures": null}'
+PLACEHOLDER = '{"data": null}'
 """The text in the page that is replaced by the data."""
 STEPS = 80
 
@@ -70,8 +70,8 @@ def page_of(data: dict[str, Any]) -> str:
     """The page, with the data filled in."""
     text = json.dumps(data, separators=(",", ":")).replace("<", "\\u003c")
     page = PAGE.read_text()
-    assert page.count(PLACE) == 1
-    return page.replace(PLACE, text)
+    assert page.count(PLACEHOLDER) == 1
+    return page.replace(PLACEHOLDER, text)
 
 
 @define
@@ -160,20 +160,20 @@ def _hop(window: Window, hop: Any) -> dict[str, Any]:
     return {
         "name": hop.name,
         "process": hop.process,
-        "says": hop.says,
-        "wait": figures_of(window.histogram(hop.process, hop.waits)),
-        "service": figures_of(window.histogram(hop.process, hop.serves)),
+        "says": hop.description,
+        "wait": summarize(window.histogram(hop.process, hop.wait_histogram)),
+        "service": summarize(window.histogram(hop.process, hop.service_histogram)),
     }
 
 
 def _curves() -> list[tuple[str, str, str]]:
-    curves = [(f"{name}", process, metric) for name, process, metric in WHOLE]
+    curves = [(f"{name}", process, metric) for name, process, metric in END_TO_END]
     curves.append(("fsync", "journal", "fsync_ns"))
     for hop in HOPS:
-        if hop.waits:
-            curves.append((f"{hop.name}: wait", hop.process, hop.waits))
-        if hop.serves:
-            curves.append((f"{hop.name}: service", hop.process, hop.serves))
+        if hop.wait_histogram:
+            curves.append((f"{hop.name}: wait", hop.process, hop.wait_histogram))
+        if hop.service_histogram:
+            curves.append((f"{hop.name}: service", hop.process, hop.service_histogram))
     return curves
 
 
@@ -182,7 +182,7 @@ def _curve(window: Window, name: str, process: str, metric: str) -> dict[str, An
     return {
         "name": name,
         "process": process,
-        "figures": figures_of(histogram),
+        "figures": summarize(histogram),
         "points": _points(histogram),
     }
 

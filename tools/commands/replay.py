@@ -152,16 +152,18 @@ def _print(machine: Machine, index: int, ordinal: int | None, last: int) -> None
         if not machine.app.actor_types[type_id].is_keyless
     ]
     print(f"actors          {', '.join(counts) or 'none'}, {len(state.quarantined)} quarantined")
-    for (at, number), failure in machine.failures.recent.items():
-        if at == index and ordinal in (None, number):
-            print(f"rolled back     {one_line(failure)}{machine.refused_line(at, number)}")
+    for (failed_index, number), failure in machine.failures.recent.items():
+        if failed_index == index and ordinal in (None, number):
+            print(
+                f"rolled back     {one_line(failure)}{machine.refused_line(failed_index, number)}"
+            )
 
 
 # The debugger
 
 
 @define
-class Stop:
+class Breakpoint:
     """Opens the debugger when a method of the app is called at the wanted position."""
 
     debugger: pdb.Pdb
@@ -174,14 +176,14 @@ class Stop:
     def trace(self, frame: FrameType, event: str, argument: object) -> Any:
         """The trace function, which inspects every call until the position is reached."""
         del argument
-        here = (
+        is_target = (
             event == "call"
             and not self.reached
             and frame.f_code in self.codes
             and self.position[0] == self.index
             and self.ordinal in (None, self.position[1])
         )
-        if not here:
+        if not is_target:
             return None
         self.reached = True
         self.debugger.set_trace(frame)
@@ -192,7 +194,7 @@ def _debug(history: History, builds: Builds, index: int, ordinal: int | None) ->
     """Replay to the position, and open the debugger there. Returns None if the user quits it."""
     position = memoryview(bytearray(24)).cast("Q")
     machine = begin(history, builds.app, index - 1, position, load=builds.load)
-    stop = Stop(pdb.Pdb(nosigint=True), position, index, ordinal)
+    stop = Breakpoint(pdb.Pdb(nosigint=True), position, index, ordinal)
     outputs = Outputs()
     for entry, body in entries_between(history, machine.state.index + 1, index, ordinal):
         outputs.egress.clear()
@@ -207,9 +209,9 @@ def _debug(history: History, builds: Builds, index: int, ordinal: int | None) ->
         finally:
             sys.settrace(None)
     if not stop.reached:
-        where = f"{index}" if ordinal is None else f"{index}.{ordinal}"
+        label = f"{index}" if ordinal is None else f"{index}.{ordinal}"
         raise OperatorError(
-            f"No handler runs at {where}: `leftfold log --from {index} --to {index}` shows it."
+            f"No handler runs at {label}: `leftfold log --from {index} --to {index}` shows it."
         )
     if stop.debugger.quitting:
         print("Left the debugger before the command had finished, so there is no state to show.")

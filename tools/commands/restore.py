@@ -49,10 +49,10 @@ from ..history.backup_manifest import MEMBER, damaged, verify
 from ..history.log_reader import History, open_history, open_segments, read_history
 from ..history.moment import NS_PER_S, index_at, parse_moment, time_ns_of, time_text
 from ..history.start_point import DIRECTORY, snapshot_content
-from ..replicas.temporary_directory import directory_beside
+from ..replicas.temporary_directory import sibling_directory
 from ..terminal.progress_bar import progress
 
-PIECE_BYTES = 1 << 20
+CHUNK_BYTES = 1 << 20
 REPLICA_ID = 1
 STDIN = "-"
 
@@ -89,8 +89,8 @@ def restore(
     if directory is None:
         if to or not _is_series(backup):
             raise OperatorError(
-                f"Name the new replica's directory: leftfold restore {backup} DIRECTORY. Without it and --to, "
-                "only a folder or bucket with a series of backups is listed."
+                f"Name the new replica's directory: leftfold restore {backup} DIRECTORY. Without "
+                "it and --to, only a folder or bucket with a series of backups is listed."
             )
         _list(backup, cluster, json)
         return
@@ -100,7 +100,7 @@ def restore(
         unpacked(chosen, directory) as (source, label),
     ):
         history = _open_backup(source, label)
-        index = _last(history, moment)
+        index = _restore_index(history, moment)
         time_ns = time_ns_of(history, index)
         with _renamed_when_complete(directory) as staging:
             identity = restore_history(history, index, staging)
@@ -115,8 +115,8 @@ def restore(
         print(msgspec.json.encode(fields).decode())
         return
     print(
-        f"Restored to entry {index}, of {time_text(time_ns)}, as cluster {identity.cluster_id.hex()}. Start it with: "
-        f"leftfold run {identity.app} --dir {directory}"
+        f"Restored to entry {index}, of {time_text(time_ns)}, as cluster "
+        f"{identity.cluster_id.hex()}. Start it with: leftfold run {identity.app} --dir {directory}"
     )
 
 
@@ -135,7 +135,7 @@ def _open_backup(source: Path, label: str) -> History:
     return open_history(source)
 
 
-def _last(history: History, moment: int | datetime | None) -> int:
+def _restore_index(history: History, moment: int | datetime | None) -> int:
     first = max(1, history.earliest or 0)
     if history.earliest is None or history.last < first:
         raise OperatorError(
@@ -210,10 +210,10 @@ def _fetch_backup(
         )
     try:
         create_directory(directory.absolute().parent)
-        with directory_beside(directory, "fetched") as scratch:
+        with sibling_directory(directory, "fetched") as scratch:
             yield str(open_store(location).get(stored.name, scratch))
     except OSError as error:
-        raise OperatorError(_not_restored(directory, error.strerror or str(error))) from None
+        raise OperatorError(_failure_message(directory, error.strerror or str(error))) from None
 
 
 # Creating the directory
@@ -224,22 +224,24 @@ def _renamed_when_complete(directory: Path) -> Generator[Path]:
     """A temporary directory, renamed to `directory` if the block succeeds and removed otherwise."""
     try:
         create_directory(directory.parent)
-        with directory_beside(directory, "restoring") as staging:
+        with sibling_directory(directory, "restoring") as staging:
             yield staging
             if directory.exists():
                 directory.rmdir()
             staging.rename(directory)
             sync_directory(directory.parent)
     except JournalFailed as failure:
-        raise OperatorError(_not_restored(directory, failure.sentence.partition(". ")[0])) from None
+        raise OperatorError(
+            _failure_message(directory, failure.sentence.partition(". ")[0])
+        ) from None
     except OSError as error:
-        raise OperatorError(_not_restored(directory, error.strerror or str(error))) from None
+        raise OperatorError(_failure_message(directory, error.strerror or str(error))) from None
 
 
-def _not_restored(directory: Path, why: str) -> str:
+def _failure_message(directory: Path, reason: str) -> str:
     return (
-        f"Cannot restore to {directory}: {why}. What was written was removed. Free space there, or name "
-        "another directory."
+        f"Cannot restore to {directory}: {reason}. What was written was removed. Free space there, "
+        "or name another directory."
     )
 
 
@@ -274,7 +276,7 @@ def _members(history: History) -> dict[int, str]:
             membership = Membership.decode(body)
         except ConfigurationUnreadable:
             continue  # Written by a later leftfold. The state can still be restored.
-        addresses |= {id: where.decode() for id, where in membership.addresses}
+        addresses |= {id: address.decode() for id, address in membership.addresses}
         addresses = {id: addresses[id] for id in addresses.keys() & membership.members}
     return addresses
 
@@ -341,7 +343,7 @@ def _without_members(run: bytearray) -> bytearray:
 
     They become SKIP entries for a command that does not exist, which change no state.
     """
-    kept = bytearray()
+    rewritten = bytearray()
     for _, _, slot in slots.slots_of(memoryview(run)):
         entry = slots.unpack_entry(slot)
         if entry.kind == EntryKind.CONFIGURATION:
@@ -352,9 +354,9 @@ def _without_members(run: bytearray) -> bytearray:
                 )
                 + body
             )
-        kept += slot
-        kept += bytes(-len(slot) % 8)
-    return kept
+        rewritten += slot
+        rewritten += bytes(-len(slot) % 8)
+    return rewritten
 
 
 def _compare(history: History, index: int, directory: Path, identity: Identity) -> None:
@@ -384,17 +386,17 @@ def unpacked(backup: str, directory: Path) -> Generator[tuple[Path, str]]:
     name = "stdin" if backup == STDIN else backup
     try:
         create_directory(directory.absolute().parent)
-        with directory_beside(directory, "unpacked") as scratch:
-            with _opened(backup) as file:
+        with sibling_directory(directory, "unpacked") as scratch:
+            with _open_tar(backup) as file:
                 _unpack(file, name, scratch)
             yield scratch, name
     except OSError as error:
-        where = directory.absolute().parent
-        raise OperatorError(f"Cannot unpack {name} in {where}: {error.strerror}.") from None
+        parent = directory.absolute().parent
+        raise OperatorError(f"Cannot unpack {name} in {parent}: {error.strerror}.") from None
 
 
 @contextmanager
-def _opened(backup: str) -> Generator[BinaryIO]:
+def _open_tar(backup: str) -> Generator[BinaryIO]:
     if backup == STDIN:
         yield sys.stdin.buffer
         return
@@ -423,7 +425,7 @@ def _unpack(file: BinaryIO, name: str, directory: Path) -> None:
                     raise damaged(name, offset, f"{info.name} is there twice")
                 source: Any = archive.extractfile(info)
                 with target.open("xb") as out:
-                    shutil.copyfileobj(source, out, PIECE_BYTES)
+                    shutil.copyfileobj(source, out, CHUNK_BYTES)
                 offset += info.size
     except (tarfile.TarError, EOFError, ValueError) as error:
         reason = re.sub(r"\s+", " ", str(error)) or type(error).__name__

@@ -37,13 +37,13 @@ from ..history.log_position import parse_command
 from ..replicas.backup_record import RECORD_NAME
 from ..replicas.configured_app import configured_app
 from ..replicas.replica_tokens import find_tokens
-from ..replicas.run_settings import misspelt_variables
+from ..replicas.run_settings import misspelled_variables
 from ..replicas.status_file import DEFAULT_DIRECTORY
 from ..terminal.background_output import BackgroundOutput
 from ..terminal.log_lines import ERROR, INFO, NOTICE, WARNING, LogLines, time_text
 from ..terminal.option_ranges import DAY_S, Pid, Port, ReplicaId, Seconds, between
 from ..terminal.progress_bar import Bar
-from .run_membership import found_cluster, is_member, join_cluster, parse_members
+from .run_membership import bootstrap_cluster, is_member, join_cluster, parse_members
 
 if TYPE_CHECKING:
     from ..replicas.sidecar import Sidecar
@@ -240,7 +240,7 @@ def run(
         die_with_parent(end_with)
     config_file = SettingsFile.find(config)
     loaded, warnings = configured_app(app, config_file, strict=end_with is None)
-    warnings += misspelt_variables(["dir", *inspect.signature(run).parameters])
+    warnings += misspelled_variables(["dir", *inspect.signature(run).parameters])
     if replace is not None and not join:
         raise OperatorError("--replace only applies to --join: give that as well.")
     if old_sources is not None and not accept_build:
@@ -249,8 +249,8 @@ def run(
         from ..history.build_difference import report_differences
 
         report_differences(directory, app, loaded, old_sources, json=json)
-    before = StartOptions.load(directory)
-    tokens, file_tokens, from_file = find_tokens(token, token_file, before)
+    last_start = StartOptions.load(directory)
+    tokens, file_tokens, from_file = find_tokens(token, token_file, last_start)
     options = StartOptions(
         host=host,
         port=port,
@@ -261,7 +261,7 @@ def run(
         tls_key=tls_key,
         tls_authority=tls_authority,
         insecure=insecure_i_know or None,
-    ).or_else(before)
+    ).or_else(last_start)
     members = parse_members(member)
     skips = tuple(parse_command(position) for position in skip)
     if skips:
@@ -303,7 +303,7 @@ def run(
     )
     backups: list[str] = []
     if backup:
-        from ..backups.beside import backup_arguments
+        from ..backups.sidecar import backup_arguments
 
         backups = backup_arguments(directory, backup, backup_every, backup_keep)
     else:
@@ -319,7 +319,7 @@ def run(
             "give --cluster too, or name the replica's directory with --dir."
         )
     if cluster:
-        found_cluster(start, cluster, None if join else replica, members)
+        bootstrap_cluster(start, cluster, None if join else replica, members)
     # Optional features are imported lazily, since replicas that start together compete for cores.
     display = Display(directory)
     output = BackgroundOutput(display.print_json if json else display.observe)
@@ -329,11 +329,11 @@ def run(
     def sidecars(address: str) -> Iterator["Sidecar"]:
         """The child processes that start once the replica serves at this address."""
         if web is not None or (end_with is None and not alone and "web" in config_file.tables):
-            from ..replicas.web_beside import replica_web_sidecar
+            from ..replicas.web_sidecar import replica_web_sidecar
 
             yield replica_web_sidecar(start, address, web, output.put, config, caller)
         if backups:
-            from ..backups.beside import backup_sidecar
+            from ..backups.sidecar import backup_sidecar
 
             yield backup_sidecar(backups, output.put)
 
@@ -342,10 +342,10 @@ def run(
             if health is not None:
                 from ..replicas.health import serve_health
 
-                at = stack.enter_context(serve_health(directory, start.host, health))
-                where = f"http://{address_text((start.host, at))}"
-                sentence = f"Health at {where}/livez, /readyz and /leader."
-                output.put("notice", {"sentence": sentence, "health": where})
+                health_port = stack.enter_context(serve_health(directory, start.host, health))
+                url = f"http://{address_text((start.host, health_port))}"
+                message = f"Health at {url}/livez, /readyz and /leader."
+                output.put("notice", {"sentence": message, "health": url})
             started = False
 
             def observer(event: str, fields: dict[str, Any]) -> None:
@@ -362,26 +362,26 @@ def run(
         output.put("failed", {"error": str(error)})
         return EXIT_OPERATOR
     finally:
-        output.end()
+        output.close()
 
 
 @frozen
 class ProgressKind:
     """A kind of progress event, and how it is worded."""
 
-    word: str
+    label: str
     done: str
     of: str
     unit: str
     size: int = 1
 
-    def sentence(self, done: int, of: int, rate: float, left_s: float | None) -> str:
+    def describe(self, done: int, of: int, rate: float, left_s: float | None) -> str:
         """The progress, rate and remaining time, as far as they are known."""
         size = self.size
         total = f" of {of / size:.0f}" if of else ""
-        pace = f", {rate / size:.0f} {self.unit}/s" if rate else ""
-        left = "" if left_s is None else f", {left_s:.0f} s left"
-        return f"{self.word}: {done / size:.0f}{total} {self.unit}{pace}{left}."
+        speed = f", {rate / size:.0f} {self.unit}/s" if rate else ""
+        remaining = "" if left_s is None else f", {left_s:.0f} s left"
+        return f"{self.label}: {done / size:.0f}{total} {self.unit}{speed}{remaining}."
 
 
 PROGRESS = {
@@ -518,7 +518,8 @@ class Display:
         )
         self._print(
             f"{what} ({message_name(fields)}) "
-            f"has been running for more than {fields['budget_ms']} ms. Its stack:\n{fields['stack'].rstrip()}",
+            f"has been running for more than {fields['budget_ms']} ms. Its "
+            f"stack:\n{fields['stack'].rstrip()}",
             WARNING,
         )
         if fields["replaying"]:
@@ -532,8 +533,8 @@ class Display:
     def _quarantined(self, fields: dict[str, Any]) -> None:
         from ...runtime.logic.quarantine_reports import sentences
 
-        for sentence in sentences(fields, new=True):
-            self._print(sentence, WARNING)
+        for message in sentences(fields, new=True):
+            self._print(message, WARNING)
         if not fields["new"]:
             self._print("Quarantined actors are back in service.", NOTICE)
             return
@@ -555,9 +556,9 @@ class Display:
         if self.errors is None or not self.errors.is_terminal:
             if self.shown != event or now_s - self.last_plain_s >= PLAIN_PROGRESS_S:
                 self.last_plain_s, self.shown = now_s, event
-                self._print(kind.sentence(done, of, rate, left_s))
+                self._print(kind.describe(done, of, rate, left_s))
             return
         if self.shown != event:
             self.shown = event
             self.bar.remove()
-        self.bar.show(kind.sentence(done, of, rate, left_s), done, of)
+        self.bar.show(kind.describe(done, of, rate, left_s), done, of)

@@ -30,7 +30,7 @@ from ...runtime.replica.identity import (
     require_usable,
 )
 
-REMOVED_S = 60.0
+REMOVAL_TIMEOUT_S = 60.0
 
 
 def parse_members(options: tuple[str, ...]) -> dict[int, str]:
@@ -50,8 +50,8 @@ def parse_members(options: tuple[str, ...]) -> dict[int, str]:
     return members
 
 
-def found_cluster(
-    config: ReplicaConfig, cluster: str, replica: int | None, founders: dict[int, str]
+def bootstrap_cluster(
+    config: ReplicaConfig, cluster: str, replica: int | None, initial_members: dict[int, str]
 ) -> None:
     """Bootstrap a replica of a new cluster: write its id and the initial members to its directory.
 
@@ -64,34 +64,34 @@ def found_cluster(
         cluster_id = b""
     existing = load_identity(directory) if (directory / IDENTITY_NAME).exists() else None
     if replica is None:
-        here = (id for id, address in founders.items() if address == config.peer_address)
-        replica = next(here, 1) if existing is None else existing.replica_id
+        matching = (id for id, address in initial_members.items() if address == config.peer_address)
+        replica = next(matching, 1) if existing is None else existing.replica_id
     if existing is not None and (existing.cluster_id, existing.replica_id) != (cluster_id, replica):
         raise OperatorError(
-            f"{directory} holds replica {existing.replica_id} of cluster {existing.cluster_id.hex()}: name another directory, or "
-            "leave out --cluster and start what is there."
+            f"{directory} holds replica {existing.replica_id} of cluster "
+            f"{existing.cluster_id.hex()}: name another directory, or leave out --cluster and "
+            "start what is there."
         )
     if is_member(directory):
         return
-    if len(cluster_id) != 16 or founders.get(replica) != config.peer_address or replica < 1:
+    if len(cluster_id) != 16 or initial_members.get(replica) != config.peer_address or replica < 1:
         raise OperatorError(
-            "A new cluster needs --cluster with 32 hex digits, --replica ID, --peer-address HOST:PORT and one --member "
-            "ID=HOST:PORT for each replica, this one among them with the same address."
+            "A new cluster needs --cluster with 32 hex digits, --replica ID, --peer-address "
+            "HOST:PORT and one --member ID=HOST:PORT for each replica, this one among them with "
+            "the same address."
         )
     fresh = member_identity(
-        config.app, replica, cluster_id, founders, limits=attrs.asdict(Limits())
+        config.app, replica, cluster_id, initial_members, limits=attrs.asdict(Limits())
     )
     if existing is None:
-        require_addresses(config, founders.values())
+        require_addresses(config, initial_members.values())
         open_identity(directory, config.app, fresh)
-    elif existing.founders != founders:
+    elif existing.founders != initial_members:
         replace_identity(directory, fresh)
 
 
 def _is_empty(directory: Path) -> bool:
-    """Whether a replica has neither an entry nor a vote, so its initial members may still
-    change.
-    """
+    """Whether a replica has no entry and no vote, so its initial members may still change."""
     from ..history.log_reader import open_history
 
     if (directory / FRESH_NAME).exists():
@@ -101,20 +101,18 @@ def _is_empty(directory: Path) -> bool:
 
 
 def is_member(directory: Path) -> bool:
-    """Whether a cluster may rely on this directory: it has joined one, or has an entry or a
-    vote.
-    """
+    """Whether a cluster may rely on this directory: it has joined, or has an entry or a vote."""
     if not (directory / IDENTITY_NAME).exists():
         return False
     return load_identity(directory).joining or not _is_empty(directory)
 
 
 def join_cluster(
-    config: ReplicaConfig, through: tuple[str, ...], replace: int | None, *, learner: bool = False
+    config: ReplicaConfig, seeds: tuple[str, ...], replace: int | None, *, learner: bool = False
 ) -> None:
     """Have the leader add this replica, after removing member `replace`. Raises OperatorError.
 
-    `through` holds the client addresses of existing members.
+    `seeds` holds the client addresses of existing members.
     """
     # Imported here, because other starts need no client.
     from ...runtime.client.credentials import Credentials
@@ -127,10 +125,11 @@ def join_cluster(
         raise OperatorError("--join needs --peer-address, where the others will find this replica.")
     authority = config.tls_authority or Credentials.from_environment().authority
     credentials = Credentials(authority, config.token_for("operator"))
-    leader, membership = find_leader([parse_address(member) for member in through], credentials)
+    leader, membership = find_leader([parse_address(member) for member in seeds], credentials)
     if membership["app"] != config.app:
         raise OperatorError(
-            f"That cluster runs {membership['app']}, not {config.app}: name its app, or another cluster."
+            f"That cluster runs {membership['app']}, not {config.app}: name its app, or another "
+            "cluster."
         )
     others = {member["id"]: member["address"] for member in membership["members"]}
     if not all(others.values()):
@@ -154,7 +153,9 @@ def join_cluster(
         removal = ask(
             leader, CONTROL_MEMBERS, credentials=credentials, operation="remove", id=replace
         )
-        leader, membership = wait_settled(addresses, removal["index"], REMOVED_S, credentials)
+        leader, membership = wait_settled(
+            addresses, removal["index"], REMOVAL_TIMEOUT_S, credentials
+        )
         del others[replace]
     addition = ask(
         leader,
@@ -174,16 +175,14 @@ def join_cluster(
         joining=True,
     )
     if (directory / IDENTITY_NAME).exists():
-        _forget_journal(directory)
+        _remove_journal(directory)
         replace_identity(directory, identity)
     else:
         open_identity(directory, membership["app"], identity)
 
 
-def _forget_journal(directory: Path) -> None:
-    """Remove the empty journal of an initial member that never got in, since it names the old
-    id.
-    """
+def _remove_journal(directory: Path) -> None:
+    """Remove the empty journal of an initial member that never joined: it names the old id."""
     lock = lock_directory(directory)
     try:
         write_new(directory / FRESH_NAME, b"This replica has not begun its journal yet.\n")

@@ -66,7 +66,8 @@ def freeze(
         _report(findings, json, compatible=False, frozen=False)
         if not json:
             print(
-                f"{file} was not changed. Fix the app, or use --accept if no stored data is affected."
+                f"{file} was not changed. Fix the app, or use --accept if no stored data is "
+                "affected."
             )
         return 1
     new = kept(old, loaded.schema())
@@ -160,10 +161,10 @@ def _read(file: Path) -> Schema:
             raise ValueError(f"it has more than {SCHEMA_BYTES_MAX} bytes")
         return decode_schema(file.read_bytes())
     except (OSError, ValueError) as error:
-        why = error.strerror if isinstance(error, OSError) else error
+        reason = error.strerror if isinstance(error, OSError) else error
         raise OperatorError(
-            f"{file} cannot be read as a schema: {why}. Name the file that `leftfold schema freeze` "
-            "wrote."
+            f"{file} cannot be read as a schema: {reason}. Name the file that `leftfold schema "
+            "freeze` wrote."
         ) from None
 
 
@@ -172,9 +173,9 @@ def _write(file: Path, schema: Schema) -> None:
     try:
         descriptor, name = tempfile.mkstemp(dir=file.parent, prefix=f".{file.name}.")
         try:
-            with open(descriptor, "w", encoding="utf-8") as opened:
-                opened.write(_text(schema))
-                os.fchmod(opened.fileno(), file.stat().st_mode if file.exists() else _mode())
+            with open(descriptor, "w", encoding="utf-8") as stream:
+                stream.write(_text(schema))
+                os.fchmod(stream.fileno(), file.stat().st_mode if file.exists() else _mode())
             os.replace(name, file)
         except BaseException:
             with contextlib.suppress(FileNotFoundError):
@@ -210,19 +211,17 @@ def _lines(app: App) -> list[str]:
         lines += ["", f"{actor_head}{_version(actor)}, key {actor['key']}{emitting}"]
         lines += _fields(actor)
     for head, message in _headings(schema, "message"):
-        lines += ["", f"{head}{_version(message)}{_use(message, messages)}"]
+        lines += ["", f"{head}{_version(message)}{_handler_text(message, messages)}"]
         lines += _fields(message)
-    for name, part in sorted(schema["classes"].items()):
-        lines += ["", f"class {name}", *_fields(part)]
+    for name, definition in sorted(schema["classes"].items()):
+        lines += ["", f"class {name}", *_fields(definition)]
     for name, members in sorted(schema["enums"].items()):
         lines += ["", f"enum {name}", *(f"    {m} = {value!r}" for m, value in members.items())]
     return lines
 
 
 def _headings(schema: Schema, kind: str) -> list[tuple[str, Schema]]:
-    """The app's declarations of this kind with their headings, sorted by number and then by
-    name.
-    """
+    """The app's declarations of this kind with their headings, by number and then by name."""
     declared = [
         (is_named(schema, kind, id), id, definition)
         for id, definition in schema[f"{kind}s"].items()
@@ -244,16 +243,16 @@ def _version(definition: Schema) -> str:
     return f" version {definition['version']}, read from {definition['oldest']} on"
 
 
-def _use(message: Schema, messages: Schema) -> str:
+def _handler_text(message: Schema, messages: Schema) -> str:
     taken = message.get("taken")
     if taken is None:
         return ""
     names = [reply_text(messages[str(reply)]) if reply else "None" for reply in message["replies"]]
-    answered = f" -> {' | '.join(names)}" if taken["kind"] != "on_timer" else ""
-    inside = " from actors only" if taken["internal"] else ""
+    returns = f" -> {' | '.join(names)}" if taken["kind"] != "on_timer" else ""
+    internal = " from actors only" if taken["internal"] else ""
     if taken["method"] == message["name"]:
-        return f"{answered}, {PLAIN_KINDS[taken['kind']]}{inside}"
-    return f"{answered}, {taken['kind']} {taken['method']}{inside}"
+        return f"{returns}, {PLAIN_KINDS[taken['kind']]}{internal}"
+    return f"{returns}, {taken['kind']} {taken['method']}{internal}"
 
 
 def _fields(definition: Schema) -> list[str]:

@@ -52,31 +52,34 @@ def skip(
     index, ordinal = parse_command(command)
     leader, members = find_leader(addresses_in(directory, address))
     reached = statuses(leader, members)
-    for where, _ in reached.values():
-        ask(where, CONTROL_SKIP, operation="check", index=index, ordinal=ordinal)
+    for replica, _ in reached.values():
+        ask(replica, CONTROL_SKIP, operation="check", index=index, ordinal=ordinal)
     request: dict[str, Any] = {"index": index, "ordinal": ordinal, "checked": [*reached]}
     entry: int = ask(leader, CONTROL_SKIP, operation="skip", **request)["index"]
     if not json:
         print(f"Entry {entry} skips command {index}.{ordinal}; replaying.", file=sys.stderr)
-    serves = _wait([where for where, _ in reached.values()], entry, wait_s)
+    is_serving = _wait([replica for replica, _ in reached.values()], entry, wait_s)
     if json:
-        print(json_module.dumps({"skipped": [index, ordinal], "entry": entry, "serves": serves}))
-    elif serves:
+        print(
+            json_module.dumps({"skipped": [index, ordinal], "entry": entry, "serves": is_serving})
+        )
+    elif is_serving:
         print(f"Command {index}.{ordinal} is skipped, and clients are served again.")
     else:
         print(
-            f"Command {index}.{ordinal} is skipped, but no client is served yet: see `leftfold status`."
+            f"Command {index}.{ordinal} is skipped, but no client is served yet: see `leftfold "
+            "status`."
         )
-    return 0 if serves else 1
+    return 0 if is_serving else 1
 
 
 def _wait(replicas: list[Address], entry: int, wait_s: float) -> bool:
     """Whether a leader applies the SKIP entry in time."""
     deadline = time.monotonic() + wait_s
     while time.monotonic() < deadline:
-        for where in replicas:
+        for replica in replicas:
             with suppress(OperatorError):  # It is restarting.
-                status = ask(where, CONTROL_STATUS)
+                status = ask(replica, CONTROL_STATUS)
                 if status["role"] == "leader" and status["applied"] >= entry:
                     return True
         time.sleep(POLL_S)

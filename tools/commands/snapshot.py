@@ -56,5 +56,6 @@ def snapshot(
         )
     else:
         print(
-            f"No new snapshot: there is one of entry {outcome['index']}, and nothing was applied since."
+            f"No new snapshot: there is one of entry {outcome['index']}, and nothing was applied "
+            "since."
         )

@@ -18,7 +18,7 @@ from ...actors.protocol.plain_text import one_line
 from ...runtime.errors import OperatorError
 from ..history.moment import time_text
 from ..replicas.status_file import DEFAULT_DIRECTORY
-from ..replicas.temporary_directory import file_beside
+from ..replicas.temporary_directory import sibling_file
 from ..sql.runner import (
     DEFAULT_LIMITS,
     MIB,
@@ -118,7 +118,7 @@ def _write_file(path: Path, export: Callable[[IO[bytes]], Result]) -> Result:
             with path.open("wb") as file:
                 return export(file)
         path = path.resolve()
-        temporary, file = file_beside(path)
+        temporary, file = sibling_file(path)
         with file, sigterm_as_interrupt():
             try:
                 result = export(file)

@@ -79,15 +79,13 @@ def state(
         described = _ask(target, actor, key, _app_for_keys(app, address, directory))
     else:
         described = _replay(directory, actor, key, at, app)
-    shown = msgspec.json.format(msgspec.json.encode(described), indent=2)
-    sys.stdout.buffer.write(json_for_terminals(shown) + b"\n")
+    text = msgspec.json.format(msgspec.json.encode(described), indent=2)
+    sys.stdout.buffer.write(json_for_terminals(text) + b"\n")
     sys.stdout.buffer.flush()
 
 
 def actor_named(app: App, name: str) -> ActorType:
-    """The actor type with this name. Otherwise raises an OperatorError that lists the known
-    ones.
-    """
+    """The actor type with this name. Raises an OperatorError that lists the known ones."""
     known = {actor.name: actor for actor in app.actor_types.values() if not actor.is_keyless}
     if name in known:
         return known[name]
@@ -132,12 +130,12 @@ def _replay(directory: Path, actor: str, key: str, at: str | None, app: str | No
     try:
         described = machine.describe(type_.cls, parsed)
     except KeyError:
-        raise OperatorError(_missing(machine, type_, parsed, at)) from None
+        raise OperatorError(_missing_actor_message(machine, type_, parsed, at)) from None
     position = {"index": index, "ordinal": ordinal, "time_ns": machine.state.time_ns}
     return described | position
 
 
-def _missing(machine: Machine, actor: ActorType, key: Key, at: str | None) -> str:
+def _missing_actor_message(machine: Machine, actor: ActorType, key: Key, at: str | None) -> str:
     where = f"at {at}" if at else "at the end of the log"
     instances = machine.state.actors[actor.id]
     close: list[str] = []
@@ -180,30 +178,28 @@ def _ask(address: Address, actor: str, key: str, app: App | None) -> Line:
                 again = client.inspect(actor, other)
                 answer = answer if again.status == Status.NO_SUCH_ACTOR else again
     if answer.status != Status.OK:
-        raise OperatorError(_refusal(answer))
+        raise OperatorError(_error_message(answer))
     described: Line = msgspec.json.decode(answer.body)
     return described | {"index": answer.index}
 
 
 def _possible_keys(text: str) -> list[bytes]:
-    """The keys that `text` may stand for when the key type is unknown: a string, integer or
-    bytes.
-    """
-    readings = [text.encode()]
+    """The keys that `text` may stand for if the key type is unknown: string, integer or bytes."""
+    keys = [text.encode()]
     try:
-        readings.append(encode_key(int, int(text)))
+        keys.append(encode_key(int, int(text)))
     except (ValueError, OverflowError):
         pass
     try:
-        readings.append(bytes.fromhex(text.replace("-", "")))  # A UUID too.
+        keys.append(bytes.fromhex(text.replace("-", "")))  # A UUID too.
     except ValueError:
         pass
-    return readings
+    return keys
 
 
-def _refusal(answer: frames.Answer) -> str:
+def _error_message(answer: frames.Answer) -> str:
     text = frames.failure_text(answer.body)
-    sentence = text[:1].upper() + text[1:]
+    message = text[:1].upper() + text[1:]
     if answer.status == Status.REPLY_TOO_LARGE:
-        return f"{sentence}: `leftfold state --dir DIR --at {answer.index}` prints it."
-    return f"{sentence}."
+        return f"{message}: `leftfold state --dir DIR --at {answer.index}` prints it."
+    return f"{message}."

@@ -32,13 +32,13 @@ from ..replicas.admin_client import AdminClient, address_of
 from ..replicas.backup_record import backup_lines, backup_status
 from ..replicas.health import health_of
 from ..replicas.status_file import DEFAULT_DIRECTORY, FINAL_STATES, Sample, is_leftfold, take_sample
-from ..replicas.system_client import overview_facts, overview_lines
+from ..replicas.system_client import overview_fields, overview_lines
 from ..terminal.console import stdout_console
 
-ANSWER_S = 1.0
+REPLY_TIMEOUT_S = 1.0
 RATE_S = 0.5
 WATCH_S = 1.0
-RATED = (
+RATES = (
     ("consensus", "commands", "commands"),
     ("consensus", "entries", "entries"),
     ("gateway", "frames_in", "frames in"),
@@ -51,7 +51,7 @@ INDICES = (
 )
 
 
-EXIT_ENDED, EXIT_WAITING = 3, 4
+EXIT_NOT_RUNNING, EXIT_NOT_SERVING = 3, 4
 
 
 def status(
@@ -86,7 +86,9 @@ def status(
             console.print(_headline(report), soft_wrap=True)
             console.print(_hops(report), _rings(report))
         health = health_of(directory)
-        return 0 if health.serves else EXIT_WAITING if health.runs else EXIT_ENDED
+        return (
+            0 if health.is_serving else EXIT_NOT_SERVING if health.is_running else EXIT_NOT_RUNNING
+        )
     _watch(directory, before, report, as_json=json)
     return 0
 
@@ -125,7 +127,7 @@ def make_report(directory: Path, before: Sample, after: Sample) -> dict[str, Any
         "failures": record.get("failures"),
         "quarantined": record.get("quarantined"),
         "stuck": record.get("stuck") if alive.get("supervisor") else None,
-        **answers(directory),
+        **ask_replica(directory),
         **_overview(directory),
         "backup": backup_status(directory, time.time()),
         "certificate_end_s": _counter(after, "gateway", "certificate_end_s") or None,
@@ -156,7 +158,7 @@ def other_offer(reply: dict[str, Any]) -> str | None:
     return None if reply["offers"] == reply["build"] else reply["offers"]
 
 
-def answers(directory: Path) -> dict[str, Any]:
+def ask_replica(directory: Path) -> dict[str, Any]:
     """Ask for the active and offered builds, the cluster version, clock problems and refusals.
 
     The values are None if the replica does not answer. If it is running, `unanswered` says why.
@@ -166,7 +168,7 @@ def answers(directory: Path) -> dict[str, Any]:
     if address is None:
         return dict.fromkeys(names)
     try:
-        with AdminClient(address, ANSWER_S) as client:
+        with AdminClient(address, REPLY_TIMEOUT_S) as client:
             reply: dict[str, Any] = json_module.loads(client.control(CONTROL_STATUS).body)
     except OperatorError as error:
         return {**dict.fromkeys(names), "unanswered": str(error)}
@@ -178,12 +180,12 @@ def _overview(directory: Path) -> dict[str, Any]:
     address = address_of(directory)
     if address is not None:
         with suppress(OperatorError):
-            with AdminClient(address, ANSWER_S) as client:
+            with AdminClient(address, REPLY_TIMEOUT_S) as client:
                 members = json_module.loads(client.control(CONTROL_MEMBERS).body)
             if members["leader"] != members["id"]:
                 address = parse_address(members["leader_serves"] or "")
-            with AdminClient(address, ANSWER_S) as client:
-                return overview_facts(client.query(ReadOverview()))
+            with AdminClient(address, REPLY_TIMEOUT_S) as client:
+                return overview_fields(client.query(ReadOverview()))
     return dict.fromkeys(("effects", "holds", "sources"))
 
 
@@ -210,7 +212,7 @@ def _log(sample: Sample) -> dict[str, int] | None:
 def _rates(before: Sample, after: Sample) -> dict[str, float]:
     seconds = after.at_s - before.at_s
     rates: dict[str, float] = {}
-    for role, name, label in RATED:
+    for role, name, label in RATES:
         old, new = _counter(before, role, name), _counter(after, role, name)
         if old is not None and new is not None and seconds > 0:
             rates[label] = round(max(0, new - old) / seconds, 1)
@@ -252,9 +254,9 @@ def _headline(report: dict[str, Any]) -> Text:
         other = other_offer(report)
         offers = f"; this replica offers build {other}" if other else ""
         lines.append(f"build {report['build']} of the app is active{offers}")
-    ends = announcement(report["certificate_end_s"] or 0, time.time())
-    if ends:
-        lines.append(ends)
+    expiry = announcement(report["certificate_end_s"] or 0, time.time())
+    if expiry:
+        lines.append(expiry)
     if report["unanswered"]:
         lines.append(f"its build, disk and clock are unknown: {report['unanswered']}")
     if state == "ready" and report["counters"].get("consensus", {}).get("leader") == 0:
@@ -276,7 +278,7 @@ def _headline(report: dict[str, Any]) -> Text:
     lines.extend(overview_lines(report))
     lines.extend(backup_lines(report["backup"]))
     if report["log"]:
-        lines.append(_kept(report["log"]))
+        lines.append(_retention_line(report["log"]))
     if report["rates_per_s"]:
         lines.append(
             "rates: "
@@ -285,11 +287,13 @@ def _headline(report: dict[str, Any]) -> Text:
     return Text("\n".join(lines))
 
 
-def _kept(log: dict[str, int]) -> str:
+def _retention_line(log: dict[str, int]) -> str:
     index, age = log["snapshot_index"], log["snapshot_age_entries"]
     snapshot = f"snapshot of entry {index}, {age} entries ago" if index else "no snapshot yet"
-    kept = f"{snapshot}; log from entry {log['first_index']}, {log['disk_bytes'] / MIB:.1f} MiB on disk"
-    return f"kept: {kept}" + (f"; {log['refused']} commands refused" if log["refused"] else "")
+    retained = f"{snapshot}; log from entry {log['first_index']}, {log['disk_bytes'] / MIB:.1f} MiB on disk"
+    return f"retained: {retained}" + (
+        f"; {log['refused']} commands refused" if log["refused"] else ""
+    )
 
 
 def _hops(report: dict[str, Any]) -> Table:

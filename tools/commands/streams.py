@@ -14,7 +14,7 @@ from ...actors.protocol.system_requests import (
     ReleaseHold,
 )
 from ...runtime.errors import OperatorError
-from ..replicas.system_client import DEFAULT_ADDRESS, overview_facts, overview_lines, system_client
+from ..replicas.system_client import DEFAULT_ADDRESS, overview_fields, overview_lines, system_client
 
 
 def streams(
@@ -48,7 +48,7 @@ def streams(
             raise OperatorError(f"There is no source {forget!r}: see `leftfold streams`.")
         if rename:
             client.ask(NO_KEY, NameCluster(rename, rename=True))
-        overview = overview_facts(client.query(NO_KEY, ReadOverview()))
+        overview = overview_fields(client.query(NO_KEY, ReadOverview()))
         sources = {
             name: client.query(NO_KEY, ReadSource(name)).source for name in overview["sources"]
         }

@@ -37,15 +37,15 @@ from ..metrics.tables import (
 from ..replicas.status_file import DEFAULT_DIRECTORY
 from ..terminal.console import PlainConsole
 from ..terminal.option_ranges import DAY_S, between
-from .status import answers, other_offer
+from .status import ask_replica, other_offer
 
-HANDLERS_SHOWN, HANDLERS_SHOWN_LOW = 8, 5
+HANDLERS_SHOWN, HANDLERS_SHOWN_SHORT = 8, 5
 """How many handlers are shown along with other tables, in a tall and in a short terminal."""
-LOW_LINES = 40
-ASK_S = 5.0
+SHORT_LINES = 40
+BUILD_POLL_S = 5.0
 """How often the replica is asked for its active build."""
 QUIT = b"qQ\x03\x1b"
-TABLES = {"h": "handlers", "w": "way of a command", "p": "processes", "r": "rings"}
+TABLES = {"h": "handlers", "w": "waits per hop", "p": "processes", "r": "rings"}
 """The tables by their hotkeys, most important first."""
 
 
@@ -69,39 +69,37 @@ def top(
     names = HandlerNames.of(before.status.get("app"), before.status.get("ids"))
     console = PlainConsole()
     live = Live(console=console, screen=True, auto_refresh=False, vertical_overflow="crop")
-    window, chosen, build = Window(before, before), "", build_in_force(directory)
+    window, chosen, build = Window(before, before), "", active_build(directory)
     next_s = time.monotonic() + interval
-    ask_s = time.monotonic() + ASK_S
+    next_poll_s = time.monotonic() + BUILD_POLL_S
     with _keys() as keys, live:
         while True:
-            live.update(picture(console, window, names, chosen, build), refresh=True)
+            live.update(render(console, window, names, chosen, build), refresh=True)
             while pressed := _pressed(keys, next_s - time.monotonic()):
                 if any(key in QUIT for key in pressed):
                     return
                 if hotkeys := [key for key in pressed.decode(errors="replace") if key in TABLES]:
                     chosen = hotkeys[-1]
-                    live.update(picture(console, window, names, chosen, build), refresh=True)
+                    live.update(render(console, window, names, chosen, build), refresh=True)
             next_s = time.monotonic() + interval
             after = take_reading(directory)
             # A dead replica has no window, so its totals since startup are shown.
             window = Window(before, after) if after.alive else Window(after, after)
             before = after
-            if time.monotonic() >= ask_s:
-                build, ask_s = build_in_force(directory), time.monotonic() + ASK_S
+            if time.monotonic() >= next_poll_s:
+                build, next_poll_s = active_build(directory), time.monotonic() + BUILD_POLL_S
 
 
-def build_in_force(directory: Path) -> str:
-    """The active build, and the one this replica offers if different; empty if it does not
-    answer.
-    """
-    reply = answers(directory)
+def active_build(directory: Path) -> str:
+    """The active build, and this replica's offer if different; empty if it does not answer."""
+    reply = ask_replica(directory)
     if not reply["build"]:
         return ""
     other = other_offer(reply)
     return f"build {reply['build']}" + (f", offers {other}" if other else "")
 
 
-def picture(
+def render(
     console: Console, window: Window, names: HandlerNames, chosen: str = "", build: str = ""
 ) -> Group:
     """One frame of the display: the table selected by its hotkey, and any others that fit."""
@@ -109,35 +107,35 @@ def picture(
     if build:
         head.append(f"\n{one_line(build)}")
     keys = "  ".join(f"{key}: {name}" for key, name in TABLES.items())
-    left = console.height - len(console.render_lines(head, pad=False)) - 1
+    free_lines = console.height - len(console.render_lines(head, pad=False)) - 1
     shown: list[Table] = []
     for key in sorted(TABLES, key=lambda key: key != chosen):
-        handlers = HANDLERS_SHOWN_LOW if console.height < LOW_LINES else HANDLERS_SHOWN
-        table = _table(console, window, names, key, left - 1 if key == chosen else handlers)
-        if table.row_count < left:
-            left -= table.row_count + 1
+        handlers = HANDLERS_SHOWN_SHORT if console.height < SHORT_LINES else HANDLERS_SHOWN
+        table = _table(console, window, names, key, free_lines - 1 if key == chosen else handlers)
+        if table.row_count < free_lines:
+            free_lines -= table.row_count + 1
             shown.append(table)
     parts: list[RenderableType] = [head]
     for table in shown:
-        if left > 0:  # Room for a line between two tables.
+        if free_lines > 0:  # Room for a line between two tables.
             parts.append(Text())
-            left -= 1
+            free_lines -= 1
         parts.append(table)
     return Group(*parts, Text(f"{keys}  q: quit", style="dim", no_wrap=True))
 
 
 def _table(console: Console, window: Window, names: HandlerNames, key: str, handlers: int) -> Table:
     """The table with this hotkey, in the widest form that fits the terminal."""
-    makers: dict[str, Callable[[bool], Table]] = {
+    builders: dict[str, Callable[[bool], Table]] = {
         "h": lambda wide: handlers_table(window, names, max(1, handlers), wide=wide),
         "w": lambda wide: hops_table(window, wide=wide),
         "p": lambda wide: processes_table(window, wide=wide),
         "r": lambda wide: rings_table(window, wide=wide),
     }
-    table = makers[key](True)
+    table = builders[key](True)
     unlimited = console.options.update(max_width=1_000)
     is_wide = console.measure(table, options=unlimited).maximum <= console.width
-    return table if is_wide else makers[key](False)
+    return table if is_wide else builders[key](False)
 
 
 @contextlib.contextmanager

@@ -73,7 +73,7 @@ def trace(
         )
     leader = max(trails, key=lambda trail: max(trail.sequenced_ns, default=0), default=None)
     history = open_history(directories[0] if leader is None else leader.directory)
-    report = follow(history, bytes.fromhex(session), request, app)
+    report = describe_command(history, bytes.fromhex(session), request, app)
     index = report["entry"]["index"]
     hops = hops_of(trails, index)
     for trail in trails:  # An earlier leader may have sequenced it.
@@ -112,13 +112,16 @@ def _show_recent(directory: Path, trails: list[Trails], *, as_json: bool) -> Non
         print(json_module.dumps(report, indent=2))
 
 
-def follow(history: History, session: bytes, request: int, name: str | None) -> dict[str, Any]:
+def describe_command(
+    history: History, session: bytes, request: int, name: str | None
+) -> dict[str, Any]:
     """Everything known about a command. Raises OperatorError if the log does not hold it."""
-    occurrences = list(find(history, session, request))
+    occurrences = list(find_copies(history, session, request))
     if not occurrences:
         raise OperatorError(
-            f"Request {request} of session {session.hex()} is not in the log, which goes from entry "
-            f"{history.first} to {history.last}: it never arrived, was refused, or is older than the log."
+            f"Request {request} of session {session.hex()} is not in the log, which goes from "
+            f"entry {history.first} to {history.last}: it never arrived, was refused, or is older "
+            "than the log."
         )
     entry, body, ordinal = occurrences[0]
     decoders = decoders_of(history, name)
@@ -144,7 +147,7 @@ def follow(history: History, session: bytes, request: int, name: str | None) -> 
     }
 
 
-def find(
+def find_copies(
     history: History, session: bytes, request: int
 ) -> Iterator[tuple[EntryHeader, memoryview, int]]:
     """Yield (entry, body, ordinal) for each copy of the command. Only the first was applied."""

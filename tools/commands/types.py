@@ -25,7 +25,7 @@ PLAIN = {"None": "null", "bool": "boolean", "float": "number", "bytes": "Uint8Ar
 COMMON = Path(web.__file__).with_name("leftfold.d.ts")
 """The types before APP_PART are the same for every app."""
 APP_PART = "// The app\n"
-TAKEN = {
+RESERVED = {
     "Leftfold",
     "LeftfoldError",
     "State",
@@ -72,14 +72,12 @@ def types(
 
 @define(eq=False)
 class Declarations:
-    """Generates the file. Fields with defaults are optional in what a page sends, and only
-    there.
-    """
+    """Generates the file. Fields with defaults are optional only in what a page sends."""
 
     schema: dict[str, Any]
     bigint: bool
     _names: dict[tuple[str, str], str] = field(factory=dict[tuple[str, str], str], init=False)
-    _waiting: list[tuple[str, bool]] = field(factory=list[tuple[str, bool]], init=False)
+    _undeclared: list[tuple[str, bool]] = field(factory=list[tuple[str, bool]], init=False)
     """Classes that are referenced but not yet declared, and whether pages send them."""
 
     def text(self) -> str:
@@ -100,16 +98,16 @@ class Declarations:
         actors: list[str] = []
         for name, actor in self.schema["actors"].items():
             key = self._type(actor["key"], sent=True)
-            shown = self._name(("actor", name), name)
+            type_name = self._name(("actor", name), name)
             events = [*self._events(name, actor["key"])]
             if actor.get("keyless"):
                 actors += (*self._calls(name), *events)
                 continue
-            parts.append(_block(shown, [*self._calls(name), *events]))
-            actors.append(f"{name}: {{ (key: {key}): {shown}; {' '.join(events)} }};")
+            parts.append(_block(type_name, [*self._calls(name), *events]))
+            actors.append(f"{name}: {{ (key: {key}): {type_name}; {' '.join(events)} }};")
         done: set[tuple[str, bool]] = set()
-        while self._waiting:
-            pending = self._waiting.pop()
+        while self._undeclared:
+            pending = self._undeclared.pop()
             if pending not in done:
                 done.add(pending)
                 name, sent = pending
@@ -121,12 +119,12 @@ class Declarations:
         parts.append(_block("Leftfold extends Connection", actors))
         return "\n".join(parts)
 
-    def _name(self, of: tuple[str, str], wanted: str) -> str:
+    def _name(self, of: tuple[str, str], preferred: str) -> str:
         """A unique TypeScript name."""
         unique = self._names.get(of)
         if unique is None:
-            unique = re.sub(r"\W", "_", wanted)
-            taken = {*TAKEN, *self._names.values()}
+            unique = re.sub(r"\W", "_", preferred)
+            taken = {*RESERVED, *self._names.values()}
             while unique in taken:
                 unique += "_"
             self._names[of] = unique
@@ -154,12 +152,12 @@ class Declarations:
                 continue
             reply = " | ".join(map(self._reply, message["replies"]))
             name, fields_type = json.dumps(message["name"]), self._names["message", id]
-            needed = "" if any(not optional for _, _, optional in message["fields"]) else "?"
+            optional_mark = "" if any(not optional for _, _, optional in message["fields"]) else "?"
             if message["kind"] == "command":
-                yield f"ask(command: {name}, fields{needed}: {fields_type}): Promise<{reply}>;"
-                yield f"onLeave(command: {name}, fields{needed}: {fields_type}): Promise<() => Promise<void>>;"
+                yield f"ask(command: {name}, fields{optional_mark}: {fields_type}): Promise<{reply}>;"
+                yield f"onLeave(command: {name}, fields{optional_mark}: {fields_type}): Promise<() => Promise<void>>;"
             else:
-                yield f"query(query: {name}, fields{needed}: {fields_type}): Promise<{reply}>;"
+                yield f"query(query: {name}, fields{optional_mark}: {fields_type}): Promise<{reply}>;"
                 draw = f"(answer: {reply} | null, at: string) => void"
                 yield f"live(query: {name}, fields: {fields_type}, draw: {draw}, options?: LiveOptions): () => void;"
                 queries.append(f"{name}: {{ fields: {fields_type}; answer: {reply} }}")
@@ -212,9 +210,9 @@ class Declarations:
             case "enum":
                 return " | ".join(map(json.dumps, self.schema["enums"][of[0]].values()))
             case "class":
-                self._waiting.append((of[0], sent))
-                shown = f"{of[0]}ToSend" if sent else of[0]
-                return self._name(("sent" if sent else "class", of[0]), shown)
+                self._undeclared.append((of[0], sent))
+                type_name = f"{of[0]}ToSend" if sent else of[0]
+                return self._name(("sent" if sent else "class", of[0]), type_name)
             case _:
                 return PLAIN.get(kind, "string")
 

@@ -30,20 +30,20 @@ from ..replicas.local_cluster import (
     DEFAULT_DIRECTORY,
     ROLES,
     Layout,
+    LocalReplica,
     Members,
-    Place,
-    figures,
+    consensus_counters,
     leader_of,
     pids_of,
 )
-from ..replicas.web_beside import has_web_section, web_sidecar
+from ..replicas.web_sidecar import has_web_section, web_sidecar
 from ..terminal.background_output import BackgroundOutput
 from ..terminal.console import stdout_console
 from ..terminal.log_lines import INFO, LogLines, time_text
 from ..terminal.option_ranges import Port, Seconds, between
 from ..terminal.sigterm import sigterm_as_interrupt
 
-SHOW_S = 0.25
+REFRESH_S = 0.25
 LINES_SHOWN = 8
 LAST_LINE_BYTES_MAX = 2_000
 
@@ -97,7 +97,7 @@ def up(
     load_app(app)
     if (directory / CLUSTER_NAME).exists():
         layout = Layout.load(directory)
-        running = [str(id) for id, place in layout.places.items() if pids_of(place)]
+        running = [str(id) for id, replica in layout.replicas.items() if pids_of(replica)]
         if running:
             raise OperatorError(
                 f"The cluster in {directory} is already running, with replica "
@@ -106,25 +106,26 @@ def up(
             )
         if layout.app != app:
             raise OperatorError(
-                f"{directory} holds a cluster of {layout.app}, not of {app}: name its own app, or another directory."
+                f"{directory} holds a cluster of {layout.app}, not of {app}: name its own app, or "
+                "another directory."
             )
     else:
-        layout = Layout.found(directory, app, replicas, port)
+        layout = Layout.bootstrap(directory, app, replicas, port)
     arguments = ("--accept-build",) if accept_build else ()
     if raft_trace:
         arguments += ("--raft-trace", "raft-trace.jsonl")
     with (directory / "output.txt").open("ab") as errors, sigterm_as_interrupt():
         members = Members(layout, arguments, errors, resp)
-        running = Running(members, restart_s, as_json=json)
+        runner = ClusterRunner(members, restart_s, as_json=json)
         if web is None and not has_web_section():
-            return running.run()
+            return runner.run()
         addresses = ",".join(map(address_text, layout.addresses))
-        with web_sidecar(app, addresses, web, running.tell):
-            return running.run()
+        with web_sidecar(app, addresses, web, runner.on_sidecar_event):
+            return runner.run()
 
 
 @define(eq=False)
-class Running:
+class ClusterRunner:
     """The replicas of a cluster while `up` runs, and the messages shown below them."""
 
     members: Members
@@ -134,7 +135,7 @@ class Running:
     """The output for a program or a log file."""
     lines: deque[str] = field(factory=lambda: deque[str](maxlen=LINES_SHOWN), init=False)
     on_terminal: bool = field(factory=lambda: sys.stdout.isatty(), init=False)
-    ended: dict[int, float] = field(factory=dict[int, float], init=False)
+    exited_s: dict[int, float] = field(factory=dict[int, float], init=False)
     """When each killed replica exited."""
     failed: set[int] = field(factory=set[int], init=False)
     began_s: float = field(factory=time.monotonic, init=False)
@@ -147,11 +148,11 @@ class Running:
         layout = self.members.layout
         console = stdout_console(soft_wrap=True)
         try:
-            for id, place in layout.places.items():
-                if (place.directory / IDENTITY_NAME).exists():
+            for id, replica in layout.replicas.items():
+                if (replica.directory / IDENTITY_NAME).exists():
                     self.members.start(id)
                 else:
-                    self._announce(id, _how_to_replace(layout, place))
+                    self._announce(id, _how_to_replace(layout, replica))
             with Live(console=console, auto_refresh=False, transient=False) as live:
                 self._watch(live if console.is_terminal and not self.as_json else None)
             return 1
@@ -162,21 +163,21 @@ class Running:
             return max((code for code in codes if code > 0), default=0)
         finally:
             self.members.kill()
-            self.output.end()
+            self.output.close()
 
     def _watch(self, live: Live | None) -> None:
         due_s = 0.0
         while len(self.failed) < len(self.members.members):
-            for id, event in self.members.wait(SHOW_S):
+            for id, event in self.members.wait(REFRESH_S):
                 self._report(id, event)
             now_s = time.monotonic()
-            for id, since_s in [*self.ended.items()]:
+            for id, since_s in [*self.exited_s.items()]:
                 if now_s - since_s >= self.restart_s:
-                    del self.ended[id]
+                    del self.exited_s[id]
                     self._announce(id, "is restarting")
                     self.members.start(id)
             if now_s >= due_s:
-                due_s = now_s + (SHOW_S if live is not None else 1.0)
+                due_s = now_s + (REFRESH_S if live is not None else 1.0)
                 if live is not None:
                     live.update(show(self.members.layout, [*self.lines]), refresh=True)
                 elif self.as_json:
@@ -186,35 +187,36 @@ class Running:
         match event:
             case {"event": "ended", "code": int(code)}:
                 if code < 0:
-                    self.ended[id] = time.monotonic()
+                    self.exited_s[id] = time.monotonic()
                     self._announce(id, f"was killed by signal {-code}")
                 else:
                     self.failed.add(id)
                     output = self.members.layout.directory / "output.txt"
-                    why = self.members.members[id].failure or _last_line(output)
-                    self._announce(id, f"exited with code {code}: {why} (from {output})")
+                    reason = self.members.members[id].failure or _last_line(output)
+                    self._announce(id, f"exited with code {code}: {reason} (from {output})")
             case {"event": "role", "role": role, "term": term, "leader": leader}:
                 if role == "leader":
                     self._announce(id, f"leads term {term}")
                 elif not leader:
                     self._announce(id, f"knows of no leader in term {term}")
             case {"event": "ready", "address": [host, port]}:
-                resp = read_status(self.members.layout.places[id].directory).get("resp_port")
+                resp = read_status(self.members.layout.replicas[id].directory).get("resp_port")
                 redis = f", for Redis clients at 127.0.0.1:{resp}" if resp else ""
                 self._announce(id, f"is ready at {host}:{port}{redis}")
-            case {"event": "warning" | "notice", "sentence": sentence}:
-                self._announce(id, sentence)
+            case {"event": "warning" | "notice", "sentence": message}:
+                self._announce(id, message)
             case {"event": "accepted", "first": first, "last": last, "commands": count}:
                 self._announce(
                     id,
-                    f"refuses or fails {count} commands of entries {first} to {last}, as --accept-build allows",
+                    f"refuses or fails {count} commands of entries {first} to {last}, as "
+                    "--accept-build allows",
                 )
             case {"event": "died", "process": process, "status": status}:
                 self._announce(id, f"has lost its {process} process (status {status})")
             case _:
                 pass
 
-    def tell(self, event: str, fields: dict[str, Any]) -> None:
+    def on_sidecar_event(self, event: str, fields: dict[str, Any]) -> None:
         """Show a message from a sidecar."""
         del event
         self._announce(0, fields["sentence"])
@@ -232,8 +234,8 @@ class Running:
             record = {"event": event, "time": time_text(at_s), **fields}
             stdout.write_plain(f"{json_module.dumps(record)}\n")
         elif event == "said":
-            who = f"replica {fields['replica']}  " if fields["replica"] else ""
-            stdout.write(f"{who}{fields['text']}", INFO, at_s)
+            prefix = f"replica {fields['replica']}  " if fields["replica"] else ""
+            stdout.write(f"{prefix}{fields['text']}", INFO, at_s)
 
 
 def _last_line(output: Path) -> str:
@@ -244,25 +246,26 @@ def _last_line(output: Path) -> str:
     return lines[-1].rpartition("leftfold: ")[2] if lines else "it did not say why"
 
 
-def _how_to_replace(layout: Layout, place: Place) -> str:
+def _how_to_replace(layout: Layout, replica: LocalReplica) -> str:
     """Explain why a replica without its directory is not started, and how to replace it.
 
     Starting it empty would bootstrap a separate cluster, or let it vote twice.
     """
-    others = [address for address in layout.addresses if address[0] != place.host]
+    others = [address for address in layout.addresses if address[0] != replica.host]
     if not others:
         return "has lost its directory, and no other replica has its data: `leftfold restore` makes a new one from a backup"
     host, port = others[0]
     return (
-        f"has lost its directory, and its votes with it. Bring it back under a new id: `leftfold join {host}:{port} "
-        f"--dir {place.directory} --peer-address {place.peer_address} --port {place.port} --replace {place.id}`"
+        "has lost its directory, and its votes with it. Bring it back under a new id: `leftfold "
+        f"join {host}:{port} --dir {replica.directory} --peer-address {replica.peer_address} "
+        f"--port {replica.port} --replace {replica.id}`"
     )
 
 
 def state(layout: Layout) -> dict[str, Any]:
     """The current state of all replicas, as plain values."""
-    counters = {id: figures(place) for id, place in layout.places.items()}
-    alive = {id: bool(pids_of(place)) for id, place in layout.places.items()}
+    counters = {id: consensus_counters(replica) for id, replica in layout.replicas.items()}
+    alive = {id: bool(pids_of(replica)) for id, replica in layout.replicas.items()}
     commit = max((values.get("commit_index", 0) for values in counters.values()), default=0)
     return {
         "leader": leader_of(layout),
@@ -270,7 +273,7 @@ def state(layout: Layout) -> dict[str, Any]:
         "replicas": [
             {
                 "id": id,
-                "address": f"{layout.places[id].host}:{layout.places[id].port}",
+                "address": f"{layout.replicas[id].host}:{layout.replicas[id].port}",
                 "alive": alive[id],
                 "role": ROLES[values.get("role", 0)] if alive[id] else "dead",
                 "term": values.get("term", 0),

@@ -29,7 +29,7 @@ from .diff import print_fields
 
 UNKNOWN = str(Build())
 """What replicas report for a build whose name they do not know."""
-APPLIED_S = 30.0
+APPLY_TIMEOUT_S = 30.0
 POLL_S = 0.1
 SHOWN_MAX = 40
 
@@ -94,8 +94,10 @@ def _replica_in(directory: Path) -> Path:
     """The directory itself if it is a replica's, or that of the cluster's first replica."""
     if not (directory / local_cluster.CLUSTER_NAME).exists():
         return directory
-    places = local_cluster.Layout.load(directory).places.values()
-    return next((place.directory for place in places if place.directory.exists()), directory)
+    replicas = local_cluster.Layout.load(directory).replicas.values()
+    return next(
+        (replica.directory for replica in replicas if replica.directory.exists()), directory
+    )
 
 
 # The active build
@@ -106,7 +108,7 @@ def _switch(
 ) -> dict[str, Any]:
     """Activate another build, and return the leader's member list afterwards."""
     index = ask(leader, CONTROL_UPGRADE, operation=operation)["index"]
-    deadline = time.monotonic() + APPLIED_S
+    deadline = time.monotonic() + APPLY_TIMEOUT_S
     while ask(leader, CONTROL_STATUS)["applied"] < index:
         if time.monotonic() > deadline:
             raise OperatorError(
@@ -138,12 +140,12 @@ def _need_earlier_build(leader: Address, members: dict[str, Any]) -> list[int]:
     They have no snapshot since the upgrade, have not reached it, or do not answer.
     """
     reached = statuses(leader, members)
-    free = {
+    independent = {
         id
         for id, (_, status) in reached.items()
         if status["build"] == members["build"] and status.get("needs_earlier_build") is False
     }
-    return [member["id"] for member in members["members"] if member["id"] not in free]
+    return [member["id"] for member in members["members"] if member["id"] not in independent]
 
 
 def _report(members: dict[str, Any]) -> dict[str, Any]:
@@ -156,12 +158,12 @@ def _report(members: dict[str, Any]) -> dict[str, Any]:
     }
 
 
-def next_step(in_force: str, offers: dict[int, str]) -> str:
+def next_step(active: str, offers: dict[int, str]) -> str:
     """Describe what has to happen before another build takes effect.
 
     `offers` has the build that each voter offers, empty for an unreachable one.
     """
-    new = sorted({build for build in offers.values() if build not in ("", in_force)})
+    new = sorted({build for build in offers.values() if build not in ("", active)})
     if not new:
         return "All reachable voters offer the active build."
     if len(new) > 1:
@@ -216,12 +218,13 @@ def _print_check(result: UpgradeCheck) -> None:
         return
     if result.rules < NEWEST:
         console.print(
-            f"The cluster is at version {result.rules}. The new code is checked under version {NEWEST}, "
-            "which takes effect once all voters run this release."
+            f"The cluster is at version {result.rules}. The new code is checked under version "
+            f"{NEWEST}, which takes effect once all voters run this release."
         )
     scope = f"Of the last {result.commands:,} commands (entries {result.first} to {result.last})"
     console.print(
-        f"{scope}, the new code answers {result.answers or 'none'} differently{':' if result.answers else '.'}"
+        f"{scope}, the new code answers {result.answers or 'none'} "
+        f"differently{':' if result.answers else '.'}"
     )
     for difference in result.shown[:SHOWN_MAX]:
         console.print(difference.sentence())

@@ -53,8 +53,8 @@ def work(
     effects = {id: cls for id, cls in loaded.messages.items() if is_effect(cls)}
     if not effects:
         raise OperatorError(
-            f"{app} has no effects: none of its actors has an @on_result method, and no plain actor "
-            "starts one."
+            f"{app} has no effects: none of its actors has an @on_result method, and no plain "
+            "actor starts one."
         )
     functions = _functions(loaded, modules or (app.partition(":")[0],))
     resources, service = AsyncExitStack(), Service(connect, as_json=json)
@@ -70,8 +70,8 @@ def work(
     with service:
         worker = Worker(loaded, functions, service.cluster, concurrency, concurrency_per_host)
         names = ", ".join(effects[id].__name__ for id in functions)
-        left = f" Other workers have to run {others}." if others else ""
-        service.report("info", f"Running {names} for {connect}.{left}")
+        remainder = f" Other workers have to run {others}." if others else ""
+        service.report("info", f"Running {names} for {connect}.{remainder}")
 
         async def run() -> None:
             async with resources:
@@ -89,8 +89,8 @@ def _functions(app: App, modules: tuple[str, ...]) -> dict[int, Function]:
             for cls in effects_run_by(value):
                 if (id := app.id_of(cls)) is None:
                     raise OperatorError(
-                        f"{module}.{name} runs {cls.__name__}, for which no actor of the app has an "
-                        "@on_result method, and which no plain actor starts."
+                        f"{module}.{name} runs {cls.__name__}, for which no actor of the app has "
+                        "an @on_result method, and which no plain actor starts."
                     )
                 if functions.setdefault(id, value) is not value:
                     raise OperatorError(f"{module}.{name} is a second function for {cls.__name__}.")

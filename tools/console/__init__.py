@@ -8,12 +8,12 @@ it changed. What the index cannot hold, such as a trace or a large Table, is rep
 the nearest checkpoint.
 
 server.py        HTTP on loopback; checks Host and Origin
-queries.py       the page's questions, answered from the index and the checkpoints
+queries.py       the page's queries, answered from the index and the checkpoints
 live.py          the metrics of the live tab
 index_files.py   the layout of the index, and the copy of the log's entries next to it
 indexer.py       the process that replays the log and follows it
 checkpoints.py   forks of the indexer that keep the machine of an earlier position
-time_travel.py   what a checkpoint can be asked
+time_travel.py   the requests that a checkpoint serves
 tracing.py       the calls, lines and local values of one step
 reproduction.py  one step as a pytest function
 values.py        state as rows of text

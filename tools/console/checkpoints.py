@@ -21,8 +21,8 @@ from ...runtime.errors import OperatorError
 from ...shm import die_with_parent
 
 CHECKPOINTS_MAX = 48
-ANSWER_S = 120
-Answerer = Callable[[dict[str, Any]], dict[str, Any]]
+REQUEST_TIMEOUT_S = 120
+RequestHandler = Callable[[dict[str, Any]], dict[str, Any]]
 
 
 class CheckpointGone(OperatorError):
@@ -39,9 +39,9 @@ class Checkpoints:
     pids: dict[int, int] = field(factory=dict[int, int], init=False)
     """By the last step before each."""
 
-    def add(self, step: int, answer: Answerer) -> None:
+    def add(self, step: int, answer: RequestHandler) -> None:
         """Fork a checkpoint that answers requests with this function."""
-        if len(self.pids) >= _affordable():
+        if len(self.pids) >= _checkpoints_that_fit():
             self.interval *= 2
             for dropped in list(self.pids)[1::2]:
                 pid = self.pids.pop(dropped)
@@ -68,7 +68,7 @@ def ask(work: Path, step: int, request: dict[str, Any]) -> dict[str, Any]:
         except OSError:
             raise CheckpointGone("The replay was interrupted: try again.") from None
     if not body:
-        raise OperatorError(f"The replay crashed, or did not finish within {ANSWER_S} s.")
+        raise OperatorError(f"The replay crashed, or did not finish within {REQUEST_TIMEOUT_S} s.")
     answer: dict[str, Any] = msgspec.json.decode(body)
     if "error" in answer:
         raise OperatorError(answer["error"])
@@ -84,16 +84,16 @@ def _with_address(work: Path, step: int, use: Callable[[str], None]) -> None:
         os.close(directory)
 
 
-def _affordable() -> int:
-    """How many checkpoints fit into half of the memory, if each ends up with a copy of everything."""
+def _checkpoints_that_fit() -> int:
+    """How many checkpoints fit in half the memory, if each ends up copying everything."""
     resident_pages = int(Path("/proc/self/statm").read_text().split()[1])
     return max(2, min(CHECKPOINTS_MAX, os.sysconf("SC_PHYS_PAGES") // 2 // resident_pages))
 
 
-def _serve(listener: socket.socket, answer: Answerer, parent: int) -> NoReturn:
+def _serve(listener: socket.socket, answer: RequestHandler, parent: int) -> NoReturn:
     try:
         die_with_parent(parent)
-        with suppress(OSError):  # If memory runs out, this goes before any replica does.
+        with suppress(OSError):  # If memory runs out, this is killed before any replica.
             Path("/proc/self/oom_score_adj").write_text("1000")
         signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # The kernel reaps the children.
         checkpoint = os.getpid()
@@ -103,14 +103,14 @@ def _serve(listener: socket.socket, answer: Answerer, parent: int) -> NoReturn:
                 if not os.fork():
                     listener.close()
                     die_with_parent(checkpoint)
-                    signal.alarm(ANSWER_S)
-                    connection.sendall(_answered(answer, _read_all(connection)))
+                    signal.alarm(REQUEST_TIMEOUT_S)
+                    connection.sendall(_encoded_response(answer, _read_all(connection)))
                     os._exit(0)
     finally:
         os._exit(1)
 
 
-def _answered(answer: Answerer, request: bytes) -> bytes:
+def _encoded_response(answer: RequestHandler, request: bytes) -> bytes:
     try:
         return msgspec.json.encode(answer(msgspec.json.decode(request)))
     except OperatorError as error:

@@ -1,7 +1,7 @@
 """The index of a log: an SQLite database, and a flat copy of the entries, in a private directory.
 
 Only the indexer writes them. A step is a command, a timer or a change of build; steps are numbered
-from 1 in log order, and step 0 is the state in which the kept log begins.
+from 1 in log order, and step 0 is the state in which the retained log begins.
 """
 
 import sqlite3
@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 DATABASE = "index.sqlite"
 ENTRIES = "entries"
-ENTRY_HEAD = Struct("<QqHI")
+ENTRY_HEADER = Struct("<QqHI")
 """Index, log time, kind and length of an entry in ENTRIES. Its body follows."""
 EXISTS = ""
 """The name of a pseudo-field whose value is empty while there is no such actor."""
@@ -21,7 +21,7 @@ SCHEMA = """
 pragma journal_mode = wal;
 pragma synchronous = off;
 pragma cache_size = -131072;
-create table facts (name text primary key, value);
+create table metadata (name text primary key, value);
 create table steps (
     step integer primary key, entry, ordinal, time_ns, kind, message, actor, key, caller,
     status, body, outcome
@@ -62,6 +62,6 @@ def entries_from(work: Path, offset: int) -> Iterator[Entry]:
     """The copied entries, from a byte offset on."""
     with (work / ENTRIES).open("rb", buffering=1 << 20) as file:
         file.seek(offset)
-        while len(head := file.read(ENTRY_HEAD.size)) == ENTRY_HEAD.size:
-            index, time_ns, kind, length = ENTRY_HEAD.unpack(head)
+        while len(header := file.read(ENTRY_HEADER.size)) == ENTRY_HEADER.size:
+            index, time_ns, kind, length = ENTRY_HEADER.unpack(header)
             yield Entry(index, time_ns, kind, file.read(length))

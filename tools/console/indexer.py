@@ -34,7 +34,7 @@ from ..history.log_reader import History, open_history
 from ..history.outputs import ANSWERED
 from ..terminal.progress_bar import progress
 from .checkpoints import Checkpoints
-from .index_files import DATABASE, ENTRIES, ENTRY_HEAD, EXISTS
+from .index_files import DATABASE, ENTRIES, ENTRY_HEADER, EXISTS
 from .time_travel import TimeTravel
 from .values import ABSENT, fingerprint, label_of
 
@@ -42,7 +42,7 @@ FIELD_BYTES_MAX = 1_024
 ROWS_PER_COMMIT = 20_000
 POLL_S = 0.25
 IDLE_FACTOR = 10
-"""Opening a log reads all of it, so the indexer rests this many times as long in between."""
+"""Opening a log reads all of it, so the indexer sleeps this many times as long in between."""
 EXIT_LOG_REWRITTEN = 4
 STATUSES = {int(status): status.name for status in Status}
 
@@ -99,8 +99,11 @@ class Indexer:
         self._commit()
 
     def follow(self, history: History) -> bool:
-        """Continue with a newer reading of the log; False if that is no continuation, because a
-        later leader overwrote entries, compaction removed some, or an operator skipped a command."""
+        """Continue with a newer reading of the log; return False if it diverges.
+
+        That happens when a later leader overwrote entries, compaction removed some, or an operator
+        skipped a command.
+        """
         index = self.machine.state.index
         terms = [entry.term for entry, _ in history.entries(index, index)]
         is_same = self._last_term is None or terms == [self._last_term]
@@ -111,7 +114,7 @@ class Indexer:
 
     def _index(self, entry: EntryHeader, body: memoryview) -> None:
         machine, before = self.machine, self.machine.state
-        self.copy.write(ENTRY_HEAD.pack(entry.index, entry.time_ns, entry.kind, len(body)))
+        self.copy.write(ENTRY_HEADER.pack(entry.index, entry.time_ns, entry.kind, len(body)))
         self.copy.write(body)
         self._last_term, self._running = entry.term, -1
         build, first_step = machine.build, self.step
@@ -156,19 +159,19 @@ class Indexer:
         instance = self.machine.state.actors[type_id].get(key)
         id, last = self._known.get(actor) or self._add_actor(actor)
         names = self._field_names.get(type_id) or self._add_fields(type_id)
-        found: list[tuple[str, bytes | None]] = []
+        changed: list[tuple[str, bytes | None]] = []
         exists = b"" if instance is None else b"\xc3"
         if last.get(EXISTS, b"") != exists:
-            found.append((EXISTS, exists))
+            changed.append((EXISTS, exists))
         for name in (*names, *last.keys() - {EXISTS, *names}) if only_if_changed else names:
             was, value = last.get(name, b""), getattr(instance, name, ABSENT)
             if was is not None or value is ABSENT:
                 now = fingerprint(value)
                 if now != was:
-                    found.append((name, now if len(now) <= FIELD_BYTES_MAX else None))
-        last.update(found)
-        if found or not only_if_changed or None in last.values():
-            self._changes.append((self._running, id, found))
+                    changed.append((name, now if len(now) <= FIELD_BYTES_MAX else None))
+        last.update(changed)
+        if changed or not only_if_changed or None in last.values():
+            self._changes.append((self._running, id, changed))
 
     def _add_actor(self, actor: Actor) -> tuple[int, dict[str, bytes | None]]:
         app = self.machine.app
@@ -179,7 +182,9 @@ class Indexer:
 
     def _add_fields(self, type_id: int) -> tuple[str, ...]:
         actor = self.machine.app.actor_types[type_id]
-        self._field_names[type_id] = names = tuple(one.name for one in attrs.fields(actor.cls))
+        self._field_names[type_id] = names = tuple(
+            attribute.name for attribute in attrs.fields(actor.cls)
+        )
         self._rows["fields"] += [(actor.name, name) for name in names]
         return names
 
@@ -229,9 +234,12 @@ class Indexer:
             if id == EFFECT:
                 effect = decode_effect(body)
                 kind, id, body = "effect", effect.message_id, effect.body
-            why = state.quarantined.get((timer.actor_type, timer.key))
-            why = self.machine.failures.recent.get((entry.index, ordinal), why)
-            has_failed = why is not None and (why.index, why.ordinal) == (entry.index, ordinal)
+            failure = state.quarantined.get((timer.actor_type, timer.key))
+            failure = self.machine.failures.recent.get((entry.index, ordinal), failure)
+            has_failed = failure is not None and (failure.index, failure.ordinal) == (
+                entry.index,
+                ordinal,
+            )
             self._callers[ordinal] = None
             self._add_step(
                 entry,
@@ -242,7 +250,7 @@ class Indexer:
                 label_of(app.decode_key(timer.actor_type, timer.key)),
                 "FAILED" if has_failed else "OK",
                 body,
-                str(why) if has_failed else "",
+                str(failure) if has_failed else "",
             )
 
     def _add_step(
@@ -258,14 +266,17 @@ class Indexer:
         outcome: bytes | str,
     ) -> None:
         self.step += 1
-        place, caller = (self.step, entry.index, ordinal, entry.time_ns), self._callers.get(ordinal)
+        position, caller = (
+            (self.step, entry.index, ordinal, entry.time_ns),
+            self._callers.get(ordinal),
+        )
         self._rows["steps"].append(
-            (*place, kind, message, actor, key, caller, status, body, outcome)
+            (*position, kind, message, actor, key, caller, status, body, outcome)
         )
         self._add_changes(ordinal)
 
     def _add_changes(self, ordinal: int) -> None:
-        """Give the changes up to this ordinal, which are at the end of the list, to the last step."""
+        """Assign the changes up to this ordinal, at the end of the list, to the last step."""
         changes, step = self._changes, self.step
         while changes and changes[-1][0] <= ordinal:
             _, id, fields = changes.pop()
@@ -290,27 +301,29 @@ class Indexer:
             database.execute("pragma cache_size = -65536")
             for table, rows in self._rows.items():
                 if rows:
-                    places = ", ".join("?" * len(rows[0]))
-                    database.executemany(f"insert or ignore into {table} values ({places})", rows)
+                    placeholders = ", ".join("?" * len(rows[0]))
+                    database.executemany(
+                        f"insert or ignore into {table} values ({placeholders})", rows
+                    )
                     rows.clear()
             database.execute("delete from checkpoints")
             steps = [(step,) for step in self.checkpoints.pids]
             database.executemany("insert into checkpoints values (?)", steps)
             index, build = self.machine.state.index, self.machine.build
-            facts = {
+            metadata = {
                 "first_entry": self.history.earliest or 0,
                 "indexed_entry": index,
                 "last_entry": self.history.last,
                 "build": build.name if build else "",
             }
-            _write_facts(database, facts.items())
+            _write_metadata(database, metadata.items())
 
 
-def _write_facts(database: sqlite3.Connection, facts: Iterable[tuple[str, object]]) -> None:
-    database.executemany("insert or replace into facts values (?, ?)", facts)
+def _write_metadata(database: sqlite3.Connection, metadata: Iterable[tuple[str, object]]) -> None:
+    database.executemany("insert or replace into metadata values (?, ?)", metadata)
 
 
-def _journal_mark(directory: Path) -> object:
+def _journal_signature(directory: Path) -> object:
     """Something that changes when the journal is written to."""
     try:
         return [(file.name, file.stat().st_mtime_ns) for file in (directory / "journal").iterdir()]
@@ -319,25 +332,25 @@ def _journal_mark(directory: Path) -> object:
 
 
 def _index_forever(directory: Path, work: Path, app: str | None, *, as_json: bool) -> int:
-    while (directory / FRESH_NAME).exists() and not _journal_mark(directory):
+    while (directory / FRESH_NAME).exists() and not _journal_signature(directory):
         time.sleep(POLL_S)  # The replica has just been created.
-    mark, history = _journal_mark(directory), open_history(directory)
+    signature, history = _journal_signature(directory), open_history(directory)
     while history.last < 1:
         time.sleep(POLL_S)
-        mark, history = _journal_mark(directory), open_history(directory)
+        signature, history = _journal_signature(directory), open_history(directory)
     with (work / ENTRIES).open("ab") as copy:
         indexer = Indexer(history, builds_of(history, app), work, copy, Checkpoints(work), app)
-        rest_s, is_settled = POLL_S, False
+        pause_s, is_settled = POLL_S, False
         while True:
             indexer.catch_up(as_json=as_json)
-            time.sleep(rest_s)
+            time.sleep(pause_s)
             # Modification times are coarse, so the log is read once more after the last change.
-            while (now := _journal_mark(directory)) == mark and is_settled:
+            while (now := _journal_signature(directory)) == signature and is_settled:
                 time.sleep(POLL_S)
-            is_settled, mark, began_s = now == mark, now, time.process_time()
+            is_settled, signature, started_s = now == signature, now, time.process_time()
             if not indexer.follow(open_history(directory)):
                 return EXIT_LOG_REWRITTEN
-            rest_s = max(POLL_S, IDLE_FACTOR * (time.process_time() - began_s))
+            pause_s = max(POLL_S, IDLE_FACTOR * (time.process_time() - started_s))
 
 
 def main() -> int:
@@ -350,7 +363,7 @@ def main() -> int:
         )
     except OperatorError as error:
         with closing(sqlite3.connect(Path(work) / DATABASE, timeout=60)) as database, database:
-            _write_facts(database, [("error", str(error))])
+            _write_metadata(database, [("error", str(error))])
         return 1
     except KeyboardInterrupt:
         return 0

@@ -1,4 +1,4 @@
-"""The live tab: what `leftfold top` shows, as plain values. Reading it costs the replica nothing."""
+"""The live tab: what `leftfold top` shows, as plain values, at no cost to the replica."""
 
 import threading
 from pathlib import Path
@@ -30,16 +30,18 @@ class Live:
         """Rates since the last call. Without traffic, times are those since the replica started."""
         with self._lock:
             window = self._window(self.directory)
-            whole = Window(window.after, window.after)
+            since_start = Window(window.after, window.after)
             is_busy = handler_counts(window.before) != handler_counts(window.after)
-            timed = window if is_busy else whole
+            timed = window if is_busy else since_start
             status = window.after.status
             self._names = self._names or HandlerNames.of(status.get("app"), status.get("ids"))
             handlers = measure_handlers(timed, self._names)
             handlers.sort(key=lambda handler: -(handler.each_ns or 0))
             return {
                 "replicas": [
-                    row for one in cluster if (row := self._replica(one, window)) is not None
+                    row
+                    for directory in cluster
+                    if (row := self._replica(directory, window)) is not None
                 ],
                 "recent": is_busy,
                 "processes": [
@@ -51,7 +53,10 @@ class Live:
                         f"{part}_p{percent}_ns": timed.histogram(hop.process, name).percentile(
                             percent
                         )
-                        for part, name in (("wait", hop.waits), ("work", hop.serves))
+                        for part, name in (
+                            ("wait", hop.wait_histogram),
+                            ("work", hop.service_histogram),
+                        )
                         for percent in (50, 99)
                     }
                     for hop in HOPS
@@ -70,9 +75,9 @@ class Live:
         self._windows[directory] = window = Window(before, now)
         return window
 
-    def _replica(self, directory: Path, own: Window) -> Row | None:
+    def _replica(self, directory: Path, own_window: Window) -> Row | None:
         try:
-            window = own if directory == self.directory else self._window(directory)
+            window = own_window if directory == self.directory else self._window(directory)
         except OperatorError:
             return None
         now = window.after

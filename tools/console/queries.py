@@ -1,4 +1,4 @@
-"""The questions of the page, answered from the index, or by a checkpoint where a value is too large
+"""The page's queries, answered from the index, or by a checkpoint where a value is too large
 for it. One `Queries` serves one request, and sees the index as it was at one moment.
 """
 
@@ -36,22 +36,22 @@ class Queries:
     work: Path
 
     def overview(self) -> Row:
-        """How far the index is, and the types of actors."""
-        facts = dict(self.database.execute("select name, value from facts").fetchall())
+        """The indexer's progress, and the actor types."""
+        metadata = dict(self.database.execute("select name, value from metadata").fetchall())
         types = self._column("select distinct actor from fields order by actor")
-        return facts | {"steps": self._last_step(), "types": types}
+        return metadata | {"steps": self._last_step(), "types": types}
 
     def locate(self, position: str = "", time_ms: int | None = None) -> Row:
         """The last step up to INDEX, INDEX.ORDINAL or a time."""
         if time_ms is not None:
             return {"step": self._step_at("time_ns", ((time_ms + 1) * NS_PER_MS - 1,))}
         index, ordinal = parse_position(position)
-        place = index, 1 << 32 if ordinal is None else ordinal
-        return {"step": self._step_at("entry, ordinal", place)}
+        wanted = index, 1 << 32 if ordinal is None else ordinal
+        return {"step": self._step_at("entry, ordinal", wanted)}
 
     def actors(self, at: int, actor: str = "", search: str = "", skip: int = 0) -> Row:
         """The actors that exist after a step, with a preview of their state."""
-        found = self.database.execute(
+        matches = self.database.execute(
             """select id, actor, key from actors as listed
             where (:actor = '' or actor = :actor) and instr(lower(key), lower(:search))
             and length((select value from changes where actor = listed.id and field = :exists
@@ -62,9 +62,9 @@ class Queries:
         ).fetchall()
         rows = [
             {"actor": name, "key": key, "text": self._preview(id, name, at)}
-            for id, name, key in found[:PAGE_ROWS]
+            for id, name, key in matches[:PAGE_ROWS]
         ]
-        return {"rows": rows, "more": len(found) > PAGE_ROWS}
+        return {"rows": rows, "more": len(matches) > PAGE_ROWS}
 
     def actor(self, at: int, actor: str, key: str, path: list[str], search: str = "") -> Row:
         """A value of an actor after a step. What the actor's latest step changed is marked."""
@@ -75,18 +75,18 @@ class Queries:
         if touch is None or not self._field(id, EXISTS, at)[1]:
             return {"exists": False, "rows": [], "size": 0, "step": None}
         old, new = (self._fields(id, actor, step) for step in (max(0, touch - 1), touch))
-        found: Row = {"exists": True, "step": self._step(touch) if touch else None}
+        view: Row = {"exists": True, "step": self._step(touch) if touch else None}
         if any(None in (old.get(name, b""), new.get(name, b"")) for name in path[:1] or old | new):
             request = {"ask": "view", "actor": [actor, key], "path": path, "find": search}
-            return found | self._ask(touch, request)
+            return view | self._ask(touch, request)
         before, after = (
             values.value_at(
-                {name: values.decoded(body) for name, body in one.items() if body}, path
+                {name: values.decoded(body) for name, body in fields.items() if body}, path
             )
-            for one in (old, new)
+            for fields in (old, new)
         )
         rows = values.rows_of(values.listing(before, search), values.listing(after, search))
-        return found | {"rows": rows, "size": values.size_of(after)}
+        return view | {"rows": rows, "size": values.size_of(after)}
 
     def change(self, at: int, actor: str, key: str, path: list[str]) -> Row:
         """The last step up to `at` that changed a value: {"step", "was", "text"}. The step is None
@@ -103,10 +103,10 @@ class Queries:
             "order by step desc",
             (id, path[0], since),
         )
-        was, mark = ABSENT, values.fingerprint(value)
+        was, digest = ABSENT, values.fingerprint(value)
         for step, body in earlier:
             was = values.value_at(values.decoded(body or b""), path[1:])
-            if values.fingerprint(was) != mark:
+            if values.fingerprint(was) != digest:
                 break
             since, was = step, ABSENT
             if time.monotonic() > deadline_s:
@@ -131,7 +131,7 @@ class Queries:
         the steps that reached such an actor by way of another one."""
         first = 1 if from_ms is None else self.locate(time_ms=from_ms - 1)["step"] + 1
         last = at if to_ms is None else min(at, self.locate(time_ms=to_ms)["step"])
-        given = {"actor": actor, "key": key, "caller": caller, "message": message, "error": error}
+        terms = {"actor": actor, "key": key, "caller": caller, "message": message, "error": error}
         filters = {
             "step between :first and :last": True,
             "actor = :actor": actor and not key,
@@ -141,7 +141,7 @@ class Queries:
             "instr(lower(status || ' ' || outcome), lower(:error))": error,
         }
         where = " and ".join(text for text, is_used in filters.items() if is_used)
-        named: Row = given | {"first": first, "last": last}
+        named: Row = terms | {"first": first, "last": last}
         sources: list[tuple[str, Row]] = [(f"steps where {where}", named)]
         if key:
             ids = self._column(
@@ -154,7 +154,7 @@ class Queries:
             direct = "key = :key and :actor in ('', actor)"
             sources = [(f"{reached} where {where}", named | {"id": id}) for id in ids]
             sources.append((f"steps where {where} and {direct}", named))
-        found = {
+        by_step = {
             row[0]: row
             for source, parameters in sources
             for row in self.database.execute(
@@ -162,8 +162,8 @@ class Queries:
                 parameters,
             )
         }
-        rows = [_step_row(found[step]) for step in sorted(found, reverse=True)[:PAGE_ROWS]]
-        return {"rows": rows, "more": len(found) > PAGE_ROWS}
+        rows = [_step_row(by_step[step]) for step in sorted(by_step, reverse=True)[:PAGE_ROWS]]
+        return {"rows": rows, "more": len(by_step) > PAGE_ROWS}
 
     def summary(self, step: int) -> Row:
         """One step, as a list shows it."""
@@ -171,7 +171,7 @@ class Queries:
 
     def explain(self, step: int) -> Row:
         """One step with its changes, outputs and trace."""
-        found = self._step(step)
+        summary = self._step(step)
         changes: list[Row] = []
         large: list[list[str]] = []
         touched = self.database.execute(
@@ -187,10 +187,10 @@ class Queries:
                     large.append([actor, key, name])
                 elif was != now:
                     rows = values.differences(values.decoded(was), values.decoded(now), (name,))
-                    some = islice(rows, values.DIFFERENCES_MAX)
-                    changes += [{"actor": actor, "key": key} | row for row in some]
+                    shown = islice(rows, values.DIFFERENCES_MAX)
+                    changes += [{"actor": actor, "key": key} | row for row in shown]
         replayed = self._ask(step, {"ask": "explain", "large": large})
-        return found | replayed | {"changes": changes + replayed["changes"]}
+        return summary | replayed | {"changes": changes + replayed["changes"]}
 
     def pytest(self, step: int) -> Row:
         """A test that reproduces a step."""
@@ -206,23 +206,23 @@ class Queries:
         starts = self._column("select step from checkpoints where step < ? order by step desc", at)
         if not starts:
             return {"step": None}
-        found = self._ask(at, {"ask": "last_change"} | request)
-        if found:
-            step = self._step_at("entry, ordinal", tuple(found.pop("position")))
-            return found | {"step": step}
+        change = self._ask(at, {"ask": "last_change"} | request)
+        if change:
+            step = self._step_at("entry, ordinal", tuple(change.pop("position")))
+            return change | {"step": step}
         peek = {"ask": "peek"} | request
-        later, mark = starts[0], checkpoints.ask(self.work, starts[0], peek)
+        later, digest = starts[0], checkpoints.ask(self.work, starts[0], peek)
         for start in starts[1:]:
-            is_over = later <= since or time.monotonic() > deadline_s
-            if is_over or checkpoints.ask(self.work, start, peek) != mark:
+            must_stop = later <= since or time.monotonic() > deadline_s
+            if must_stop or checkpoints.ask(self.work, start, peek) != digest:
                 break
             later = start
         return {"resume": later} if later else {"step": None}
 
     def _ask(self, step: int, request: Row) -> Row:
         """Ask the nearest checkpoint before a step. If that one is gone, an earlier one will do."""
-        found = self.database.execute("select entry, ordinal from steps where step = ?", (step,))
-        request = request | {"position": found.fetchone()}
+        cursor = self.database.execute("select entry, ordinal from steps where step = ?", (step,))
+        request = request | {"position": cursor.fetchone()}
         *nearer, first = self._column(
             "select step from checkpoints where step < ? order by step desc", max(1, step)
         )
@@ -255,10 +255,10 @@ class Queries:
         return _step_row(row)
 
     def _id(self, actor: str, key: str) -> int:
-        found = self._column("select id from actors where actor = ? and key = ?", actor, key)
-        if not found:
+        ids = self._column("select id from actors where actor = ? and key = ?", actor, key)
+        if not ids:
             raise OperatorError(f"No command has reached {actor} {key!r}.")
-        return found[0]
+        return ids[0]
 
     def _field(self, id: int, name: str, at: int) -> tuple[int, bytes | None]:
         """The step at which a field was last recorded, and what was recorded."""

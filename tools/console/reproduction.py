@@ -1,7 +1,7 @@
 """One step of a log as a pytest function that needs no log: it puts the actors that the step used
 into a `Scenario`, takes the step, and asserts what happened.
 
-Each version of the test is run before it is offered, so one that does not reproduce the step says so.
+The test is run before it is offered, and gets a comment if it does not reproduce the step.
 """
 
 from collections.abc import Sequence
@@ -48,14 +48,14 @@ class Reproduction:
     _refusal: str = field(default="", init=False)
 
     def before(self) -> None:
-        """Write down the actors and the step."""
+        """Record the actors and the step."""
         source = self._source
         self._before = {actor: fingerprint(self._instance(actor)) for actor in self.actors}
         if sum(map(len, self._before.values())) > STATE_BYTES_MAX:
-            place = f"{self.entry.index}.{self.ordinal}"
+            position = f"{self.entry.index}.{self.ordinal}"
             self._refusal = (
                 "The actors are too large for a test. Debug the step in place instead: "
-                f"leftfold replay DIR --to {place} --pdb"
+                f"leftfold replay DIR --to {position} --pdb"
             )
             return
         for actor in self.actors:
@@ -67,14 +67,14 @@ class Reproduction:
             self._action = self._command()
 
     def after(self) -> None:
-        """Write down the actors that have changed."""
+        """Record the actors that changed."""
         for actor in () if self._refusal else self.actors:
             instance = self._instance(actor)
             if instance is not None and fingerprint(instance) != self._before[actor]:
-                found = f"scenario.actor({self._class(actor)}, {self._key(actor)})"
+                expression = f"scenario.actor({self._class(actor)}, {self._key(actor)})"
                 self._asserts += [
-                    f"assert {found}.{name} == {self._source.of(getattr(instance, name))}"
-                    for name in (one.name for one in instance.__attrs_attrs__)
+                    f"assert {expression}.{name} == {self._source.of(getattr(instance, name))}"
+                    for name in (attribute.name for attribute in instance.__attrs_attrs__)
                 ]
 
     def source(self, outputs: Sequence[memoryview], has_failed: bool) -> str:
@@ -135,12 +135,12 @@ class Reproduction:
                     timer, app.decode(result.message_id, result.body, result.version)
                 )
             actor, message = app.commands[tag].actor, app.decode(tag, body, version)
-            named = self._key((actor.id, key))
+            key_source = self._key((actor.id, key))
         except Exception:  # noqa: BLE001 - the machine refused it too
             return ""
         self._caller = self.machine.state.sessions.table.caller or ""
         caller = f", caller={source.of(self._caller)}" if self._caller else ""
-        return f"scenario.ask({named}, {source.of(message)}{caller})"
+        return f"scenario.ask({key_source}, {source.of(message)}{caller})"
 
     def _timer(self, timer: Timer) -> str:
         if timer.message_id != EFFECT:
@@ -149,8 +149,8 @@ class Reproduction:
             self._given.append(f"scenario.given_timer({key}, {message})")
             return "scenario.advance()"
         effect = decode_effect(timer.body)
-        is_over = effect.give_up_ns <= self.entry.time_ns and effect.give_up_ns != CANCELLED_NS
-        return self._finish(timer, GaveUp()) if is_over else ""
+        has_expired = effect.give_up_ns <= self.entry.time_ns and effect.give_up_ns != CANCELLED_NS
+        return self._finish(timer, GaveUp()) if has_expired else ""
 
     def _finish(self, timer: Timer, result: object) -> str:
         source, effect, actor = (
@@ -183,6 +183,6 @@ def _passes(text: str, name: str) -> bool:
         return error.name == "pytest"
     except CommandFailed as error:
         return error.status == Status.FAILED and "# The handler raised" in text
-    except BaseException:  # noqa: BLE001 - pytest's failures are no Exception
+    except BaseException:  # noqa: BLE001 - pytest's failures are not Exceptions
         return False
     return "# The handler raised" not in text

@@ -70,7 +70,7 @@ class ConsoleServer(ThreadingHTTPServer):
         self.live = Live(self.directory)
         self.generation = 0
         """Counts how often indexing has started. Step numbers are valid in one generation only."""
-        self.working = threading.BoundedSemaphore(REQUESTS_MAX)
+        self.request_slots = threading.BoundedSemaphore(REQUESTS_MAX)
         self._lock = threading.Lock()
         self._files = ExitStack()
         super().__init__((HOST, port), _Handler)
@@ -79,7 +79,7 @@ class ConsoleServer(ThreadingHTTPServer):
         self._start_indexer()
         return self
 
-    def __exit__(self, *raised: object) -> None:
+    def __exit__(self, *exc_info: object) -> None:
         self._stop_indexer()
         self.server_close()
 
@@ -89,7 +89,7 @@ class ConsoleServer(ThreadingHTTPServer):
         return f"http://{HOST}:{self.server_address[1]}/"
 
     def service_actions(self) -> None:
-        """Called by `serve_forever`, on the main thread: the indexer dies with its parent thread."""
+        """Called on the main thread, which matters: the indexer dies with its parent thread."""
         if self._indexer.poll() == EXIT_LOG_REWRITTEN:
             with self._lock:
                 self._stop_indexer()
@@ -97,21 +97,23 @@ class ConsoleServer(ThreadingHTTPServer):
 
     def answer(self, name: str, arguments: dict[str, Any]) -> Row:
         """The answer of one of the ROUTES."""
-        own: dict[str, Callable[..., Row]] = {"live": self._live, "sql": self._sql}
-        if name in own:
-            return _call(own[name], arguments)
+        local_routes: dict[str, Callable[..., Row]] = {"live": self._live, "sql": self._sql}
+        if name in local_routes:
+            return _call(local_routes[name], arguments)
         with self._lock:
             work, generation, code = self._work, self.generation, self._indexer.poll()
             database = sqlite3.connect(work / DATABASE, timeout=60)
         with closing(database):
             database.execute("begin")
-            found = _call(getattr(Queries(database, work), name), arguments)
+            response = _call(getattr(Queries(database, work), name), arguments)
         if name == "overview":
             if code not in (None, EXIT_LOG_REWRITTEN):
-                found.setdefault("error", f"The indexer exited with code {code}: see the terminal.")
+                response.setdefault(
+                    "error", f"The indexer exited with code {code}: see the terminal."
+                )
             about = {"app": self.identity.app, "directory": str(self.directory)}
-            found |= about | {"generation": generation}
-        return found
+            response |= about | {"generation": generation}
+        return response
 
     def _live(self) -> Row:
         cluster: list[Path] = []
@@ -146,7 +148,7 @@ class ConsoleServer(ThreadingHTTPServer):
             [sys.executable, "-P", "-m", f"{__package__}.indexer", *map(str, arguments)],
             env=environment_of(self.identity) | {"PYTHONDONTWRITEBYTECODE": "1"},
             stdin=subprocess.DEVNULL,
-            stdout=subprocess.DEVNULL,  # Whatever the handlers print, they have printed before.
+            stdout=subprocess.DEVNULL,  # The replica has already shown what handlers print.
         )
 
     def _stop_indexer(self) -> None:
@@ -192,7 +194,7 @@ class _Handler(BaseHTTPRequestHandler):
         else:
             try:
                 arguments = msgspec.json.decode(self.rfile.read(int(length)), type=dict[str, Any])
-                with self.server.working:
+                with self.server.request_slots:
                     answer = self.server.answer(name, arguments)
             except (OperatorError, msgspec.DecodeError) as error:
                 self._refuse(HTTPStatus.BAD_REQUEST, str(error))

@@ -1,4 +1,4 @@
-"""What a checkpoint can be asked. Each request gets a fork of its own, replays up to the position
+"""The requests that a checkpoint serves. Each runs in its own fork, replays up to the position
 that it names, and exits; so nothing here has to leave the machine usable.
 """
 
@@ -32,7 +32,7 @@ COMPARED_BYTES_MAX = 2 << 20
 
 @define(eq=False)
 class TimeTravel:
-    """The machine after a whole entry, and the way to the entries that follow."""
+    """The machine after a whole entry, and where to find the entries that follow."""
 
     machine: Machine
     work: Path
@@ -57,13 +57,13 @@ class TimeTravel:
         return methods[request.pop("ask")](**request)
 
     def view(self, position: Position | None, actor: list[str], path: list[str], find: str) -> Row:
-        """The children of a value after a step, with those marked that the step changed."""
+        """The children of a value after a step, marking those that the step changed."""
 
-        def look() -> tuple[Any, int]:
+        def capture() -> tuple[Any, int]:
             value = self._reader(actor, path)()
             return values.listing(value, find), values.size_of(value)
 
-        before, after, _ = self._around(position, look, look)
+        before, after, _ = self._around(position, capture, capture)
         return {"rows": values.rows_of(before[0], after[0]), "size": after[1]}
 
     def peek(self, actor: list[str], path: list[str]) -> Row:
@@ -74,13 +74,13 @@ class TimeTravel:
         """The last step from here up to a position that changed a value."""
         read, end = self._reader(actor, path), tuple(position)
         last = values.fingerprint(read())
-        found: Row = {}
+        change: Row = {}
         running: Position = (0, 0)
 
         def finished() -> None:
-            nonlocal last, found
+            nonlocal last, change
             if running <= end and (now := values.fingerprint(read())) != last:
-                found, last = {"position": running, "bodies": (last, now)}, now
+                change, last = {"position": running, "bodies": (last, now)}, now
 
         def watch(ordinal: int) -> None:
             nonlocal running
@@ -95,38 +95,40 @@ class TimeTravel:
             if self.machine.state is not state:
                 read = self._reader(actor, path)
             finished()
-        if found:
-            found["was"], found["text"] = map(_text_of_body, found.pop("bodies"))
-        return found
+        if change:
+            change["was"], change["text"] = map(_text_of_body, change.pop("bodies"))
+        return change
 
     def explain(self, position: Position, large: list[list[str]]) -> Row:
         """The trace and the outputs of a step, and how it changed these [actor, key, field]."""
         tracers: list[Tracer] = []
 
-        def look() -> tuple[dict[int, Timer], list[bytes]]:
-            bodies = [values.fingerprint(self._reader(one[:2], one[2:])()) for one in large]
+        def capture() -> tuple[dict[int, Timer], list[bytes]]:
+            bodies = [
+                values.fingerprint(self._reader(location[:2], location[2:])()) for location in large
+            ]
             return dict(self.machine.state.timers.by_id), bodies
 
         def before() -> Any:
-            seen = look()
+            captured = capture()
             tracers.append(Tracer(self.machine.app, self._sources()))
             tracers[0].start()
-            return seen
+            return captured
 
         def after() -> Any:
             tracers[0].stop()
-            return look()
+            return capture()
 
         (old_timers, old), (new_timers, new), outputs = self._around(position, before, after)
         described = [describe(slot, self.machine.app) for slot in outputs]
         changes: list[Row] = []
         for (actor, key, name), was, now in zip(large, old, new, strict=True):
             if was != now:
-                found: Iterator[Row] = iter([{"path": [name], "was": "…", "text": "(changed)"}])
+                rows: Iterator[Row] = iter([{"path": [name], "was": "…", "text": "(changed)"}])
                 if len(was) + len(now) <= 2 * COMPARED_BYTES_MAX:
-                    found = values.differences(values.decoded(was), values.decoded(now), (name,))
-                some = islice(found, values.DIFFERENCES_MAX)
-                changes += [{"actor": actor, "key": key} | row for row in some]
+                    rows = values.differences(values.decoded(was), values.decoded(now), (name,))
+                shown = islice(rows, values.DIFFERENCES_MAX)
+                changes += [{"actor": actor, "key": key} | row for row in shown]
         timers = [
             *(("removed", timer) for id, timer in old_timers.items() if id not in new_timers),
             *(("added", timer) for id, timer in new_timers.items() if id not in old_timers),
@@ -136,11 +138,15 @@ class TimeTravel:
             "truncated": tracers[0].is_truncated,
             "changes": changes,
             "events": [
-                {"actor": one["actor"], "key": str(one["key"]), "text": output_text(one)[6:]}
-                for one in described
-                if "event" in one
+                {
+                    "actor": output["actor"],
+                    "key": str(output["key"]),
+                    "text": output_text(output)[6:],
+                }
+                for output in described
+                if "event" in output
             ],
-            "timers": [self._timer(*one) for one in timers[: values.ROWS_MAX]],
+            "timers": [self._timer(*change) for change in timers[: values.ROWS_MAX]],
         }
 
     def used_actors(self, position: Position) -> Row:
@@ -153,10 +159,11 @@ class TimeTravel:
         self._strict = True
         self._run(entry, position[1], before, lambda: self.machine.observe())
         types = self.machine.app.actor_types
-        used = {one for one in used if not types[one[0]].is_keyless}
+        used = {actor for actor in used if not types[actor[0]].is_keyless}
         return {
             "actors": [
-                (id, key.hex()) for id, key in sorted(one for one in used if one[1] is not None)
+                (id, key.hex())
+                for id, key in sorted(actor for actor in used if actor[1] is not None)
             ]
         }
 
@@ -195,13 +202,13 @@ class TimeTravel:
     def _run(
         self, entry: Entry, ordinal: int, before: Callable[[], Any], after: Callable[[], Any]
     ) -> tuple[Any, Any, list[memoryview]]:
-        seen: list[Any] = []
+        captured: list[Any] = []
 
-        def watch(beginning: int) -> None:
-            if beginning == ordinal and not seen:
-                seen.append(before())
-            elif beginning > ordinal and len(seen) == 1:
-                seen.append(after())
+        def watch(starting: int) -> None:
+            if starting == ordinal and not captured:
+                captured.append(before())
+            elif starting > ordinal and len(captured) == 1:
+                captured.append(after())
 
         self._watch(watch)
         body = memoryview(entry.body)
@@ -213,7 +220,7 @@ class TimeTravel:
         watch(ordinal)  # For a command that reached no handler.
         watch(ordinal + 1)
         header = EntryHeader(entry.index, 0, entry.time_ns, entry.kind)
-        return seen[0], seen[1], by_ordinal(header, body, egress).get(ordinal, [])
+        return captured[0], captured[1], by_ordinal(header, body, egress).get(ordinal, [])
 
     def _watch(self, watch: Watch | None) -> None:
         self.machine = with_watch(self.machine, watch, self.skips, self.load, self._strict)
@@ -221,7 +228,9 @@ class TimeTravel:
     def _reader(self, actor: list[str], path: list[str]) -> Callable[[], Any]:
         """A function that returns the value at a path of the actor [type, key]."""
         app, (name, label) = self.machine.app, actor
-        type_ = next((one for one in app.actor_types.values() if one.name == name), None)
+        type_ = next(
+            (actor_type for actor_type in app.actor_types.values() if actor_type.name == name), None
+        )
         if type_ is None:
             return lambda: ABSENT
         key_type: Any = type_.key
@@ -233,7 +242,10 @@ class TimeTravel:
         build = self.machine.build
         if self.load is None or build is None or not build.sources:
             return {}
-        return {name: one.text for name, one in SourceArchive.unpack(build.sources).modules.items()}
+        return {
+            name: module.text
+            for name, module in SourceArchive.unpack(build.sources).modules.items()
+        }
 
     def _timer(self, change: str, timer: Timer) -> Row:
         app, kind, id, body = self.machine.app, "timer", timer.message_id, timer.body

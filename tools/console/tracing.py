@@ -1,7 +1,7 @@
 """Records the calls that one step makes in the application's code: each line that ran, and the
 local values that it left.
 
-Frames of leftfold's machinery and of libraries are passed over, but what they call is recorded.
+Frames of leftfold's machinery and of libraries are skipped, but what they call is recorded.
 """
 
 import linecache
@@ -75,7 +75,8 @@ class Tracer:
         is_generated = code.co_filename.startswith("<attrs") or code.co_name.startswith("<")
         if is_generated or frame.f_globals.get("__name__") not in self._modules:
             return None
-        call = next((one for one in self.calls if one.frame is frame), None)  # A generator resumes.
+        # A generator may be resuming.
+        call = next((known for known in self.calls if known.frame is frame), None)
         if call is None:
             if len(self.calls) >= CALLS_MAX:
                 self.is_truncated = True
@@ -109,18 +110,18 @@ class Tracer:
 
     def _locals(self, frame: FrameType) -> dict[str, str]:
         """The local variables as text; an actor counts as one variable for each field."""
-        found: dict[str, str] = {}
+        variables: dict[str, str] = {}
         for name, value in frame.f_locals.items():
             if type(value) in self._classes:
-                found |= {f"{name}.{label}": _text(item) for label, item in children(value)}
+                variables |= {f"{name}.{label}": _text(item) for label, item in children(value)}
             elif not isinstance(value, Context):
-                found[name] = _text(value)
-        return found
+                variables[name] = _text(value)
+        return variables
 
     def _describe(self, call: Call) -> Row:
         code, module = call.frame.f_code, call.frame.f_globals["__name__"]
-        kept = self.sources.get(module)
-        lines = kept.split("\n") if kept else linecache.getlines(code.co_filename)
+        stored = self.sources.get(module)
+        lines = stored.split("\n") if stored else linecache.getlines(code.co_filename)
         last = max(end or 0 for _, end, _, _ in code.co_positions())
         return {
             "name": code.co_qualname,

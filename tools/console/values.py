@@ -37,22 +37,25 @@ def is_container(value: object) -> bool:
 def children(value: Any) -> Iterator[tuple[str, Any]]:
     """The fields or items of a value, with their labels."""
     if is_record(value.__class__):
-        return ((one.name, getattr(value, one.name, ABSENT)) for one in fields_of(value.__class__))
+        return (
+            (attribute.name, getattr(value, attribute.name, ABSENT))
+            for attribute in fields_of(value.__class__)
+        )
     if isinstance(value, Mapping):
         return ((label_of(key), item) for key, item in cast(Mapping[Any, Any], value).items())
     items = cast(Iterable[Any], value) if is_container(value) else ()
-    return ((str(at), item) for at, item in enumerate(items))
+    return ((str(index), item) for index, item in enumerate(items))
 
 
 def child(value: Any, label: str) -> Any:
     """The field or item with this label. Keys of the types that a Table takes need no search."""
     if isinstance(value, Mapping):
         mapping = cast(Mapping[Any, Any], value)
-        readings: list[object] = [label]
-        for read in (int, bytes.fromhex):
+        candidates: list[object] = [label]
+        for parse in (int, bytes.fromhex):
             with suppress(ValueError):
-                readings.append(read(label))
-        for key in readings:
+                candidates.append(parse(label))
+        for key in candidates:
             if key in mapping:
                 return mapping[key]
         if type(next(iter(mapping), "")) in (str, int, bytes):
@@ -90,8 +93,8 @@ def text_of(value: Any, depth: int = 0) -> str | None:
     if value is ABSENT:
         return None
     if not is_container(value):
-        shown = plain(value)
-        text = json.dumps(shown, ensure_ascii=False) if isinstance(shown, str) else str(shown)
+        scalar = plain(value)
+        text = json.dumps(scalar, ensure_ascii=False) if isinstance(scalar, str) else str(scalar)
         return text if len(text) <= TEXT_MAX or not depth else f"{text[:TEXT_MAX]}…"
     is_named = isinstance(value, Mapping) or is_record(value.__class__)
     first = list(islice(children(value), PREVIEW_ITEMS + 1 if depth < 2 else 1))
@@ -113,14 +116,14 @@ def size_of(value: Any) -> int:
 
 def listing(value: Any, search: str = "") -> dict[str, tuple[str | None, int, bytes]]:
     """Text, size and fingerprint of the first children whose label contains `search`."""
-    found: Iterable[tuple[str, Any]] = children(value)
+    items: Iterable[tuple[str, Any]] = children(value)
     if search:
         exact = child(value, search)
-        found = [(search, exact)] if exact is not ABSENT and size_of(value) > ROWS_MAX else found
-        found = ((label, item) for label, item in found if search in label)
+        items = [(search, exact)] if exact is not ABSENT and size_of(value) > ROWS_MAX else items
+        items = ((label, item) for label, item in items if search in label)
     return {
         label: (text_of(item), size_of(item), fingerprint(item))
-        for label, item in islice(found, ROWS_MAX)
+        for label, item in islice(items, ROWS_MAX)
     }
 
 
@@ -129,11 +132,11 @@ def rows_of(
     after: Mapping[str, tuple[str | None, int, bytes]],
 ) -> list[Row]:
     """Two listings as the page shows them: the later one, with the differences marked."""
-    nothing = None, 0, b""
+    missing = None, 0, b""
     removed = [label for label in before if label not in after and len(after) < ROWS_MAX]
     rows: list[Row] = []
     for label in (*after, *removed):
-        old, new = before.get(label, nothing), after.get(label, nothing)
+        old, new = before.get(label, missing), after.get(label, missing)
         row: Row = {"label": label, "text": new[0], "size": new[1], "changed": old[2] != new[2]}
         rows.append(row | ({"was": old[0]} if row["changed"] else {}))
     return rows

@@ -21,7 +21,7 @@ HERE = Path(__file__).parent
 IMAGE_USER = 10001
 LABEL = re.compile(r"[a-z]([a-z0-9-]{0,29}[a-z0-9])?")
 """Names that are valid for a user, a unit, a host and a service alike."""
-FROM_VARIABLES = "# Each replica has its address and its certificate in LEFTFOLD_* variables."
+FROM_ENVIRONMENT = "# Each replica has its address and its certificate in LEFTFOLD_* variables."
 
 
 class FileTemplate(Template):
@@ -45,7 +45,8 @@ class Deployment:
             raise OperatorError(f"{self.app!r} does not name an app: write module:attribute.")
         if not LABEL.fullmatch(self.name):
             raise OperatorError(
-                f"{self.name!r} cannot name a service: give --name with up to 31 lowercase letters, digits and hyphens."
+                f"{self.name!r} cannot name a service: give --name with up to 31 lowercase "
+                "letters, digits and hyphens."
             )
         for host in self.hosts:
             host_and_port(address_text((host, 7800)))
@@ -53,7 +54,8 @@ class Deployment:
                 raise OperatorError(f"{host} was given twice: name each machine once.")
         if self.backup and not re.fullmatch(r"(s3://|/)[\w./=+-]+", self.backup):
             raise OperatorError(
-                f"{self.backup!r} is not a valid backup location: write s3://BUCKET/PREFIX, or an absolute path without spaces."
+                f"{self.backup!r} is not a valid backup location: write s3://BUCKET/PREFIX, or an "
+                "absolute path without spaces."
             )
 
     def systemd(self) -> dict[str, str]:
@@ -64,12 +66,12 @@ class Deployment:
         files = {f"{self.name}.service": self._fill("unit.service", writable=writable)}
         state = f"/var/lib/{self.name}"
         for host in self.hosts:
-            own = (
+            per_host = (
                 f'\n# This machine.\npeer-address = "{address_text((host, 7800))}"\n'
                 f'tls-certificate = "{host}.pem"\ntls-key = "{host}.key"'
             )
             files[f"{host}/leftfold.toml"] = self._settings(
-                f"{state}/data", f"{state}/backups", own
+                f"{state}/data", f"{state}/backups", per_host
             )
         return files
 
@@ -90,7 +92,8 @@ class Deployment:
         """A StatefulSet with what it needs, for `kubectl apply -k`."""
         if not re.fullmatch(r"[a-z0-9]([a-z0-9-]*[a-z0-9])?", namespace):
             raise OperatorError(
-                f"{namespace!r} is not a valid namespace: use lowercase letters, digits and hyphens."
+                f"{namespace!r} is not a valid namespace: use lowercase letters, digits and "
+                "hyphens."
             )
         keys = "\n".join(
             f"      - certificates/{host}.{kind}" for host in self.hosts for kind in ("pem", "key")
@@ -106,24 +109,30 @@ class Deployment:
     def _container(self, backups: str, **paths: str) -> dict[str, str]:
         if self.backup.startswith("/"):
             raise OperatorError(
-                f"No volume is mounted at {self.backup}: give --backup s3://BUCKET/PREFIX, or leave it out for {backups}."
+                f"No volume is mounted at {self.backup}: give --backup s3://BUCKET/PREFIX, or "
+                f"leave it out for {backups}."
             )
         files = {
             name: (HERE / name).read_text()
             for name in ("Containerfile", "Containerfile.dockerignore")
         }
-        settings = self._settings("/data/replica", backups, FROM_VARIABLES, **paths)
+        settings = self._settings("/data/replica", backups, FROM_ENVIRONMENT, **paths)
         return files | {"leftfold.toml": settings}
 
     def _settings(
-        self, data: str, backups: str, own: str, authority: str = "ca.pem", tokens: str = "tokens"
+        self,
+        data: str,
+        backups: str,
+        per_host: str,
+        authority: str = "ca.pem",
+        tokens: str = "tokens",
     ) -> str:
         members = [f"{id}={address_text((host, 7800))}" for id, host in enumerate(self.hosts, 1)]
         text = self._fill(
             "leftfold.toml",
             app=self.app,
             data=data,
-            own=own,
+            per_host=per_host,
             authority=authority,
             tokens=tokens,
             cluster=self.cluster,

@@ -36,8 +36,8 @@ def main(folder: Path) -> None:
     if oldest is None:
         sys.exit(f"Wheels are built by the oldest Python: put python{PYTHONS[0]} on the PATH.")
     folder.mkdir(parents=True, exist_ok=True)
-    with tempfile.TemporaryDirectory(prefix="leftfold-wheels-") as place:
-        scratch = Path(place)
+    with tempfile.TemporaryDirectory(prefix="leftfold-wheels-") as scratch_name:
+        scratch = Path(scratch_name)
         tools = scratch / "tools/bin"
         run(oldest, "-m", "venv", tools.parent)
         run(tools / "pip", "install", "build", "auditwheel>=6.4", "patchelf")
@@ -48,13 +48,13 @@ def main(folder: Path) -> None:
             machine: build(tools, source, machine, folder)
             for machine in dict.fromkeys((platform.machine(), *MACHINES))
         }
-        own = wheels[platform.machine()]
-        assert own is not None
+        native = wheels[platform.machine()]
+        assert native is not None
         for version, python in pythons.items():
             if python is None:
-                print(f"Not tried on Python {version}: there is no python{version} on the PATH.")
+                print(f"Not tested on Python {version}: there is no python{version} on the PATH.")
                 continue
-            try_bank(python, own, scratch / version)
+            smoke_test(python, native, scratch / version)
             print(f"The README's bank runs on Python {version}.", flush=True)
 
 
@@ -64,8 +64,10 @@ def find_python(version: str) -> Path | None:
     candidates = [shutil.which(f"python{version}"), *pyenv.glob(f"versions/{version}.*/bin/python")]
     for python in filter(None, candidates):
         # pyenv puts programs on the PATH for versions that are not selected, and these fail.
-        ran = subprocess.run([python, "-c", "import ensurepip"], capture_output=True, check=False)
-        if ran.returncode == 0:
+        result = subprocess.run(
+            [python, "-c", "import ensurepip"], capture_output=True, check=False
+        )
+        if result.returncode == 0:
             return Path(python)
     return None
 
@@ -105,11 +107,13 @@ def build(tools: Path, source: Path, machine: str, folder: Path) -> Path | None:
         *raw.iterdir(),
         PATH=f"{tools}:{os.environ['PATH']}",
     )
-    (made,) = tagged.iterdir()
+    (repaired,) = tagged.iterdir()
     for older in folder.glob(f"leftfold-*_{machine}.whl"):  # pip might prefer its tag.
         older.unlink()
-    wheel = Path(shutil.copy(made, folder))
-    print(f"Built {wheel}{', which cannot be tried on this machine' if cross else ''}.", flush=True)
+    wheel = Path(shutil.copy(repaired, folder))
+    print(
+        f"Built {wheel}{', which cannot be tested on this machine' if cross else ''}.", flush=True
+    )
     fetch_dependencies(tools, wheel, machine)
     return wheel
 
@@ -128,9 +132,9 @@ def fetch_dependencies(tools: Path, wheel: Path, machine: str) -> None:
         )
 
 
-def try_bank(python: Path, wheel: Path, place: Path) -> None:
-    """Install the wheel in an empty folder, without an index or a compiler, and run the bank there."""
-    programs = place / "venv/bin"
+def smoke_test(python: Path, wheel: Path, directory: Path) -> None:
+    """Install the wheel in an empty folder, with no index or compiler, and run the bank."""
+    programs = directory / "venv/bin"
     run(python, "-m", "venv", programs.parent)
     run(
         programs / "pip",
@@ -143,7 +147,7 @@ def try_bank(python: Path, wheel: Path, place: Path) -> None:
     )
     readme = (ROOT / "README.md").read_text(encoding="utf-8")
     files = dict(re.findall(r"```python\n# (\w+\.py)\n(.*?)```", readme, re.DOTALL))
-    (place / "bank.py").write_text(files["bank.py"])
+    (directory / "bank.py").write_text(files["bank.py"])
     command = [
         programs / "leftfold",
         "run",
@@ -152,7 +156,7 @@ def try_bank(python: Path, wheel: Path, place: Path) -> None:
         "--json",
         f"--end-with={os.getpid()}",
     ]
-    with subprocess.Popen(command, cwd=place, env={}, stdout=subprocess.PIPE) as replica:
+    with subprocess.Popen(command, cwd=directory, env={}, stdout=subprocess.PIPE) as replica:
         try:
             assert replica.stdout is not None
             events = map(json.loads, replica.stdout)
@@ -161,8 +165,8 @@ def try_bank(python: Path, wheel: Path, place: Path) -> None:
             )
             if port is None:
                 sys.exit(f"The bank does not start with {python}: see above.")
-            (place / "client.py").write_text(files["client.py"].replace("7700", str(port)))
-            printed = run(programs / "python", "-E", place / "client.py")
+            (directory / "client.py").write_text(files["client.py"].replace("7700", str(port)))
+            printed = run(programs / "python", "-E", directory / "client.py")
         finally:
             replica.terminate()
     if f"$ python client.py\n{printed}```" not in readme:
@@ -171,12 +175,12 @@ def try_bank(python: Path, wheel: Path, place: Path) -> None:
 
 def run(*command: str | Path, **variables: str) -> str:
     """Return a program's stdout. If it fails, exit with all its output."""
-    ran = subprocess.run(
+    result = subprocess.run(
         command, env=os.environ | variables, capture_output=True, text=True, check=False
     )
-    if ran.returncode:
-        sys.exit(f"{ran.stdout}{ran.stderr}This has failed: {' '.join(map(str, command))}")
-    return ran.stdout
+    if result.returncode:
+        sys.exit(f"{result.stdout}{result.stderr}Command failed: {' '.join(map(str, command))}")
+    return result.stdout
 
 
 if __name__ == "__main__":

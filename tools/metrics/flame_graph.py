@@ -30,22 +30,22 @@ class Flame:
 class Flames:
     """The py-spy processes, one for each process that is observed."""
 
-    started: dict[str, subprocess.Popen[bytes]]
-    place: Path
+    samplers: dict[str, subprocess.Popen[bytes]]
+    directory: Path
 
     @classmethod
-    def start(cls, pids: Mapping[str, int], seconds: float, place: Path) -> "Flames":
-        """Sample each process for `seconds`, writing the results to files in `place`."""
+    def start(cls, pids: Mapping[str, int], seconds: float, directory: Path) -> "Flames":
+        """Sample each process for `seconds`, writing the results to files in `directory`."""
         program = find()
         if program is None:
-            return cls({}, place)
+            return cls({}, directory)
         return cls(
             {
                 name: subprocess.Popen(
                     [
                         *(program, "record", "--pid", str(pid), "--format", "raw", "--function"),
                         *("--rate", str(RATE_PER_S), "--duration", str(max(1, round(seconds)))),
-                        *("--output", str(place / name), "--nonblocking"),
+                        *("--output", str(directory / name), "--nonblocking"),
                     ],
                     stdin=subprocess.DEVNULL,
                     stdout=subprocess.DEVNULL,
@@ -53,14 +53,14 @@ class Flames:
                 )
                 for name, pid in pids.items()
             },
-            place,
+            directory,
         )
 
     def collect(self) -> dict[str, Flame]:
         """Wait until all have finished."""
-        return {name: self._collected(name, process) for name, process in self.started.items()}
+        return {name: self._wait_for(name, process) for name, process in self.samplers.items()}
 
-    def _collected(self, name: str, process: subprocess.Popen[bytes]) -> Flame:
+    def _wait_for(self, name: str, process: subprocess.Popen[bytes]) -> Flame:
         try:
             _, errors = process.communicate(timeout=GRACE_S)
         except subprocess.TimeoutExpired:
@@ -70,11 +70,11 @@ class Flames:
                 None, f"py-spy did not finish within {GRACE_S:.0f} s after the time it was given."
             )
         try:
-            text = (self.place / name).read_text()
+            text = (self.directory / name).read_text()
         except OSError:
             text = ""
         if process.returncode or not text.strip():
-            return Flame(None, _why(errors.decode(errors="replace"), process.returncode))
+            return Flame(None, _failure_reason(errors.decode(errors="replace"), process.returncode))
         return Flame(tree_of(text))
 
 
@@ -99,23 +99,23 @@ def tree_of(text: str) -> dict[str, Any]:
         for frame in stack.split(";"):
             node = node["children"].setdefault(frame, {"name": frame, "value": 0, "children": {}})
             node["value"] += int(count)
-    return _listed(root)
+    return _with_sorted_children(root)
 
 
-def _listed(node: dict[str, Any]) -> dict[str, Any]:
+def _with_sorted_children(node: dict[str, Any]) -> dict[str, Any]:
     children = sorted(node["children"].values(), key=lambda child: (-child["value"], child["name"]))
-    return node | {"children": [_listed(child) for child in children]}
+    return node | {"children": [_with_sorted_children(child) for child in children]}
 
 
-def _why(errors: str, code: int) -> str:
+def _failure_reason(errors: str, code: int) -> str:
     if "permission denied" in errors.lower() or "not permitted" in errors.lower():
         return (
-            "py-spy is not allowed to read the processes: profile as root, or allow ptrace (in a container "
-            "--cap-add SYS_PTRACE, else kernel.yama.ptrace_scope)."
+            "py-spy is not allowed to read the processes: profile as root, or allow ptrace (in a "
+            "container --cap-add SYS_PTRACE, else kernel.yama.ptrace_scope)."
         )
     detail = " ".join(errors.split())[-300:]
     return (
         f"py-spy found no stacks (code {code}): {detail}"
         if detail
-        else "The process slept all the time."
+        else "The process was idle the whole time."
     )

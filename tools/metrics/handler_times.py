@@ -72,31 +72,31 @@ class HandlerNames:
 
 def measure_handlers(window: Window, names: HandlerNames) -> list[HandlerTime]:
     """The handlers that were called, sorted by total time, longest first."""
-    whole = handler_counts(window.after)
+    totals = handler_counts(window.after)
     before = {} if window.before is window.after else handler_counts(window.before)
     rows: list[tuple[int, int, float | None]] = []
-    for id, (calls, timed, timed_ns) in whole.items():
-        was = before.get(id, (0, 0, 0))
-        if calls < was[0]:  # The replica has restarted.
-            was = (0, 0, 0)
-        if calls == was[0]:
+    for id, (calls, timed, timed_ns) in totals.items():
+        previous = before.get(id, (0, 0, 0))
+        if calls < previous[0]:  # The replica has restarted.
+            previous = (0, 0, 0)
+        if calls == previous[0]:
             continue
         # Too few calls were timed in the window: take the average since the start.
-        each = timed_ns / timed if timed else None
-        if timed > was[1]:
-            each = (timed_ns - was[2]) / (timed - was[1])
-        rows.append((id, calls - was[0], each))
-    all_ns = sum(calls * (each or 0.0) for _, calls, each in rows)
-    span_ns = window.seconds * 1e9 or all_ns
+        mean_ns = timed_ns / timed if timed else None
+        if timed > previous[1]:
+            mean_ns = (timed_ns - previous[2]) / (timed - previous[1])
+        rows.append((id, calls - previous[0], mean_ns))
+    total_ns = sum(calls * (mean_ns or 0.0) for _, calls, mean_ns in rows)
+    span_ns = window.seconds * 1e9 or total_ns
     times = [
         HandlerTime(
             *names.of_message(id),
             calls,
-            each,
-            calls * (each or 0.0) / span_ns if span_ns else 0.0,
+            mean_ns,
+            calls * (mean_ns or 0.0) / span_ns if span_ns else 0.0,
             calls / window.seconds if window.seconds else None,
         )
-        for id, calls, each in rows
+        for id, calls, mean_ns in rows
     ]
     return sorted(times, key=lambda time: (-time.share, -time.calls, time.message))
 
@@ -109,8 +109,8 @@ def handler_counts(reading: Reading) -> dict[int, tuple[int, int, int]]:
     logic = reading.roles.get(LOGIC)
     words = () if logic is None else logic.words.get(WORDS, ())
     counts: dict[int, tuple[int, int, int]] = {}
-    for at in range(0, len(words), HANDLER_WORDS):
-        id, calls, timed, timed_ns = (words[at + word] for word in range(HANDLER_WORDS))
+    for offset in range(0, len(words), HANDLER_WORDS):
+        id, calls, timed, timed_ns = (words[offset + word] for word in range(HANDLER_WORDS))
         if calls:
             counts[id] = (calls, timed, timed_ns)
     return counts

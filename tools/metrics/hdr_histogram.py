@@ -78,21 +78,21 @@ def _index(value: int) -> int:
 def _payload(counts: dict[int, int]) -> bytes:
     """Counts as zigzag varints; a run of zeros is its length, negative."""
     payload = bytearray()
-    following = 0
+    next_index = 0
     for index in sorted(counts):
-        if index > following:
-            payload += _varint(following - index)
+        if index > next_index:
+            payload += _varint(next_index - index)
         payload += _varint(counts[index])
-        following = index + 1
+        next_index = index + 1
     return bytes(payload)
 
 
 def _varint(number: int) -> bytes:
     """ZigZag LEB128 in at most nine bytes, the ninth with all of its bits."""
-    left = number << 1 if number >= 0 else (-number << 1) - 1
+    remaining = number << 1 if number >= 0 else (-number << 1) - 1
     encoded = bytearray()
-    while left > 0x7F and len(encoded) < 8:
-        encoded.append(left & 0x7F | 0x80)
-        left >>= 7
-    encoded.append(left)
+    while remaining > 0x7F and len(encoded) < 8:
+        encoded.append(remaining & 0x7F | 0x80)
+        remaining >>= 7
+    encoded.append(remaining)
     return bytes(encoded)

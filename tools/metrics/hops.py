@@ -31,7 +31,7 @@ FOLLOWER_STEPS = {
     "persist": ("journal", "writes and syncs it"),
     "send": ("gateway", "answers the leader"),
 }
-LATE_NS = 1_000_000_000
+FOLLOWER_LAG_MAX_NS = 1_000_000_000
 """A follower that is later than this has caught up by other means, or has a different clock."""
 BAR_WIDTH = 16
 
@@ -54,10 +54,10 @@ class Trails:
     directory: Path
     rows: dict[str, list[Row]]
     sequenced_ns: dict[int, int]
-    """By index, for the last entries with commands that it has sequenced as leader."""
+    """By index, for the last entries with commands that it sequenced as leader."""
 
     def row_of(self, ring: str, index: int) -> Row | None:
-        """The run that has carried the entry through a ring, if it is known."""
+        """The batch that carried the entry through a ring, if it is known."""
         rows = self.rows[ring]
         if ring == "ingress":
             at_ns = self.sequenced_ns[index]
@@ -110,7 +110,7 @@ def hops_of(replicas: Sequence[Trails], index: int) -> list[Hop]:
         steps = LEADER_STEPS if replica is spans[begin_ns, end_ns] else FOLLOWER_STEPS
         for ring, step in steps.items():
             row = replica.row_of(ring, index)
-            if row is not None and begin_ns <= row.taken_ns <= end_ns + LATE_NS:
+            if row is not None and begin_ns <= row.taken_ns <= end_ns + FOLLOWER_LAG_MAX_NS:
                 times = row.taken_ns - begin_ns, row.released_ns - row.taken_ns
                 hops.append(Hop(replica.directory.resolve().name, *step, *times))
     return sorted(hops, key=lambda hop: hop.at_ns)

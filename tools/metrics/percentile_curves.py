@@ -13,7 +13,7 @@ from attrs import field, frozen
 from .tables import format_ns
 
 MARKS = "●○▲△■□"
-COLOURS = ("#1f6feb", "#d1242f", "#1a7f37", "#9a6700", "#8250df", "#57606a")
+COLORS = ("#1f6feb", "#d1242f", "#1a7f37", "#9a6700", "#8250df", "#57606a")
 COLUMNS, ROWS = 64, 16
 DECADES_MAX = 5
 PERCENTS = (50.0, 90.0, 99.0, 99.9, 99.99, 99.999)
@@ -30,7 +30,7 @@ class Curve:
         """The value that `percent` of all values do not exceed."""
         return self.values[min(len(self.values) - 1, int(len(self.values) * percent / 100))]
 
-    def figures(self) -> dict[str, float]:
+    def percentiles(self) -> dict[str, float]:
         """Its percentiles in microseconds."""
         percents = shown_percents(len(self.values))
         return {
@@ -50,17 +50,19 @@ class PlotScale:
     """Where a time and a percentile are in the plot, each from 0 to 1."""
 
     decades: float
-    least_ns: float
-    most_ns: float
+    min_ns: float
+    max_ns: float
 
     @classmethod
     def of(cls, curves: Sequence[Curve]) -> "PlotScale":
         """A scale that fits all curves, and extends as far right as there are values."""
         count = max(len(curve.values) for curve in curves)
-        least = min(curve.values[0] for curve in curves)
-        most = max(curve.values[-1] for curve in curves)
+        lowest = min(curve.values[0] for curve in curves)
+        highest = max(curve.values[-1] for curve in curves)
         decades = min(DECADES_MAX, max(1.0, math.log10(count)))
-        return cls(decades, 10 ** math.floor(math.log10(max(1, least))), _next_power(max(2, most)))
+        return cls(
+            decades, 10 ** math.floor(math.log10(max(1, lowest))), _next_power(max(2, highest))
+        )
 
     def percent(self, x: float) -> float:
         """The percentile at a position."""
@@ -72,13 +74,13 @@ class PlotScale:
 
     def y(self, value_ns: float) -> float:
         """The position of a time."""
-        span = math.log10(self.most_ns / self.least_ns)
-        return min(1.0, max(0.0, math.log10(max(1.0, value_ns) / self.least_ns) / span))
+        span = math.log10(self.max_ns / self.min_ns)
+        return min(1.0, max(0.0, math.log10(max(1.0, value_ns) / self.min_ns) / span))
 
     def times(self) -> list[float]:
         """The powers of ten that get a line."""
-        count = round(math.log10(self.most_ns / self.least_ns))
-        return [self.least_ns * 10**step for step in range(count + 1)]
+        count = round(math.log10(self.max_ns / self.min_ns))
+        return [self.min_ns * 10**step for step in range(count + 1)]
 
     def percents(self) -> list[float]:
         """The percentiles that get a label."""
@@ -135,14 +137,12 @@ def svg_of(curves: Sequence[Curve], title: str) -> str:
             f'<text x="{x(percent):.1f}" y="{below}" text-anchor="middle">{percent:g} %</text>'
         )
     for number, curve in enumerate(curves):
-        colour = COLOURS[number % len(COLOURS)]
+        color = COLORS[number % len(COLORS)]
         steps = [scale.percent(step / 240) for step in range(241)]
         points = " ".join(f"{x(percent):.1f},{y(curve.at(percent)):.1f}" for percent in steps)
-        parts.append(
-            f'<polyline points="{points}" fill="none" stroke="{colour}" stroke-width="2"/>'
-        )
+        parts.append(f'<polyline points="{points}" fill="none" stroke="{color}" stroke-width="2"/>')
         at_x, at_y = left + number * 190, top + height + 50
-        parts.append(f'<rect x="{at_x}" y="{at_y - 10}" width="12" height="12" fill="{colour}"/>')
+        parts.append(f'<rect x="{at_x}" y="{at_y - 10}" width="12" height="12" fill="{color}"/>')
         parts.append(f'<text x="{at_x + 18}" y="{at_y}">{escape(curve.name)}</text>')
     return "\n".join([*parts, "</svg>"]) + "\n"
 

@@ -3,7 +3,7 @@ the replica runs, and histograms whose `le` is inclusive.
 
 Histogram bounds lie just below powers of two, where our own buckets end (shm/histogram.h), so no
 count is estimated. A metric keeps its name forever. Where another name fits the conventions better,
-both are exported: see `BESIDE`.
+both are exported: see `ALIASES`.
 """
 
 import shutil
@@ -57,7 +57,8 @@ HELP = {
         "peer_refused": "Connections of other replicas that were refused.",
         "bulk_pauses": "How often another replica had to wait with snapshots or old entries.",
         "tls_failed": "TLS handshakes of clients that failed.",
-        "certificate_end_s": "When the TLS certificate expires, as a Unix timestamp; 0 without TLS.",
+        "certificate_end_s": "When the TLS certificate expires, as a Unix timestamp; 0 without "
+        "TLS.",
         "pauses": "How often clients had to wait because the replica was busy.",
         "turns": "Iterations of the event loop.",
         "latency_ns": "From a command's arrival to its reply.",
@@ -100,20 +101,20 @@ HELP = {
         "fork_ns": "How long the handlers were paused for a snapshot.",
     },
 }
-EVERYWHERE = {
+COMMON_HELP = {
     "parked_ns": "How long the process slept.",
     "awake_ns": "How long the process worked between two sleeps.",
     "gc_ns": "How long a garbage collection took.",
     "ingress_claim_ns": "How long it took to write a batch into the ring.",
 }
-OF_RINGS = {
+RING_HELP = {
     "wait_ns": "How long the oldest bytes in the ring had waited.",
     "service_ns": "How long a batch of the ring was worked on.",
     "batch_bytes": "How much was taken from the ring at once.",
     "fill_bytes": "How much was in the ring when it was polled.",
     "used_bytes": "How much is in the ring.",
 }
-UP_AND_DOWN = {
+GAUGES = {
     *("connections", "sessions", "subscriptions", "output_bytes", "peers_linked"),
     *("commit_index", "applied_index", "durable_index", "snapshot_index", "log_first_index"),
     "broken_invariants",
@@ -121,7 +122,7 @@ UP_AND_DOWN = {
     "certificate_end_s",
 }
 """The counters that are really gauges, as are those that end in _used_bytes."""
-BESIDE = {
+ALIASES = {
     (GATEWAY, "bytes_in"): "leftfold_gateway_received_bytes",
     (GATEWAY, "bytes_out"): "leftfold_gateway_sent_bytes",
     (JOURNAL, "bytes"): "leftfold_journal_written_bytes",
@@ -131,10 +132,10 @@ BESIDE = {
 
 def help_of(process: str, name: str) -> str:
     """The help text of a counter or a histogram."""
-    if text := HELP[process].get(name) or EVERYWHERE.get(name):
+    if text := HELP[process].get(name) or COMMON_HELP.get(name):
         return text
     ring = next((ring.name for ring in RINGS if name.startswith(f"{ring.name}_")), "")
-    return OF_RINGS.get(name.removeprefix(f"{ring}_"), f"{name} of {process}.")
+    return RING_HELP.get(name.removeprefix(f"{ring}_"), f"{name} of {process}.")
 
 
 @define(eq=False)
@@ -175,11 +176,13 @@ def _state(reading: Reading) -> "Iterator[Metric]":
     from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
 
     ready = reading.alive and reading.state == "ready"
-    leads = ready and reading.counter(CONSENSUS, "role") == LEADER
-    knows = ready and reading.counter(CONSENSUS, "leader") > 0
+    is_leader = ready and reading.counter(CONSENSUS, "role") == LEADER
+    knows_leader = ready and reading.counter(CONSENSUS, "leader") > 0
     yield GaugeMetricFamily("leftfold_ready", "Whether the replica serves clients.", int(ready))
-    yield GaugeMetricFamily("leftfold_leads", "Whether the replica is the leader.", int(leads))
-    yield GaugeMetricFamily("leftfold_leader_known", "Whether there is a leader.", int(knows))
+    yield GaugeMetricFamily("leftfold_leads", "Whether the replica is the leader.", int(is_leader))
+    yield GaugeMetricFamily(
+        "leftfold_leader_known", "Whether there is a leader.", int(knows_leader)
+    )
     yield CounterMetricFamily(
         "leftfold_starts",
         "How often the replica's processes were started, over its lifetime.",
@@ -215,18 +218,18 @@ def _counters(reading: Reading) -> "Iterator[Metric]":
         if process not in reading.roles:
             continue
         for name, value in reading.roles[process].counters.items():
-            is_gauge = name in UP_AND_DOWN or name.endswith("_used_bytes")
+            is_gauge = name in GAUGES or name.endswith("_used_bytes")
             family = GaugeMetricFamily if is_gauge else CounterMetricFamily
             yield family(f"leftfold_{process}_{name}", help_of(process, name), value)
-            if (process, name) in BESIDE:
-                yield family(BESIDE[process, name], help_of(process, name), value)
+            if (process, name) in ALIASES:
+                yield family(ALIASES[process, name], help_of(process, name), value)
 
 
 def _rings(reading: Reading) -> "Iterator[Metric]":
     from prometheus_client.core import GaugeMetricFamily
 
     limits = TransportLimits()
-    used = GaugeMetricFamily("leftfold_ring_used_bytes", OF_RINGS["used_bytes"], labels=["ring"])
+    used = GaugeMetricFamily("leftfold_ring_used_bytes", RING_HELP["used_bytes"], labels=["ring"])
     size = GaugeMetricFamily("leftfold_ring_size_bytes", "Size of the ring.", labels=["ring"])
     for ring in RINGS:
         used.add_metric([ring.name], reading.counter(ring.consumer, f"{ring.name}_used_bytes"))
@@ -236,22 +239,22 @@ def _rings(reading: Reading) -> "Iterator[Metric]":
 
 
 def _doorbells(reading: Reading) -> "Iterator[Metric]":
-    """Each count under its own name, and all in `leftfold_doorbell_total`, which is not
-    summable.
-    """
+    """Each count under its own name, and all in `leftfold_doorbell_total` (not summable)."""
     from prometheus_client.core import CounterMetricFamily
 
     help_text = "How the processes wait: see doorbell.h."
-    together = CounterMetricFamily("leftfold_doorbell", help_text, labels=["process", "what"])
-    for at, what in enumerate(DOORBELL):
-        alone = CounterMetricFamily(f"leftfold_doorbell_{what}", help_text, labels=["process"])
+    combined = CounterMetricFamily("leftfold_doorbell", help_text, labels=["process", "what"])
+    for at, counter in enumerate(DOORBELL):
+        separate = CounterMetricFamily(
+            f"leftfold_doorbell_{counter}", help_text, labels=["process"]
+        )
         for process, snapshot in reading.roles.items():
             words = snapshot.words.get("doorbell", ())
             if at < len(words):
-                together.add_metric([process, what], words[at])
-                alone.add_metric([process], words[at])
-        yield alone
-    yield together
+                combined.add_metric([process, counter], words[at])
+                separate.add_metric([process], words[at])
+        yield separate
+    yield combined
 
 
 def _handlers(reading: Reading) -> "Iterator[Metric]":
@@ -259,7 +262,7 @@ def _handlers(reading: Reading) -> "Iterator[Metric]":
 
     labels = ["actor", "handler", "message"]
     calls = CounterMetricFamily("leftfold_handler_calls", "Calls of handlers.", labels=labels)
-    spent = CounterMetricFamily(
+    seconds = CounterMetricFamily(
         "leftfold_handler_seconds",
         "Time in handlers, estimated from one call in 32.",
         labels=labels,
@@ -268,9 +271,9 @@ def _handlers(reading: Reading) -> "Iterator[Metric]":
     for id, (count, _, estimated_ns) in handler_counts(reading).items():
         message, actor, handler = names.of_message(id)
         calls.add_metric([actor, handler, message], count)
-        spent.add_metric([actor, handler, message], estimated_ns / NS_PER_S)
+        seconds.add_metric([actor, handler, message], estimated_ns / NS_PER_S)
     yield calls
-    yield spent
+    yield seconds
     yield from _failures(reading, names)
 
 
@@ -302,9 +305,9 @@ def _histograms(reading: Reading) -> "Iterator[Metric]":
             continue
         for name, histogram in reading.roles[process].histograms.items():
             is_time = name.endswith("_ns")
-            shown = f"{name.removesuffix('_ns')}_seconds" if is_time else name
+            exported = f"{name.removesuffix('_ns')}_seconds" if is_time else name
             unit = NS_PER_S if is_time else 1
-            family = HistogramMetricFamily(f"leftfold_{process}_{shown}", help_of(process, name))
+            family = HistogramMetricFamily(f"leftfold_{process}_{exported}", help_of(process, name))
             bits = NS_BITS if is_time else BYTES_BITS
             family.add_metric([], buckets_of(histogram, bits, unit), histogram.sum / unit)
             yield family
@@ -313,10 +316,10 @@ def _histograms(reading: Reading) -> "Iterator[Metric]":
 def buckets_of(histogram: HistogramSnapshot, bits: range, unit: int) -> list[tuple[str, float]]:
     """(upper bound in units, cumulative count) below each power of two, ending with +Inf."""
     bounds = [(1 << bit) - 1 for bit in bits]
-    within = [0] * len(bounds)
+    cumulative = [0] * len(bounds)
     for last, count in histogram.counted():
         for at, bound in enumerate(bounds):
             if last <= bound:
-                within[at] += count
-    buckets = [(repr(bound / unit), float(n)) for bound, n in zip(bounds, within, strict=True)]
+                cumulative[at] += count
+    buckets = [(repr(bound / unit), float(n)) for bound, n in zip(bounds, cumulative, strict=True)]
     return [*buckets, ("+Inf", float(histogram.count))]

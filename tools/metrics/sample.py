@@ -28,9 +28,9 @@ class Hop:
 
     name: str
     process: str
-    waits: str | None
-    serves: str | None
-    says: str
+    wait_histogram: str | None
+    service_histogram: str | None
+    description: str
 
 
 HOPS = (
@@ -43,7 +43,7 @@ HOPS = (
 )
 """A command's path through the replica, in order. The times are per batch."""
 
-WHOLE = (
+END_TO_END = (
     ("in to out", GATEWAY, "latency_ns"),
     ("sequenced to durable", CONSENSUS, "sequenced_to_durable_ns"),
     ("sequenced to applied", CONSENSUS, "sequenced_to_applied_ns"),
@@ -133,8 +133,8 @@ class Window:
         """How much a counter grew per second."""
         if not self.seconds:
             return 0.0
-        grown = self.after.counter(process, name) - self.before.counter(process, name)
-        return max(0, grown) / self.seconds
+        increase = self.after.counter(process, name) - self.before.counter(process, name)
+        return max(0, increase) / self.seconds
 
     def cpu_percent(self, process: str) -> float | None:
         """CPU time as a percentage of one core; None if the process is gone."""
@@ -144,13 +144,11 @@ class Window:
         return max(0, spent - before) / (self.after.at_ns - self.before.at_ns) * 100
 
     def awake_percent(self, process: str) -> float | None:
-        """The percentage of time that the process was running, or waiting for the disk or a
-        core.
-        """
+        """The percentage of time that the process ran, or waited for the disk or a core."""
         if not self.seconds:
             return None
-        # Only finished periods are recorded. Parks are short, periods awake may be long: so count
-        # the parks.
+        # Only finished periods are recorded. Parks are short while awake periods may be long, so
+        # count the parks.
         parked = self.histogram(process, "parked_ns").sum
         if process not in self.after.cpu_ns or not self.after.histogram(process, "parked_ns").count:
             return None
@@ -170,7 +168,7 @@ class Window:
         return max(0, counts[1] - counts[0]) if len(counts) == 2 else 0
 
 
-def figures_of(histogram: HistogramSnapshot) -> dict[str, float]:
+def summarize(histogram: HistogramSnapshot) -> dict[str, float]:
     """The percentiles of a histogram."""
     return {
         "count": histogram.count,
@@ -194,7 +192,7 @@ def report_of(window: Window) -> dict[str, Any]:
         "window_s": round(window.seconds, 3),
         "processes": {name: _process(window, name) for name in PROCESSES},
         "hops": [_hop(window, hop) for hop in HOPS],
-        "whole": {name: _times(window, process, metric) for name, process, metric in WHOLE},
+        "whole": {name: _times(window, process, metric) for name, process, metric in END_TO_END},
         "rings": [
             {
                 "name": row.name,
@@ -232,16 +230,18 @@ def _hop(window: Window, hop: Hop) -> dict[str, Any]:
     return {
         "name": hop.name,
         "process": hop.process,
-        "wait_ns": _times(window, hop.process, hop.waits) if hop.waits else None,
-        "service_ns": _times(window, hop.process, hop.serves) if hop.serves else None,
+        "wait_ns": _times(window, hop.process, hop.wait_histogram) if hop.wait_histogram else None,
+        "service_ns": _times(window, hop.process, hop.service_histogram)
+        if hop.service_histogram
+        else None,
     }
 
 
 def _times(window: Window, process: str, name: str) -> dict[str, Any]:
     """The percentiles since startup and, if there is a window, over the window."""
-    summary: dict[str, Any] = figures_of(window.after.histogram(process, name))
+    summary: dict[str, Any] = summarize(window.after.histogram(process, name))
     if window.seconds:
-        summary["window"] = figures_of(window.histogram(process, name))
+        summary["window"] = summarize(window.histogram(process, name))
     return summary
 
 

@@ -15,9 +15,9 @@ from ...runtime.replica.config import KIB, TransportLimits
 from ...runtime.replica.topology import CONSENSUS, GATEWAY, JOURNAL, PROCESSES, RINGS
 from ...shm import HistogramSnapshot
 from .handler_times import HandlerNames, HandlerTime, measure_handlers
-from .sample import HOPS, WHOLE, Window
+from .sample import END_TO_END, HOPS, Window
 
-BATCHED = (
+RATES = (
     ("commands", CONSENSUS, "commands"),
     ("entries", CONSENSUS, "entries"),
     ("syncs", JOURNAL, "syncs"),
@@ -40,7 +40,7 @@ def headline(window: Window) -> Text:
         lines.append(str(status["error"]))
     lines.extend(failure_lines(status.get("failures")))
     lines.extend(sentences(status.get("quarantined")))
-    rates = [f"{window.rate(process, name):,.0f} {label}/s" for label, process, name in BATCHED]
+    rates = [f"{window.rate(process, name):,.0f} {label}/s" for label, process, name in RATES]
     if window.seconds:
         lines.append("  ".join(rates))
     style = "bold" if after.alive else "bold red"
@@ -51,7 +51,7 @@ def processes_table(window: Window, *, wide: bool = True) -> Table:
     """Each process: CPU time, time awake, wake-ups, garbage collections."""
     awake_for = ("awake for p50", "p99") if wide else ()
     table = _table(
-        "process", "pid", figures=("CPU", "awake", "wakes/s", *awake_for, "gc", "gc max")
+        "process", "pid", numeric=("CPU", "awake", "wakes/s", *awake_for, "gc", "gc max")
     )
     for name in PROCESSES:
         awake = window.histogram(name, "awake_ns")
@@ -77,34 +77,46 @@ def hops_table(window: Window, *, wide: bool = True) -> Table:
             ("wait p50", "p99", "p99.9", "max"),
             ("service p50", "p99", "p99.9", "max"),
         )
-        table = _table("hop", "process", figures=("batches", *waiting, *serving))
+        table = _table("hop", "process", numeric=("batches", *waiting, *serving))
     else:
-        table = _table("hop", figures=("batches", "wait p50", "p99", "service p50", "p99"))
-    shown = slice(None) if wide else slice(2)
+        table = _table("hop", numeric=("batches", "wait p50", "p99", "service p50", "p99"))
+    columns = slice(None) if wide else slice(2)
     for hop in HOPS:
-        waits = _spread(window.histogram(hop.process, hop.waits))[shown]
-        serves = window.histogram(hop.process, hop.serves)
-        where = [hop.process] if wide else []
-        table.add_row(hop.name, *where, f"{serves.count:,}", *waits, *_spread(serves)[shown])
+        wait_cells = _percentile_cells(window.histogram(hop.process, hop.wait_histogram))[columns]
+        service = window.histogram(hop.process, hop.service_histogram)
+        process_cell = [hop.process] if wide else []
+        table.add_row(
+            hop.name,
+            *process_cell,
+            f"{service.count:,}",
+            *wait_cells,
+            *_percentile_cells(service)[columns],
+        )
     for name, process, metric in (
-        *WHOLE,
+        *END_TO_END,
         ("write", JOURNAL, "write_ns"),
         ("fsync", JOURNAL, "fsync_ns"),
     ):
-        whole = window.histogram(process, metric)
-        where, waits = ([process], [""] * 4) if wide else ([], [""] * 2)
-        table.add_row(name, *where, f"{whole.count:,}", *waits, *_spread(whole)[shown])
+        histogram = window.histogram(process, metric)
+        process_cell, wait_cells = ([process], [""] * 4) if wide else ([], [""] * 2)
+        table.add_row(
+            name,
+            *process_cell,
+            f"{histogram.count:,}",
+            *wait_cells,
+            *_percentile_cells(histogram)[columns],
+        )
     return table
 
 
 def rings_table(window: Window, *, wide: bool = True) -> Table:
     """Each ring that was used: its fill level when polled, and its batch sizes."""
     if wide:
-        figures = ("now", "fill p50", "p99", "max", "batch p50", "p99", "max")
-        table = _table("ring", "from → to", figures=figures)
+        numeric = ("now", "fill p50", "p99", "max", "batch p50", "p99", "max")
+        table = _table("ring", "from → to", numeric=numeric)
     else:
-        table = _table("ring", figures=("now", "fill p99", "max", "batch p99", "max"))
-    shown = slice(None) if wide else slice(1, None)
+        table = _table("ring", numeric=("now", "fill p99", "max", "batch p99", "max"))
+    columns = slice(None) if wide else slice(1, None)
     limits = TransportLimits()
     for row in RINGS:
         fill = window.histogram(row.consumer, f"{row.name}_fill_bytes")
@@ -116,20 +128,20 @@ def rings_table(window: Window, *, wide: bool = True) -> Table:
         table.add_row(
             row.name,
             *([f"{row.producer} → {row.consumer}"] if wide else []),
-            *(f"{100 * size / capacity:.1f} %" for size in (used, *_sizes(fill)[shown])),
-            *(_bytes(size) for size in _sizes(batch)[shown]),
+            *(f"{100 * size / capacity:.1f} %" for size in (used, *_sizes(fill)[columns])),
+            *(_bytes(size) for size in _sizes(batch)[columns]),
         )
     return table
 
 
 def handlers_table(
-    window: Window, names: HandlerNames, shown: int | None = None, *, wide: bool = True
+    window: Window, names: HandlerNames, limit: int | None = None, *, wide: bool = True
 ) -> Table:
     """Each handler that was called; those that take the most time first."""
     share = "of the time" if window.seconds else "of all handlers"
     message = ["message"] if wide else []
-    table = _table("handler", *message, figures=("calls", "calls/s", "each", share))
-    for handler in measure_handlers(window, names)[:shown]:
+    table = _table("handler", *message, numeric=("calls", "calls/s", "each", share))
+    for handler in measure_handlers(window, names)[:limit]:
         table.add_row(
             *((handler.handler, handler.message) if wide else (_shortened(handler),)),
             f"{handler.calls:,}",
@@ -140,11 +152,11 @@ def handlers_table(
     return table
 
 
-def _table(*headings: str, figures: Sequence[str]) -> Table:
+def _table(*headings: str, numeric: Sequence[str]) -> Table:
     table = Table(box=None, pad_edge=False, header_style="bold")
     for heading in headings:
         table.add_column(heading, no_wrap=True)
-    for heading in figures:
+    for heading in numeric:
         table.add_column(heading, justify="right", no_wrap=True)
     return table
 
@@ -159,7 +171,7 @@ def _sizes(histogram: HistogramSnapshot) -> tuple[int, int, int]:
     return histogram.p50, histogram.p99, histogram.max
 
 
-def _spread(histogram: HistogramSnapshot) -> list[str]:
+def _percentile_cells(histogram: HistogramSnapshot) -> list[str]:
     if not histogram.count:
         return ["-"] * 4
     values = (histogram.p50, histogram.p99, histogram.p999, histogram.max)

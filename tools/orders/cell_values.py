@@ -55,14 +55,14 @@ class CellError(ValueError):
     """Why a cell cannot be read."""
 
 
-def shown(text: str) -> str:
+def quoted(text: str) -> str:
     """A cell for a message, truncated if it is long."""
     return repr(text if len(text) <= SHOWN_CHARACTERS else f"{text[:SHOWN_CHARACTERS]}…")
 
 
 def label(name: str) -> str:
     """A column's name for a message: as it is, if it is short and plain text."""
-    return name if name.isprintable() and len(name) <= SHOWN_CHARACTERS else shown(name)
+    return name if name.isprintable() and len(name) <= SHOWN_CHARACTERS else quoted(name)
 
 
 def clean(text: str) -> str:
@@ -82,7 +82,7 @@ def side(text: str) -> Side:
     """Buy or sell."""
     value = SIDES.get(clean(text).casefold())
     if value is None:
-        raise CellError(f"buy or sell, not {shown(text)}")
+        raise CellError(f"buy or sell, not {quoted(text)}")
     return value
 
 
@@ -90,7 +90,7 @@ def action(text: str) -> Kind:
     """Add, cancel, reduce or market."""
     kind = ACTIONS.get(re.sub(r"[ _-]+", " ", clean(text)).casefold())
     if kind is None:
-        raise CellError(f"add, cancel, reduce or market, not {shown(text)}")
+        raise CellError(f"add, cancel, reduce or market, not {quoted(text)}")
     return kind
 
 
@@ -109,12 +109,12 @@ def number(text: str, sign: DecimalSign | None) -> Decimal:
     cleaned = clean(text).strip(CURRENCIES)
     match = NUMBER.fullmatch(cleaned)
     if match is None:
-        raise CellError(f"a number, not {shown(text) if text else 'nothing'}")
+        raise CellError(f"a number, not {quoted(text) if text else 'nothing'}")
     if sign is None:
         if AMBIGUOUS.fullmatch(cleaned):
             plain = re.sub("[.,]", "", cleaned)
             raise CellError(
-                f"{shown(text)} is {plain} or {cleaned.replace(',', '.')}0: write it in one of "
+                f"{quoted(text)} is {plain} or {cleaned.replace(',', '.')}0: write it in one of "
                 "these ways"
             )
         sign = decimal_sign(cleaned) or "."
@@ -124,25 +124,25 @@ def number(text: str, sign: DecimalSign | None) -> Decimal:
     try:
         value = Decimal(match[1] + digits.replace(sign, "."))
     except InvalidOperation:
-        raise CellError(f"a number, not {shown(text)}") from None
+        raise CellError(f"a number, not {quoted(text)}") from None
     if match[4] is None:
         return value
     # 2.88E+13 has lost its last digits, unless the spreadsheet wrote all of them.
     if int(match[4]) + int(value.as_tuple().exponent) > 0:
         raise CellError(
-            f"a spreadsheet has rounded it to {shown(text)}: format the column as whole numbers, "
+            f"a spreadsheet has rounded it to {quoted(text)}: format the column as whole numbers, "
             "and save it again"
         )
     return value.scaleb(int(match[4]))
 
 
-def whole(value: Decimal, text: str, least: int) -> int:
-    """A whole number of at least `least`."""
+def whole_number(value: Decimal, text: str, minimum: int) -> int:
+    """A whole number of at least `minimum`."""
     if value != value.to_integral_value():
-        raise CellError(f"a whole number, not {shown(text)}")
-    if not least <= value <= INTEGER_MAX:
-        limit = f"at least {least}" if value < least else f"at most {INTEGER_MAX}"
-        raise CellError(f"{limit}, not {shown(text)}")
+        raise CellError(f"a whole number, not {quoted(text)}")
+    if not minimum <= value <= INTEGER_MAX:
+        limit = f"at least {minimum}" if value < minimum else f"at most {INTEGER_MAX}"
+        raise CellError(f"{limit}, not {quoted(text)}")
     return int(value)
 
 
@@ -151,19 +151,19 @@ def price(text: str, sign: DecimalSign | None, unit: int) -> int:
     value = number(text, sign) * unit
     if value != value.to_integral_value():
         finest = "a whole number" if unit == 1 else "a price with at most 4 decimals"
-        raise CellError(f"{finest}, not {shown(text)}")
+        raise CellError(f"{finest}, not {quoted(text)}")
     if value <= 0:
-        raise CellError(f"a price above 0, not {shown(text)}")
-    return whole(value, text, 1)
+        raise CellError(f"a price above 0, not {quoted(text)}")
+    return whole_number(value, text, 1)
 
 
 def order_id(text: str, sign: DecimalSign | None) -> int:
     """The number of an order. An id with letters is hashed to 63 bits."""
     cleaned = clean(text)
     if not cleaned or not cleaned.isprintable():
-        raise CellError(f"an id, not {shown(text) if text else 'nothing'}")
+        raise CellError(f"an id, not {quoted(text) if text else 'nothing'}")
     if NUMBER.fullmatch(cleaned):
-        return whole(number(cleaned, sign), text, 0)
+        return whole_number(number(cleaned, sign), text, 0)
     digest = hashlib.blake2b(cleaned.encode(), digest_size=8).digest()
     return int.from_bytes(digest, "big") >> 1
 
@@ -180,11 +180,11 @@ def time_ns(
     if NUMBER.fullmatch(cleaned):
         value = number(cleaned, sign)
         if unit == DAY_NS:
-            # Below 1 it has no date. Digits beyond milliseconds come from the spreadsheet's rounding.
+            # Below 1 it has no date. Digits beyond milliseconds are rounding noise.
             since_ms = (value if value < 1 else value - EXCEL_1970) * (DAY_NS // 1_000_000)
-            return whole(since_ms.to_integral_value() * 1_000_000, text, 0)
-        return whole(value * (unit or _unit_by_size(value, text, column)), text, 0)
-    day, _, clock = with_numbers(cleaned).replace("T", " ").partition(" ")
+            return whole_number(since_ms.to_integral_value() * 1_000_000, text, 0)
+        return whole_number(value * (unit or _unit_by_size(value, text, column)), text, 0)
+    day, _, clock = with_numeric_month(cleaned).replace("T", " ").partition(" ")
     if ":" in day:
         # No date, or FIX's form: 20240105-09:30:00.
         day, _, clock = day.partition("-") if day[8:9] == "-" else ("", "", cleaned)
@@ -195,7 +195,7 @@ def time_ns(
             offset_s = int(f"{zone[1]}1") * (int(zone[2]) * 3600 + int(zone[3]) * 60)
     since_midnight_ns = _clock_ns(clock, text) if clock else 0
     day_ns = days(day, order, column) * DAY_NS if day else 0
-    return whole(Decimal(day_ns + since_midnight_ns - offset_s * SECOND_NS), text, 0)
+    return whole_number(Decimal(day_ns + since_midnight_ns - offset_s * SECOND_NS), text, 0)
 
 
 def _unit_by_size(value: Decimal, text: str, column: str) -> int:
@@ -204,12 +204,12 @@ def _unit_by_size(value: Decimal, text: str, column: str) -> int:
         if unit != DAY_NS and 10**18 <= value * unit < 5 * 10**18:
             return unit
     raise CellError(
-        f"{shown(text)} does not tell its unit: name the column {column}_s, {column}_ms, "
+        f"{quoted(text)} does not tell its unit: name the column {column}_s, {column}_ms, "
         f"{column}_us or {column}_ns; or {column}_excel for the days of a spreadsheet"
     )
 
 
-def with_numbers(text: str) -> str:
+def with_numeric_month(text: str) -> str:
     """Rewrite a leading date such as 31-Jan-24 or Jan 31, 2024 as 2024-01-31."""
     if match := DAY_MONTH.match(text):
         day, month, year = match.groups()
@@ -225,14 +225,14 @@ def with_numbers(text: str) -> str:
 
 def days(text: str, order: DateOrder | None, column: str) -> int:
     """The days from 1970 to a date."""
-    cleaned = with_numbers(clean(text))
+    cleaned = with_numeric_month(clean(text))
     if match := YEAR_FIRST.fullmatch(cleaned):
         year, month, day = int(match[1]), int(match[3]), int(match[4])
     elif match := YEAR_LAST.fullmatch(cleaned):
         order = order or date_order(text)
         if order is None:
             raise CellError(
-                f"{shown(text)} begins with the day or with the month: name the column "
+                f"{quoted(text)} begins with the day or with the month: name the column "
                 f"{column}_dmy or {column}_mdy"
             )
         year = int(match[4]) + (2000 if len(match[4]) == 2 else 0)
@@ -240,11 +240,11 @@ def days(text: str, order: DateOrder | None, column: str) -> int:
         if order == "month first":
             day, month = month, day
     else:
-        raise CellError(f"a time such as 09:30:00.123, not {shown(text)}")
+        raise CellError(f"a time such as 09:30:00.123, not {quoted(text)}")
     try:
         return date(year, month, day).toordinal() - UNIX_DAY
     except ValueError:
-        raise CellError(f"{shown(text)} is not a valid date ({order or 'year first'})") from None
+        raise CellError(f"{quoted(text)} is not a valid date ({order or 'year first'})") from None
 
 
 def date_order(text: str) -> DateOrder | None:
@@ -260,19 +260,19 @@ def date_order(text: str) -> DateOrder | None:
 def _clock_ns(clock: str, text: str) -> int:
     if MINUTES_ONLY.fullmatch(clock):
         raise CellError(
-            f"a spreadsheet has cut off the hours of {shown(text)}: format the column as "
+            f"a spreadsheet has cut off the hours of {quoted(text)}: format the column as "
             "hh:mm:ss.000, and save it again"
         )
     match = CLOCK.fullmatch(clock)
     if match is None:
-        raise CellError(f"a time such as 09:30:00.123, not {shown(text)}")
+        raise CellError(f"a time such as 09:30:00.123, not {quoted(text)}")
     hours, minutes, seconds = int(match[1]), int(match[2]), int(match[3] or 0)
     if match[5]:
         if not 1 <= hours <= 12:
-            raise CellError(f"{shown(text)} is not a valid time of day")
+            raise CellError(f"{quoted(text)} is not a valid time of day")
         hours = hours % 12 + (12 if match[5].lower() == "p" else 0)
     if hours > 23 or minutes > 59 or seconds > 60:
-        raise CellError(f"{shown(text)} is not a valid time of day")
+        raise CellError(f"{quoted(text)} is not a valid time of day")
     return (hours * 3600 + minutes * 60 + seconds) * SECOND_NS + int(
         (match[4] or "0").ljust(9, "0")
     )

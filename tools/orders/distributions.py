@@ -25,7 +25,7 @@ PROBABILITIES = (
     *(0.97, 0.98, 0.99, 0.995, 0.998, 0.999, 1.0),
 )
 # Sizes that are rarer than the most frequent ones count as the nearest of those.
-SIZES_KEPT = 24
+SIZES_MAX = 24
 
 # The values at PROBABILITIES, interpolated linearly in between.
 Quantiles = tuple[int, ...]
@@ -166,10 +166,10 @@ def fit(actions: Iterable[Action]) -> Shape:
 
 def frequent(sizes: Counter[int]) -> tuple[tuple[int, int], ...]:
     """The most frequent sizes, ascending; each also counts the rarer sizes nearest to it."""
-    kept = sorted(size for size, _ in sizes.most_common(SIZES_KEPT))
-    counts = dict.fromkeys(kept, 0)
+    common = sorted(size for size, _ in sizes.most_common(SIZES_MAX))
+    counts = dict.fromkeys(common, 0)
     for size, count in sizes.items():
-        counts[min(kept, key=lambda other: (abs(other - size), other))] += count
+        counts[min(common, key=lambda other: (abs(other - size), other))] += count
     return tuple(counts.items())
 
 

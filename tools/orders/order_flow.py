@@ -125,10 +125,10 @@ class Flow:
     def next(self) -> Action:
         """The next action: a planned one that is due before the next arrival, else the arrival."""
         while self.agenda and self.agenda[0][0] <= self.arrival_ns:
-            place = heappop(self.agenda)
-            planned = self.planned.pop(place)
-            if place[1] in planned.listing.book.ranks:
-                action = self.end(place, planned)
+            slot = heappop(self.agenda)
+            planned = self.planned.pop(slot)
+            if slot[1] in planned.listing.book.ranks:
+                action = self.end(slot, planned)
                 apply_action(planned.listing.book, action)
                 return action
         listing = self.listings[self.weighted(self.symbol_sums)]
@@ -140,9 +140,9 @@ class Flow:
         self.arrival_ns += self.draw(self.shape.gap_ns)
         return action
 
-    def end(self, place: tuple[int, int], planned: Planned) -> Action:
+    def end(self, slot: tuple[int, int], planned: Planned) -> Action:
         """A cancel or a reduction of a resting order."""
-        time_ns, order_id = place
+        time_ns, order_id = slot
         book = planned.listing.book
         side: Side = "buy" if book.ranks[order_id] > 0 else "sell"
         quantity = book.quantity(order_id)
@@ -164,9 +164,7 @@ class Flow:
         )
 
     def add(self, listing: Listing) -> Action:
-        """A new order, behind or in front of the best price of its side, but never crossing the
-        spread.
-        """
+        """A new order, behind or ahead of its side's best price, but never crossing the spread."""
         buys = self.rng.random() < self.shape.buy_share
         own, opposite = listing.book.buys, listing.book.sells
         if not buys:
@@ -214,9 +212,7 @@ class Flow:
         return quantile(quantiles, self.rng.random())
 
     def weighted(self, sums: Sequence[int]) -> int:
-        """A random index by weight. Only `random()` gives the same numbers on every version of
-        Python.
-        """
+        """A random index by weight. Only `random()` is stable across Python versions."""
         return bisect_right(sums, int(self.rng.random() * sums[-1]))
 
 
@@ -224,13 +220,13 @@ def main(arguments: Sequence[str] | None = None) -> int:
     """The command line of this file."""
     parser = argparse.ArgumentParser(prog="python -m leftfold.tools.orders.order_flow")
     subcommands = parser.add_subparsers(dest="subcommand", required=True)
-    reading = subcommands.add_parser("read", help="print a file's orders as leftfold's own CSV")
-    reading.add_argument("file", type=Path)
-    fitting = subcommands.add_parser("fit", help="print the shape of a file's flow")
-    fitting.add_argument("file", type=Path)
-    making = subcommands.add_parser("generate", help="print a flow as CSV")
-    making.add_argument("seed", type=int)
-    making.add_argument("count", type=int)
+    read_parser = subcommands.add_parser("read", help="print a file's orders as leftfold's own CSV")
+    read_parser.add_argument("file", type=Path)
+    fit_parser = subcommands.add_parser("fit", help="print the shape of a file's flow")
+    fit_parser.add_argument("file", type=Path)
+    generate_parser = subcommands.add_parser("generate", help="print a flow as CSV")
+    generate_parser.add_argument("seed", type=int)
+    generate_parser.add_argument("count", type=int)
     options = parser.parse_args(arguments)
     if options.subcommand == "generate":
         sys.stdout.writelines(write_csv(generate(options.seed, options.count)))

@@ -20,7 +20,7 @@ from ..terminal.progress_bar import progress
 from .order_files import Action, FlowError, OrderFile
 from .order_flow import generate, to_command
 
-KEPT_MAX = 100_000
+CACHED_MAX = 100_000
 
 Order = tuple[str, Command[Any]]
 """The symbol, which is the key of its book, and the command."""
@@ -38,51 +38,51 @@ class OrderSource:
     notes: list[str] = attrs.field(factory=list[str], init=False)
     """What the file contains besides orders."""
     count: int = attrs.field(default=0, init=False)
-    _kept: list[Order] | None = attrs.field(factory=list[Order], init=False)
+    _cached: list[Order] | None = attrs.field(factory=list[Order], init=False)
 
     def __len__(self) -> int:
         return self.count
 
     def __iter__(self) -> Iterator[Order]:
-        if self._kept is not None:
-            return iter(self._kept)
+        if self._cached is not None:
+            return iter(self._cached)
         return (to_command(action) for action in islice(self.read(), self.count))
 
-    def survey(self, actions: Iterator[Action]) -> None:
+    def scan(self, actions: Iterator[Action]) -> None:
         """Count the orders, and keep them if they are few."""
         for action in actions:
             self.count += 1
             self.symbols[action.symbol] += 1
-            if self._kept is not None:
-                self._kept.append(to_command(action))
-                if self.count > KEPT_MAX:
-                    self._kept = None
+            if self._cached is not None:
+                self._cached.append(to_command(action))
+                if self.count > CACHED_MAX:
+                    self._cached = None
 
 
 def generated_orders(seed: int, count: int) -> OrderSource:
     """The first orders of a generated flow."""
     source = OrderSource(f"a generator with seed {seed}", lambda: generate(seed, count))
     with progress("Generating orders", count, "orders") as advance:
-        source.survey(_counted(source.read(), advance))
+        source.scan(_counted(source.read(), advance))
     return source
 
 
-def orders_of_file(path: Path, most: int | None = None) -> OrderSource:
-    """The orders of a file, or only the first `most`."""
+def orders_of_file(path: Path, limit: int | None = None) -> OrderSource:
+    """The orders of a file, or only the first `limit`."""
     file = OrderFile(path)
 
     def read(advance: Callable[[int], None] | None = None) -> Iterator[Action]:
         with _errors_for_operators(path):
-            yield from islice(file.actions(advance), most)
+            yield from islice(file.actions(advance), limit)
 
     source = OrderSource(str(path), read)
     with _errors_for_operators(path):
         size = path.stat().st_size
     with progress(f"Reading {path}", size, "bytes") as advance:
-        source.survey(read(advance))
+        source.scan(read(advance))
     source.notes = list(file.notes)
-    if len(source) == most:
-        source.notes.append(f"The file was read up to its order {most}, as --orders says.")
+    if len(source) == limit:
+        source.notes.append(f"The file was read up to its order {limit}, as --orders says.")
     return source
 
 

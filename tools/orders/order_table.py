@@ -26,7 +26,7 @@ SAMPLE_LINES = 2_000
 """How many lines are examined to find the header and the notation."""
 SEPARATORS = (",", ";", "\t", "|", " ")
 UNUSED_SHOWN = 12
-ROWS_IN_A_CELL = 50
+CELL_LINES_MAX = 50
 """The most line breaks in one cell; more than this indicates a stray quote."""
 
 ALIASES: Final = {
@@ -40,8 +40,8 @@ ALIASES: Final = {
         "symbolname tradingsymbol pair"
     ),
     "order_id": (
-        "orderid id oid ordid orderno ordernr ordernumber orderref orderreference orderreferencenumber "
-        "clordid clientorderid exchangeorderid"
+        "orderid id oid ordid orderno ordernr ordernumber orderref orderreference "
+        "orderreferencenumber clordid clientorderid exchangeorderid"
     ),
     "action": "event eventtype messagetype msgtype message operation type",
     "side": "buysell bs direction buysellindicator bidask orderside",
@@ -54,7 +54,7 @@ DATE_ORDERS: dict[str, cells.DateOrder] = {"dmy": "day first", "mdy": "month fir
 COLUMNS_TEXT = (
     ("time_ns", "nanoseconds since midnight; a column `time` takes 09:30:00.123 and dates too"),
     ("symbol", "the order book, such as AAPL"),
-    ("order_id", "a number or a text, the same in all rows about one order"),
+    ("order_id", "a number or a string, the same in all rows about one order"),
     ("action", "add, cancel, reduce or market (an order that trades at any price)"),
     ("side", "buy or sell"),
     ("price", "of an add: in the currency, 150.33, or whole in 1/10,000 of it, 1503300"),
@@ -67,7 +67,7 @@ EXAMPLE = (
     "34200001000000,AAPL,1001,reduce,sell,0,100",
     "34200002000000,AAPL,1001,cancel,sell,0,50",
 )
-FORM = "\n".join(
+FORMAT_HELP = "\n".join(
     (
         "A file of orders names these columns in its first line, in any order:",
         *(f"  {name:9} {text}" for name, text in COLUMNS_TEXT),
@@ -95,13 +95,13 @@ class Columns:
     """Where each column is, and in which units."""
 
     names: list[str]
-    places: dict[str, int] = attrs.field(factory=dict[str, int])
+    indices: dict[str, int] = attrs.field(factory=dict[str, int])
     order_type: int | None = None
     date: int | None = None
     conflict: str = ""
 
     @classmethod
-    def found(cls, names: list[str]) -> "Columns":
+    def from_header(cls, names: list[str]) -> "Columns":
         """The columns of a header row. Empty cells after the last name are ignored."""
         while names and not names[-1]:
             names = names[:-1]
@@ -109,36 +109,36 @@ class Columns:
         plain = [plain_name(name) for name in names]
         units = {*cells.TIME_UNITS_NS, *cells.PRICE_UNITS, *DATE_ORDERS}
         bare = [
-            one.removesuffix(unit) if (unit := unit_in(name)) in units else one
-            for one, name in zip(plain, names, strict=True)
+            plain_column.removesuffix(unit) if (unit := unit_in(name)) in units else plain_column
+            for plain_column, name in zip(plain, names, strict=True)
         ]
         for column, aliases in ALIASES.items():
-            own = [place for place, name in enumerate(plain) if name == plain_name(column)]
-            others = [
-                place for place, name in enumerate(bare) if name in (column, *aliases.split())
+            exact = [index for index, name in enumerate(plain) if name == plain_name(column)]
+            aliased = [
+                index for index, name in enumerate(bare) if name in (column, *aliases.split())
             ]
-            if column == "time_ns" and len(others) > 1:
+            if column == "time_ns" and len(aliased) > 1:
                 # A date column next to a time column is part of that time.
-                others = [place for place in others if bare[place] != "date"]
-            if own or others:
-                columns.places[column] = (own or others)[0]
-            if len(own or others) > 1 and not columns.conflict:
-                both = " and ".join(cells.shown(names[place]) for place in (own or others)[:2])
+                aliased = [index for index in aliased if bare[index] != "date"]
+            if exact or aliased:
+                columns.indices[column] = (exact or aliased)[0]
+            if len(exact or aliased) > 1 and not columns.conflict:
+                both = " and ".join(cells.quoted(names[index]) for index in (exact or aliased)[:2])
                 columns.conflict = f"{both} could both be {column}: name the right one {column}"
-        for place, name in enumerate(bare):
-            if place in columns.places.values():
+        for index, name in enumerate(bare):
+            if index in columns.indices.values():
                 continue
             if name in ("ordertype", "ordtype"):
-                columns.order_type = place
+                columns.order_type = index
             elif name == "date" and "timens" not in plain:
-                columns.date = place
-        if "action" not in columns.places and columns.order_type is not None:
-            columns.places["action"], columns.order_type = columns.order_type, None
+                columns.date = index
+        if "action" not in columns.indices and columns.order_type is not None:
+            columns.indices["action"], columns.order_type = columns.order_type, None
         return columns
 
     def name(self, column: str) -> str:
         """What the file calls a column."""
-        return self.names[self.places[column]]
+        return self.names[self.indices[column]]
 
     def unit(self, column: str) -> str:
         """The unit that the file gives in the column's name."""
@@ -147,8 +147,8 @@ class Columns:
     @property
     def unused(self) -> list[str]:
         """The columns that are not read."""
-        used = {*self.places.values(), self.order_type, self.date}
-        return [name for place, name in enumerate(self.names) if name and place not in used]
+        used = {*self.indices.values(), self.order_type, self.date}
+        return [name for index, name in enumerate(self.names) if name and index not in used]
 
 
 @attrs.define
@@ -179,21 +179,21 @@ class Rows:
         A cell may contain line breaks. But a line that is a complete row is treated as one: the
         quote before it is a stray, and would swallow orders.
         """
-        taken = [line]
+        row_lines = [line]
         while True:
             try:
-                [found] = csv.reader(
-                    taken, delimiter=self.separator, strict=True, skipinitialspace=True
+                [row] = csv.reader(
+                    row_lines, delimiter=self.separator, strict=True, skipinitialspace=True
                 )
-                return [cell.strip() for cell in found]
+                return [cell.strip() for cell in row]
             except csv.Error as error:
                 _, more = next(lines, (0, ""))
-                ended = not more or len(taken) > ROWS_IN_A_CELL
+                ended = not more or len(row_lines) > CELL_LINES_MAX
                 if ended or "end of data" not in str(error) or self.is_row(more):
                     raise self.error(
                         number, "", "a quote is opened and not closed: look for a stray one"
                     ) from None
-                taken.append(more)
+                row_lines.append(more)
 
     def is_row(self, line: str) -> bool:
         """Whether a line is a whole row by itself."""
@@ -212,22 +212,22 @@ def parse_csv(
     numbered = iter(enumerate(lines, 1))
     sample = list(islice(numbered, SAMPLE_LINES))
     rows = Rows(name)
-    place, columns = find_header(rows, sample)
-    number, header = sample[place]
+    index, columns = find_header(rows, sample)
+    number, header = sample[index]
     rows.width = len(columns.names)
-    if title := [line for _, line in sample[:place] if re.search(r"\w", line)]:
+    if title := [line for _, line in sample[:index] if re.search(r"\w", line)]:
         note(f"Above the columns' names is a title of {len(title)} lines.")
     if columns.unused:
         note(f"Columns that no order needs: {', '.join(map(cells.label, columns.unused))}.")
     following = (
         (at, line)
-        for at, line in chain(sample[place + 1 :], numbered)
+        for at, line in chain(sample[index + 1 :], numbered)
         if line != header and not (line.startswith("#") and not rows.is_row(line))
     )
     reader = RowReader(rows, columns)
     table = rows.numbered(following)
-    first = list(islice(table, max(0, len(sample) - place - 1)))
-    reader.find_style(first)
+    first = list(islice(table, max(0, len(sample) - index - 1)))
+    reader.detect_notation(first)
     actions = [action for row in first if (action := reader.action(*row)) is not None]
     check_order(rows, number, actions)
     yield from actions
@@ -240,28 +240,30 @@ def parse_csv(
 def find_header(rows: Rows, sample: list[tuple[int, str]]) -> tuple[int, Columns]:
     """The header's index in the sample, and its columns. Also sets the separator."""
     if not any(line.strip() for _, line in sample):
-        raise FlowError(f"{rows.name} is empty.\n{FORM}")
-    best, found, separator = 0, Columns([]), ","
-    for place, (number, line) in enumerate(sample):
+        raise FlowError(f"{rows.name} is empty.\n{FORMAT_HELP}")
+    best, header, separator = 0, Columns([]), ","
+    for index, (number, line) in enumerate(sample):
         for rows.separator in (sign for sign in SEPARATORS if sign in line):
             try:
                 names = rows.quoted(number, line, iter(())) if '"' in line else rows.split(line)
             except FlowError:
                 continue
-            columns = Columns.found(names)
-            if len(columns.places) > len(found.places):
-                best, found, separator = place, columns, rows.separator
-        if len(found.places) == len(COLUMNS):
+            columns = Columns.from_header(names)
+            if len(columns.indices) > len(header.indices):
+                best, header, separator = index, columns, rows.separator
+        if len(header.indices) == len(COLUMNS):
             break
     rows.separator = separator
     number = sample[best][0]
-    if missing := [column for column in COLUMNS if column not in found.places]:
-        also = ", ".join(map(cells.label, found.unused[:UNUSED_SHOWN])) if found.places else ""
+    if missing := [column for column in COLUMNS if column not in header.indices]:
+        also = ", ".join(map(cells.label, header.unused[:UNUSED_SHOWN])) if header.indices else ""
         remedy = f": give one of these its name: {also}" if also else ""
-        raise rows.error(number, "", f"there is no column {', '.join(missing)}{remedy}.\n{FORM}")
-    if found.conflict:
-        raise rows.error(number, "", found.conflict)
-    return best, found
+        raise rows.error(
+            number, "", f"there is no column {', '.join(missing)}{remedy}.\n{FORMAT_HELP}"
+        )
+    if header.conflict:
+        raise rows.error(number, "", header.conflict)
+    return best, header
 
 
 def check_order(rows: Rows, number: int, actions: Sequence[Action]) -> None:
@@ -281,38 +283,38 @@ class RowReader:
     date_order: cells.DateOrder | None = None
     time_unit_ns: int | None = None
     price_unit: int | None = None
-    price_before: str = ""
+    first_price: str = ""
     """The first nonzero price, which error messages quote."""
     symbols: dict[str, str] = attrs.field(factory=dict[str, str])
     """The cleaned symbol for each spelling in the file."""
-    capitals: dict[str, str] = attrs.field(factory=dict[str, str])
+    by_casefold: dict[str, str] = attrs.field(factory=dict[str, str])
     """The cleaned symbol for each case-folded symbol."""
 
-    def find_style(self, rows: list[tuple[int, list[str]]]) -> None:
+    def detect_notation(self, rows: list[tuple[int, list[str]]]) -> None:
         """Detect the notation of numbers, prices and dates."""
-        places = self.columns.places
-        texts = {
-            column: [row[place] for _, row in rows if len(row) > place and row[place]]
-            for column, place in places.items()
+        indices = self.columns.indices
+        values = {
+            column: [row[index] for _, row in rows if len(row) > index and row[index]]
+            for column, index in indices.items()
             if column in ("time_ns", "price", "quantity")
         }
-        for text in chain(*texts.values()):
+        for text in chain(*values.values()):
             self.sign = self.sign or cells.decimal_sign(text)
         if self.sign is None and self.rows.separator == ",":
             self.sign = "."
-        at = places["time_ns"] if self.columns.date is None else self.columns.date
+        at = indices["time_ns"] if self.columns.date is None else self.columns.date
         self.date_order = DATE_ORDERS.get(unit_in(self.columns.names[at]))
         for text in (row[at] for _, row in rows if len(row) > at):
             self.date_order = self.date_order or cells.date_order(text)
         self.time_unit_ns = cells.TIME_UNITS_NS.get(self.columns.unit("time_ns"))
         self.price_unit = cells.PRICE_UNITS.get(self.columns.unit("price"))
         if self.price_unit is None:
-            self.find_price_unit(texts["price"])
+            self.find_price_unit(values["price"])
 
-    def find_price_unit(self, texts: list[str]) -> None:
+    def find_price_unit(self, values: list[str]) -> None:
         """If any price has decimals, all prices in the file are in currency units."""
         fractions = [
-            text for text in texts if "." in text or "," in text if self._fraction(text) != "none"
+            text for text in values if "." in text or "," in text if self._fraction(text) != "none"
         ]
         if any(self._fraction(text) == "some" for text in fractions):
             self.price_unit = 10_000
@@ -321,7 +323,7 @@ class RowReader:
             self.price_unit = None if fractions else 1
         elif fractions:
             self.price_unit = 10_000
-        self.price_before = next((text for text in texts if text not in ("", "0")), "")
+        self.first_price = next((text for text in values if text not in ("", "0")), "")
 
     def _fraction(self, text: str) -> str:
         """Whether a price has no decimals, some, or only zeros."""
@@ -335,7 +337,7 @@ class RowReader:
 
     def action(self, number: int, row: list[str]) -> Action | None:
         """A row's action; None for a row without a letter or a digit."""
-        places = self.columns.places
+        indices = self.columns.indices
         column = "time_ns"
         try:
             if len(row) < len(self.columns.names):
@@ -344,36 +346,36 @@ class RowReader:
                 raise self.rows.error(
                     number, "", f"{len(row)} cells, but there are {len(self.columns.names)} columns"
                 )
-            time_ns = self.time_ns(row[places["time_ns"]], row)
+            time_ns = self.time_ns(row[indices["time_ns"]], row)
             column = "symbol"
-            text = row[places["symbol"]]
+            text = row[indices["symbol"]]
             symbol = self.symbols.get(text) or self.symbol(text)
             column = "order_id"
-            text = row[places["order_id"]]
+            text = row[indices["order_id"]]
             plain = text.isascii() and text.isdigit() and len(text) < 19
             order_id = int(text) if plain else cells.order_id(text, self.sign)
             column = "action"
-            kind = ACTIONS.get(text := row[places["action"]]) or cells.action(text)
+            kind = ACTIONS.get(text := row[indices["action"]]) or cells.action(text)
             if self.columns.order_type is not None and kind == "add":
                 column = "order type"
                 kind = self.order_type(row[self.columns.order_type])
             column = "side"
-            side = SIDES.get(text := row[places["side"]]) or cells.side(text)
+            side = SIDES.get(text := row[indices["side"]]) or cells.side(text)
             column = "price"
-            price = self.price(row[places["price"]]) if kind == "add" else 0
+            price = self.price(row[indices["price"]]) if kind == "add" else 0
             column = "quantity"
-            text = row[places["quantity"]]
+            text = row[indices["quantity"]]
             if text.isascii() and text.isdigit() and len(text) < 19 and text != "0":
                 quantity = int(text)
             elif kind == "cancel" and text in ("", "0"):
                 quantity = 0
             else:
-                quantity = cells.whole(cells.number(text, self.sign), text, 1)
+                quantity = cells.whole_number(cells.number(text, self.sign), text, 1)
         except cells.CellError as error:
             if not re.search(r"\w", "".join(row)):
                 return None
-            shown = cells.label(self.columns.name(column)) if column in places else column
-            raise self.rows.error(number, shown, str(error)) from None
+            label = cells.label(self.columns.name(column)) if column in indices else column
+            raise self.rows.error(number, label, str(error)) from None
         return Action(time_ns, symbol, order_id, kind, side, price, quantity)
 
     def time_ns(self, text: str, row: list[str]) -> int:
@@ -384,31 +386,32 @@ class RowReader:
             raise cells.CellError("a time, not nothing")
         name = re.sub(r"\W+", "_", self.columns.name("time_ns")).strip("_").casefold()[:20]
         date = self.columns.date
-        found = cells.time_ns(text, self.sign, self.time_unit_ns, self.date_order, name)
-        if date is None or found >= cells.DAY_NS:
-            return found
-        return found + cells.days(row[date], self.date_order, "date") * cells.DAY_NS
+        value = cells.time_ns(text, self.sign, self.time_unit_ns, self.date_order, name)
+        if date is None or value >= cells.DAY_NS:
+            return value
+        return value + cells.days(row[date], self.date_order, "date") * cells.DAY_NS
 
     def symbol(self, text: str) -> str:
         """The symbol in a cell, normalized."""
         symbol = cells.clean(text)
         # Undecodable bytes were read as unprintable characters.
         if not symbol or not symbol.isprintable() or "\ufffd" in symbol:
-            raise cells.CellError(f"printable characters, not {cells.shown(text)}")
-        known = self.capitals.setdefault(symbol.casefold(), symbol)
+            raise cells.CellError(f"printable characters, not {cells.quoted(text)}")
+        known = self.by_casefold.setdefault(symbol.casefold(), symbol)
         if known != symbol:
             raise cells.CellError(
-                f"{cells.shown(symbol)} is written {cells.shown(known)} before: write it in one way"
+                f"{cells.quoted(symbol)} is written {cells.quoted(known)} before: write it in one "
+                "way"
             )
         self.symbols[text] = symbol
         return symbol
 
     def order_type(self, text: str) -> Kind:
         """A new order is a limit order or a market order."""
-        found = ORDER_TYPES.get(cells.clean(text).casefold())
-        if found is None:
-            raise cells.CellError(f"limit or market, not {cells.shown(text)}")
-        return found
+        kind = ORDER_TYPES.get(cells.clean(text).casefold())
+        if kind is None:
+            raise cells.CellError(f"limit or market, not {cells.quoted(text)}")
+        return kind
 
     def price(self, text: str) -> int:
         """The price of a new order, in 1/10,000."""
@@ -417,14 +420,14 @@ class RowReader:
                 return int(text)
             if self._fraction(text) == "some":
                 raise cells.CellError(
-                    f"{cells.shown(text)} has decimals, but {cells.shown(self.price_before)} and "
+                    f"{cells.quoted(text)} has decimals, but {cells.quoted(self.first_price)} and "
                     "others before it are whole: name the column price_usd or, if 1 is 1/10,000, "
                     "price_e4"
                 )
         if self.price_unit is None:
             value = cells.number(text, self.sign)
             raise cells.CellError(
-                f"{cells.shown(text)} is {value:.2f} or, in 1/10,000, {value / 10_000:.4f}: name "
+                f"{cells.quoted(text)} is {value:.2f} or, in 1/10,000, {value / 10_000:.4f}: name "
                 "the column price_usd or price_e4"
             )
         return cells.price(text, self.sign, self.price_unit)

@@ -10,8 +10,8 @@ the exchange's session protocol, and is optional. These are all 12 types:
        -> cancel, if the shares are all that is open; else reduce, by the shares
     E  order id (12), shares, execution id (12)
        -> market, on the other side, for the shares, with the execution id as its order id: the feed
-          shows the order that rested, not the one that came. A book with price-time priority that
-          was given everything before finds the very same resting order
+          shows the resting order, not the incoming one. A book with price-time priority that has
+          seen all earlier messages matches the same resting order
     s  symbol (8) -> cancel, for each open order of the symbol
     P, r  a trade with a hidden order -> nothing, and counted: the book never saw the order
     B, H, I, J, R  breaks, trading status, auctions, retail interest -> nothing, and counted
@@ -88,7 +88,7 @@ class Counts:
 
 
 @attrs.define
-class Open:
+class OpenOrder:
     """A resting order, as the reader tracks it."""
 
     symbol: str
@@ -100,15 +100,15 @@ class Open:
 class OpenOrders:
     """The resting orders by their id, and the ids by their symbol."""
 
-    orders: dict[int, Open] = attrs.field(factory=dict[int, Open])
+    orders: dict[int, OpenOrder] = attrs.field(factory=dict[int, OpenOrder])
     symbols: dict[str, dict[int, None]] = attrs.field(factory=dict[str, dict[int, None]])
 
-    def add(self, order_id: int, order: Open) -> None:
+    def add(self, order_id: int, order: OpenOrder) -> None:
         """A new order."""
         self.orders[order_id] = order
         self.symbols.setdefault(order.symbol, {})[order_id] = None
 
-    def remove(self, order_id: int) -> Open:
+    def remove(self, order_id: int) -> OpenOrder:
         """An order that has left the book."""
         order = self.orders.pop(order_id)
         del self.symbols[order.symbol][order_id]
@@ -120,7 +120,7 @@ def parse_pitch(
 ) -> Iterator[Action]:
     """The actions in PITCH lines; `counts`, if given, is filled along the way."""
     counts = Counts() if counts is None else counts
-    opened = OpenOrders()
+    open_orders = OpenOrders()
     now_ns = 0
     for number, text in enumerate(lines, 1):
         line = text if text[:1] == "S" else f"S{text}" if text[:1].isdigit() else text
@@ -130,7 +130,7 @@ def parse_pitch(
         if match is None:
             if not text.strip():
                 continue
-            raise explain(Place(name, number, text), line)
+            raise explain(SourceLine(name, number, text), line)
         time_ns = int(match[1]) * MILLISECOND_NS
         if time_ns < now_ns:
             counts.late += 1
@@ -138,30 +138,32 @@ def parse_pitch(
             now_ns = time_ns
         if pattern is OTHER:
             if kind == "s":
-                yield from clear_symbol(line[10:18].strip(), now_ns, opened)
+                yield from clear_symbol(line[10:18].strip(), now_ns, open_orders)
             elif kind in HIDDEN:
                 counts.hidden += 1
             elif kind in IGNORED:
                 counts.ignored += 1
             else:
-                raise Place(name, number, text).error(10, f"unknown message type {kind!r}")
+                raise SourceLine(name, number, text).error(10, f"unknown message type {kind!r}")
             continue
         order_id = int(match[2], 36)
         if kind in ("A", "d"):
             counts.adds += 1
             symbol, shares, price = match[5].strip(), int(match[4]), int(match[6])
-            if order_id in opened.orders or not (symbol and shares and price):
-                raise refused_add(Place(name, number, text), match, order_id in opened.orders)
+            if order_id in open_orders.orders or not (symbol and shares and price):
+                raise refused_add(
+                    SourceLine(name, number, text), match, order_id in open_orders.orders
+                )
             side: Side = "buy" if match[3] == "B" else "sell"
-            opened.add(order_id, Open(symbol, side, shares))
+            open_orders.add(order_id, OpenOrder(symbol, side, shares))
             yield Action(now_ns, symbol, order_id, "add", side, price, shares)
             continue
-        order, shares = opened.orders.get(order_id), int(match[3])
+        order, shares = open_orders.orders.get(order_id), int(match[3])
         if order is None or not 0 < shares <= order.quantity:
-            raise refused_change(Place(name, number, text), match, order)
+            raise refused_change(SourceLine(name, number, text), match, order)
         order.quantity -= shares
         if not order.quantity:
-            opened.remove(order_id)
+            open_orders.remove(order_id)
         if kind == "E":
             counts.executions += 1
             taker: Side = "sell" if order.side == "buy" else "buy"
@@ -173,15 +175,15 @@ def parse_pitch(
         yield Action(now_ns, order.symbol, order_id, change, order.side, 0, shares)
 
 
-def clear_symbol(symbol: str, now_ns: int, opened: OpenOrders) -> Iterator[Action]:
+def clear_symbol(symbol: str, now_ns: int, open_orders: OpenOrders) -> Iterator[Action]:
     """Cancel every open order of a symbol."""
-    for order_id in list(opened.symbols.get(symbol, ())):
-        order = opened.remove(order_id)
+    for order_id in list(open_orders.symbols.get(symbol, ())):
+        order = open_orders.remove(order_id)
         yield Action(now_ns, symbol, order_id, "cancel", order.side, 0, order.quantity)
 
 
 @attrs.frozen
-class Place:
+class SourceLine:
     """A line of the file, for error messages."""
 
     name: str
@@ -194,11 +196,11 @@ class Place:
         return FlowError(f"{self.name}, line {self.number}, column {column}: {reason}")
 
 
-def explain(place: Place, line: str) -> FlowError:
+def explain(source: SourceLine, line: str) -> FlowError:
     """The error for the first field that does not match its message's layout."""
     line = line.rstrip("\r\n")
     if line[:1] != "S":
-        return place.error(1, "a line begins with S")
+        return source.error(1, "a line begins with S")
     start = 1
     for field in (TIME, None, *MESSAGES.get(line[9:10], ())):
         if field is None:
@@ -207,27 +209,27 @@ def explain(place: Place, line: str) -> FlowError:
         text = line[start : start + field.width]
         if not re.fullmatch(field.pattern, text):
             if field is SIDE:
-                return place.error(start + 1, f"the side is B or S, not {text!r}")
+                return source.error(start + 1, f"the side is B or S, not {text!r}")
             digits = "characters" if "~" in field.characters else "digits"
-            return place.error(start + 1, f"{field.what} has {field.width} {digits}, not {text!r}")
+            return source.error(start + 1, f"{field.what} has {field.width} {digits}, not {text!r}")
         start += field.width
-    return place.error(10, f"unknown message type {line[9:10]!r}")
+    return source.error(10, f"unknown message type {line[9:10]!r}")
 
 
-def refused_add(place: Place, match: re.Match[str], is_open: bool) -> FlowError:
+def refused_add(source: SourceLine, match: re.Match[str], is_open: bool) -> FlowError:
     """Why an order cannot be added. Reusing the id of an order that is gone is allowed."""
     if is_open:
-        return place.error(11, f"order id {match[2]} is already in the book")
+        return source.error(11, f"order id {match[2]} is already in the book")
     if not match[5].strip():
-        return place.error(30, "a symbol is missing")
+        return source.error(30, "a symbol is missing")
     column = 24 if not int(match[4]) else match.start(6) + 1
-    return place.error(column, "shares and price are above zero")
+    return source.error(column, "shares and price are above zero")
 
 
-def refused_change(place: Place, match: re.Match[str], order: Open | None) -> FlowError:
+def refused_change(source: SourceLine, match: re.Match[str], order: OpenOrder | None) -> FlowError:
     """Why an order cannot be cancelled or executed."""
     if order is None:
-        return place.error(
+        return source.error(
             11, f"unknown order id {match[2]}: the file has to begin before the order was added"
         )
-    return place.error(23, f"{int(match[3])} shares of an order with {order.quantity} open")
+    return source.error(23, f"{int(match[3])} shares of an order with {order.quantity} open")

@@ -25,7 +25,7 @@ from .order_source import Order
 SESSIONS = 4
 PIPELINE = 32
 DEPTH_LEVELS = 500
-READ_AT_ONCE, READ_AHEAD = 64, 1000
+READ_BATCH, READ_AHEAD = 64, 1000
 """How many orders are read from the flow at a time, and how many may be queued. If all of them are
 for one session, the other sessions wait.
 """
@@ -58,10 +58,10 @@ class SendResult:
 
     def percentile_ns(self, percent: float) -> int:
         """The latency that this share of the orders did not exceed."""
-        left = min(self.orders - 1, int(self.orders * percent / 100))
+        remaining = min(self.orders - 1, int(self.orders * percent / 100))
         for latency_us, count in sorted(self.latencies_us.items()):
-            left -= count
-            if left < 0:
+            remaining -= count
+            if remaining < 0:
                 return latency_us * 1000
         return 0
 
@@ -84,8 +84,8 @@ async def send(
         begin_s = time.perf_counter()
         await asyncio.gather(
             *(
-                _drive(client, flow, own, sent)
-                for client, own in zip(clients, flow.waiting, strict=True)
+                _drive(client, flow, queue, sent)
+                for client, queue in zip(clients, flow.waiting, strict=True)
                 for _ in range(PIPELINE)
             )
         )
@@ -118,28 +118,28 @@ class Flow:
     _read: asyncio.Event = field(factory=asyncio.Event, init=False)
     """Set when more orders have been taken."""
 
-    async def fill(self, own: deque[Order]) -> bool:
+    async def fill(self, queue: deque[Order]) -> bool:
         """Wait until a session has an order; False if none is left for it."""
-        while not own:
+        while not queue:
             if self.has_ended:
                 return False
             if sum(map(len, self.waiting)) >= READ_AHEAD:
                 await self._read.wait()  # Until a session has sent all of its own.
                 continue
-            taken = list(islice(self.orders, READ_AT_ONCE))
-            for order in taken:
+            batch = list(islice(self.orders, READ_BATCH))
+            for order in batch:
                 self.waiting[zlib.crc32(order[0].encode()) % SESSIONS].append(order)
-            self.has_ended = not taken
+            self.has_ended = not batch
             self._read.set()
             self._read = asyncio.Event()
         return True
 
 
-async def _drive(client: Client, flow: Flow, own: deque[Order], sent: SendResult) -> None:
+async def _drive(client: Client, flow: Flow, queue: deque[Order], sent: SendResult) -> None:
     """One slot of a session's pipeline: send the next order once the last is answered."""
     clock = time.perf_counter_ns
-    while own or await flow.fill(own):
-        symbol, command = own.popleft()
+    while queue or await flow.fill(queue):
+        symbol, command = queue.popleft()
         begin_ns = clock()
         try:
             reply = await client.ask(symbol, command)
@@ -162,7 +162,7 @@ async def query_books(
     return books
 
 
-def books_digest(query_books: dict[str, Depth]) -> str:
+def books_digest(books: dict[str, Depth]) -> str:
     """A digest of all order books."""
-    content = "\n".join(f"{symbol} {depth!r}" for symbol, depth in sorted(query_books.items()))
+    content = "\n".join(f"{symbol} {depth!r}" for symbol, depth in sorted(books.items()))
     return hashlib.blake2b(content.encode(), digest_size=16).hexdigest()

@@ -13,6 +13,6 @@ snapshot_request.py   ask for a snapshot, and wait for it
 child_process.py      one replica as a child process
 local_cluster.py      a cluster on this machine: its directory, its addresses, its processes
 sidecar.py            another `leftfold` command as a child process, and its JSON events
-web_beside.py         the web server as such a sidecar
+web_sidecar.py        the web server as such a sidecar
 temporary_directory.py    directories that are removed even after a kill -9 of their owner
 """

@@ -46,11 +46,11 @@ def address_of(directory: Path) -> Address | None:
         return None
     if record["state"] != "ready" or not is_leftfold(record["pids"]["supervisor"]):
         return None
-    started = StartOptions.load(directory)
-    if started.tls_certificate and started.peer_address:
+    options = StartOptions.load(directory)
+    if options.tls_certificate and options.peer_address:
         # The certificate is for the name that peers use, not for the address it resolves to.
-        name, _ = host_and_port(started.peer_address)
-        if started.host == name or record["address"] in ("0.0.0.0", "::"):
+        name, _ = host_and_port(options.peer_address)
+        if options.host == name or record["address"] in ("0.0.0.0", "::"):
             return name, record["port"]
     return record["address"], record["port"]
 
@@ -63,7 +63,7 @@ class AdminClient:
     deadline_s: float = DEADLINE_S
     credentials: Credentials = field(factory=Credentials.from_environment)
     _session: bytes = field(factory=lambda: os.urandom(16), init=False)
-    _number: int = field(default=0, init=False)
+    _request: int = field(default=0, init=False)
     _socket: socket.socket | None = field(default=None, init=False)
     _decoder: frames.Decoder = field(factory=frames.Decoder, init=False)
     _received: list[frames.Frame] = field(factory=list[frames.Frame], init=False)
@@ -75,7 +75,7 @@ class AdminClient:
             if context is not None:
                 self._socket = context.wrap_socket(self._socket, server_hostname=self.address[0])
         except ssl.SSLError as error:
-            raise self._no_answer(reason_of(error)) from None
+            raise self._unreachable(reason_of(error)) from None
         except OSError as error:
             raise OperatorError(
                 f"No replica answers at {self._name}: {error.strerror or error}. "
@@ -84,7 +84,7 @@ class AdminClient:
         self._send(frames.hello(token=self.credentials.token))
         return self
 
-    def __exit__(self, *raised: object) -> None:
+    def __exit__(self, *exc_info: object) -> None:
         if self._socket is not None:
             self._socket.close()
 
@@ -111,19 +111,23 @@ class AdminClient:
         return answer
 
     def _ask(self, kind: int, tag: int, key: bytes, body: bytes, version: int = 0) -> frames.Answer:
-        self._number += 1
+        self._request += 1
         length = COMMAND.size + len(key) + len(body)
-        head = COMMAND.pack(length, kind, tag, self._session, self._number, 0, len(key), version)
-        self._send(head + key + body)
+        header = COMMAND.pack(length, kind, tag, self._session, self._request, 0, len(key), version)
+        self._send(header + key + body)
         deadline = time.monotonic() + self.deadline_s
         while True:
-            match self._next(deadline):
-                case frames.Answer() as answer if answer.request == self._number:
+            match self._next_frame(deadline):
+                case frames.Answer() as answer if answer.request == self._request:
                     return answer
                 case frames.Refused() as refused:
-                    why = REFUSALS.get(refused.reason, f"it refuses ({refused.reason})")
+                    reason = REFUSALS.get(
+                        refused.reason, f"it refused the request ({refused.reason})"
+                    )
                     hint = f"; ask the leader with --connect {refused.hint}" if refused.hint else ""
-                    raise OperatorError(f"The replica at {self._name} cannot answer: {why}{hint}.")
+                    raise OperatorError(
+                        f"The replica at {self._name} cannot answer: {reason}{hint}."
+                    )
                 case frames.Error() as error:
                     raise OperatorError(
                         f"The replica at {self._name} closed the connection: {error.text}."
@@ -136,32 +140,32 @@ class AdminClient:
         try:
             self._socket.sendall(data)
         except OSError as error:
-            raise self._no_answer(error.strerror or str(error)) from None
+            raise self._unreachable(error.strerror or str(error)) from None
 
-    def _next(self, deadline: float) -> frames.Frame:
+    def _next_frame(self, deadline: float) -> frames.Frame:
         assert self._socket is not None
         while not self._received:
             self._socket.settimeout(max(0.001, deadline - time.monotonic()))
             try:
                 data = self._socket.recv(RECEIVE_BYTES)
             except TimeoutError:
-                raise self._no_answer(
+                raise self._unreachable(
                     f"there was no answer within {self.deadline_s:.0f} s"
                 ) from None
             except OSError as error:
-                raise self._no_answer(error.strerror or str(error)) from None
+                raise self._unreachable(error.strerror or str(error)) from None
             if not data:
                 hint = f" (if it uses TLS, set {AUTHORITY_VARIABLE})"
                 plain = self.credentials.authority is None
-                raise self._no_answer(f"it closed the connection{hint if plain else ''}")
+                raise self._unreachable(f"it closed the connection{hint if plain else ''}")
             try:
                 self._received = self._decoder.receive(data)
             except frames.ProtocolError as error:
-                raise self._no_answer(f"it is not a leftfold replica ({error})") from None
+                raise self._unreachable(f"it is not a leftfold replica ({error})") from None
         return self._received.pop(0)
 
-    def _no_answer(self, why: str) -> OperatorError:
-        return OperatorError(f"The replica at {self._name} does not answer: {why}.")
+    def _unreachable(self, reason: str) -> OperatorError:
+        return OperatorError(f"The replica at {self._name} does not answer: {reason}.")
 
     @property
     def _name(self) -> str:

@@ -28,7 +28,7 @@ class BackupRecord:
     last_s: float | None = None
     last_entry: int | None = None
     failures: int = 0
-    """This replica's failed attempts since its last success, or its last period without a failure."""
+    """This replica's failed attempts since its last success or failure-free period."""
     error: str | None = None
 
     @classmethod

@@ -1,7 +1,7 @@
 """A replica as a child process: start `leftfold run --json`, read its events, and stop it.
 
 The child dies with this process, however that exits. It shares our stderr unless a file is given.
-`ending_with_parent` gives other programs the same lifetime.
+`tied_to_parent` gives other programs the same lifetime.
 """
 
 import json
@@ -21,20 +21,20 @@ from ...runtime.supervisor.supervisor import read_status
 from .replica_tokens import environment_without_token
 from .status_file import is_leftfold
 
-GONE_S = 30.0
+EXIT_TIMEOUT_S = 30.0
 POLL_S = 0.01
-START = (
+EXEC_SCRIPT = (
     "import os, sys; from leftfold.shm import die_with_parent; "
     "die_with_parent(int(sys.argv[1])); os.execv(sys.argv[2], sys.argv[2:])"
 )
 
 
-def ending_with_parent(command: list[str]) -> list[str]:
+def tied_to_parent(command: list[str]) -> list[str]:
     """Wrap a command so that the kernel kills it when this process exits.
 
     The program must be given as a path.
     """
-    return [sys.executable, "-P", "-c", START, str(os.getpid()), *command]
+    return [sys.executable, "-P", "-c", EXEC_SCRIPT, str(os.getpid()), *command]
 
 
 @define
@@ -75,20 +75,20 @@ class Child:
     def _wait_for_ready(self) -> dict[str, Any]:
         assert self.process.stdout is not None
         output = self.process.stdout.fileno()
-        waiting = select.poll()  # select() cannot handle descriptors above 1,023.
-        waiting.register(output, select.POLLIN)
+        poller = select.poll()  # select() cannot handle descriptors above 1,023.
+        poller.register(output, select.POLLIN)
         deadline = time.monotonic() + self.ready_s_max
         buffer = b""
         while True:
-            left_s = deadline - time.monotonic()
-            if left_s <= 0 or not waiting.poll(left_s * 1e3):
+            remaining_s = deadline - time.monotonic()
+            if remaining_s <= 0 or not poller.poll(remaining_s * 1e3):
                 self.kill()
                 raise OperatorError(f"The replica was not ready within {self.ready_s_max:.0f} s.")
-            piece = os.read(output, 65536)
-            if not piece:
+            chunk = os.read(output, 65536)
+            if not chunk:
                 code = self.process.wait()
                 raise OperatorError(f"The replica exited with code {code} before it was ready.")
-            *lines, buffer = (buffer + piece).split(b"\n")
+            *lines, buffer = (buffer + chunk).split(b"\n")
             for line in lines:
                 event: dict[str, Any] = json.loads(line)
                 self.seen_s.setdefault(event["event"], time.perf_counter())
@@ -116,7 +116,7 @@ class Child:
         for pid in pids:
             if is_leftfold(pid):
                 os.kill(pid, signal.SIGKILL)
-        deadline = time.monotonic() + GONE_S
+        deadline = time.monotonic() + EXIT_TIMEOUT_S
         while any(is_leftfold(pid) for pid in pids):
             if time.monotonic() > deadline:
                 raise OperatorError(f"Processes of the replica did not exit after kill -9: {pids}.")

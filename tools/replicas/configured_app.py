@@ -29,18 +29,18 @@ def configured_app(name: str, file: SettingsFile, *, strict: bool = True) -> tup
     values = file.app_values()
     with _variables_read(name.partition(":")[0].partition(".")[0]) as variables:
         app = load_app(name, settings=values)
-    asked = settings_of(app).defaults
+    declared = settings_of(app).defaults
     for key in values:
-        if key not in asked and (strict or asked):
+        if key not in declared and (strict or declared):
             raise OperatorError(
                 f'{file.place("app", key)}: {name} does not ask for setting("{key}", ...) while '
-                f"it is imported. {nearest(key, asked)}"
+                f"it is imported. {nearest(key, declared)}"
             )
     return app, [
-        f"{place} reads {variable} from the environment, which handlers do not have: replicas and "
-        "replays would differ. Put the value under [app] in leftfold.toml, and read it with "
+        f"{location} reads {variable} from the environment, which handlers do not have: replicas "
+        "and replays would differ. Put the value under [app] in leftfold.toml, and read it with "
         "leftfold.setting()."
-        for variable, place in variables.items()
+        for variable, location in variables.items()
         if variable not in INHERITED
     ]
 
@@ -53,7 +53,7 @@ def _variables_read(package: str) -> Generator[dict[str, str]]:
     original = environ.__getitem__
     standard = ("<", sysconfig.get_path("stdlib"))
 
-    def noting(self: object, key: str) -> str:
+    def recording_getitem(self: object, key: str) -> str:
         value = original(self, key)
         frame = sys._getframe(1)  # pyright: ignore[reportPrivateUsage]
         while frame.f_back and frame.f_code.co_qualname in (
@@ -69,7 +69,7 @@ def _variables_read(package: str) -> Generator[dict[str, str]]:
             reads.setdefault(os.fsdecode(key), f"{file}:{frame.f_lineno}")
         return value
 
-    environ.__getitem__ = noting
+    environ.__getitem__ = recording_getitem
     try:
         yield reads
     finally:

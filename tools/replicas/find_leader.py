@@ -15,9 +15,9 @@ from . import local_cluster, status_file
 from .admin_client import Address, AdminClient, address_of
 from .local_cluster import Layout
 
-LEADER_S = 10.0
+ELECTION_WAIT_S = 10.0
 POLL_S = 0.1
-ANSWER_S = 5.0
+REPLY_TIMEOUT_S = 5.0
 
 
 def candidates(directory: Path, address: str | None) -> list[Address]:
@@ -52,31 +52,33 @@ def statuses(leader: Address, members: dict[str, Any]) -> dict[int, tuple[Addres
     reached: dict[int, tuple[Address, dict[str, Any]]] = {}
     for member in members["members"]:
         with suppress(OperatorError):
-            where = leader if member["id"] == members["id"] else parse_address(member["serves"])
-            status = ask(where, CONTROL_STATUS)
+            address = leader if member["id"] == members["id"] else parse_address(member["serves"])
+            status = ask(address, CONTROL_STATUS)
             if status["id"] == member["id"]:
-                reached[member["id"]] = where, status
+                reached[member["id"]] = address, status
     return reached
 
 
 def ask(
-    where: Address, control: int, *, credentials: Credentials | None = None, **body: Any
+    address: Address, control: int, /, *, credentials: Credentials | None = None, **body: Any
 ) -> dict[str, Any]:
     """Send one request and return its answer. Raises OperatorError."""
-    with AdminClient(where, ANSWER_S, credentials or Credentials.from_environment()) as client:
+    with AdminClient(
+        address, REPLY_TIMEOUT_S, credentials or Credentials.from_environment()
+    ) as client:
         reply: dict[str, Any] = json.loads(client.control(control, json.dumps(body).encode()).body)
     return reply
 
 
 def find_leader(
-    where: list[Address], credentials: Credentials | None = None
+    addresses: list[Address], credentials: Credentials | None = None
 ) -> tuple[Address, dict[str, Any]]:
     """Return the leader's address and its member list. Waits a few seconds for an election."""
-    deadline = time.monotonic() + LEADER_S
+    deadline = time.monotonic() + ELECTION_WAIT_S
     answered = False
     last_error = ""
     while time.monotonic() < deadline:
-        for address in where:
+        for address in addresses:
             try:
                 reply = ask(address, CONTROL_MEMBERS, credentials=credentials)
                 answered = True

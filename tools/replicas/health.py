@@ -31,20 +31,20 @@ from .status_file import FINAL_STATES, is_leftfold, take_sample
 
 LEADER = list(Role).index(Role.LEADER)
 """The value of consensus's `role` counter on a leader."""
-KEPT_S = 0.2
+CACHE_S = 0.2
 """How long an answer is cached, so that probes cannot hog the CPU."""
 REQUESTS_MAX = 32
-REQUEST_S = 5
+REQUEST_TIMEOUT_S = 5
 
 
 @frozen
 class Health:
     """Whether a replica is running, is serving and is the leader, with a description."""
 
-    runs: bool
-    serves: bool
-    leads: bool
-    says: str
+    is_running: bool
+    is_serving: bool
+    is_leader: bool
+    description: str
 
 
 def health_of(directory: Path) -> Health:
@@ -57,16 +57,16 @@ def health_of(directory: Path) -> Health:
         )
     if record.get("stuck") and state not in FINAL_STATES:
         stuck = record["stuck"]  # Omit its message: it has a path, and anyone may ask.
-        where = f"{stuck['index']}.{stuck['ordinal']} ({message_name(stuck)})"
-        return Health(True, False, False, f"stuck in the command at {where}")
+        position = f"{stuck['index']}.{stuck['ordinal']} ({message_name(stuck)})"
+        return Health(True, False, False, f"stuck in the command at {position}")
     if state != "ready":
         return Health(state not in FINAL_STATES, False, False, state)
     consensus = take_sample(directory).roles.get(CONSENSUS)
     leader = 0 if consensus is None else consensus.counters.get("leader", 0)
     if consensus is None or not leader:
         return Health(True, False, False, "no leader is known")
-    leads = consensus.counters.get("role") == LEADER
-    return Health(True, True, leads, "leads" if leads else f"follows replica {leader}")
+    is_leader = consensus.counters.get("role") == LEADER
+    return Health(True, True, is_leader, "leads" if is_leader else f"follows replica {leader}")
 
 
 @contextlib.contextmanager
@@ -97,11 +97,11 @@ class HealthServer(socketserver.ThreadingTCPServer):
         if ":" in host:
             self.address_family = socket.AF_INET6
         self.directory = directory
-        self.before = self.signature()
-        self.places = threading.BoundedSemaphore(REQUESTS_MAX)
-        self.asking = threading.Lock()
-        self.known = Health(True, False, False, "starting")
-        self.until_s = 0.0
+        self.stale_signature = self.signature()
+        self.slots = threading.BoundedSemaphore(REQUESTS_MAX)
+        self.lock = threading.Lock()
+        self.cached = Health(True, False, False, "starting")
+        self.cached_until_s = 0.0
         super().__init__((host, port), Probe)
 
     def signature(self) -> tuple[int, int] | None:
@@ -113,18 +113,18 @@ class HealthServer(socketserver.ThreadingTCPServer):
 
     def health(self) -> Health:
         """The current health. Files left by an earlier run are ignored."""
-        with self.asking:
-            if time.monotonic() >= self.until_s:
-                if self.before != self.signature():
-                    self.before = None
+        with self.lock:
+            if time.monotonic() >= self.cached_until_s:
+                if self.stale_signature != self.signature():
+                    self.stale_signature = None
                     with contextlib.suppress(OperatorError):
-                        self.known = health_of(self.directory)
-                self.until_s = time.monotonic() + KEPT_S
-            return self.known
+                        self.cached = health_of(self.directory)
+                self.cached_until_s = time.monotonic() + CACHE_S
+            return self.cached
 
     def process_request(self, request: Any, client_address: Any) -> None:
         """Answer in a thread, unless too many are running."""
-        if self.places.acquire(blocking=False):
+        if self.slots.acquire(blocking=False):
             super().process_request(request, client_address)
         else:
             self.shutdown_request(request)
@@ -134,32 +134,32 @@ class HealthServer(socketserver.ThreadingTCPServer):
         try:
             super().process_request_thread(request, client_address)
         finally:
-            self.places.release()
+            self.slots.release()
 
     def handle_error(self, request: Any, client_address: Any) -> None:
         """Print no traceback when a client hangs up."""
 
 
-ANSWERS: dict[str, Callable[[Health], bool]] = {
+CHECKS: dict[str, Callable[[Health], bool]] = {
     "/livez": lambda health: True,
-    "/readyz": lambda health: health.serves,
-    "/leader": lambda health: health.leads,
+    "/readyz": lambda health: health.is_serving,
+    "/leader": lambda health: health.is_leader,
 }
 
 
 class Probe(http.server.BaseHTTPRequestHandler):
     """One request."""
 
-    timeout = REQUEST_S
+    timeout = REQUEST_TIMEOUT_S
     server_version, sys_version = "leftfold", ""
 
     def do_GET(self) -> None:
         """Answer with a status and a line of text."""
-        answer = ANSWERS.get(self.path.partition("?")[0])
+        check = CHECKS.get(self.path.partition("?")[0])
         assert isinstance(self.server, HealthServer)
         health = self.server.health()
-        body = f"{health.says}\n" if answer else f"Ask for {', '.join(ANSWERS)}.\n"
-        self.send_response(404 if answer is None else 200 if answer(health) else 503)
+        body = f"{health.description}\n" if check else f"Ask for {', '.join(CHECKS)}.\n"
+        self.send_response(404 if check is None else 200 if check(health) else 503)
         self.send_header("Content-Type", "text/plain; charset=utf-8")
         self.send_header("Content-Length", str(len(body)))
         self.send_header("Cache-Control", "no-store")

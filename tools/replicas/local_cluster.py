@@ -1,7 +1,7 @@
 """A cluster on this machine: its directory, its replicas' addresses, and their processes.
 
     DIRECTORY/cluster.json      the app, the cluster's id, and where each replica listens
-    DIRECTORY/replica-N/        the data directory of replica N, as `leftfold run` has it
+    DIRECTORY/replica-N/        the data directory of replica N, as used by `leftfold run`
 
 Each replica has its own loopback address, starting at 127.0.0.2, so that replicas can be told apart
 by address. They run as child processes (`leftfold run --json`), and die with their parent.
@@ -37,7 +37,7 @@ from .status_file import is_leftfold, read_counters
 DEFAULT_DIRECTORY = Path("leftfold-cluster")
 CLUSTER_NAME = "cluster.json"
 REPLICAS_MAX = 9
-GONE_S = 30.0
+EXIT_TIMEOUT_S = 30.0
 PORT_MIN = 10_000
 EPHEMERAL_PORTS = Path("/proc/sys/net/ipv4/ip_local_port_range")
 POLL_S = 0.01
@@ -46,7 +46,7 @@ ROLES = ("follower", "pre-candidate", "candidate", "leader")
 
 
 @frozen
-class Place:
+class LocalReplica:
     """One replica's directory and addresses."""
 
     id: int
@@ -63,7 +63,7 @@ class Layout:
     directory: Path
     app: str
     cluster_id: bytes
-    places: dict[int, Place]
+    replicas: dict[int, LocalReplica]
 
     @classmethod
     def load(cls, directory: Path) -> "Layout":
@@ -72,21 +72,22 @@ class Layout:
             fields = json.loads((directory / CLUSTER_NAME).read_text())
         except FileNotFoundError:
             raise OperatorError(
-                f"{directory} holds no cluster: start one there with `leftfold up`, or name the cluster's directory with --dir."
+                f"{directory} holds no cluster: start one there with `leftfold up`, or name the "
+                "cluster's directory with --dir."
             ) from None
         except (OSError, ValueError) as error:
             raise OperatorError(f"Cannot read {directory / CLUSTER_NAME}: {error}.") from None
-        places = {
-            int(id): Place(
+        replicas = {
+            int(id): LocalReplica(
                 int(id),
                 directory / f"replica-{id}",
-                str(place["host"]),
-                int(place["port"]),
-                str(place["peer_address"]),
+                str(replica["host"]),
+                int(replica["port"]),
+                str(replica["peer_address"]),
             )
-            for id, place in fields["replicas"].items()
+            for id, replica in fields["replicas"].items()
         }
-        return cls(directory, str(fields["app"]), bytes.fromhex(fields["cluster"]), places)
+        return cls(directory, str(fields["app"]), bytes.fromhex(fields["cluster"]), replicas)
 
     def save(self) -> None:
         """Replace the file atomically."""
@@ -94,8 +95,12 @@ class Layout:
             "app": self.app,
             "cluster": self.cluster_id.hex(),
             "replicas": {
-                id: {"host": place.host, "port": place.port, "peer_address": place.peer_address}
-                for id, place in self.places.items()
+                id: {
+                    "host": replica.host,
+                    "port": replica.port,
+                    "peer_address": replica.peer_address,
+                }
+                for id, replica in self.replicas.items()
             },
         }
         path = self.directory / CLUSTER_NAME
@@ -104,50 +109,51 @@ class Layout:
         temporary.replace(path)
 
     @classmethod
-    def found(cls, directory: Path, app: str, count: int, port: int) -> "Layout":
-        """Bootstrap a cluster of `count` replicas; port 0 picks free ports. Raises
-        OperatorError.
-        """
+    def bootstrap(cls, directory: Path, app: str, count: int, port: int) -> "Layout":
+        """Create a cluster of `count` replicas; port 0 picks free ports. Raises OperatorError."""
         if not 1 <= count <= REPLICAS_MAX:
             raise OperatorError(f"A cluster on one machine has 1 to {REPLICAS_MAX} replicas.")
         if directory.exists() and (not directory.is_dir() or any(directory.iterdir())):
             raise OperatorError(
-                f"{directory} is not empty and holds no cluster: choose another directory with --dir."
+                f"{directory} is not empty and holds no cluster: choose another directory with "
+                "--dir."
             )
         layout = cls(directory, app, os.urandom(16), {})
         for id in range(1, count + 1):
-            place = layout.add(id, port)
-            for address in (f"{place.host}:{place.port}", place.peer_address):
+            replica = layout.add(id, port)
+            for address in (f"{replica.host}:{replica.port}", replica.peer_address):
                 require_address(*host_and_port(address))
         directory.mkdir(parents=True, exist_ok=True)
-        founders = {id: place.peer_address for id, place in layout.places.items()}
-        for id, place in layout.places.items():
+        initial_members = {id: replica.peer_address for id, replica in layout.replicas.items()}
+        for id, replica in layout.replicas.items():
             identity = member_identity(
-                app, id, layout.cluster_id, founders, limits=attrs.asdict(Limits())
+                app, id, layout.cluster_id, initial_members, limits=attrs.asdict(Limits())
             )
-            open_identity(place.directory, app, identity)
+            open_identity(replica.directory, app, identity)
         layout.save()
         return layout
 
-    def add(self, id: int, port: int) -> Place:
+    def add(self, id: int, port: int) -> LocalReplica:
         """Add one more replica."""
         host = f"127.0.0.{id + 1}"
-        serve, peer = (port, port + 100) if port else free_ports(host, 2)
-        place = Place(id, self.directory / f"replica-{id}", host, serve, f"{host}:{peer}")
-        self.places[id] = place
-        return place
+        client_port, peer_port = (port, port + 100) if port else free_ports(host, 2)
+        replica = LocalReplica(
+            id, self.directory / f"replica-{id}", host, client_port, f"{host}:{peer_port}"
+        )
+        self.replicas[id] = replica
+        return replica
 
     @property
     def addresses(self) -> list[tuple[str, int]]:
         """Where clients can connect."""
-        return [(place.host, place.port) for place in self.places.values()]
+        return [(replica.host, replica.port) for replica in self.replicas.values()]
 
-    def place(self, id: int) -> Place:
+    def replica(self, id: int) -> LocalReplica:
         """One replica's directory and addresses. Raises OperatorError for an unknown id."""
-        if id not in self.places:
-            known = ", ".join(map(str, self.places))
+        if id not in self.replicas:
+            known = ", ".join(map(str, self.replicas))
             raise OperatorError(f"There is no replica {id} in {self.directory}: it has {known}.")
-        return self.places[id]
+        return self.replicas[id]
 
 
 def free_ports(host: str, count: int) -> list[int]:
@@ -155,13 +161,15 @@ def free_ports(host: str, count: int) -> list[int]:
 
     Raises OSError if the host is not an address of this machine.
     """
-    above = int(EPHEMERAL_PORTS.read_text().split()[0])
-    ports = random.SystemRandom().sample(range(PORT_MIN, max(above, PORT_MIN + count)), count)
-    with contextlib.ExitStack() as held:
+    ephemeral_min = int(EPHEMERAL_PORTS.read_text().split()[0])
+    ports = random.SystemRandom().sample(
+        range(PORT_MIN, max(ephemeral_min, PORT_MIN + count)), count
+    )
+    with contextlib.ExitStack() as sockets:
         for port in ports:
-            taken = held.enter_context(socket.socket())
+            probe = sockets.enter_context(socket.socket())
             try:
-                taken.bind((host, port))
+                probe.bind((host, port))
             except OSError as error:
                 if error.errno != errno.EADDRINUSE:
                     raise
@@ -169,33 +177,33 @@ def free_ports(host: str, count: int) -> list[int]:
     return ports
 
 
-def pids_of(place: Place) -> list[int]:
+def pids_of(replica: LocalReplica) -> list[int]:
     """The running processes of a replica, supervisor first; empty if it is not running."""
     try:
-        pids: list[int] = list(read_status(place.directory)["pids"].values())
+        pids: list[int] = list(read_status(replica.directory)["pids"].values())
     except OperatorError:
         return []
     return [pid for pid in pids if is_leftfold(pid)]
 
 
-def send_signal(place: Place, number: int) -> int:
+def send_signal(replica: LocalReplica, number: int) -> int:
     """Send a signal to all five processes; returns how many there were."""
-    pids = pids_of(place)
+    pids = pids_of(replica)
     for pid in pids:
         with contextlib.suppress(ProcessLookupError):
             os.kill(pid, number)
     return len(pids)
 
 
-def kill(place: Place) -> int:
+def kill(replica: LocalReplica) -> int:
     """SIGKILL all five processes, wait until they are gone, and return how many there were."""
-    pids = pids_of(place)
-    send_signal(place, signal.SIGKILL)
-    deadline = time.monotonic() + GONE_S
+    pids = pids_of(replica)
+    send_signal(replica, signal.SIGKILL)
+    deadline = time.monotonic() + EXIT_TIMEOUT_S
     while any(_is_alive(pid) for pid in pids):
         if time.monotonic() > deadline:
             raise OperatorError(
-                f"Processes of replica {place.id} did not exit after kill -9: {pids}."
+                f"Processes of replica {replica.id} did not exit after kill -9: {pids}."
             )
         time.sleep(POLL_S)
     return len(pids)
@@ -210,15 +218,19 @@ def _is_alive(pid: int) -> bool:
     return state != "Z"
 
 
-def figures(place: Place) -> dict[str, int]:
+def consensus_counters(replica: LocalReplica) -> dict[str, int]:
     """The counters of a replica's consensus process; empty if there are none."""
-    consensus = read_counters(place.directory).get("consensus")
+    consensus = read_counters(replica.directory).get("consensus")
     return dict(consensus.counters) if consensus else {}
 
 
 def leader_of(layout: Layout) -> int:
     """The running replica that is leader in the highest term; 0 if there is none."""
-    running = {id: figures(place) for id, place in layout.places.items() if pids_of(place)}
+    running = {
+        id: consensus_counters(replica)
+        for id, replica in layout.replicas.items()
+        if pids_of(replica)
+    }
     newest = max((counters.get("term", 0) for counters in running.values()), default=0)
     for id, counters in running.items():
         if counters.get("role") == len(ROLES) - 1 and counters["term"] == newest:
@@ -231,24 +243,30 @@ class Member:
     """One replica as a child process."""
 
     app: str
-    place: Place
+    replica: LocalReplica
     arguments: tuple[str, ...] = ()
     process: subprocess.Popen[bytes] | None = field(default=None, init=False)
     buffer: bytes = field(default=b"", init=False)
     ready: bool = field(default=False, init=False)
     failure: str = field(default="", init=False)
     """The reason that it reported for exiting."""
-    ended_s: float = field(default=0.0, init=False)
 
     def start(self, errors: BinaryIO | None = None) -> None:
         """Start the process; it is not ready yet."""
-        place = self.place
+        replica = self.replica
         self.buffer, self.ready = b"", False
         self.process = subprocess.Popen(
             [
                 *(sys.executable, "-P", "-m", "leftfold.tools", "run", self.app),
-                *("--dir", str(place.directory), "--host", place.host, "--port", str(place.port)),
-                *("--peer-address", place.peer_address, "--json", f"--end-with={os.getpid()}"),
+                *(
+                    "--dir",
+                    str(replica.directory),
+                    "--host",
+                    replica.host,
+                    "--port",
+                    str(replica.port),
+                ),
+                *("--peer-address", replica.peer_address, "--json", f"--end-with={os.getpid()}"),
                 *self.arguments,
             ],
             env=environment_without_token(),
@@ -270,12 +288,12 @@ class Member:
         assert self.process is not None and self.process.stdout is not None
         while True:
             try:
-                piece = os.read(self.process.stdout.fileno(), 65536)
+                chunk = os.read(self.process.stdout.fileno(), 65536)
             except BlockingIOError:
                 return
-            if not piece:
+            if not chunk:
                 return
-            *lines, self.buffer = (self.buffer + piece).split(b"\n")
+            *lines, self.buffer = (self.buffer + chunk).split(b"\n")
             for line in lines:
                 event: dict[str, Any] = json.loads(line)
                 self.ready = self.ready or event["event"] == "ready"
@@ -306,7 +324,7 @@ class Members:
     def start(self, id: int) -> Member:
         """Start or restart one replica."""
         resp = () if self.resp is None else ("--resp", str(self.resp and self.resp + id - 1))
-        member = Member(self.layout.app, self.layout.place(id), (*self.arguments, *resp))
+        member = Member(self.layout.app, self.layout.replica(id), (*self.arguments, *resp))
         self.members[id] = member
         member.start(self.errors)
         return member
@@ -328,7 +346,7 @@ class Members:
                     yield key.data, event
                 if not member.alive:
                     member.close()
-                    yield key.data, {"event": "ended", "code": _code(member)}
+                    yield key.data, {"event": "ended", "code": _exit_code(member)}
 
     def _keep_output(self, id: int, event: dict[str, Any]) -> None:
         """Write handlers' output and tracebacks to the replicas' error file."""
@@ -344,8 +362,8 @@ class Members:
         while not all(member.ready for member in self.members.values()):
             for id, event in self.wait(0.1):
                 if event["event"] == "ended":
-                    why = self.members[id].failure or f"it exited with code {event['code']}"
-                    raise OperatorError(f"Replica {id} did not start: {why}")
+                    reason = self.members[id].failure or f"it exited with code {event['code']}"
+                    raise OperatorError(f"Replica {id} did not start: {reason}")
             if time.monotonic() > deadline:
                 raise OperatorError(f"The cluster was not ready within {seconds:.0f} s.")
 
@@ -364,11 +382,11 @@ class Members:
         for member in self.members.values():
             if member.process is not None and member.process.poll() is None:
                 member.process.kill()
-                kill(member.place)
+                kill(member.replica)
             member.close()
 
 
-def _code(member: Member) -> int:
+def _exit_code(member: Member) -> int:
     assert member.process is not None
     code = member.process.returncode
     return -1 if code is None else code

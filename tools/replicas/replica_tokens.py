@@ -19,29 +19,29 @@ HIDDEN = "..."
 
 
 def read_tokens(
-    given: Sequence[str], file: Path | None, before: StartOptions | None = None
+    arguments: Sequence[str], file: Path | None, last_start: StartOptions | None = None
 ) -> tuple[tuple[str, ...], str]:
     """Like `find_tokens`, for callers without roles: return all secrets, and the file's name."""
-    plain, from_file, name = find_tokens(given, file, before)
+    plain, from_file, name = find_tokens(arguments, file, last_start)
     return (*plain, *(token.secret for token in from_file)), name
 
 
 def find_tokens(
-    given: Sequence[str], file: Path | None, before: StartOptions | None = None
+    arguments: Sequence[str], file: Path | None, last_start: StartOptions | None = None
 ) -> tuple[tuple[str, ...], tuple[Token, ...], str]:
     """Return the secrets given outside a file, the file's tokens, and the file's name, if any.
 
     Arguments take precedence over the environment, and that over the file of the last start
-    (`before`). Raises OperatorError.
+    (`last_start`). Raises OperatorError.
     """
-    if given or file is not None:
-        _hide(given)
-        return tuple(given), read_token_file(file) if file else (), str(file or "")
+    if arguments or file is not None:
+        _hide(arguments)
+        return tuple(arguments), read_token_file(file) if file else (), str(file or "")
     if os.environ.get(TOKEN_VARIABLE):
         return (os.environ[TOKEN_VARIABLE],), (), ""
-    if before is not None and before.token_file:
-        return (), read_token_file(Path(before.token_file)), before.token_file
-    if before is not None and before.had_tokens:
+    if last_start is not None and last_start.token_file:
+        return (), read_token_file(Path(last_start.token_file)), last_start.token_file
+    if last_start is not None and last_start.had_tokens:
         raise OperatorError(
             "At its last start this replica required a token from its clients, and tokens are "
             f"not stored: set {TOKEN_VARIABLE}, or give --token-file. To let every client "
@@ -58,15 +58,15 @@ def environment_without_token() -> dict[str, str]:
 def _hide(tokens: Sequence[str]) -> None:
     """Hide the tokens in this process's entry in the process list."""
     secrets = [token for token in tokens if token]
-    if not secrets or not any(token in word for token in secrets for word in sys.orig_argv):
+    if not secrets or not any(token in argument for token in secrets for argument in sys.orig_argv):
         return  # A test or another program has called this function.
     from setproctitle import setproctitle
 
-    words = [*sys.orig_argv]
-    for at, word in enumerate(words):
-        option, equals, value = word.partition("=")
+    argv = [*sys.orig_argv]
+    for index, argument in enumerate(argv):
+        option, equals, value = argument.partition("=")
         if value in secrets and equals:
-            words[at] = f"{option}={HIDDEN}"
-        elif word in secrets:
-            words[at] = HIDDEN
-    setproctitle(" ".join(words))
+            argv[index] = f"{option}={HIDDEN}"
+        elif argument in secrets:
+            argv[index] = HIDDEN
+    setproctitle(" ".join(argv))

@@ -33,7 +33,7 @@ PATHS = (
 """In the config file, these are relative to its folder, wherever the replica is started."""
 TOKENS = {"token", "token-file"}
 """Two forms of one setting: an overridden token must not stay valid along with the new one."""
-TRUTH = {"true": True, "yes": True, "1": True, "false": False, "no": False, "0": False}
+BOOLEANS = {"true": True, "yes": True, "1": True, "false": False, "no": False, "0": False}
 
 
 @frozen
@@ -69,12 +69,12 @@ def fill_in_web(arguments: ArgumentCollection) -> None:
     flags = {argument.name: argument.tokens[-1].value for argument in arguments if argument.tokens}
     options = options_of(arguments)
     file = SettingsFile.find(Path(flags["--config"]) if "--config" in flags else None)
-    taken = {name for name, option in options.items() if option.tokens}
+    explicit = {name for name, option in options.items() if option.tokens}
     settings = _from_file(options, file, "web")
     if isinstance(app := file.table("run").get("app"), str):
         settings.setdefault("app", Setting(app, file.place("run", "app")))
     for name, setting in settings.items():
-        if name not in taken and not (name in TOKENS and taken & TOKENS):
+        if name not in explicit and not (name in TOKENS and explicit & TOKENS):
             _set(name, options[name], setting)
 
 
@@ -85,24 +85,22 @@ def _set(name: str, option: Argument, setting: Setting) -> None:
 
 
 def settings_of(options: dict[str, Argument], file: SettingsFile) -> dict[str, Setting]:
-    """The settings from the environment and the file that no flag overrides. Raises
-    OperatorError.
-    """
-    taken = {name for name, option in options.items() if option.tokens}
-    variables, lines = dict(_from_environment(options)), _from_file(options, file)
-    if "tls-certificate" not in {*taken, *variables, *lines}:
+    """The settings from the environment and the file, unless overridden. Raises OperatorError."""
+    explicit = {name for name, option in options.items() if option.tokens}
+    from_environment, from_file = dict(_from_environment(options)), _from_file(options, file)
+    if "tls-certificate" not in {*explicit, *from_environment, *from_file}:
         # Then it was set for the operator's commands, which read the same variable.
-        variables.pop("tls-authority", None)
+        from_environment.pop("tls-authority", None)
     settings: dict[str, Setting] = {}
-    for layer in (variables, lines):
-        if taken & TOKENS:
-            taken |= TOKENS
-        settings |= {name: setting for name, setting in layer.items() if name not in taken}
-        taken |= layer.keys()
+    for layer in (from_environment, from_file):
+        if explicit & TOKENS:
+            explicit |= TOKENS
+        settings |= {name: setting for name, setting in layer.items() if name not in explicit}
+        explicit |= layer.keys()
     return settings
 
 
-def misspelt_variables(names: list[str]) -> Iterator[str]:
+def misspelled_variables(names: list[str]) -> Iterator[str]:
     """Yield a warning for each variable that nearly matches an option.
 
     Other variables with the prefix may belong to someone else.
@@ -132,7 +130,7 @@ def _from_environment(options: dict[str, Argument]) -> Iterator[tuple[str, Setti
         else:
             kind = _kind(option)
             try:
-                value = TRUTH[text.lower()] if kind is bool else kind(text)
+                value = BOOLEANS[text.lower()] if kind is bool else kind(text)
             except (KeyError, ValueError):
                 raise OperatorError(f"{variable} is {text!r}: write {KINDS[kind]}.") from None
         yield name, _checked(name, option, value, variable)

@@ -23,7 +23,7 @@ from ...runtime.errors import OperatorError
 OnEvent = Callable[[str, dict[str, Any]], Any]
 STOP_S = 10.0
 READY_S = 120.0
-OUTPUT_LINES_KEPT = 20
+OUTPUT_LINES_MAX = 20
 
 
 @define(eq=False)
@@ -49,13 +49,13 @@ class Sidecar:
     _stopping: threading.Event = field(factory=threading.Event, init=False)
     _ready_or_exited: threading.Event = field(factory=threading.Event, init=False)
     _ready: dict[str, Any] | None = field(default=None, init=False)
-    _output: deque[str] = field(factory=lambda: deque[str](maxlen=OUTPUT_LINES_KEPT), init=False)
+    _output: deque[str] = field(factory=lambda: deque[str](maxlen=OUTPUT_LINES_MAX), init=False)
 
     def __enter__(self) -> Self:
         self.start()
         return self
 
-    def __exit__(self, *raised: object) -> None:
+    def __exit__(self, *exc_info: object) -> None:
         self.stop()
 
     @property

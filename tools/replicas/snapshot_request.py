@@ -17,26 +17,26 @@ POLL_S = 0.05
 
 def take_snapshot(client: AdminClient, directory: Path | None) -> dict[str, Any]:
     """Ask for a snapshot and wait for it. Raises OperatorError if it fails."""
-    began_s = time.monotonic()
+    started_s = time.monotonic()
     before = _status(client)
-    begun: dict[str, Any] = msgspec.json.decode(client.control(CONTROL_SNAPSHOT).body)
-    index: int = begun["index"]
+    started: dict[str, Any] = msgspec.json.decode(client.control(CONTROL_SNAPSHOT).body)
+    index: int = started["index"]
     expected: int = before["file_bytes"]
     with progress("writing", expected, "bytes") as advance:
         status = _status(client)
         while status["index"] < index:
             if status["running"] != index:
-                why = status["failure"] or "the replica was restarted meanwhile"
-                raise OperatorError(f"The snapshot of entry {index} failed: {why}.")
+                reason = status["failure"] or "the replica was restarted meanwhile"
+                raise OperatorError(f"The snapshot of entry {index} failed: {reason}.")
             advance(_written(directory))
             time.sleep(POLL_S)
             status = _status(client)
-    seconds = time.monotonic() - began_s
+    seconds = time.monotonic() - started_s
     return {
         "index": index,
         "bytes": status["file_bytes"],
         "seconds": round(seconds, 3),
-        "new": begun["new"],
+        "new": started["new"],
     }
 
 

@@ -39,7 +39,7 @@ def system_client(addresses: str) -> Generator[BlockingClient]:
         raise OperatorError(f"{str(error).rstrip('.')}.") from None
 
 
-def overview_facts(overview: Overview) -> dict[str, Any]:
+def overview_fields(overview: Overview) -> dict[str, Any]:
     """The overview as plain values."""
     holds = {
         name: {
@@ -58,20 +58,20 @@ def overview_facts(overview: Overview) -> dict[str, Any]:
     return {"effects": overview.effects, "holds": holds, "sources": sources}
 
 
-def overview_lines(facts: dict[str, Any]) -> Iterator[str]:
-    """The result of `overview_facts` in human-readable form. Each value may be None."""
-    if facts["effects"]:
-        yield f"effects: {facts['effects']} wait for their result; `leftfold effects` lists them"
-    for name in facts["holds"] or ():
-        hold = facts["holds"][name]
+def overview_lines(fields: dict[str, Any]) -> Iterator[str]:
+    """The result of `overview_fields` in human-readable form. Each value may be None."""
+    if fields["effects"]:
+        yield f"effects: {fields['effects']} pending; `leftfold effects` lists them"
+    for name in fields["holds"] or ():
+        hold = fields["holds"][name]
         line = f"hold {name!r}: exported up to {hold['position']}"
         if hold["dropped"]:
             lost = "events are lost" if hold["has_lost_events"] else "no event is lost yet"
             yield f"{line}; DROPPED, since {hold['dropped']}; {lost}"
         else:
-            yield f"{line}; {hold['waiting_bytes'] / MIB:.1f} of {hold['bytes_max'] / MIB:g} MiB wait"
-    for name in facts["sources"] or ():
-        source = facts["sources"][name]
+            yield f"{line}; {hold['waiting_bytes'] / MIB:.1f} of {hold['bytes_max'] / MIB:g} MiB pending"
+    for name in fields["sources"] or ():
+        source = fields["sources"][name]
         line = (
             f"source {name!r}: {source['taken']} imported, up to {source['position']}; "
             f"{source['returned']} returned, {source['set_aside']} dead-lettered"

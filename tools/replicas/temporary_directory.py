@@ -20,7 +20,7 @@ from ...runtime.errors import OperatorError
 from ...runtime.replica.identity import IDENTITY_NAME, lock_directory
 from ...runtime.replica.shared_memory import remove_leftovers
 
-GONE_S = 10.0
+EXIT_TIMEOUT_S = 10.0
 """How long a killed replica may take to exit."""
 
 
@@ -29,23 +29,25 @@ def temporary_directory(kind: str) -> Generator[Path]:
     """A new temporary directory, removed with its content at the end of the block."""
     for leftover in Path(tempfile.gettempdir()).glob(f"{kind}-*"):
         _remove_if_abandoned(leftover)
-    path, lock = _make(lambda: Path(tempfile.mkdtemp(prefix=f"{kind}-")))
+    path, lock = _create_locked(lambda: Path(tempfile.mkdtemp(prefix=f"{kind}-")))
     try:
         yield path
     finally:
         with contextlib.suppress(OperatorError):
-            _forget_memory(path, GONE_S)
+            _remove_shared_memory(path, EXIT_TIMEOUT_S)
         shutil.rmtree(path)
         os.close(lock)
 
 
 @contextlib.contextmanager
-def directory_beside(target: Path, kind: str) -> Generator[Path]:
+def sibling_directory(target: Path, kind: str) -> Generator[Path]:
     """A new directory next to `target`, removed at the end of the block unless it was renamed."""
     target = target.absolute()
     for leftover in target.parent.glob(f".{glob.escape(target.name)}.[0-9]*.{kind}"):
         _remove_if_abandoned(leftover)
-    path, lock = _make(lambda: _created(target.with_name(f".{target.name}.{os.getpid()}.{kind}")))
+    path, lock = _create_locked(
+        lambda: _make_directory(target.with_name(f".{target.name}.{os.getpid()}.{kind}"))
+    )
     try:
         yield path
     finally:
@@ -53,7 +55,7 @@ def directory_beside(target: Path, kind: str) -> Generator[Path]:
         os.close(lock)
 
 
-def file_beside(target: Path) -> tuple[Path, BinaryIO]:
+def sibling_file(target: Path) -> tuple[Path, BinaryIO]:
     """Create a file next to `target`, to be renamed later. Raises OSError.
 
     Returns its path and the file, which is safe from cleanup while it is open.
@@ -83,51 +85,51 @@ def _remove_file_if_abandoned(path: Path) -> None:
             path.unlink()
 
 
-def _created(path: Path) -> Path:
+def _make_directory(path: Path) -> Path:
     path.mkdir()
     return path
 
 
-def _make(create: Callable[[], Path]) -> tuple[Path, int]:
+def _create_locked(create: Callable[[], Path]) -> tuple[Path, int]:
     while True:
         path = create()
-        held = _hold(path)
-        if held is not None:
-            return path, held
+        lock = _try_lock(path)
+        if lock is not None:
+            return path, lock
 
 
-def _hold(path: Path) -> int | None:
+def _try_lock(path: Path) -> int | None:
     """Lock one of our directories; None if another process holds the lock, or it is gone."""
     try:
-        held = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)
+        lock = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)
     except OSError:
         return None
     try:
-        fcntl.flock(held, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         # The previous owner may have removed it meanwhile.
-        if os.path.samestat(os.fstat(held), path.stat()):
-            return held
+        if os.path.samestat(os.fstat(lock), path.stat()):
+            return lock
     except OSError:
         pass
-    os.close(held)
+    os.close(lock)
     return None
 
 
 def _remove_if_abandoned(path: Path) -> None:
-    held = _hold(path)
-    if held is None:
+    lock = _try_lock(path)
+    if lock is None:
         return
     try:
-        if os.fstat(held).st_uid == os.geteuid():
-            _forget_memory(path, 0.0)
+        if os.fstat(lock).st_uid == os.geteuid():
+            _remove_shared_memory(path, 0.0)
             shutil.rmtree(path, ignore_errors=True)
     except OperatorError:
         pass  # A replica in it is still running.
     finally:
-        os.close(held)
+        os.close(lock)
 
 
-def _forget_memory(path: Path, wait_s: float) -> None:
+def _remove_shared_memory(path: Path, wait_s: float) -> None:
     """Remove the shared memory of replicas killed during startup.
 
     Raises OperatorError if one is still running.

@@ -1,4 +1,4 @@
-"""Replays logs for `simulate`, in a process with another hash seed. Requests and answers are pickles."""
+"""Replays logs for `simulate`, in a process with another hash seed. Messages are pickled."""
 
 import importlib
 import importlib.util
@@ -57,11 +57,13 @@ class Log:
 
 
 def digests(log: Log) -> list[int]:
-    """A checksum of each entry's outputs, and last of the state."""
+    """A checksum of each entry's outputs, followed by one of the final state."""
     apps = [name.load() for name in log.apps]
-    machine = Machine(apps[0], log.limits, log.seed, load=lambda one: apps[int(one.names or 0)])
-    found = [crc32(machine.apply_entry(index, *one)) for index, one in enumerate(log.entries, 1)]
-    return [*found, crc32(machine.state_digest())]
+    machine = Machine(apps[0], log.limits, log.seed, load=lambda build: apps[int(build.names or 0)])
+    checksums = [
+        crc32(machine.apply_entry(index, *entry)) for index, entry in enumerate(log.entries, 1)
+    ]
+    return [*checksums, crc32(machine.state_digest())]
 
 
 def save(log: Log, directory: Path) -> None:

@@ -1,5 +1,5 @@
-"""Finds nondeterminism: two processes with different hash seeds replay a scenario's log, and all three
-runs must agree on every output and on the final state.
+"""Finds nondeterminism: two processes with different hash seeds replay a scenario's log, and all
+three runs must agree on every output and on the final state.
 
 The replays never restart from a snapshot, so state that a snapshot loses shows too.
 """
@@ -36,7 +36,7 @@ class Nondeterminism(ActorsError, AssertionError):
 
 
 def name_of(app: App) -> AppName:
-    """Where another process finds an App. Raises ValueError if it is no module's attribute."""
+    """Where another process finds an App. Raises ValueError unless it is a module attribute."""
     namespace = app.namespace
     attribute = next((name for name, value in namespace.items() if value is app), None)
     if attribute is None or "__file__" not in namespace:
@@ -56,7 +56,7 @@ class Replayers:
         self._own: list[list[int]] = []
         return self
 
-    def __exit__(self, *raised: object) -> None:
+    def __exit__(self, *exc_info: object) -> None:
         for worker in self._workers:
             worker.kill()
             with suppress(BrokenPipeError), worker:
@@ -68,10 +68,10 @@ class Replayers:
         return self.collect()
 
     def submit(self, scenarios: Sequence[Scenario]) -> None:
-        """Start replaying. Call `collect` before anything else is asked."""
+        """Start replaying. Call `collect` before making another request."""
         self._own = [_digests_of(scenario) for scenario in scenarios]
         logs = [_log_of(scenario) for scenario in scenarios]
-        # One replays a log more, so that a counter in a global variable gets out of step.
+        # One worker replays an extra log, so that a counter in a global variable gets out of step.
         _send(self._workers[0], (logs, None))
         _send(self._workers[1], (logs[:1] + logs, None))
 
@@ -82,26 +82,28 @@ class Replayers:
             return None
         first, second = _receive(self._workers[0]), _receive(self._workers[1])[1:]
         # This process's hash seed is random, so the other two are compared first.
-        for runs, where in ((second, "with another hash seed"), (own, "in another process")):
-            for number, (one, other) in enumerate(zip(first, runs, strict=True)):
-                if one != other:
-                    at = next(at for at in range(len(one)) if one[at] != other[at])
-                    what = f"entry {at + 1} has other outputs"
-                    what = "the final state differs" if at == len(one) - 1 else what
+        for runs, circumstance in ((second, "with another hash seed"), (own, "in another process")):
+            for number, (expected, actual) in enumerate(zip(first, runs, strict=True)):
+                if expected != actual:
+                    index = next(
+                        index for index in range(len(expected)) if expected[index] != actual[index]
+                    )
+                    what = f"entry {index + 1} has other outputs"
+                    what = "the final state differs" if index == len(expected) - 1 else what
                     return number, Nondeterminism(
-                        f"{what} when the log is replayed {where}. Look for iteration over a set, "
-                        "hash(), id(), or state in a global variable"
+                        f"{what} when the log is replayed {circumstance}. Look for iteration over "
+                        "a set, hash(), id(), or state in a global variable"
                     )
         return None
 
     def save(self, scenario: Scenario, directory: Path) -> None:
-        """Write a scenario's log as a data directory. It imports the App again, so not here."""
+        """Write a scenario's log as a data directory: in a worker, since it reimports the App."""
         _send(self._workers[0], ([_log_of(scenario)], directory))
         _receive(self._workers[0])
 
 
 def check_determinism(scenario: Scenario) -> None:
-    """Replay a scenario in processes with other hash seeds; raise Nondeterminism if they disagree.
+    """Replay a scenario under other hash seeds; raise Nondeterminism if the runs disagree.
 
     ```python
     scenario = Scenario(app)
@@ -110,8 +112,8 @@ def check_determinism(scenario: Scenario) -> None:
     ```
     """
     with Replayers() as replayers:
-        if found := replayers.first_difference([scenario]):
-            raise found[1]
+        if difference := replayers.first_difference([scenario]):
+            raise difference[1]
 
 
 def _log_of(scenario: Scenario) -> Log:

@@ -32,7 +32,7 @@ BATCH = 50
 
 @frozen
 class Simulation:
-    """What a simulation that found nothing has covered.
+    """What a successful simulation covered.
 
     ```python
     simulation = simulate(app, histories=10, determinism=False)
@@ -47,7 +47,7 @@ class Simulation:
 
 
 class SimulationFailed(ActorsError, AssertionError):
-    """A history failed. The message has the cause, a test that reproduces it, and where its log is.
+    """A history failed. The message gives the cause, a reproducing test, and the log's path.
 
     ```python
     def is_small() -> bool:
@@ -114,8 +114,8 @@ def simulate(
     setup = Setup(app, previous, tuple(invariants), limits)
     _check_empty_state(setup)
     if determinism:
-        for one in filter(None, (app, previous)):
-            name_of(one)
+        for version in filter(None, (app, previous)):
+            name_of(version)
     generator = Generator(setup, seed, strategies or {}, keys or {}, callers)
     began_s, commands = time.monotonic(), 0
     with ExitStack() as stack:
@@ -128,8 +128,8 @@ def simulate(
             return _report(history, error, generator, replayers, f"seed {seed}", directory)
 
         def collect() -> None:
-            if replayers and (found := replayers.collect()):
-                raise fail(submitted[found[0]], found[1])
+            if replayers and (difference := replayers.collect()):
+                raise fail(submitted[difference[0]], difference[1])
 
         for number in range(histories):
             history, scenario, error = generator.history(number, steps_max)
@@ -141,8 +141,8 @@ def simulate(
                 batch.append((history, scenario))
                 if len(batch) == BATCH or number == histories - 1:
                     collect()
-                    replayers.submit([one for _, one in batch])
-                    submitted, batch = [one for one, _ in batch], []
+                    replayers.submit([scenario for _, scenario in batch])
+                    submitted, batch = [history for history, _ in batch], []
             advance(number)
         collect()
     return Simulation(histories, commands, time.monotonic() - began_s)
@@ -161,7 +161,7 @@ def _report(
     error: Exception,
     generator: "Generator",
     replayers: Replayers | None,
-    where: str,
+    origin: str,
     parent: Path | str | None,
 ) -> SimulationFailed:
     """Shrink a history, save it, and describe it."""
@@ -172,11 +172,11 @@ def _report(
     def error_of(candidate: History) -> Exception | None:
         scenario, raised = steps.replay(candidate, setup)
         if raised is None and replayers and isinstance(error, Nondeterminism):
-            found = replayers.first_difference([scenario])
-            return found and found[1]
+            difference = replayers.first_difference([scenario])
+            return difference and difference[1]
         return raised
 
-    fails: Callable[[History], bool] = lambda some: _kind_of(error_of(some)) == kind
+    fails: Callable[[History], bool] = lambda candidate: _kind_of(error_of(candidate)) == kind
     shrunk = shrink(history, fails, generator)
     cause = error_of(shrunk) or error
     source = steps.write_test(shrunk, setup, _expression_for)
@@ -187,9 +187,9 @@ def _report(
     try:
         directory = _save(steps.replay(shrunk, setup)[0], parent, replayers)
         saved = f"Its log is in a data directory: leftfold console {directory}"
-    except (ValueError, OSError, ActorsError) as refusal:
-        directory, saved = None, f"Its log could not be saved: {refusal}"
-    shrinking = f"Found with {where} and shrunk from {len(history)} steps to {len(shrunk)}:"
+    except (ValueError, OSError, ActorsError) as save_error:
+        directory, saved = None, f"Its log could not be saved: {save_error}"
+    shrinking = f"Found with {origin} and shrunk from {len(history)} steps to {len(shrunk)}:"
     failure = SimulationFailed(
         f"{cause}\n\n{shrinking}\n\n{test}\n{saved}", shrunk, test, directory
     )

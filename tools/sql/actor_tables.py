@@ -33,34 +33,38 @@ class ActorTable:
 
     def load(self, actors: Mapping[bytes, Any], needs: Needs, converter: Converter) -> Any:
         """An Arrow table of these actors, with the columns that are needed."""
-        where = ".".join((self.actor.name, *self.path))
+        label = ".".join((self.actor.name, *self.path))
         kind = simplified(self.kind)
         fields = kind.fields if isinstance(kind, info.DataclassType) else ()
-        taken = {one.name.lower() for one in fields}
+        taken = {declared.name.lower() for declared in fields}
         rows: Sequence[Any] = list(actors.values())
         keys: Iterable[bytes] = actors
         item_keys: list[Any] = []
         if self.path:
             for name in self.path:
                 rows = attribute(rows, name)
-            dicts = converter.checked(rows, (dict, Table), where)
-            keys = chain.from_iterable(map(repeat, actors, (len(one or ()) for one in dicts)))
+            dicts = converter.checked(rows, (dict, Table), label)
+            keys = chain.from_iterable(
+                map(repeat, actors, (len(mapping or ()) for mapping in dicts))
+            )
             item_keys, rows = items_of(dicts)
         columns: dict[str, Array] = {}
-        if needs.column(name := unused("key", taken)):
+        if needs.column(name := unique_name("key", taken)):
             columns[name] = self._keys(list(keys), converter)
         else:  # A table needs some column to have rows, and DuckDB suggests names that it knows.
             columns[name] = pa.nulls(len(rows))
-        if self.item_key is not None and needs.column(name := unused("item_key", taken)):
-            columns[name] = converter.array(self.item_key, item_keys, where)
+        if self.item_key is not None and needs.column(name := unique_name("item_key", taken)):
+            columns[name] = converter.array(self.item_key, item_keys, label)
         if self.path and not fields and needs.column("value"):
-            columns["value"] = converter.array(kind, rows, where)
-        for one in fields:
-            if needs.column(one.name):
-                values = attribute(rows, one.name)
-                columns[one.name] = converter.array(one.type, values, f"{where}.{one.name}")
+            columns["value"] = converter.array(kind, rows, label)
+        for declared in fields:
+            if needs.column(declared.name):
+                values = attribute(rows, declared.name)
+                columns[declared.name] = converter.array(
+                    declared.type, values, f"{label}.{declared.name}"
+                )
             else:
-                columns[one.name] = pa.nulls(len(rows))
+                columns[declared.name] = pa.nulls(len(rows))
         return pa.table(columns)
 
     def _keys(self, encoded: list[bytes], converter: Converter) -> Array:
@@ -72,25 +76,25 @@ class ActorTable:
 
 def actor_tables(app: App) -> dict[str, ActorTable]:
     """The tables of an app, by name. An actor type's name takes precedence over a dict's."""
-    own: list[ActorTable] = []
+    of_actors: list[ActorTable] = []
     dicts: list[ActorTable] = []
     for actor in app.actor_types.values():
         kind = info.type_info(actor.cls)
         assert isinstance(kind, info.DataclassType)
-        own.append(ActorTable(actor, _without_dicts(kind, ())))
+        of_actors.append(ActorTable(actor, _without_dicts(kind, ())))
         dicts += [
-            ActorTable(actor, found.value_type, path, found.key_type)
-            for path, found in _dicts(kind, ())
+            ActorTable(actor, dict_type.value_type, path, dict_type.key_type)
+            for path, dict_type in _dicts(kind, ())
         ]
     tables: dict[str, ActorTable] = {}
-    for table in own + dicts:
+    for table in of_actors + dicts:
         name = "_".join((table.actor.cls.__name__, *table.path))
-        tables[unused(name, {taken.lower() for taken in tables})] = table
+        tables[unique_name(name, {taken.lower() for taken in tables})] = table
     return tables
 
 
-def unused(name: str, taken: Collection[str]) -> str:
-    """The name, with underscores in front if it is taken. `taken` is in lower case, as SQL compares."""
+def unique_name(name: str, taken: Collection[str]) -> str:
+    """Prefix the name with underscores until it is not in `taken`, which is in lower case."""
     while name.lower() in taken:
         name = f"_{name}"
     return name
@@ -101,23 +105,25 @@ def _dicts(
 ) -> Iterator[tuple[tuple[str, ...], info.DictType]]:
     """The dicts among a class's fields and those of its nested objects, each with its path."""
     outer = (*outer, kind.cls)
-    for one in kind.fields:
-        inner = simplified(one.type)
+    for declared in kind.fields:
+        inner = simplified(declared.type)
         if isinstance(inner, info.DictType):
-            yield (one.name,), inner
+            yield (declared.name,), inner
         elif isinstance(inner, info.DataclassType) and inner.cls not in outer:
-            yield from (((one.name, *path), found) for path, found in _dicts(inner, outer))
+            yield from (
+                ((declared.name, *path), dict_type) for path, dict_type in _dicts(inner, outer)
+            )
 
 
 def _without_dicts(kind: info.DataclassType, outer: tuple[type, ...]) -> info.DataclassType:
-    """The class without what `_dicts` finds, and without nested objects that have nothing else."""
+    """The class without its dicts, and without nested objects that hold only dicts."""
     outer = (*outer, kind.cls)
-    kept: list[info.Field] = []
-    for one in kind.fields:
-        inner = simplified(one.type)
+    fields: list[info.Field] = []
+    for declared in kind.fields:
+        inner = simplified(declared.type)
         if isinstance(inner, info.DataclassType) and inner.cls not in outer:
             if (rest := _without_dicts(inner, outer)).fields:
-                kept.append(replace(one, type=rest))
+                fields.append(replace(declared, type=rest))
         elif not isinstance(inner, info.DictType):
-            kept.append(one)
-    return replace(kind, fields=tuple(kept))
+            fields.append(declared)
+    return replace(kind, fields=tuple(fields))

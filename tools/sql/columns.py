@@ -1,7 +1,7 @@
 """Converts Python values to Arrow arrays, by their declared type.
 
 No number is rounded: an integer beyond 64 bits makes its column a DECIMAL, and a number beyond 38
-digits makes it a string. What SQL has no type for, such as a union, becomes JSON. A value that is
+digits makes it a string. A type that SQL lacks, such as a union, becomes JSON. A value that is
 not of its declared type, as a quarantined actor may hold, becomes NULL and is reported.
 """
 
@@ -32,14 +32,14 @@ JSON = info.AnyType()
 
 
 def simplified(kind: info.Type) -> info.Type:
-    """The type without `| None` and annotations. A Table is a dict, and a Literal its values' type."""
+    """Strip `| None` and annotations. A Table becomes a dict, and a Literal its values' type."""
     if hint := table_hint(kind):
         return info.type_info(hint)
     match kind:
         case info.Metadata():
             return simplified(kind.type)
         case info.UnionType():
-            members = [one for one in kind.types if not isinstance(one, info.NoneType)]
+            members = [member for member in kind.types if not isinstance(member, info.NoneType)]
             return simplified(members[0]) if len(members) == 1 else JSON
         case info.LiteralType():
             return _common_type(kind.values)
@@ -57,7 +57,7 @@ def attribute(objects: Sequence[Any], name: str) -> list[Any]:
     try:
         return list(map(attrgetter(name), objects))
     except AttributeError:
-        return [getattr(one, name, None) for one in objects]
+        return [getattr(instance, name, None) for instance in objects]
 
 
 def strings(values: Sequence[str | None]) -> Array:
@@ -65,7 +65,7 @@ def strings(values: Sequence[str | None]) -> Array:
     try:
         return pa.array(values, pa.large_string())
     except UnicodeEncodeError:
-        escaped = [one and one.encode("utf-8", "backslashreplace") for one in values]
+        escaped = [value and value.encode("utf-8", "backslashreplace") for value in values]
         return pa.array(escaped, pa.large_string())
 
 
@@ -79,34 +79,34 @@ def _integers(values: Sequence[int | None]) -> Array:
     try:
         return pa.array(values, pa.int64())
     except (OverflowError, pa.ArrowTypeError):  # The latter for a bool, which is an int in Python.
-        numbers = [None if one is None else int(one) for one in values]
-    if all(-(2**63) <= one < 2**63 for one in filter(None, numbers)):
+        numbers = [None if value is None else int(value) for value in values]
+    if all(-(2**63) <= value < 2**63 for value in filter(None, numbers)):
         return pa.array(numbers, pa.int64())
-    return _decimals([None if one is None else Decimal(one) for one in numbers])
+    return _decimals([None if value is None else Decimal(value) for value in numbers])
 
 
 def _decimals(values: Sequence[Decimal | None]) -> Array:
-    present = [one for one in values if one is not None]
-    if all(one.is_finite() for one in present):
-        scale = max((-int(one.as_tuple().exponent) for one in present), default=0)
-        whole = max((one.adjusted() + 1 for one in present), default=0)
-        if max(scale, 0) + max(whole, 0) <= DIGITS_MAX:
+    present = [value for value in values if value is not None]
+    if all(value.is_finite() for value in present):
+        scale = max((-int(value.as_tuple().exponent) for value in present), default=0)
+        integer_digits = max((value.adjusted() + 1 for value in present), default=0)
+        if max(scale, 0) + max(integer_digits, 0) <= DIGITS_MAX:
             return pa.array(values, pa.decimal128(DIGITS_MAX, max(scale, 0)))
-    return strings([None if one is None else str(one) for one in values])
+    return strings([None if value is None else str(value) for value in values])
 
 
 def _floats(values: Sequence[float | None]) -> Array:
-    return pa.array([None if one is None else float(one) for one in values], pa.float64())
+    return pa.array([None if value is None else float(value) for value in values], pa.float64())
 
 
 def _uuids(values: Sequence[UUID | None]) -> Array:
-    return pa.array([one and one.bytes for one in values], pa.uuid())
+    return pa.array([value and value.bytes for value in values], pa.uuid())
 
 
 def _datetimes(values: Sequence[datetime | None]) -> Array:
-    is_aware = {one.tzinfo is not None for one in values if one is not None}
+    is_aware = {value.tzinfo is not None for value in values if value is not None}
     if len(is_aware) > 1:  # No timestamp type holds both without guessing a zone.
-        return strings([one and one.isoformat() for one in values])
+        return strings([value and value.isoformat() for value in values])
     return pa.array(values, pa.timestamp("us", None if False in is_aware else "UTC"))
 
 
@@ -133,7 +133,7 @@ SCALARS: dict[type, tuple[tuple[type, ...], Callable[[Sequence[Any]], Array]]] =
     info.UUIDType: ((UUID,), _uuids),
     info.DecimalType: ((Decimal,), _decimals),
 }
-"""By msgspec's description of a type: the classes of its values, and what makes their array."""
+"""By msgspec's description of a type: the classes of its values, and their converter to Arrow."""
 
 
 @define
@@ -143,62 +143,69 @@ class Converter:
     notes: list[str] = field(factory=list[str])
 
     def array(
-        self, kind: info.Type, values: Sequence[Any], where: str, outer: tuple[type, ...] = ()
+        self, kind: info.Type, values: Sequence[Any], label: str, outer: tuple[type, ...] = ()
     ) -> Array:
-        """`where` names the column in notes. `outer` are the classes that enclose these values."""
+        """`label` names the column in notes. `outer` are the classes that enclose these values."""
         kind = simplified(kind)
         if type(kind) in SCALARS:
             classes, convert = SCALARS[type(kind)]
             try:
-                return convert(self.checked(values, classes, where))
+                return convert(self.checked(values, classes, label))
             except (
                 OverflowError
             ):  # A timedelta of more than 292,000 years, or a huge int as a float.
                 kind = JSON
         match kind:
             case info.EnumType():
-                members = self.checked(values, (kind.cls,), where)
+                members = self.checked(values, (kind.cls,), label)
                 inner = _common_type(member.value for member in kind.cls)
-                return self.array(inner, attribute(members, "value"), where)
+                return self.array(inner, attribute(members, "value"), label)
             case info.SetType() | info.FrozenSetType():
-                sets = self.checked(values, (set, frozenset), where)
-                ordered = [None if one is None else _sorted(one) for one in sets]
-                return self.array(info.ListType(kind.item_type), ordered, where, outer)
+                sets = self.checked(values, (set, frozenset), label)
+                ordered = [None if value is None else _sorted(value) for value in sets]
+                return self.array(info.ListType(kind.item_type), ordered, label, outer)
             case info.ListType() | info.VarTupleType():
-                lists = self.checked(values, (list, tuple), where)
+                lists = self.checked(values, (list, tuple), label)
                 flat = list(chain.from_iterable(filter(None, lists)))
-                items = self.array(kind.item_type, flat, where, outer)
+                items = self.array(kind.item_type, flat, label, outer)
                 return pa.ListArray.from_arrays(_offsets(lists), items, mask=_nulls(lists))
             case info.DictType():
-                dicts = self.checked(values, (dict, Table), where)
+                dicts = self.checked(values, (dict, Table), label)
                 flat_keys, flat_values = items_of(dicts)
-                keys = self.array(kind.key_type, flat_keys, where, outer)
-                items = self.array(kind.value_type, flat_values, where, outer)
+                keys = self.array(kind.key_type, flat_keys, label, outer)
+                items = self.array(kind.value_type, flat_values, label, outer)
                 if not keys.null_count:
                     return pa.MapArray.from_arrays(_offsets(dicts), keys, items, mask=_nulls(dicts))
             case info.DataclassType() if kind.fields and kind.cls not in outer:
-                records = self.checked(values, (get_origin(kind.cls) or kind.cls,), where)
+                records = self.checked(values, (get_origin(kind.cls) or kind.cls,), label)
                 outer = (*outer, kind.cls)
-                names = [one.name for one in kind.fields]
+                names = [declared.name for declared in kind.fields]
                 arrays = [
-                    self.array(one.type, attribute(records, one.name), f"{where}.{one.name}", outer)
-                    for one in kind.fields
+                    self.array(
+                        declared.type,
+                        attribute(records, declared.name),
+                        f"{label}.{declared.name}",
+                        outer,
+                    )
+                    for declared in kind.fields
                 ]
                 return pa.StructArray.from_arrays(arrays, names, mask=_nulls(records))
             case _:
                 pass
-        return json_strings([None if one is None else encode_json(plain(one)) for one in values])
+        return json_strings(
+            [None if value is None else encode_json(plain(value)) for value in values]
+        )
 
     def checked(
-        self, values: Sequence[Any], classes: tuple[type, ...], where: str
+        self, values: Sequence[Any], classes: tuple[type, ...], label: str
     ) -> Sequence[Any]:
         """The values, with None in place of those that are not of these classes."""
         wrong = {cls for cls in set(map(type, values)) if not issubclass(cls, (*classes, NoneType))}
         if not wrong:
             return values
         names = ", ".join(sorted(cls.__name__ for cls in wrong))
-        self.notes.append(f"{where} holds values of an undeclared type ({names}); they are NULL.")
-        return [None if type(one) in wrong else one for one in values]
+        self.notes.append(f"{label} holds values of an undeclared type ({names}); they are NULL.")
+        return [None if type(value) in wrong else value for value in values]
 
 
 def encode_json(value: object) -> bytes:
@@ -211,15 +218,15 @@ def encode_json(value: object) -> bytes:
 
 def items_of(dicts: Sequence[Any]) -> tuple[list[Any], list[Any]]:
     """The keys and the values of all these dicts, some of which may be None."""
-    present = [one for one in dicts if one]
-    keys = list(chain.from_iterable(one.keys() for one in present))
-    return keys, list(chain.from_iterable(one.values() for one in present))
+    present = [mapping for mapping in dicts if mapping]
+    keys = list(chain.from_iterable(mapping.keys() for mapping in present))
+    return keys, list(chain.from_iterable(mapping.values() for mapping in present))
 
 
 def _offsets(containers: Sequence[Any]) -> Array:
-    ends = accumulate((len(one or ()) for one in containers), initial=0)
+    ends = accumulate((len(container or ()) for container in containers), initial=0)
     return pa.array(list(ends), pa.int32())
 
 
 def _nulls(values: Sequence[Any]) -> Array:
-    return pa.array([one is None for one in values], pa.bool_())
+    return pa.array([value is None for value in values], pa.bool_())

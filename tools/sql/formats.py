@@ -1,7 +1,7 @@
 """Writes a statement's result as JSON, CSV or Parquet.
 
-DuckDB turns each value into a string for the first two, so no number passes through a float. In CSV,
-a string that a spreadsheet would run as a formula gets an apostrophe in front.
+DuckDB turns each value into a string for the first two, so no number passes through a float. In
+CSV, a string that a spreadsheet would run as a formula gets an apostrophe in front.
 """
 
 import csv
@@ -42,10 +42,10 @@ def as_strings(relation: DuckDBPyRelation, columns: list[Column]) -> DuckDBPyRel
     if all(column.type == "VARCHAR" for column in columns):
         return relation
 
-    def expression(place: int, kind: str) -> str:
+    def expression(number: int, kind: str) -> str:
         if kind == "BLOB":
-            return f"lower(hex(#{place}))"
-        return f"to_json(#{place})::varchar" if NESTED.fullmatch(kind) else f"#{place}::varchar"
+            return f"lower(hex(#{number}))"
+        return f"to_json(#{number})::varchar" if NESTED.fullmatch(kind) else f"#{number}::varchar"
 
     return relation.project(", ".join(expression(at, c.type) for at, c in enumerate(columns, 1)))
 
@@ -62,7 +62,7 @@ def write_rows(table: Any, columns: list[Column], output: IO[bytes]) -> None:
 
 
 def write_json(table: Any, columns: list[Column], output: IO[bytes]) -> None:
-    """An array with an object for each row, one on a line."""
+    """An array with an object for each row, one per line."""
     is_json = [c.is_number or c.type == "BOOLEAN" or NESTED.fullmatch(c.type) for c in columns]
     separator = b"\n"
     output.write(b"[")
@@ -88,16 +88,16 @@ def write_csv(table: Any, columns: list[Column], output: IO[bytes]) -> None:
     """RFC 4180 in UTF-8, with a header. NULL is an empty field."""
     text = io.TextIOWrapper(output, "utf-8", newline="")
     writer = csv.writer(text)
-    writer.writerow(_defused(column.name) for column in columns)
+    writer.writerow(_escape_formula(column.name) for column in columns)
     for row in rows_of(table):
         writer.writerow(
-            value if column.is_number or value is None else _defused(value)
+            value if column.is_number or value is None else _escape_formula(value)
             for column, value in zip(columns, row, strict=True)
         )
     text.detach()
 
 
-def _defused(cell: str) -> str:
+def _escape_formula(cell: str) -> str:
     return f"'{cell}" if FORMULA.match(cell) else cell
 
 

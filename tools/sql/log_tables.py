@@ -1,6 +1,6 @@
 """The tables `commands` and `events`, collected while the log is replayed.
 
-Each message is decoded by the build that was active at its entry. A command that a client sent again
+Each message is decoded by the build that was active at its entry. A command that a client resent
 is listed once, where it was applied. Requests of workers and exporters are not listed.
 """
 
@@ -26,13 +26,13 @@ from .statement import Needs
 
 BATCH_ROWS = 32_768
 NUMBER, STRING, JSON, TIME = "number", "string", "json", "time"
-WHEN = {"time": TIME, "time_ns": NUMBER}
-WHAT = {"actor": STRING, "key": STRING, "message": STRING, "fields": JSON}
+TIME_COLUMNS = {"time": TIME, "time_ns": NUMBER}
+MESSAGE_COLUMNS = {"actor": STRING, "key": STRING, "message": STRING, "fields": JSON}
 COMMANDS = {
     "log_index": NUMBER,
     "ordinal": NUMBER,
-    **WHEN,
-    **WHAT,
+    **TIME_COLUMNS,
+    **MESSAGE_COLUMNS,
     "status": STRING,
     "error": STRING,
     "reply": JSON,
@@ -40,7 +40,13 @@ COMMANDS = {
     "session": STRING,
     "request": NUMBER,
 }
-EVENTS = {"log_index": NUMBER, "ordinal": NUMBER, "number": NUMBER, **WHEN, **WHAT}
+EVENTS = {
+    "log_index": NUMBER,
+    "ordinal": NUMBER,
+    "number": NUMBER,
+    **TIME_COLUMNS,
+    **MESSAGE_COLUMNS,
+}
 """The same columns as in a table of `leftfold export`."""
 
 
@@ -77,9 +83,9 @@ class LogTable:
             return pa.array(micros, pa.timestamp("us", "UTC"))
         values = [row.get(name) for row in self._rows]
         if kind == JSON:
-            return json_strings([None if one is None else encode_json(one) for one in values])
+            return json_strings([None if value is None else encode_json(value) for value in values])
         if kind == STRING:
-            return strings([None if one is None else str(one) for one in values])
+            return strings([None if value is None else str(value) for value in values])
         return pa.array(values, pa.uint64() if name == "request" else pa.int64())
 
 
@@ -102,7 +108,7 @@ class Recorder:
         """Advance the machine to this position."""
         state, emitted = self.machine.state, Outputs()
         self._callers = {session.id: session.caller for session in state.sessions}
-        self._receipts = {key: one.expires_ns for key, one in state.receipts.by_key.items()}
+        self._receipts = {key: receipt.expires_ns for key, receipt in state.receipts.by_key.items()}
         first = state.index + 1
         with progress("replaying", index - state.index, "entries") as advance:
             for entry, body in entries_between(history, first, index, ordinal):
@@ -116,21 +122,21 @@ class Recorder:
         self, entry: EntryHeader, body: memoryview, emitted: dict[int, list[memoryview]]
     ) -> None:
         app = self.machine.app
-        place = {"log_index": entry.index, "time_ns": entry.time_ns}
+        location = {"log_index": entry.index, "time_ns": entry.time_ns}
         if self.events is not None:
             for ordinal, slots in emitted.items():
                 for slot in slots:
                     if slot[4] == SlotType.EVENT:
                         event = outputs.describe(slot, app)
                         self.events.add(
-                            event | place | {"ordinal": ordinal, "message": event["event"]}
+                            event | location | {"ordinal": ordinal, "message": event["event"]}
                         )
         if self.commands is not None and entry.kind == EntryKind.COMMANDS:
             for ordinal, (kind, _, slot) in enumerate(slots_of(body)):
                 if kind == SlotType.COMMAND:
                     row = self._command(app, slot, emitted[ordinal][-1], (entry.index, ordinal))
                     if row is not None:
-                        self.commands.add(row | place)
+                        self.commands.add(row | location)
                 elif (
                     kind == SlotType.OPEN
                     and REPLY.unpack_from(emitted[ordinal][-1])[7] == Status.OK
@@ -188,5 +194,7 @@ class Recorder:
         if self._receipts.get(request.key) == receipt.expires_ns:
             return None
         self._receipts[request.key] = receipt.expires_ns
-        ended = Status(outcome.status)
-        return outputs.answer(app, outcome.message_id, ended, outcome.body, outcome.version)
+        outcome_status = Status(outcome.status)
+        return outputs.answer(
+            app, outcome.message_id, outcome_status, outcome.body, outcome.version
+        )

@@ -71,9 +71,7 @@ class Result:
 
 @frozen
 class Job:
-    """What the worker is to do. The result goes to the descriptor `output`, and `Report`s to
-    `reports`.
-    """
+    """The worker's task. The result goes to the descriptor `output`, and `Report`s to `reports`."""
 
     directory: str
     statement: str | None
@@ -132,7 +130,7 @@ def export_sql(
     app: str | None = None,
     limits: SqlLimits = DEFAULT_LIMITS,
 ) -> Result:
-    """Like `run_sql`, but write all rows to a binary stream. A statement that fails writes nothing."""
+    """Like `run_sql`, but write all rows to a binary stream. On failure nothing is written."""
     job = Job(str(directory), statement, _absolute(at), _absolute(since), app, limits.memory_bytes)
     with tempfile.TemporaryFile() as written:
         result = _run(evolve(job, format=format), written, limits)
@@ -151,19 +149,19 @@ def _run(job: Job, output: IO[bytes], limits: SqlLimits) -> Result:
     if not (find_spec("duckdb") and find_spec("pyarrow")):
         raise OperatorError("SQL needs the extra `sql`: pip install duckdb pyarrow.")
     environment = environment_of(load_identity(Path(job.directory)))
-    reports, writing = os.pipe()
-    job = evolve(job, output=output.fileno(), reports=writing, parent=os.getpid())
-    # The job goes through a file: an argument would show the statement to every user of the machine.
+    reports, write_end = os.pipe()
+    job = evolve(job, output=output.fileno(), reports=write_end, parent=os.getpid())
+    # The job goes through a file: an argument would expose the statement to other users.
     with open(reports, "rb", buffering=0) as reader, tempfile.TemporaryFile() as request:
-        with open(writing, "wb"):
+        with open(write_end, "wb"):
             request.write(_encode(job))
             request.seek(0)
             worker = subprocess.Popen(
                 command_for("worker", "sql"),
                 env=environment | {"PYTHONDONTWRITEBYTECODE": "1"},
                 stdin=request,
-                stdout=2,  # What replayed handlers print is no part of the result.
-                pass_fds=(writing, job.output),
+                stdout=2,  # Output of replayed handlers is not part of the result.
+                pass_fds=(write_end, job.output),
                 process_group=0,
             )
         try:

@@ -1,6 +1,6 @@
 """Checks a statement before anything is loaded, and finds out which tables and columns it reads.
 
-Converting state is the expensive part, so only those are loaded. In doubt, more is loaded.
+Converting state is the expensive part, so only those are loaded. When in doubt, more is loaded.
 """
 
 import json
@@ -38,7 +38,7 @@ class Needs:
 
 
 def analyze(database: duckdb.DuckDBPyConnection, statement: str) -> Needs:
-    """Raises OperatorError unless this is one read-only statement, and duckdb.Error for its syntax."""
+    """Raises OperatorError unless this is one read-only statement; duckdb.Error for bad syntax."""
     parsed = database.extract_statements(statement)
     if len(parsed) != 1:
         raise OperatorError(f"Give exactly one SQL statement, not {len(parsed)}.")

@@ -1,7 +1,7 @@
 """The process that replays a log and runs one statement on it; runner.py starts it with a `Job`.
 
-DuckDB works in memory only. Before it sees the statement, its access to files, the network, extensions
-and Python's variables is turned off, and its settings are locked.
+DuckDB works in memory only. Before it sees the statement, its access to files, the network,
+extensions and Python's variables is turned off, and its settings are locked.
 """
 
 import contextlib
@@ -27,7 +27,7 @@ from ..history.log_position import POSITION, parse_position
 from ..history.log_reader import History, open_history
 from ..history.moment import NS_PER_S, index_at, parse_moment, time_ns_of
 from . import formats
-from .actor_tables import actor_tables, unused
+from .actor_tables import actor_tables, unique_name
 from .columns import Converter
 from .log_tables import COMMANDS, EVENTS, LogTable, Recorder
 from .runner import Job, Report, Result, out_of_memory, resident_bytes
@@ -48,7 +48,7 @@ ALL_COLUMNS = Needs(None, None)
 
 
 def main() -> int:
-    """Do the job on stdin."""
+    """Run the job that arrives on stdin."""
     job = msgspec.json.decode(sys.stdin.buffer.read(), type=Job)
     die_with_parent(job.parent)
     # This process holds a second copy of the state: if memory runs out, a replica must not die.
@@ -65,8 +65,8 @@ def main() -> int:
     except OperatorError as error:
         outcome = Report("failed", error=str(error))
     except OSError as error:
-        why = f"Cannot write the result to the temporary directory: {error.strerror or error}."
-        outcome = Report("failed", error=f"{why} Set TMPDIR to another one.")
+        reason = f"Cannot write the result to the temporary directory: {error.strerror or error}."
+        outcome = Report("failed", error=f"{reason} Set TMPDIR to another one.")
     sys.stdout.flush()
     _report(job, outcome)
     os._exit(0)  # Freeing a large state would take seconds.
@@ -98,14 +98,14 @@ def execute(job: Job) -> Result:
         relation = formats.as_strings(relation, columns)
     if job.rows_max is not None:
         relation = relation.limit(job.rows_max + 1)
-    whole: Any = relation.to_arrow_table()  # pyright: ignore[reportUnknownMemberType, reportUnknownVariableType]
-    table = whole.slice(0, job.rows_max)
+    fetched: Any = relation.to_arrow_table()  # pyright: ignore[reportUnknownMemberType, reportUnknownVariableType]
+    table = fetched.slice(0, job.rows_max)
     _report(job, Report("executed"))
 
     with open(job.output, "wb", closefd=False) as output:
         formats.WRITERS[job.format](table, columns, output)
     time_ns, notes = time_ns_of(history, loader.index), loader.converter.notes
-    return Result(columns, [], len(table), len(table) < len(whole), loader.index, time_ns, notes)
+    return Result(columns, [], len(table), len(table) < len(fetched), loader.index, time_ns, notes)
 
 
 def _position(history: History, at: str | None) -> tuple[int, int | None]:
@@ -156,7 +156,9 @@ class Loader:
                 tables[name] = table.load({}, ALL_COLUMNS, self.converter)
         taken = {name.lower() for name in tables}
         for name, columns in log.items():
-            tables[unused(name, taken)] = filled.get(name, LogTable(columns, ALL_COLUMNS)).finish()
+            tables[unique_name(name, taken)] = filled.get(
+                name, LogTable(columns, ALL_COLUMNS)
+            ).finish()
         return tables
 
     def _first(self) -> int:
@@ -165,12 +167,12 @@ class Loader:
         first = retained = (history.earliest or 0) + 1
         wanted = 1 if since is None else parse_moment(since)
         if isinstance(wanted, int):
-            first, is_cut = max(wanted, retained), wanted < retained
+            first, is_truncated = max(wanted, retained), wanted < retained
         else:
             since_ns, entries = wanted.timestamp() * NS_PER_S, range(retained, self.index + 1)
             first += bisect_left(entries, since_ns, key=lambda index: time_ns_of(history, index))
-            is_cut = first == retained > 1
-        if is_cut:
+            is_truncated = first == retained > 1
+        if is_truncated:
             self.converter.notes.append(
                 f"Commands and events begin at entry {retained}: the log before it is not retained."
             )

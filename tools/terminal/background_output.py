@@ -16,8 +16,8 @@ from typing import Any
 from attrs import define, field
 
 EVENTS_MAX = 1024
-END_S = 2.0
-"""How long `end` waits for a reader."""
+CLOSE_TIMEOUT_S = 2.0
+"""How long `close` waits for a reader."""
 
 Show = Callable[[str, dict[str, Any], float], None]
 """Shows (event, fields, Unix time). It may raise OSError."""
@@ -32,45 +32,47 @@ class BackgroundOutput:
         factory=deque[tuple[str, dict[str, Any], float]], init=False
     )
     _changed: threading.Condition = field(factory=threading.Condition, init=False)
-    _lost: int = field(default=0, init=False)
+    _dropped: int = field(default=0, init=False)
     _busy: bool = field(default=False, init=False)
-    _ended: bool = field(default=False, init=False)
+    _closed: bool = field(default=False, init=False)
 
     def __attrs_post_init__(self) -> None:
         threading.Thread(target=self._run, name="output", daemon=True).start()
 
-    def put(self, event: str, facts: dict[str, Any]) -> None:
+    def put(self, event: str, fields: dict[str, Any]) -> None:
         """Queue an event. Never blocks."""
         with self._changed:
             if len(self._events) >= EVENTS_MAX:
-                self._lost += 1
+                self._dropped += 1
                 return
-            if self._lost:
-                self._events.append(("lost", {"events": self._lost}, time.time()))
-                self._lost = 0
-            self._events.append((event, facts, time.time()))
+            if self._dropped:
+                self._events.append(("lost", {"events": self._dropped}, time.time()))
+                self._dropped = 0
+            self._events.append((event, fields, time.time()))
             self._changed.notify_all()
 
-    def end(self) -> None:
+    def close(self) -> None:
         """Wait briefly until everything is shown.
 
         After that, assume that nobody is reading, and discard further output so that we can exit.
         """
         with self._changed:
-            self._ended = True
+            self._closed = True
             self._changed.notify_all()
-            shown = self._changed.wait_for(lambda: not self._events and not self._busy, END_S)
-        if not shown:
-            nowhere = os.open(os.devnull, os.O_WRONLY)
+            drained = self._changed.wait_for(
+                lambda: not self._events and not self._busy, CLOSE_TIMEOUT_S
+            )
+        if not drained:
+            devnull = os.open(os.devnull, os.O_WRONLY)
             for stream in (sys.stdout, sys.stderr):
-                os.dup2(nowhere, stream.fileno())
+                os.dup2(devnull, stream.fileno())
 
     def _run(self) -> None:
         while True:
             with self._changed:
                 self._busy = False
                 self._changed.notify_all()
-                self._changed.wait_for(lambda: self._events or self._ended)
+                self._changed.wait_for(lambda: self._events or self._closed)
                 if not self._events:
                     return
                 self._busy = True

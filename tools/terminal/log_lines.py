@@ -26,12 +26,12 @@ ERROR, WARNING, NOTICE, INFO = 3, 4, 5, 6
 
 def is_journal(stream: TextIO) -> bool:
     """Whether this stream is the journald socket that systemd named in the environment."""
-    named = os.environ.get("JOURNAL_STREAM", "")
+    expected = os.environ.get("JOURNAL_STREAM", "")
     try:
         info = os.fstat(stream.fileno())
     except (OSError, ValueError):
         return False
-    return named == f"{info.st_dev}:{info.st_ino}"
+    return expected == f"{info.st_dev}:{info.st_ino}"
 
 
 def _file_of(stream: TextIO) -> Path | None:
@@ -45,8 +45,8 @@ def _file_of(stream: TextIO) -> Path | None:
 def _follow_rotation(descriptor: int, file: Path) -> None:
     """Seek to the end of the file that now has this name. Until there is one, keep the old file."""
     with contextlib.suppress(OSError):
-        named = file.lstat()
-        if stat.S_ISREG(named.st_mode) and not os.path.samestat(named, os.fstat(descriptor)):
+        current = file.lstat()
+        if stat.S_ISREG(current.st_mode) and not os.path.samestat(current, os.fstat(descriptor)):
             new = os.open(file, os.O_WRONLY | os.O_APPEND | os.O_NOFOLLOW)
             os.dup2(new, descriptor)
             os.close(new)
@@ -72,17 +72,17 @@ class LogLines:
         return cls(stream, is_journal(stream), _file_of(stream))
 
     def stamped(self, text: str, level: int, at_s: float) -> Iterator[str]:
-        """The lines of a text, each with its level or its time."""
-        head = f"<{level}>" if self.journal else f"{time_text(at_s)} "
+        """The lines of a message, each with its level or its time."""
+        prefix = f"<{level}>" if self.journal else f"{time_text(at_s)} "
         for line in text.rstrip("\n").split("\n"):
-            yield head + one_line(line)
+            yield prefix + one_line(line)
 
     def write(self, text: str, level: int, at_s: float) -> None:
-        """Write a text of one or more lines. Raises OSError."""
+        """Write a message of one or more lines. Raises OSError."""
         self.write_plain("".join(f"{line}\n" for line in self.stamped(text, level, at_s)))
 
     def write_plain(self, text: str) -> None:
-        """Write a text as it is. Raises OSError."""
+        """Write a string unchanged. Raises OSError."""
         try:
             descriptor = self.stream.fileno()
         except (OSError, ValueError):  # Not a real file, as in tests.
@@ -90,8 +90,8 @@ class LogLines:
             return
         errors = self.stream.errors or "strict"
         errors = "backslashreplace" if errors == "strict" else errors
-        rest = text.encode(self.stream.encoding or "utf-8", errors)
+        unwritten = text.encode(self.stream.encoding or "utf-8", errors)
         if self.file is not None:
             _follow_rotation(descriptor, self.file)
-        while rest:
-            rest = rest[os.write(descriptor, rest) :]
+        while unwritten:
+            unwritten = unwritten[os.write(descriptor, unwritten) :]

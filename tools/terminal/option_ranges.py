@@ -13,23 +13,25 @@ DAY_S = 86_400.0
 
 @frozen
 class Range:
-    """From `least` to `most`, inclusive."""
+    """From `minimum` to `maximum`, inclusive."""
 
-    least: float
-    most: float
+    minimum: float
+    maximum: float
 
     def __call__(self, kind: Any, value: float | None) -> None:
-        if value is not None and not self.least <= value <= self.most:
-            raise ValueError(f"Allowed: {_shown(self.least)} to {_shown(self.most)}.")
+        if value is not None and not self.minimum <= value <= self.maximum:
+            raise ValueError(
+                f"Allowed: {_format_bound(self.minimum)} to {_format_bound(self.maximum)}."
+            )
 
 
-def _shown(value: float) -> str:
+def _format_bound(value: float) -> str:
     return f"{value:.0f}" if value == int(value) else f"{value:g}"
 
 
-def between(least: float, most: float) -> Parameter:
+def between(minimum: float, maximum: float) -> Parameter:
     """For an option: `Annotated[int, between(1, 9)]`."""
-    return Parameter(validator=Range(least, most))
+    return Parameter(validator=Range(minimum, maximum))
 
 
 REPLICA_ID_MAX = 2**32 - 1

@@ -17,8 +17,8 @@ if TYPE_CHECKING:
     from rich.console import Console
     from rich.progress import Progress
 
-QUIET_S = 1.0
-PLAIN_EVERY_S = 5.0
+DELAY_S = 1.0
+PLAIN_INTERVAL_S = 5.0
 UNITS = (("G", 1e9), ("M", 1e6), ("k", 1e3))
 
 Advance = Callable[[int], None]
@@ -28,11 +28,11 @@ Advance = Callable[[int], None]
 @contextlib.contextmanager
 def progress(what: str, total: int, unit: str, *, as_json: bool = False) -> Generator[Advance]:
     """Show the progress of a piece of work while the block runs, or emit "progress" events."""
-    shown = ProgressBar(what, total, unit, as_json)
+    progress_bar = ProgressBar(what, total, unit, as_json)
     try:
-        yield shown.advance
+        yield progress_bar.advance
     finally:
-        shown.bar.remove()
+        progress_bar.bar.remove()
 
 
 @define
@@ -73,13 +73,13 @@ class ProgressBar:
     total: int
     unit: str
     as_json: bool = False
-    began_s: float = field(factory=lambda: time.monotonic(), init=False)
+    started_s: float = field(factory=lambda: time.monotonic(), init=False)
     next_s: float = field(init=False)
     bar: Bar = field(factory=Bar, init=False)
 
     def __attrs_post_init__(self) -> None:
         plain = not sys.stderr.isatty()
-        self.next_s = self.began_s + (PLAIN_EVERY_S if plain else QUIET_S)
+        self.next_s = self.started_s + (PLAIN_INTERVAL_S if plain else DELAY_S)
 
     def advance(self, done: int) -> None:
         """Report the amount done so far."""
@@ -89,19 +89,21 @@ class ProgressBar:
         if self.as_json:
             event = {"event": "progress", "what": self.what, "done": done, "total": self.total}
             print(json.dumps(event), file=sys.stderr, flush=True)
-            self.next_s = now_s + PLAIN_EVERY_S
+            self.next_s = now_s + PLAIN_INTERVAL_S
             return
-        rate = done / (now_s - self.began_s)
+        rate = done / (now_s - self.started_s)
         total = f" of {format_count(self.total)}" if self.total else ""
         text = f"{format_count(done)}{total} {self.unit}"
         if rate >= 1:
             text += f", {format_count(rate)} {self.unit}/s"
-        left = f", {max(0, self.total - done) / rate:.0f} s left" if rate and self.total else ""
+        remaining = (
+            f", {max(0, self.total - done) / rate:.0f} s left" if rate and self.total else ""
+        )
         if not sys.stderr.isatty():
-            print(f"{self.what}: {text}{left}", file=sys.stderr, flush=True)
-            self.next_s = now_s + PLAIN_EVERY_S
+            print(f"{self.what}: {text}{remaining}", file=sys.stderr, flush=True)
+            self.next_s = now_s + PLAIN_INTERVAL_S
             return
-        self.bar.show(f"{self.what}: {text}{left}", done, self.total)
+        self.bar.show(f"{self.what}: {text}{remaining}", done, self.total)
         self.next_s = now_s + 0.1
 
 

@@ -19,7 +19,7 @@ from .background_output import BackgroundOutput
 from .log_lines import INFO, WARNING, LogLines, time_text
 
 PROGRESS_S = 10.0
-PATIENCE_S = 30.0
+ONCE_TIMEOUT_S = 30.0
 
 
 class Service:
@@ -30,18 +30,18 @@ class Service:
         self._once = once
         self._as_json = as_json
         self._lines = LogLines.to(sys.stdout)
-        self.cluster = ServiceClient(addresses, self.report, PATIENCE_S if once else inf)
+        self.cluster = ServiceClient(addresses, self.report, ONCE_TIMEOUT_S if once else inf)
 
     def __enter__(self) -> Self:
         self._output = BackgroundOutput(self._show)
         return self
 
-    def __exit__(self, *raised: object) -> None:
-        self._output.end()
+    def __exit__(self, *exc_info: object) -> None:
+        self._output.close()
 
-    def report(self, level: str, sentence: str, **fields: object) -> None:
+    def report(self, level: str, message: str, **fields: object) -> None:
         """Write a line."""
-        self._output.put(level, {"text": sentence, **fields})
+        self._output.put(level, {"text": message, **fields})
 
     def run(
         self,
@@ -49,46 +49,44 @@ class Service:
         progress: str,
         counts: Callable[[], dict[str, Any]],
     ) -> None:
-        """Do the work. Print `progress`, formatted with `counts`, when they change and at the
-        end.
-        """
+        """Do the work. Print `progress`, formatted with `counts`, on changes and at the end."""
 
-        def tell() -> None:
+        def report_progress() -> None:
             self.report("info", progress.format(**counts()), **counts())
 
-        async def tell_changes() -> None:
+        async def report_changes() -> None:
             while True:
                 before = counts()
                 await asyncio.sleep(PROGRESS_S)
                 if counts() != before:
-                    tell()
+                    report_progress()
 
         async def main() -> bool:
             async with self.cluster:
-                task, reporter = asyncio.create_task(work()), asyncio.create_task(tell_changes())
-                for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-                    if signal.getsignal(number) is not signal.SIG_IGN:  # As under nohup.
-                        asyncio.get_running_loop().add_signal_handler(number, task.cancel)
+                task, reporter = asyncio.create_task(work()), asyncio.create_task(report_changes())
+                for signum in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+                    if signal.getsignal(signum) is not signal.SIG_IGN:  # As under nohup.
+                        asyncio.get_running_loop().add_signal_handler(signum, task.cancel)
                 with suppress(asyncio.CancelledError):
                     await task
                 reporter.cancel()
             return task.cancelled()
 
         is_cancelled = asyncio.run(main())
-        tell()
+        report_progress()
         if is_cancelled and self._once:
             raise KeyboardInterrupt
 
-    def _show(self, level: str, facts: dict[str, Any], at_s: float) -> None:
+    def _show(self, level: str, fields: dict[str, Any], at_s: float) -> None:
         if level == "lost":
-            level, facts = (
+            level, fields = (
                 "warning",
-                {"text": f"{facts['events']} lines were dropped: nobody was reading."},
+                {"text": f"{fields['events']} lines were dropped: nobody was reading."},
             )
         if self._as_json:
-            line = json.dumps({"time": time_text(at_s), "level": level, **facts})
+            line = json.dumps({"time": time_text(at_s), "level": level, **fields})
             self._lines.write_plain(line + "\n")
         else:
             self._lines.write(
-                one_line(facts["text"]), WARNING if level == "warning" else INFO, at_s
+                one_line(fields["text"]), WARNING if level == "warning" else INFO, at_s
             )

@@ -16,11 +16,11 @@ T = TypeVar("T")
 @contextlib.contextmanager
 def on_sigterm(handle: Callable[[], None]) -> Generator[None]:
     """In the block, SIGTERM calls `handle`. That may happen anywhere, so it must take no lock."""
-    before = signal.signal(signal.SIGTERM, lambda number, frame: handle())
+    previous = signal.signal(signal.SIGTERM, lambda signum, frame: handle())
     try:
         yield
     finally:
-        signal.signal(signal.SIGTERM, before)
+        signal.signal(signal.SIGTERM, previous)
 
 
 def sigterm_as_interrupt() -> contextlib.AbstractContextManager[None]:

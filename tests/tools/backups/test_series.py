@@ -111,7 +111,7 @@ def test_one_follower_takes_the_backup_and_the_leader_only_if_none_can(
         change()
         for _ in range(60):
             for one in members:
-                one.look(now.timestamp())
+                one.poll(now.timestamp())
             now += HOUR / 60
         shown = backup_status(tmp_path / "3", now.timestamp())
         states.append((bool(shown["failures"]), shown["age_s"] < 3_600, shown["overdue"]))
@@ -280,7 +280,7 @@ def test_status_and_metrics_show_failures_and_then_the_last_good_backup(
 
     Path(folder).unlink()
     last_hour_s = (time.time() // 3_600 - 0.5) * 3_600
-    schedule.Schedule(running.directory, stores.open_store(folder), 3_600, lambda: 7, print).look(
+    schedule.Schedule(running.directory, stores.open_store(folder), 3_600, lambda: 7, print).poll(
         last_hour_s
     )
     text, metrics = shown()

@@ -65,7 +65,7 @@ def test_a_killed_leader_costs_clients_a_gap_and_nothing_stays_behind(
     leads = bench_cluster.leader_of
 
     def note(layout: Layout) -> int:
-        prefixes.update(segment_prefix(place.directory) for place in layout.places.values())
+        prefixes.update(segment_prefix(place.directory) for place in layout.replicas.values())
         return leads(layout)
 
     monkeypatch.setattr(bench_cluster, "leader_of", note)

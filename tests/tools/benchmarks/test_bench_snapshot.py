@@ -84,10 +84,10 @@ def test_slices_write_what_was_there_when_they_began(monkeypatch: pytest.MonkeyP
         batches = stalls.batches_of(machine.app, commands, 400)
         machine.apply(1, 0, EntryKind.COMMANDS, stalls.opening(), outputs=Outputs())
         for number, batch in enumerate(batches, 2):
-            if not sliced.is_over():
+            if not sliced.is_done():
                 sliced.advance(batch)
             machine.apply(number, 0, EntryKind.COMMANDS, batch.body, outputs=Outputs())
-        assert sliced.is_over()
+        assert sliced.is_done()
 
         items = [item for run in written for item in msgspec.msgpack.decode(run)]
         assert items_of(machine) != expected

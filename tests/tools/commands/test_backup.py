@@ -33,7 +33,7 @@ from leftfold.tools.history.backup_manifest import BLOCK_BYTES, NAME
 from leftfold.tools.history.fold import fold
 from leftfold.tools.history.log_reader import open_history
 from leftfold.tools.history.moment import time_ns_of
-from leftfold.tools.replicas.temporary_directory import directory_beside, file_beside
+from leftfold.tools.replicas.temporary_directory import sibling_directory, sibling_file
 
 
 @pytest.fixture
@@ -507,7 +507,7 @@ def test_what_killed_restores_left_is_removed_by_the_next_and_a_living_ones_is_n
     for left in ("restoring", "unpacked"):
         (tmp_path / f".again.1.{left}" / "journal").mkdir(parents=True)
         (tmp_path / f".other.1.{left}").mkdir()
-    with directory_beside(tmp_path / "again", "restoring") as living:
+    with sibling_directory(tmp_path / "again", "restoring") as living:
         assert leftfold("restore", archive, tmp_path / "again").returncode == 0
 
         assert living.is_dir()
@@ -522,7 +522,7 @@ def test_what_killed_backups_left_of_a_tar_is_removed_by_the_next_and_a_living_o
     for name in ("again.tar", "other.tar"):
         (tmp_path / f"{name}.1.tmp").write_bytes(b"half of it")
     (tmp_path / "again.tar.old.tmp").write_bytes(b"somebody else's")
-    living, file = file_beside(tmp_path / "again.tar")
+    living, file = sibling_file(tmp_path / "again.tar")
     with file:
         assert leftfold("backup", log.directory, tmp_path / "again.tar").returncode == 0
 

@@ -126,7 +126,7 @@ def test_a_save_shows_what_changes_and_the_new_code_goes_on_with_the_state(
         assert after == 150  # What was answered before stays; the fee is taken from now on.
 
         (root / "bank.py").write_text("def broken(:\n")
-        shown = dev.wait_for("cannot go on with the log")
+        shown = dev.wait_for("cannot continue the log")
         with BlockingClient("127.0.0.1", dev.port) as client:
             assert client.ask("alice", bank.Move(1)).cents == 150
         assert "SyntaxError" in shown

@@ -101,7 +101,7 @@ def test_the_page_of_a_replica_under_load_draws_everything_in_a_browser(
     assert elements.count("percentiles", "path", "curve") == 4
     assert elements.count("throughput", "polyline", "line") == 1 + len(PROCESSES)
     assert elements.count("processes", "tr") == 1 + len(PROCESSES)
-    assert elements.count("figures", "tr") == 1 + len(content["curves"])
+    assert elements.count("latencies", "tr") == 1 + len(content["curves"])
     assert content["commands"] > 0
     assert max(content["series"]["commands_per_s"]) > 0
     assert content["handlers"][0]["message"] == "Transfer"

@@ -155,10 +155,10 @@ def test_a_cluster_in_one_command_and_everything_one_can_do_to_it(
         layout = Layout.load(directory)
         running.process.send_signal(signal.SIGINT)
         assert running.process.wait(DEADLINE_S) == 0
-        assert not any(pids_of(place) for place in layout.places.values())
-        assert [leavings(place.directory) for place in layout.places.values()] == [[], [], []]
+        assert not any(pids_of(place) for place in layout.replicas.values())
+        assert [leavings(place.directory) for place in layout.replicas.values()] == [[], [], []]
         assert not any(one["alive"] for one in state(layout)["replicas"])
-        for place in layout.places.values():
+        for place in layout.replicas.values():
             trace = (place.directory / "raft-trace.jsonl").read_text()
             begun = json.loads(trace.partition("\n")[0])
             assert (begun["what"], begun["voters"]) == ("start", [1, 2, 3])
@@ -167,7 +167,7 @@ def test_a_cluster_in_one_command_and_everything_one_can_do_to_it(
         assert again.all_follow()["commit"] >= after["commit"]
         again.process.terminate()
         assert again.process.wait(DEADLINE_S) == 0
-        assert not any(pids_of(place) for place in layout.places.values())
+        assert not any(pids_of(place) for place in layout.replicas.values())
 
 
 def test_a_replica_that_new_code_keeps_from_starting_says_why(tmp_path: Path) -> None:
@@ -186,11 +186,11 @@ def test_a_replica_that_new_code_keeps_from_starting_says_why(tmp_path: Path) ->
 def test_the_live_view_has_a_line_for_each_replica_the_dead_one_too(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    layout = Layout.found(tmp_path / "cluster", LEDGER, 3, 0)
+    layout = Layout.bootstrap(tmp_path / "cluster", LEDGER, 3, 0)
     leader, dead = 3, 0
     figures = {1: (0, 7, 1_234, 1_230), 2: (leader, 7, 1_234, 1_234), 3: (leader, 6, 1_000, 999)}
     for id, (role, term, commit, applied) in figures.items():
-        directory = layout.places[id].directory
+        directory = layout.replicas[id].directory
         Counters.create(directory / "counters", schema())
         counters = Counters.attach(directory / "counters", CONSENSUS).counters
         counters["role"].set(role)
@@ -218,21 +218,21 @@ def test_the_live_view_has_a_line_for_each_replica_the_dead_one_too(
 
 @pytest.mark.campaign
 def test_a_replica_whose_directory_is_gone_is_not_started_as_another_one(tmp_path: Path) -> None:
-    layout = Layout.found(tmp_path / "cluster", LEDGER, 3, 0)
+    layout = Layout.bootstrap(tmp_path / "cluster", LEDGER, 3, 0)
     with up(layout.directory) as running:
         running.all_follow()
-    shutil.rmtree(layout.places[2].directory)
+    shutil.rmtree(layout.replicas[2].directory)
     with up(layout.directory) as running:
         said = running.until(lambda event: event.get("replica") == 2, "what is to be done")
         assert "has lost its directory, and its votes with it" in said["text"]
         assert "--replace 2" in said["text"]
         running.until(lambda event: "leads term" in event.get("text", ""), "the others agree")
-        assert not layout.places[2].directory.exists()
+        assert not layout.replicas[2].directory.exists()
 
 
 def test_nor_is_the_only_one(tmp_path: Path) -> None:
-    layout = Layout.found(tmp_path / "cluster", LEDGER, 1, 0)
-    shutil.rmtree(layout.places[1].directory)
+    layout = Layout.bootstrap(tmp_path / "cluster", LEDGER, 1, 0)
+    shutil.rmtree(layout.replicas[1].directory)
     with up(layout.directory) as running:
         running.until(
             lambda event: "no other replica has" in event.get("text", ""), "what is to be done"
@@ -343,10 +343,10 @@ def test_a_learner_is_added_catches_up_is_promoted_and_votes(tmp_path: Path) -> 
         assert members("promote", "6")[6]["kind"] == "voter"
 
         leader = leader_of(layout)
-        send_signal(layout.places[leader], signal.SIGSTOP)
+        send_signal(layout.replicas[leader], signal.SIGSTOP)
         try:
             wait_until(lambda: leader_of(layout) not in (0, leader), "the others agree")
         finally:
-            send_signal(layout.places[leader], signal.SIGCONT)
+            send_signal(layout.replicas[leader], signal.SIGCONT)
         joining.terminate()
         assert joining.wait(DEADLINE_S) == 0

@@ -10,7 +10,7 @@ from leftfold.tools.terminal.progress_bar import ProgressBar
 
 def test_progress_is_an_event_for_a_parent_process(capsys: pytest.CaptureFixture[str]) -> None:
     bar = ProgressBar("indexing", 10, "entries", as_json=True)
-    bar.began_s, bar.next_s = time.monotonic() - 1, 0
+    bar.started_s, bar.next_s = time.monotonic() - 1, 0
     bar.advance(3)
     event, fields = parse_event(capsys.readouterr().err)
 

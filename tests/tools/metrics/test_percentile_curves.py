@@ -14,8 +14,8 @@ def test_a_percentile_is_the_value_that_so_many_do_not_exceed() -> None:
     curve = Curve("numbers", range(1, 1001))
 
     assert (curve.at(0), curve.at(50), curve.at(99), curve.at(99.9)) == (1, 501, 991, 1000)
-    assert curve.figures()["p50_us"] == 0.501
-    assert curve.figures()["max_us"] == 1.0
+    assert curve.percentiles()["p50_us"] == 0.501
+    assert curve.percentiles()["max_us"] == 1.0
 
 
 @pytest.mark.parametrize(("count", "last"), [(1, None), (2, 50.0), (1000, 99.9), (10**5, 99.999)])

@@ -19,7 +19,7 @@ from leftfold.tools.orders.pitch import parse_pitch
 def test_a_file_gives_the_same_orders_each_time(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kept_max: int
 ) -> None:
-    monkeypatch.setattr(order_source, "KEPT_MAX", kept_max)
+    monkeypatch.setattr(order_source, "CACHED_MAX", kept_max)
     path = tmp_path / "flow.csv"
     path.write_text("".join(write_csv(generate(3, 300))))
     orders = [to_command(action) for action in generate(3, 300)]
@@ -38,7 +38,7 @@ def test_a_file_gives_the_same_orders_each_time(
 
 
 def test_generated_orders_are_the_same_each_time(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(order_source, "KEPT_MAX", 10)
+    monkeypatch.setattr(order_source, "CACHED_MAX", 10)
     orders = generated_orders(5, 50)
 
     assert list(orders) == list(orders) == [to_command(action) for action in generate(5, 50)]

@@ -7,7 +7,7 @@ import pytest
 
 from leftfold.actors.exchange import Cancel
 from leftfold.tools.orders.order_source import Order
-from leftfold.tools.orders.send_orders import READ_AHEAD, READ_AT_ONCE, Flow
+from leftfold.tools.orders.send_orders import READ_AHEAD, READ_BATCH, Flow
 
 
 @pytest.mark.parametrize("symbols", [1, 3, 50])
@@ -38,4 +38,4 @@ def test_each_symbol_gets_its_orders_in_order(symbols: int) -> None:
     assert sum(map(len, taken.values())) == count
     assert all(ids == sorted(ids) for ids in taken.values())
     assert all(len(found) == 1 for found in sessions.values())
-    assert most < READ_AHEAD + READ_AT_ONCE
+    assert most < READ_AHEAD + READ_BATCH

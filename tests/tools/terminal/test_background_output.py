@@ -44,7 +44,7 @@ def test_events_are_taken_while_nobody_reads_and_the_lost_ones_are_counted() -> 
     while len(shown) <= EVENTS_MAX:
         pass
     output.put("last", {})
-    output.end()
+    output.close()
 
     assert len(shown) == EVENTS_MAX + 3
     assert shown[-2:] == [("lost", {"events": 5}), ("last", {})]

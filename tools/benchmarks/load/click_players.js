@@ -2,7 +2,7 @@
  *
  *     node click_players.js SYSTEM PORT PLAYERS CLICKS
  *
- * All join one room. The first one clicks, and the time until the last of the others has the event is taken; the
+ * All join one room. The first one clicks, and the time until all the others have the event is measured. The
  * times are printed as JSON, in milliseconds. An event that is missing, repeated or out of order ends the program.
  * With no clicks it prints that all have joined, and keeps them connected.
  */
@@ -14,31 +14,31 @@ const [port, players, clicks] = numbers.map(Number);
 const address = `127.0.0.1:${port}`;
 const room = `room ${process.pid}`;
 const AT_ONCE = 50;
-const PAUSE_MS = 6; // below the rate at which leftfold's web server lets one browser wait
+const PAUSE_MS = 6; // stays below the rate at which leftfold's web server throttles a browser
 
-// The clients of the others take this package if they find no WebSocket, or in any case: all get the same one.
+// The other systems' clients use this package, some only as a fallback, so give every client the same one.
 try { globalThis.WebSocket = require("ws"); } catch { /* leftfold alone is measured. */ }
 
-/** Each joins, calls `take` with every event, and returns the function that clicks. */
+/** Each joins, calls `onEvent` with every event, and returns the function that clicks. */
 const JOIN = {
-  async leftfold(take) {
+  async leftfold(onEvent) {
     const { connect } = await import("../../../runtime/web/leftfold.js");
     const app = connect({ url: `ws://${address}/leftfold` });
     const actor = app.Room(room);
-    actor.on("Clicked", take, { last: 1 });
+    actor.on("Clicked", onEvent, { last: 1 });
     await new Promise(live => app.status(state => state === "live" && live()));
     return x => actor.ask("Click", { x });
   },
 
-  async Colyseus(take) {
+  async Colyseus(onEvent) {
     const joined = await new (require("@colyseus/sdk").Client)(`http://${address}`).joinOrCreate("room", { room });
-    joined.onMessage("clicked", take);
+    joined.onMessage("clicked", onEvent);
     return x => joined.send("click", { x });
   },
 
-  async "Socket.IO"(take) {
+  async "Socket.IO"(onEvent) {
     const options = { transports: ["websocket"], forceNew: true, auth: { room } };
-    const socket = require("socket.io-client").io(`http://${address}`, options).on("clicked", take);
+    const socket = require("socket.io-client").io(`http://${address}`, options).on("clicked", onEvent);
     await new Promise(connected => socket.on("connect", connected));
     return x => socket.emit("click", { x });
   },
@@ -50,7 +50,7 @@ async function main() {
     let seen = 0;
     return JOIN[system](({ count }) => {
       if (count !== ++seen) {
-        console.error(`Event ${count} came in place of ${seen}.`);
+        console.error(`Event ${count} arrived instead of ${seen}.`);
         process.exit(1);
       }
       if (--waiting === 0) arrived(performance.now());

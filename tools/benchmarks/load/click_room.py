@@ -1,4 +1,4 @@
-"""The app of benchmarks/clicks.py: a room counts clicks, and tells each to all who are in it.
+"""The app of benchmarks/clicks.py: a room counts clicks, and broadcasts each to everyone in it.
 
 rivals/click_servers.js does the same in other systems.
 """
@@ -41,7 +41,7 @@ class Room:
 
     @handler
     def click(self, command: Click, context: Context) -> None:
-        """Count it, and tell everybody."""
+        """Count it, and notify everyone."""
         self.count += 1
         context.emit(Clicked(command.x, self.count))
 

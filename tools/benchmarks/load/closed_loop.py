@@ -38,8 +38,8 @@ def run_closed_loop(
         for connection in connections:
             sent_ns[connection.index] = time.perf_counter_ns()
             _send(connection, 1)
-        left = len(connections)
-        while left:
+        unfinished = len(connections)
+        while unfinished:
             ready = poller.poll(STALLED_S)
             if not ready:
                 raise OperatorError(f"No reply for {STALLED_S:.0f} s.")
@@ -56,7 +56,7 @@ def run_closed_loop(
                     sent_ns[connection.index] = now_ns
                     _send(connection, replied + 1)
                 else:
-                    left -= 1
+                    unfinished -= 1
         elapsed_s = (time.perf_counter_ns() - began_ns) / 1e9
     finally:
         gc.enable()
@@ -71,4 +71,4 @@ def run_closed_loop(
 def _send(connection: FramesConnection | RespConnection, number: int) -> None:
     # A single command never fills the buffer of a socket with nothing in flight.
     if not connection.send_upto(number):
-        raise OperatorError("The socket does not take one command.")
+        raise OperatorError("The socket did not accept a single command.")

@@ -92,8 +92,9 @@ def throughput(
     shape: Shape = ONE_LEDGER,
     prepared: bool = False,
 ) -> dict[str, Any]:
-    """Send transfers from `sessions` connections, each with up to `window` in flight; the rate of
-    replies.
+    """Send transfers from `sessions` connections, each with up to `window` in flight.
+
+    Returns the reply rate, with the failure counts.
     """
     if not prepared:
         prepare(host, port, accounts, shape)
@@ -216,7 +217,7 @@ class FramesConnection(LoadConnection):
     decoder: frames.Decoder = field(factory=frames.Decoder, init=False)
     received: "CData | None" = field(default=None, init=False)
     view: memoryview = field(default=memoryview(b""), init=False)
-    kept_bytes: int = field(default=0, init=False)
+    partial_bytes: int = field(default=0, init=False)
 
     @classmethod
     def connect(cls, host: str, port: int, session: bytes, index: int) -> "FramesConnection":
@@ -231,7 +232,7 @@ class FramesConnection(LoadConnection):
         connected.sendall(frames.open_session(session))
         opened = connection.next_frame()
         if not isinstance(opened, frames.Reply) or opened.status:
-            raise OperatorError(f"The cluster opens no session: {opened}.")
+            raise OperatorError(f"The cluster did not open a session: {opened}.")
         return connection
 
     def next_frame(self) -> "frames.Frame":
@@ -244,14 +245,14 @@ class FramesConnection(LoadConnection):
             if received:
                 return received[0]
 
-    def load(self, made: Iterable[Call], window: int) -> None:
+    def load(self, calls: Iterable[Call], window: int) -> None:
         """Encode all commands. Each reports `window` unanswered commands, a safe upper bound."""
         self.window = window
         encoded = [
             frames.command(
                 call.message_id, self.session, number, min(number, window), call.key, call.body
             )
-            for number, call in enumerate(made, 1)
+            for number, call in enumerate(calls, 1)
         ]
         self.count = len(encoded)
         self.frame_bytes = len(encoded[0])
@@ -268,16 +269,16 @@ class FramesConnection(LoadConnection):
     def receive(self, replies: Replies) -> None:
         """Count the replies that have arrived."""
         assert self.received is not None
-        got = self.link.recv_into(self.view[self.kept_bytes :])
-        if not got:
+        size = self.link.recv_into(self.view[self.partial_bytes :])
+        if not size:
             raise OperatorError("The replica closed the connection under load.")
-        filled = self.kept_bytes + got
+        filled = self.partial_bytes + size
         consumed = lib.wire_tally_frames(replies.tally, self.received, filled)
         if consumed < 0:
             raise OperatorError("The replica sent bytes that are not a frame.")
-        self.kept_bytes = filled - consumed
-        if consumed and self.kept_bytes:
-            self.view[: self.kept_bytes] = bytes(self.view[consumed:filled])
+        self.partial_bytes = filled - consumed
+        if consumed and self.partial_bytes:
+            self.view[: self.partial_bytes] = bytes(self.view[consumed:filled])
 
     def receive_reply(self, number: int) -> None:
         """Wait for the reply to this request."""
@@ -306,8 +307,8 @@ def _drive(connections: list[FramesConnection], replies: Replies) -> None:
             connection.link.setblocking(False)
             full = not connection.send(0)
             poller.register(connection.link, both if full else select.EPOLLIN)
-        left = len(connections)
-        while left:
+        unfinished = len(connections)
+        while unfinished:
             ready = poller.poll(STALLED_S)
             if not ready:
                 raise OperatorError(
@@ -319,7 +320,7 @@ def _drive(connections: list[FramesConnection], replies: Replies) -> None:
                 if events & ~select.EPOLLOUT:
                     connection.receive(replies)
                 replied = replies.highest[connection.index]
-                left -= before < connection.count == replied
+                unfinished -= before < connection.count == replied
                 poller.modify(fd, select.EPOLLIN if connection.send(replied) else both)
     finally:
         poller.close()

@@ -2,8 +2,8 @@
 
     python machine_worker.py WORKLOAD ACCOUNTS
 
-It opens the accounts and prints the resident bytes that each took. Then it applies one entry for each
-line of input, and prints the CPU nanoseconds per command. It uses only what the previous release has.
+It opens the accounts and prints the resident bytes per account. Then it applies one entry per line
+of input, and prints the CPU nanoseconds per command. It uses only the previous release's API.
 """
 
 import gc
@@ -36,7 +36,11 @@ def deposits(rng: Random, accounts: int) -> Workload:
 def transfers(rng: Random, accounts: int) -> Workload:
     """The same bank: a transfer with a send and an event."""
     bank, (app, opening, _) = importlib.import_module("user_bank"), deposits(rng, accounts)
-    return app, opening, ((one, bank.Transfer(other, 5)) for one, other in _pairs(rng, accounts))
+    return (
+        app,
+        opening,
+        ((source, bank.Transfer(target, 5)) for source, target in _pairs(rng, accounts)),
+    )
 
 
 def ledger(rng: Random, accounts: int) -> Workload:
@@ -105,7 +109,9 @@ def _resident_bytes() -> int:
 
 def main(name: str, accounts: int) -> None:
     """Serve the benchmark until its input ends."""
-    workloads = {one.__name__: one for one in (deposits, transfers, ledger, exchange)}
+    workloads = {
+        workload.__name__: workload for workload in (deposits, transfers, ledger, exchange)
+    }
     app, opening, timed = workloads[name](Random(1), accounts)
     driver = Driver(app)
     gc.disable()  # As in a replica.

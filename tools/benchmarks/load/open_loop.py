@@ -128,12 +128,12 @@ class OpenLoop:
         arrivals: list[tuple[int, int, int]] = []
         links = [connection.link for connection in self.connections]
         by_link = {connection.link: connection for connection in self.connections}
-        left = len(self.connections)
+        unfinished = len(self.connections)
         highest = self.replies.highest
         burst, interval_ns = self.schedule.burst, self.schedule.interval_ns
         began_ns = time.monotonic_ns()
         last_reply_ns = began_ns
-        while left:
+        while unfinished:
             now_ns = time.monotonic_ns()
             due = (now_ns - began_ns) // interval_ns + 1
             full: list[int] = []
@@ -157,7 +157,7 @@ class OpenLoop:
                     arrivals.append((now_ns - began_ns, connection.index, replied))
                     self.stall_ns = max(self.stall_ns, now_ns - last_reply_ns)
                     last_reply_ns = now_ns
-                    left -= replied == connection.count
+                    unfinished -= replied == connection.count
             if now_ns - last_reply_ns > STALLED_S * 1e9:
                 raise OperatorError(f"No reply for {STALLED_S:.0f} s.")
         return arrivals

@@ -56,12 +56,12 @@ class Ranked(Actor[str]):
 
 @query
 def top_ten() -> list[tuple[str, int]]:
-    return [(one.key, one.cents) for one in Ranked.find(order_by="-cents", limit=10)]
+    return [(account.key, account.cents) for account in Ranked.find(order_by="-cents", limit=10)]
 
 
 @query
 def with_balance(cents: int) -> list[str]:
-    return [one.key for one in Ranked.find(cents=cents, limit=10)]
+    return [account.key for account in Ranked.find(cents=cents, limit=10)]
 
 
 class Holder(Actor[str]):

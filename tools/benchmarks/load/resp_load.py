@@ -33,13 +33,13 @@ class RespConnection(LoadConnection):
 
     def receive(self, replies: Replies) -> None:
         """Count the replies that have arrived."""
-        got = self.link.recv_into(self.buffer)
-        if not got:
+        size = self.link.recv_into(self.buffer)
+        if not size:
             raise OperatorError("The server closed the connection under load.")
-        lines = self.buffer.count(b"\n", 0, got)
+        lines = self.buffer.count(b"\n", 0, size)
         replies.highest[self.index] += lines
         replies.tally.replies += lines
-        replies.tally.failures += self.buffer.count(b"-", 0, got)
+        replies.tally.failures += self.buffer.count(b"-", 0, size)
 
     def close(self) -> None:
         """Close the connection."""

@@ -20,12 +20,12 @@ from ..load import frames_load as load
 
 CAPACITY = 1 << 16
 SLOT = (24).to_bytes(4, "little") + (7).to_bytes(4, "little") + bytes(16)
-LOOKS_AT_THE_CLOCK = 3
+CLOCK_READS = 3
 """Clock reads per recorded message: when it is written, received and released."""
 ROLE = "cost"
 
 
-def cost_of_a_figure_ns(pairs: int, runs: int = 20_000) -> list[float]:
+def sample_cost_ns(pairs: int, runs: int = 20_000) -> list[float]:
     """An upper bound on the CPU time per sample, in ns: one value for each pair."""
     costs_ns: list[float] = []
     with tempfile.TemporaryDirectory(prefix="leftfold-bench-") as scratch:
@@ -36,7 +36,7 @@ def cost_of_a_figure_ns(pairs: int, runs: int = 20_000) -> list[float]:
         for pair in range(pairs):
             order = (True, False) if pair % 2 else (False, True)
             took = {recording: _timed(*ends[recording], runs) for recording in order}
-            costs_ns.append((took[True] - took[False]) / runs / LOOKS_AT_THE_CLOCK)
+            costs_ns.append((took[True] - took[False]) / runs / CLOCK_READS)
         assert counters.histograms["service_ns"].snapshot().count == pairs * runs
     return costs_ns
 
@@ -59,7 +59,7 @@ def _timed(producer: Producer, consumer: Consumer, runs: int) -> int:
     return time.thread_time_ns() - began_ns
 
 
-def figures_of_a_command(child: Child, host: str, commands: int) -> tuple[float, float]:
+def samples_per_command(child: Child, host: str, commands: int) -> tuple[float, float]:
     """Return the samples recorded and the CPU time in ns per command, sent one at a time."""
     before = take_reading(child.directory)
     load.latency(host, child.port, commands=commands, warm_up=0)

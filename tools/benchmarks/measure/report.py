@@ -1,4 +1,4 @@
-"""What all benchmarks share: a command line derived from `run`, and output as a table or as JSON."""
+"""What all benchmarks share: a command line derived from `run`, and table or JSON output."""
 
 import argparse
 import inspect
@@ -91,16 +91,16 @@ def _add_flag(parser: argparse.ArgumentParser, parameter: inspect.Parameter) -> 
         kind, flag = get_args(kind)
     name = flag.name or f"--{parameter.name.replace('_', '-')}"
     # An absent flag is omitted from the call, so only the signature defines the default.
-    how: dict[str, Any] = {"dest": parameter.name, "default": argparse.SUPPRESS}
+    options: dict[str, Any] = {"dest": parameter.name, "default": argparse.SUPPRESS}
     if kind is bool:
-        how["action"] = "store_true"
+        options["action"] = "store_true"
     else:
-        how |= {"type": (*get_args(kind), kind)[0], "choices": flag.choices}
-        how["metavar"] = None if flag.choices else name.removeprefix("--").upper()
+        options |= {"type": (*get_args(kind), kind)[0], "choices": flag.choices}
+        options["metavar"] = None if flag.choices else name.removeprefix("--").upper()
     if get_origin(kind) is Sequence:
-        how |= {"nargs": "+", "action": "extend"}
+        options |= {"nargs": "+", "action": "extend"}
     default = f"(default: {parameter.default})" if parameter.default else ""
-    parser.add_argument(name, help=f"{flag.help} {default}", **how)
+    parser.add_argument(name, help=f"{flag.help} {default}", **options)
 
 
 def machine() -> dict[str, Any]:
@@ -113,9 +113,9 @@ def machine() -> dict[str, Any]:
     }
 
 
-def print_report(found: dict[str, Any], show: Show, *, as_json: bool) -> None:
+def print_report(results: dict[str, Any], show: Show, *, as_json: bool) -> None:
     """Print the results with `show`, or as JSON."""
     if as_json:
-        print(json.dumps(found))
+        print(json.dumps(results))
     else:
-        show(found)
+        show(results)

@@ -50,10 +50,10 @@ def measure(system: str, per_second: float, count: int) -> Curve:
 
 def through_ring(per_second: float, count: int) -> "array[int]":
     """The latencies through leftfold's ring."""
-    place = RingPlace()
+    channel = RingPlace()
     try:
-        peer, own = bells(place.segment, place.name)
-        consumer = Consumer(place.segment.memory[RING_OFFSET:], own, peer)
+        peer, own = bells(channel.segment, channel.name)
+        consumer = Consumer(channel.segment.memory[RING_OFFSET:], own, peer)
         ends = (consumer,)
         took: array[int] = array("q")
 
@@ -67,10 +67,10 @@ def through_ring(per_second: float, count: int) -> "array[int]":
                 took.extend(now_ns - due_ns for (due_ns,) in FIELD.iter_unpack(run))
                 consumer.release(len(run))
 
-        _paced(receive, _send_through_ring, place.name, per_second, count + WARM_UP)
+        _paced(receive, _send_through_ring, channel.name, per_second, count + WARM_UP)
         return took
     finally:
-        place.remove()
+        channel.remove()
 
 
 def through_queue(system: str, per_second: float, count: int) -> "array[int]":
@@ -90,12 +90,12 @@ def through_queue(system: str, per_second: float, count: int) -> "array[int]":
 def _paced(
     receive: Callable[[], None],
     send: Callable[..., None],
-    place: object,
+    channel: object,
     per_second: float,
     count: int,
 ) -> None:
     ready, go = SPAWN.Event(), SPAWN.Event()
-    arguments = (place, per_second, count, ready, go)
+    arguments = (channel, per_second, count, ready, go)
     sender = SPAWN.Process(target=send, args=arguments, daemon=True)
     sender.start()
     ready.wait()

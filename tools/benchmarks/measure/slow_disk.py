@@ -1,4 +1,4 @@
-"""Simulates a slow disk for the servers that a benchmark starts: each of their syncs takes longer."""
+"""Simulates a slow disk for the servers that a benchmark starts, by delaying each sync."""
 
 import contextlib
 import os
@@ -18,12 +18,12 @@ if "LD_PRELOAD" not in os.environ:
 
 
 @contextlib.contextmanager
-def slower_syncs(delay_ms: float, place: Path) -> Generator[None]:
+def slower_syncs(delay_ms: float, directory: Path) -> Generator[None]:
     """Add `delay_ms` to each fdatasync of the programs that are started within the block."""
     if not delay_ms:
         yield
         return
-    folder = place.absolute() / "slow_disk"
+    folder = directory.absolute() / "slow_disk"
     folder.mkdir()
     library, source = str(folder / "slow_disk.so"), Path(__file__).with_suffix(".c")
     delay = f"-DDELAY_NS={round(delay_ms * 1e6)}"

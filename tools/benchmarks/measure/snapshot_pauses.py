@@ -40,7 +40,7 @@ NICENESS = 10
 SESSION = b"stalls of 1 kind"
 SEED = 1
 
-Kept = bytes | list[large_fields.Container]
+Preserved = bytes | list[large_fields.Container]
 Keyed = tuple[bytes, object]
 """A command and the key of its actor."""
 
@@ -78,10 +78,10 @@ def measure_pauses(
     build: Callable[[], Machine], commands: Callable[[Random], Keyed], batches: int
 ) -> list[Pauses]:
     """Measure each kind once, one after the other."""
-    return [_in_a_process(build, commands, batches, kind) for kind in KINDS]
+    return [_measure_in_fork(build, commands, batches, kind) for kind in KINDS]
 
 
-def _in_a_process(
+def _measure_in_fork(
     build: Callable[[], Machine], commands: Callable[[Random], Keyed], batches: int, kind: str
 ) -> Pauses:
     def measure() -> dict[str, Any]:
@@ -132,51 +132,51 @@ def batches_of(app: App, commands: Callable[[Random], Keyed], count: int) -> Ite
 
 def _run(machine: Machine, work: list[Batch], kind: str) -> Pauses:
     before = memory()["Pss"]
-    kinds: dict[str, Callable[[Machine], Nothing | Forked | Sliced]]
-    kinds = {NONE: Nothing, FORK: Forked, SLICES: Sliced}
+    kinds: dict[str, Callable[[Machine], NoSnapshot | Forked | Sliced]]
+    kinds = {NONE: NoSnapshot, FORK: Forked, SLICES: Sliced}
     snapshot = kinds[kind](machine)
     outputs = Outputs()
     batch_s: list[float] = []
     cpu_s: list[float] = []
-    own_s: list[float] = []
+    snapshot_s: list[float] = []
     clock, cpu = time.perf_counter, time.thread_time
     began_s = took_s = 0.0
-    more = 0
+    extra_bytes = 0
     for number, batch in enumerate(work):
         started_s, cpu_started_s = clock(), cpu()
         if number == SNAPSHOT_AT:
             snapshot.begin()
             began_s = started_s
-            own_s.append(cpu() - cpu_started_s)
+            snapshot_s.append(cpu() - cpu_started_s)
         elif number > SNAPSHOT_AT and not took_s:
             snapshot.advance(batch)
-            own_s.append(cpu() - cpu_started_s)
+            snapshot_s.append(cpu() - cpu_started_s)
         machine.apply(number + 2, 0, EntryKind.COMMANDS, batch.body, outputs=outputs)
         cpu_s.append(cpu() - cpu_started_s)
         batch_s.append(clock() - started_s)
         outputs.egress.clear()
-        if number >= SNAPSHOT_AT and not took_s and snapshot.is_over():
-            took_s, more = clock() - began_s, snapshot.more(before)
+        if number >= SNAPSHOT_AT and not took_s and snapshot.is_done():
+            took_s, extra_bytes = clock() - began_s, snapshot.extra_bytes(before)
     if not took_s:
         snapshot.finish()
-        took_s, more = clock() - began_s, snapshot.more(before)
-    under, cpu_under = sorted(batch_s[SNAPSHOT_AT:]), sorted(cpu_s[SNAPSHOT_AT:])
+        took_s, extra_bytes = clock() - began_s, snapshot.extra_bytes(before)
+    during, cpu_during = sorted(batch_s[SNAPSHOT_AT:]), sorted(cpu_s[SNAPSHOT_AT:])
     return Pauses(
         kind=kind,
-        batches=len(under),
-        p50_s=_percentile(under, 0.5),
-        p99_s=_percentile(under, 0.99),
-        p999_s=_percentile(under, 0.999),
-        max_s=under[-1],
-        cpu_p50_s=_percentile(cpu_under, 0.5),
-        cpu_p999_s=_percentile(cpu_under, 0.999),
-        cpu_max_s=cpu_under[-1],
-        cpu_begin_s=own_s[0],
-        cpu_snapshot_s=sum(own_s),
-        cpu_slice_max_s=max(own_s[1:], default=0.0),
+        batches=len(during),
+        p50_s=_percentile(during, 0.5),
+        p99_s=_percentile(during, 0.99),
+        p999_s=_percentile(during, 0.999),
+        max_s=during[-1],
+        cpu_p50_s=_percentile(cpu_during, 0.5),
+        cpu_p999_s=_percentile(cpu_during, 0.999),
+        cpu_max_s=cpu_during[-1],
+        cpu_begin_s=snapshot_s[0],
+        cpu_snapshot_s=sum(snapshot_s),
+        cpu_slice_max_s=max(snapshot_s[1:], default=0.0),
         took_s=took_s,
-        commands_per_s=len(under) * BATCH_COMMANDS / sum(under),
-        more_bytes=more,
+        commands_per_s=len(during) * BATCH_COMMANDS / sum(during),
+        more_bytes=extra_bytes,
     )
 
 
@@ -188,7 +188,7 @@ def _percentile(ordered: list[float], share: float) -> float:
 
 
 @define
-class Nothing:
+class NoSnapshot:
     """No snapshot."""
 
     machine: Machine
@@ -199,14 +199,14 @@ class Nothing:
     def advance(self, batch: Batch) -> None:
         """Nothing to do."""
 
-    def is_over(self) -> bool:
+    def is_done(self) -> bool:
         """It never is."""
         return False
 
     def finish(self) -> None:
         """Nothing to do."""
 
-    def more(self, before: int) -> int:
+    def extra_bytes(self, before: int) -> int:
         """The memory that the run itself took."""
         return max(0, memory()["Pss"] - before)
 
@@ -239,7 +239,7 @@ class Forked:
     def advance(self, batch: Batch) -> None:
         """Nothing to do: the child works."""
 
-    def is_over(self) -> bool:
+    def is_done(self) -> bool:
         """Whether the child has reported its result."""
         try:
             output = os.read(self._done, 65_536)
@@ -251,9 +251,9 @@ class Forked:
     def finish(self) -> None:
         """Wait for the child."""
         os.set_blocking(self._done, True)
-        assert self.is_over()
+        assert self.is_done()
 
-    def more(self, before: int) -> int:
+    def extra_bytes(self, before: int) -> int:
         """The child's own pages, and those that the parent copied by writing to them."""
         os.waitpid(self._pid, 0)
         return self._child_bytes + max(0, memory()["Pss"] - before)
@@ -267,10 +267,12 @@ class Sliced:
     _slices: Iterator[int] = field(factory=lambda: iter(()), init=False)
     _done: dict[int, set[bytes]] = field(factory=dict[int, set[bytes]], init=False)
     """By type, the actors that are encoded, or did not exist at the start."""
-    _early: dict[int, dict[bytes, Kept]] = field(factory=dict[int, dict[bytes, Kept]], init=False)
+    _early: dict[int, dict[bytes, Preserved]] = field(
+        factory=dict[int, dict[bytes, Preserved]], init=False
+    )
     """Actors encoded early: their bytes, or copies of their large containers."""
     _stored: dict[int, ActorCodec] = field(factory=dict[int, ActorCodec], init=False)
-    _over: bool = field(default=False, init=False)
+    _finished: bool = field(default=False, init=False)
 
     def begin(self) -> None:
         """Note the keys as they are now: actors that come later are not part of the snapshot."""
@@ -289,17 +291,19 @@ class Sliced:
                 self._done[id].add(key)
                 instance = actors[id].get(key)
                 if instance is not None:
-                    self._early[id][key] = self._kept(id, instance)
-        self._over = next(self._slices, 0) == 0
+                    self._early[id][key] = self._preserve(id, instance)
+        self._finished = next(self._slices, 0) == 0
 
-    def _kept(self, id: int, instance: Any) -> Kept:
+    def _preserve(self, id: int, instance: Any) -> Preserved:
         return self._copies(id, instance) or encode_body([instance])
 
     def _copies(self, id: int, instance: Any) -> list[large_fields.Container]:
         """The large containers of an actor as they are now."""
         stored = self._stored[id]
         return (
-            [held.copy() for _, held in stored.large(instance)] if stored.splittable_fields else []
+            [container.copy() for _, container in stored.large(instance)]
+            if stored.splittable_fields
+            else []
         )
 
     def _write(self, keys: dict[int, list[bytes]]) -> Iterator[int]:
@@ -309,16 +313,20 @@ class Sliced:
             for at in range(0, len(listed), SLICE_ITEMS):
                 run = listed[at : at + SLICE_ITEMS]
                 early = self._early[id]
-                kept = [early.pop(key) for key in early.keys() & run]
-                whole = [instances[key] for key in run if key not in done]
+                preserved = [early.pop(key) for key in early.keys() & run]
+                unchanged = [instances[key] for key in run if key not in done]
                 done.update(run)
                 if self._stored[id].splittable_fields:
-                    copies = [self._copies(id, instance) for instance in whole]
-                    whole = [one for one, held in zip(whole, copies, strict=True) if not held]
-                    kept += copies
-                encode_body(whole)
+                    copies = [self._copies(id, instance) for instance in unchanged]
+                    unchanged = [
+                        instance
+                        for instance, copied in zip(unchanged, copies, strict=True)
+                        if not copied
+                    ]
+                    preserved += copies
+                encode_body(unchanged)
                 yield len(run)
-                for containers in kept:
+                for containers in preserved:
                     for container in containers if isinstance(containers, list) else ():
                         yield from self._write_container(container)
 
@@ -328,15 +336,15 @@ class Sliced:
             encode_body(run)
             yield len(run)
 
-    def is_over(self) -> bool:
+    def is_done(self) -> bool:
         """Whether the last slice is written."""
-        return self._over
+        return self._finished
 
     def finish(self) -> None:
         """Encode the rest at once, if the run was too short for it."""
         for _ in self._slices:
             pass
 
-    def more(self, before: int) -> int:
+    def extra_bytes(self, before: int) -> int:
         """How much more memory this process has than before."""
         return max(0, memory()["Pss"] - before)

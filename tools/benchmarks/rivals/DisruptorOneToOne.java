@@ -5,7 +5,7 @@ import com.lmax.disruptor.YieldingWaitStrategy;
 import java.util.concurrent.CountDownLatch;
 
 /**
- * The Disruptor, one producer and one consumer: events of 8 bytes in batches, as ring_native.c does it with a ring.
+ * The Disruptor, one producer and one consumer: events of 8 bytes in batches, as ring_native.c does with a ring.
  *
  * java DisruptorOneToOne MESSAGES BATCH PASSES prints events per second, a line for each pass.
  */
@@ -30,10 +30,10 @@ public final class DisruptorOneToOne {
         }
     }
 
-    public static void main(String[] words) throws InterruptedException {
-        long messages = Long.parseLong(words[0]);
-        int batch = Integer.parseInt(words[1]);
-        int passes = Integer.parseInt(words[2]);
+    public static void main(String[] args) throws InterruptedException {
+        long messages = Long.parseLong(args[0]);
+        int batch = Integer.parseInt(args[1]);
+        int passes = Integer.parseInt(args[2]);
         RingBuffer<Event> ring = RingBuffer.createSingleProducer(Event::new, EVENTS, new YieldingWaitStrategy());
         Sum sum = new Sum();
         BatchEventProcessor<Event> processor = new BatchEventProcessor<>(ring, ring.newBarrier(), sum);
@@ -59,7 +59,7 @@ public final class DisruptorOneToOne {
             sum.done.await();
             double seconds = (System.nanoTime() - began) / 1e9;
             if (sum.total != messages * (messages + 1) / 2) {
-                System.exit(1); // lost or doubled
+                System.exit(1); // lost or duplicated
             }
             System.out.printf("%.0f%n", messages / seconds);
         }

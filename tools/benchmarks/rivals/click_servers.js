@@ -2,7 +2,7 @@
  *
  *     node click_servers.js SYSTEM        prints its port on the loopback address
  *
- * Each takes its quickest way. Colyseus broadcasts a message, since a change of its state waits for the next patch.
+ * Each uses its fastest path. Colyseus broadcasts a message, since a state change waits for the next patch.
  * Socket.IO speaks WebSocket from the start, without long polling. Neither compresses, and neither stores anything.
  */
 

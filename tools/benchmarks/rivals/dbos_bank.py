@@ -1,8 +1,8 @@
 """The bank on DBOS: a transfer is a durable workflow with one transaction.
 
-The transaction calls the function of postgresql_bank.py, at the isolation level READ COMMITTED, which
-is enough for it and faster than the default. Workflows run in the caller's process, on as many threads
-as there are pooled connections.
+The transaction calls the function of postgresql_bank.py at isolation level READ COMMITTED, which is
+sufficient and faster than the default. Workflows run in the caller's process, with one thread per
+pooled connection.
 """
 
 import asyncio

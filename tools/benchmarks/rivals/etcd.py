@@ -21,7 +21,7 @@ from typing import Any
 from attrs import define, field
 
 from ....runtime.errors import OperatorError
-from ...replicas.child_process import ending_with_parent
+from ...replicas.child_process import tied_to_parent
 from ...replicas.local_cluster import free_ports
 
 NODES = 3
@@ -53,7 +53,7 @@ class Etcd:
     processes: list[subprocess.Popen[bytes]] = field(
         factory=list[subprocess.Popen[bytes]], init=False
     )
-    places: list[tuple[str, int]] = field(factory=list[tuple[str, int]], init=False)
+    addresses: list[tuple[str, int]] = field(factory=list[tuple[str, int]], init=False)
 
     def start(self) -> None:
         """Start all nodes and wait for a leader. Raises OperatorError."""
@@ -61,11 +61,11 @@ class Etcd:
         assert etcd is not None
         hosts = [f"127.0.0.{number + 2}" for number in range(NODES)]
         ports = [free_ports(host, 2) for host in hosts]
-        self.places = [(host, client) for host, (client, _) in zip(hosts, ports, strict=True)]
+        self.addresses = [(host, client) for host, (client, _) in zip(hosts, ports, strict=True)]
         peers = [f"http://{host}:{peer}" for host, (_, peer) in zip(hosts, ports, strict=True)]
         members = ",".join(f"n{number}={peer}" for number, peer in enumerate(peers))
         self.directory.mkdir(parents=True)
-        for number, (host, port) in enumerate(self.places):
+        for number, (host, port) in enumerate(self.addresses):
             client = f"http://{host}:{port}"
             arguments = [
                 *("--name", f"n{number}", "--data-dir", str(self.directory / f"n{number}")),
@@ -78,7 +78,7 @@ class Etcd:
             with (self.directory / f"n{number}.txt").open("wb") as output:
                 self.processes.append(
                     subprocess.Popen(
-                        ending_with_parent([etcd, *arguments]),
+                        tied_to_parent([etcd, *arguments]),
                         stdin=subprocess.DEVNULL,
                         stdout=output,
                         stderr=output,
@@ -91,7 +91,7 @@ class Etcd:
         """Where the leader serves clients; waits until there is one."""
         deadline = time.monotonic() + READY_S
         while time.monotonic() < deadline:
-            for host, port in self.places:
+            for host, port in self.addresses:
                 status = _ask(host, port, "/v3/maintenance/status", b"{}")
                 if status is not None and status.get("leader") == status["header"]["member_id"]:
                     return host, port
@@ -121,7 +121,7 @@ class Etcd:
 
     def throughput(self, commands: int, clients: int) -> float:
         """Puts per second by this many clients with one put in flight each, all at the leader."""
-        place = self.leader()
+        leader = self.leader()
         head = f"POST {PUT} HTTP/1.1\r\nHost: etcd\r\nContent-Type: application/json\r\nContent-Length: "
         requests: list[bytes] = []
         for number in range(commands):
@@ -132,7 +132,7 @@ class Etcd:
         poller = select.epoll()
         try:
             for _ in range(clients):
-                link = socket.create_connection(place, STALLED_S)
+                link = socket.create_connection(leader, STALLED_S)
                 link.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                 links[link.fileno()], buffers[link.fileno()] = link, b""
                 poller.register(link.fileno(), select.EPOLLIN)
@@ -144,13 +144,13 @@ class Etcd:
             while answered < commands:
                 ready = poller.poll(STALLED_S)
                 if not ready:
-                    raise OperatorError(f"etcd answered nothing for {STALLED_S:.0f} s.")
+                    raise OperatorError(f"etcd did not answer for {STALLED_S:.0f} s.")
                 for fd, _ in ready:
                     data = links[fd].recv(65536)
                     if not data:
                         raise OperatorError("etcd closed a connection under load.")
                     buffers[fd] += data
-                    if _whole(buffers[fd]):
+                    if _is_complete(buffers[fd]):
                         buffers[fd] = b""
                         answered += 1
                         request = next(waiting, b"")
@@ -170,7 +170,7 @@ class Etcd:
             process.wait()
 
 
-def _whole(answer: bytes) -> bool:
+def _is_complete(answer: bytes) -> bool:
     """Whether the answer is complete. Raises OperatorError if it is an error."""
     head, separator, rest = answer.partition(b"\r\n\r\n")
     if not separator:

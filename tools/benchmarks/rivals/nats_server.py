@@ -8,8 +8,8 @@ from pathlib import Path
 
 def command(directory: Path, port: int) -> list[str] | None:
     """Write its config file; return its command line, or None if it is not installed."""
-    places = os.pathsep.join((str(Path(sys.executable).parent), os.environ.get("PATH", "")))
-    program = shutil.which("nats-server", path=places)
+    search_path = os.pathsep.join((str(Path(sys.executable).parent), os.environ.get("PATH", "")))
+    program = shutil.which("nats-server", path=search_path)
     if program is None:
         return None
     config = directory / "nats.conf"

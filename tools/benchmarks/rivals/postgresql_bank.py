@@ -1,9 +1,9 @@
 """The bank on PostgreSQL: a transfer is one prepared call of a function, through psycopg.
 
-The server has its default settings, so it syncs each commit and holds the table in its buffers. Tasks
-share a pool of 16 connections. The pipelined rate is psycopg's `executemany` on one connection, which
-commits each batch as a single transaction. Unlike on leftfold, no event is recorded, and a transfer
-that is retried after a lost reply is applied twice.
+The server has its default settings, so it syncs each commit and holds the table in its buffers.
+Tasks share a pool of 16 connections. The pipelined rate is psycopg's `executemany` on one
+connection, which commits each batch as a single transaction. Unlike on leftfold, no event is
+recorded, and a transfer that is retried after a lost reply is applied twice.
 """
 
 import asyncio
@@ -41,7 +41,7 @@ END $$ LANGUAGE plpgsql;
 """
 TRANSFER = "SELECT transfer(%s, %s, 1)"
 
-# A change of user clears the signal for the parent's death, so it has to come first.
+# Changing the user clears the parent-death signal, so it has to come first.
 START_AS_USER = (
     "import os, sys; from leftfold.shm import die_with_parent; os.setuid(int(sys.argv[2])); "
     "die_with_parent(int(sys.argv[1])); os.execv(sys.argv[3], sys.argv[3:])"
@@ -49,9 +49,9 @@ START_AS_USER = (
 
 
 def _initdb() -> Path | None:
-    found = shutil.which("initdb")
+    on_path = shutil.which("initdb")
     installed = Path("/usr/lib/postgresql").glob("*/bin/initdb")
-    return Path(found).resolve() if found else max(installed, default=None)
+    return Path(on_path).resolve() if on_path else max(installed, default=None)
 
 
 def missing() -> str | None:
@@ -68,14 +68,18 @@ async def database(names: list[str], directory: Path | None) -> AsyncGenerator[t
     assert initdb is not None
     user = os.geteuid() or pwd.getpwnam("nobody").pw_uid  # It refuses to run as root.
     as_user = [sys.executable, "-P", "-c", START_AS_USER, str(os.getpid()), str(user)]
-    with tempfile.TemporaryDirectory(prefix="leftfold-bench-", dir=directory) as place:
-        os.chown(place, user, -1)
+    with tempfile.TemporaryDirectory(prefix="leftfold-bench-", dir=directory) as scratch:
+        os.chown(scratch, user, -1)
         create = [str(initdb), "data", "--username=bank", "--auth=trust", "--no-locale", "-N"]
         created = await asyncio.to_thread(
-            subprocess.run, [*as_user, *create, "-EUTF8"], cwd=place, capture_output=True, text=True
+            subprocess.run,
+            [*as_user, *create, "-EUTF8"],
+            cwd=scratch,
+            capture_output=True,
+            text=True,
         )
         if created.returncode:
-            raise OperatorError(f"PostgreSQL cannot use {place}: {created.stderr.strip()}")
+            raise OperatorError(f"PostgreSQL cannot use {scratch}: {created.stderr.strip()}")
         (port,) = free_ports("127.0.0.1", 1)
         url = f"postgresql://bank@127.0.0.1:{port}/postgres"
         command = [
@@ -86,7 +90,7 @@ async def database(names: list[str], directory: Path | None) -> AsyncGenerator[t
             "-k",
             "",
         ]
-        with server([*as_user, *command], Path(place, "log"), signal.SIGQUIT) as postgres:
+        with server([*as_user, *command], Path(scratch, "log"), signal.SIGQUIT) as postgres:
             async with await postgres.once_ready(
                 lambda: psycopg.AsyncConnection.connect(url, autocommit=True),
                 psycopg.OperationalError,

@@ -94,7 +94,7 @@ def _first_line(processes: list[subprocess.Popen[bytes]]) -> list[int]:
             raise OperatorError("PySyncObj did not finish in time.")
         line: bytes = ready[0][0].data.stdout.readline()
     if not line:
-        raise OperatorError("A node of PySyncObj ended before it had measured anything.")
+        raise OperatorError("A PySyncObj node exited before it had measured anything.")
     times_ns: list[int] = json.loads(line)
     return times_ns
 
@@ -155,11 +155,11 @@ def main() -> None:
     die_with_parent(settings["parent"])
     node = _node(settings)
 
-    def leads() -> bool:
+    def is_leader() -> bool:
         linked = all(node.isNodeConnected(other) for other in node.otherNodes)
         return bool(node.isReady() and linked and node._isLeader())
 
-    while not leads():
+    while not is_leader():
         node.doTick(TICK_S)
     client = LeaderClient(node, settings["commands"])
     began_ns = time.perf_counter_ns()

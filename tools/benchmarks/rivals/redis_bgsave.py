@@ -42,8 +42,8 @@ def measure_bgsave(accounts: Iterable[tuple[str, int]], hashed: bool) -> Dump:
     if program is None:
         raise RedisAbsent(f"{SERVER} is not installed; install it to compare with BGSAVE")
     with tempfile.TemporaryDirectory(prefix="leftfold-bench-") as name:
-        place = Path(name)
-        with Server(program, place) as server:
+        directory = Path(name)
+        with Server(program, directory) as server:
             _fill(server, accounts, hashed)
             memory = int(server.info("memory", "used_memory"))
             version = server.info("server", "redis_version")
@@ -56,10 +56,10 @@ def measure_bgsave(accounts: Iterable[tuple[str, int]], hashed: bool) -> Dump:
                 time.sleep(POLL_S)
             save_s = time.perf_counter() - started_s
             assert server.info("persistence", "rdb_last_bgsave_status") == "ok"
-        with Server(program, place) as server:
+        with Server(program, directory) as server:
             loaded = re.search(r"DB loaded from disk: ([0-9.]+) seconds", server.log())
             assert loaded is not None, server.log()
-        size = (place / "dump.rdb").stat().st_size
+        size = (directory / "dump.rdb").stat().st_size
         return Dump(version, save_s, size, float(loaded[1]), memory)
 
 
@@ -67,8 +67,8 @@ def _fill(server: Server, accounts: Iterable[tuple[str, int]], hashed: bool) -> 
     head = (b"HSET", b"ledger") if hashed else (b"SET",)
     rest = iter(accounts)
     while batch := list(islice(rest, BATCH)):
-        words = ((*head, name.encode(), b"%d" % cents) for name, cents in batch)
-        server.send(b"".join(map(command, words)))
+        commands = ((*head, name.encode(), b"%d" % cents) for name, cents in batch)
+        server.send(b"".join(map(command, commands)))
         for _ in batch:
             answer = server.line()
             assert not answer.startswith(b"-"), answer

@@ -18,7 +18,7 @@ from typing import Self
 from attrs import define, field, frozen
 
 from ....runtime.errors import OperatorError
-from ...replicas.child_process import ending_with_parent
+from ...replicas.child_process import tied_to_parent
 from ...replicas.local_cluster import free_ports
 
 START_S_MAX = 60
@@ -47,14 +47,14 @@ def missing() -> str | None:
     return "redis-server and redis-benchmark are not installed: apt install redis-server"
 
 
-def synced_server(place: Path, *, logs: bool = True) -> "tuple[Server, int]":
+def synced_server(directory: Path, *, logs: bool = True) -> "tuple[Server, int]":
     """An unstarted server that syncs before it replies, or has no log, and its port."""
     program = shutil.which("redis-server")
     assert program is not None
     [port] = free_ports(LOOPBACK, 1)
-    place.mkdir()
+    directory.mkdir()
     options = {"--port": str(port), "--bind": LOOPBACK, **(SYNCED if logs else {})}
-    return Server(program, place, options), port
+    return Server(program, directory, options), port
 
 
 def benchmark(
@@ -69,19 +69,19 @@ def benchmark(
         "-P",
         str(pipeline),
         "-n",
-        # With a part of a pipeline left over, redis-benchmark now and then reports a failure.
+        # With a partial pipeline left over, redis-benchmark occasionally reports a failure.
         str(requests + -requests % pipeline),
         *(("-r", str(keys)) if keys else ()),
     )
-    done = subprocess.run(
+    result = subprocess.run(
         [program, "-h", LOOPBACK, "-p", str(port), "-t", test.lower(), "--csv", *numbers],
         capture_output=True,
         text=True,
         check=False,
     )
-    rows = [row for row in csv.DictReader(done.stdout.splitlines()) if row.get("test") == test]
-    if done.returncode or len(rows) != 1:
-        raise OperatorError(f"redis-benchmark failed: {(done.stderr or done.stdout).strip()}")
+    rows = [row for row in csv.DictReader(result.stdout.splitlines()) if row.get("test") == test]
+    if result.returncode or len(rows) != 1:
+        raise OperatorError(f"redis-benchmark failed: {(result.stderr or result.stdout).strip()}")
     row_values = {name: float(value) for name, value in rows[0].items() if name != "test"}
     return Benchmark(
         row_values["rps"],
@@ -96,7 +96,7 @@ class Server:
     """A server that runs for the duration of a `with` block."""
 
     program: str
-    place: Path
+    directory: Path
     options: dict[str, str] = field(factory=dict[str, str])
     """Further options, by name."""
     _process: subprocess.Popen[bytes] = field(init=False)
@@ -111,10 +111,10 @@ class Server:
             "--logfile": "log",
             **self.options,
         }
-        (self.place / "log").unlink(missing_ok=True)
-        arguments = [self.program, *(word for option in options.items() for word in option)]
+        (self.directory / "log").unlink(missing_ok=True)
+        arguments = [self.program, *(token for option in options.items() for token in option)]
         self._process = subprocess.Popen(
-            ending_with_parent(arguments), stdout=subprocess.DEVNULL, cwd=self.place
+            tied_to_parent(arguments), stdout=subprocess.DEVNULL, cwd=self.directory
         )
         # The path of a socket has at most 107 bytes, and that of the directory may have more.
         path = f"/proc/{self._process.pid}/cwd/socket"
@@ -146,9 +146,9 @@ class Server:
         """Send bytes."""
         self._socket.sendall(data)
 
-    def ask(self, *words: bytes) -> bytes:
+    def ask(self, *arguments: bytes) -> bytes:
         """The reply to a command: a line, or a bulk string."""
-        self._socket.sendall(command(words))
+        self._socket.sendall(command(arguments))
         line = self.line()
         if not line.startswith(b"$"):
             return line
@@ -160,7 +160,7 @@ class Server:
 
     def log(self) -> str:
         """The server's log."""
-        return (self.place / "log").read_text()
+        return (self.directory / "log").read_text()
 
     def line(self) -> bytes:
         """The next line of its answer."""
@@ -176,8 +176,8 @@ class Server:
         self._received += data
 
 
-def command(words: Iterable[bytes]) -> bytes:
+def command(arguments: Iterable[bytes]) -> bytes:
     """Encode a command in Redis's protocol."""
-    parts = list(words)
+    parts = list(arguments)
     body = b"".join(b"$%d\r\n%s\r\n" % (len(part), part) for part in parts)
     return b"*%d\r\n" % len(parts) + body

@@ -1,8 +1,8 @@
 """The bank on Restate: a virtual object for each account, called through the HTTP ingress.
 
 The Python SDK's handlers run under Granian, and the server has 4 partitions; on 2 cores that is
-faster than Hypercorn and the default of 24. The credit is a durable one-way call, so the reply comes
-before it. An account is opened by its first transfer. No idempotency keys are sent.
+faster than Hypercorn and the default of 24. The credit is a durable one-way call, so the reply
+precedes it. An account is opened by its first transfer. No idempotency keys are sent.
 """
 
 import json
@@ -17,7 +17,7 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
-from ...replicas.child_process import ending_with_parent
+from ...replicas.child_process import tied_to_parent
 from ...replicas.local_cluster import free_ports
 from ..load.bank_client import OPENING_CENTS
 from .bank_interface import Bank, server
@@ -85,12 +85,12 @@ async def running(names: list[str], directory: Path | None) -> AsyncGenerator[Ba
     granian = [sys.executable, "-m", "granian", f"{__name__}:handlers", "--factory"]
     granian += ["--interface=asginl", "--http=2", "--http2-max-concurrent-streams=4096", "--no-ws"]
     granian += [f"--host={HOST}", f"--port={service}"]
-    with tempfile.TemporaryDirectory(prefix="leftfold-bench-", dir=directory) as place:
-        Path(place, "restate.toml").write_text(_config(ingress, admin, fabric))
+    with tempfile.TemporaryDirectory(prefix="leftfold-bench-", dir=directory) as scratch:
+        Path(scratch, "restate.toml").write_text(_config(ingress, admin, fabric))
         restate = [program, "--config-file=restate.toml"]
         with (
-            server(ending_with_parent(granian), Path(place, "granian.log")),
-            server(ending_with_parent(restate), Path(place, "restate.log")) as node,
+            server(tied_to_parent(granian), Path(scratch, "granian.log")),
+            server(tied_to_parent(restate), Path(scratch, "restate.log")) as node,
         ):
             async with aiohttp.ClientSession(
                 connector=aiohttp.TCPConnector(limit=0),

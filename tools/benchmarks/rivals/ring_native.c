@@ -2,11 +2,11 @@
  *
  *     ring_native MESSAGES BATCH PASSES        prints messages per second, a line for each pass
  *
- * The producer claims a batch, lays slots of 8 bytes of header and 8 of message into it and commits; the consumer
- * adds up what it finds, and the sum is checked. Both spin, and yield after a while, since others may want the cores. The
- * clock is the consumer's: from the word "go" to the last release.
+ * The producer claims a batch, fills it with slots (an 8-byte header and an 8-byte message) and commits. The consumer
+ * sums the messages, and the sum is checked. Both spin, and yield after a while, since other processes may need the
+ * cores. The consumer measures the time from the start signal to its last release.
  *
- * Left to others: sleeping, and what Python costs (tools/benchmarks/ring.py).
+ * Sleeping and Python's overhead are measured by tools/benchmarks/ring.py.
  */
 #include <sched.h>
 #include <signal.h>
@@ -31,33 +31,33 @@ struct slot {
 };
 
 struct shared {
-    atomic_ulong pass; /* that the consumer waits for */
+    atomic_ulong pass; /* the pass that the consumer is waiting for */
     uint8_t pad[4096 - sizeof(atomic_ulong)];
     uint8_t ring[RING_HEADER_BYTES + CAPACITY];
 };
 
-static void wait_a_little(unsigned *spun)
+static void back_off(unsigned *spins)
 {
-    if (++*spun < SPINS) {
+    if (++*spins < SPINS) {
 #if defined(__x86_64__)
         __builtin_ia32_pause();
 #elif defined(__aarch64__)
         __asm__ volatile("yield");
 #endif
     } else {
-        *spun = 0;
+        *spins = 0;
         sched_yield();
     }
 }
 
 static void produce(struct ring_end *end, uint64_t messages, uint64_t batch)
 {
-    unsigned spun = 0;
+    unsigned spins = 0;
     for (uint64_t next = 1; next <= messages;) {
         uint64_t wanted = (messages - next + 1 < batch ? messages - next + 1 : batch) * SLOT_BYTES;
         uint64_t room = ring_claim_upto(end, SLOT_BYTES, wanted);
         if (!room) {
-            wait_a_little(&spun);
+            back_off(&spins);
             continue;
         }
         if (room < 16)
@@ -74,18 +74,18 @@ static void produce(struct ring_end *end, uint64_t messages, uint64_t batch)
 
 static uint64_t consume(struct ring_end *end, uint64_t messages)
 {
-    unsigned spun = 0;
+    unsigned spins = 0;
     uint64_t total = 0;
     for (uint64_t received = 0; received < messages;) {
-        uint64_t found = ring_peek_upto(end, CAPACITY / 8);
-        uint32_t bytes = (uint32_t)found;
-        if (!found) {
-            wait_a_little(&spun);
+        uint64_t peeked = ring_peek_upto(end, CAPACITY / 8);
+        uint32_t bytes = (uint32_t)peeked;
+        if (!peeked) {
+            back_off(&spins);
             continue;
         }
         if (bytes == UINT32_MAX)
             abort();
-        const struct slot *slots = (const struct slot *)(ring_data(end) + (found >> 32));
+        const struct slot *slots = (const struct slot *)(ring_data(end) + (peeked >> 32));
         for (uint32_t at = 0; at < bytes / SLOT_BYTES; at++)
             total += slots[at].message;
         received += bytes / SLOT_BYTES;
@@ -102,12 +102,12 @@ static double now_s(void)
     return (double)now.tv_sec + (double)now.tv_nsec / 1e9;
 }
 
-int main(int count, char **words)
+int main(int argc, char **argv)
 {
-    if (count != 4)
+    if (argc != 4)
         return 2;
-    uint64_t messages = strtoull(words[1], NULL, 10), batch = strtoull(words[2], NULL, 10);
-    unsigned long passes = strtoul(words[3], NULL, 10);
+    uint64_t messages = strtoull(argv[1], NULL, 10), batch = strtoull(argv[2], NULL, 10);
+    unsigned long passes = strtoul(argv[3], NULL, 10);
     struct shared *shared = mmap(NULL, sizeof *shared, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
     if (shared == MAP_FAILED || ring_format(shared->ring, sizeof shared->ring, CAPACITY, 0))
         return 1;
@@ -118,9 +118,9 @@ int main(int count, char **words)
         prctl(PR_SET_PDEATHSIG, SIGKILL);
         struct ring_end *end = ring_open(shared->ring, sizeof shared->ring, RING_PRODUCER, NULL);
         for (unsigned long pass = 1; end && pass <= passes && getppid() == parent; pass++) {
-            unsigned spun = 0;
+            unsigned spins = 0;
             while (atomic_load(&shared->pass) < pass)
-                wait_a_little(&spun);
+                back_off(&spins);
             produce(end, messages, batch);
         }
         _exit(!end);
@@ -130,7 +130,7 @@ int main(int count, char **words)
         double began_s = now_s();
         atomic_store(&shared->pass, pass);
         if (consume(end, messages) != messages * (messages + 1) / 2)
-            return 1; /* lost or doubled; the producer ends with us */
+            return 1; /* lost or duplicated; the producer dies with us */
         printf("%.0f\n", (double)messages / (now_s() - began_s));
         fflush(stdout);
     }

@@ -19,7 +19,7 @@ RING = "leftfold ring, C"
 DISRUPTOR = "Disruptor, one to one, Java"
 BATCH = 1024
 PASSES = 5
-SETTLED = 2
+WARM_UP_PASSES = 2
 """The first passes are discarded: memory is cold, and Java's JIT has not run yet."""
 JARS = (
     Path("/usr/share/java/disruptor.jar"),
@@ -39,10 +39,10 @@ def measure(messages: int, batch: int = BATCH) -> tuple[dict[str, float], dict[s
     """
     rates: dict[str, float] = {}
     absent: dict[str, str] = {}
-    with tempfile.TemporaryDirectory(prefix="leftfold-bench-") as place:
+    with tempfile.TemporaryDirectory(prefix="leftfold-bench-") as directory:
         for name, compiled in ((RING, _compiled_ring), (DISRUPTOR, _compiled_disruptor)):
             try:
-                command = compiled(Path(place))
+                command = compiled(Path(directory))
             except Absent as reason:
                 absent[name] = str(reason)
                 continue
@@ -51,14 +51,14 @@ def measure(messages: int, batch: int = BATCH) -> tuple[dict[str, float], dict[s
 
 
 def _run(command: list[str], messages: int, batch: int) -> float:
-    words = [*command, str(messages), str(batch), str(PASSES)]
-    done = subprocess.run(words, stdout=subprocess.PIPE, text=True, check=True)
-    passes = [float(line) for line in done.stdout.split()]
+    arguments = [*command, str(messages), str(batch), str(PASSES)]
+    result = subprocess.run(arguments, stdout=subprocess.PIPE, text=True, check=True)
+    passes = [float(line) for line in result.stdout.split()]
     assert len(passes) == PASSES
-    return statistics.median(passes[SETTLED:])
+    return statistics.median(passes[WARM_UP_PASSES:])
 
 
-def _compiled_ring(place: Path) -> list[str]:
+def _compiled_ring(directory: Path) -> list[str]:
     compiler = shutil.which("cc")
     if compiler is None:
         raise Absent("there is no C compiler: apt install gcc")
@@ -66,7 +66,7 @@ def _compiled_ring(place: Path) -> list[str]:
     files = [sources / name for name in ("ring.c", "doorbell.c", "histogram.c")]
     if not all(file.exists() for file in files):
         raise Absent("the sources of the ring are not installed: run it in a clone")
-    program = place / "ring_native"
+    program = directory / "ring_native"
     options = ["-std=gnu11", "-O3", f"-I{sources}", "-o", str(program)]
     libraries = ["-lrt", "-lpthread"]
     subprocess.run(
@@ -75,7 +75,7 @@ def _compiled_ring(place: Path) -> list[str]:
     return [str(program)]
 
 
-def _compiled_disruptor(place: Path) -> list[str]:
+def _compiled_disruptor(directory: Path) -> list[str]:
     java, compiler = shutil.which("java"), shutil.which("javac")
     if java is None or compiler is None:
         raise Absent("there is no java and javac: apt install default-jdk-headless")
@@ -83,5 +83,5 @@ def _compiled_disruptor(place: Path) -> list[str]:
     if jar is None:
         raise Absent("the Disruptor is not installed: apt install libdisruptor-java")
     source = str(HERE / f"{MAIN_CLASS}.java")
-    subprocess.run([compiler, "-cp", str(jar), "-d", str(place), source], check=True)
-    return [java, "-cp", f"{jar}:{place}", MAIN_CLASS]
+    subprocess.run([compiler, "-cp", str(jar), "-d", str(directory), source], check=True)
+    return [java, "-cp", f"{jar}:{directory}", MAIN_CLASS]

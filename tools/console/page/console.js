@@ -26,7 +26,7 @@ const count = (number) => Math.round(number).toLocaleString("en-US");
 const badge = (status) => h(`span.fixed.status.${status}`, {}, status);
 
 function table(tag, headings, rows) {
-  const row = (cells, cell) => h("tr", {}, cells.map((one) => h(cell, {}, one)));
+  const row = (cells, cell) => h("tr", {}, cells.map((content) => h(cell, {}, content)));
   return h(tag, {}, headings && row(headings, "th"), rows.map((cells) => row(cells, "td")));
 }
 
@@ -37,7 +37,7 @@ function time(ms) {
 
 function duration(ns) {
   if (!ns) return "–";
-  const [unit, size] = [["s", 1e9], ["ms", 1e6], ["µs", 1e3], ["ns", 0]].find(([, one]) => ns >= one);
+  const [unit, size] = [["s", 1e9], ["ms", 1e6], ["µs", 1e3], ["ns", 0]].find(([, factor]) => ns >= factor);
   return `${Number((ns / (size || 1)).toPrecision(3))} ${unit}`;
 }
 
@@ -61,8 +61,8 @@ function pane(selector, make) {
     while (drawn !== wanted) {
       drawn = wanted;
       if (element.matches("section")) element.ariaBusy = selector !== "#live";
-      const mine = drawn;
-      const content = await make(JSON.parse(drawn)[1], () => mine === wanted)
+      const current = drawn;
+      const content = await make(JSON.parse(drawn)[1], () => current === wanted)
         .catch((error) => h("p.empty.status", {}, error.message));
       const buttons = () => [...element.querySelectorAll("button")];
       const focused = buttons().indexOf(document.activeElement);
@@ -74,15 +74,15 @@ function pane(selector, make) {
 }
 
 // A list with a button that appends the next page.
-async function paged(load, draw, nothing, before = []) {
+async function paged(load, draw, emptyText, before = []) {
   const page = await load(before);
   const all = [...before, ...page.rows];
   const more = link("Show more", async () => {
-    const rest = await paged(load, draw, nothing, all);
+    const rest = await paged(load, draw, emptyText, all);
     more.replaceWith(...rest);
     rest[0].focus();
   });
-  return all.length ? [...page.rows.map(draw), ...(page.more ? [more] : [])] : [empty(nothing)];
+  return all.length ? [...page.rows.map(draw), ...(page.more ? [more] : [])] : [empty(emptyText)];
 }
 
 function go(changes, { replace = false } = {}) {
@@ -159,7 +159,7 @@ const drawFields = pane("#fields", async ({ field, ...query }) => {
   ];
 });
 
-// The change of a field is searched when the detail is drawn: `step` is where the search begins.
+// A field's last change is looked up when the detail is drawn; the search begins at `step`.
 const findChange = (field, step) => go({ field, step });
 
 function stepRow(step, isWide) {
@@ -200,31 +200,31 @@ const drawDetail = pane("#detail", async ({ step, field, actor, key, path }, isW
       h("code", {}, change.was ?? "nothing"), " to ", h("code", {}, change.text ?? "nothing"), ". ",
       h("button.link", { id: "earlier", onclick: () => findChange(field, step - 1) }, "Previous change"));
   }
-  const found = await api("explain", { step });
-  const who = (one) => link(`${one.actor} ${one.key}`, () => openActor(one.actor, one.key, { at: step, step }));
+  const detail = await api("explain", { step });
+  const actorLink = (target) => link(`${target.actor} ${target.key}`, () => openActor(target.actor, target.key, { at: step, step }));
   const part = (title, rows) => rows.length > 0 && [h("h3", {}, title), table("table.values", null, rows)];
-  const scheduled = (kind, verbs) => found.timers.filter((one) => one.kind === kind)
-    .map((one) => [who(one), one.text, h("span.dim", {}, verbs[one.change](one))]);
+  const scheduled = (kind, verbs) => detail.timers.filter((timer) => timer.kind === kind)
+    .map((timer) => [actorLink(timer), timer.text, h("span.dim", {}, verbs[timer.change](timer))]);
   const test = h("div");
   return [
     note,
-    h("h2", {}, found.text),
-    h("p.dim", {}, `${found.kind} ${found.position}`, found.key && [" to ", who(found)],
-      found.caller && ` from ${found.caller}`, ` at ${time(found.time_ms)}`),
-    h("p", {}, badge(found.status), " ", h("code", {}, found.outcome)),
+    h("h2", {}, detail.text),
+    h("p.dim", {}, `${detail.kind} ${detail.position}`, detail.key && [" to ", actorLink(detail)],
+      detail.caller && ` from ${detail.caller}`, ` at ${time(detail.time_ms)}`),
+    h("p", {}, badge(detail.status), " ", h("code", {}, detail.outcome)),
     h("div.actions", {},
       h("button", { id: "copy", onclick: (event) => copyTest(step, event.target, test) }, "Copy as pytest"),
       h("button", { onclick: () => go({ at: step - 1 }) }, "State before"),
       h("button", { onclick: () => go({ at: step }) }, "State after")),
     test,
-    part("Changes", found.changes.map((one) => [who(one), one.path.join(" › "),
-      [one.was && [h("del", {}, one.was), " → "], h("mark", {}, one.text ?? "(removed)")]])),
-    part("Events", found.events.map((one) => [who(one), one.text])),
-    part("Timers", scheduled("timer", { added: (one) => `due ${time(one.due_ms)}`, removed: () => "cancelled" })),
+    part("Changes", detail.changes.map((change) => [actorLink(change), change.path.join(" › "),
+      [change.was && [h("del", {}, change.was), " → "], h("mark", {}, change.text ?? "(removed)")]])),
+    part("Events", detail.events.map((event) => [actorLink(event), event.text])),
+    part("Timers", scheduled("timer", { added: (timer) => `due ${time(timer.due_ms)}`, removed: () => "cancelled" })),
     part("Effects", scheduled("effect", { added: () => "started", removed: () => "finished" })),
-    found.calls.length > 0 && h("h3", {}, "Calls"),
-    found.calls.map(drawCall),
-    found.truncated && h("p.dim", {}, "The trace is too long to be shown in full."),
+    detail.calls.length > 0 && h("h3", {}, "Calls"),
+    detail.calls.map(drawCall),
+    detail.truncated && h("p.dim", {}, "The trace is too long to be shown in full."),
   ];
 });
 
@@ -243,14 +243,14 @@ function drawCall(call, at) {
   return element;
 }
 
-async function copyTest(step, button, place) {
+async function copyTest(step, button, container) {
   try {
     const { source } = await api("pytest", { step });
-    place.replaceChildren(h("pre", { id: "test", tabIndex: 0 }, source));
+    container.replaceChildren(h("pre", { id: "test", tabIndex: 0 }, source));
     const copied = navigator.clipboard.writeText(source);
     button.textContent = await copied.then(() => "Copied", () => "Copy it from below");
   } catch (error) {
-    place.replaceChildren(h("p.status", {}, error.message));
+    container.replaceChildren(h("p.status", {}, error.message));
   }
 }
 
@@ -293,13 +293,13 @@ const drawLive = pane("#live", async () => {
     `${step.actor} ${step.key}`, [badge(step.status), " ", step.outcome]];
   return [
     card("Replicas", table("table.grid", ["Replica", "State", "Role", "Term", "Commands/s", "Entries/s", "Connections"],
-      live.replicas.map((one) => [one.name, one.state, one.role || "–", one.term,
-        count(one.commands_per_s), count(one.entries_per_s), count(one.connections)]))),
+      live.replicas.map((replica) => [replica.name, replica.state, replica.role || "–", replica.term,
+        count(replica.commands_per_s), count(replica.entries_per_s), count(replica.connections)]))),
     card(`Latency of a batch, median, ${since}`, table("table.grid", ["Process", "Step", "", "Queued", "Working", "p99"],
       live.hops.map((hop) => [hop.process, hop.name, bar(hop), duration(hop.wait_p50_ns), duration(hop.work_p50_ns), duration(hop.work_p99_ns)]))),
     card(`Slowest handlers, ${since}`, table("table.grid", ["Handler", "Calls", "Mean"],
-      live.handlers.map((one) => [h("code", {}, one.handler === "-" ? one.message : one.handler), count(one.calls), duration(one.each_ns)]))),
-    card("CPU", table("table.grid", ["Process", "Share of a core"], live.processes.map((one) => [one.name, percent(one.cpu_percent)]))),
+      live.handlers.map((handler) => [h("code", {}, handler.handler === "-" ? handler.message : handler.handler), count(handler.calls), duration(handler.each_ns)]))),
+    card("CPU", table("table.grid", ["Process", "Share of a core"], live.processes.map((process) => [process.name, percent(process.cpu_percent)]))),
     card("Recent failures and rejections", failures.rows.length
       ? table("table.grid", ["Position", "Actor", "Error"], failures.rows.slice(0, 8).map(failure)) : empty("None.")),
   ];
@@ -308,10 +308,10 @@ const drawLive = pane("#live", async () => {
 // The frame
 
 const drawMoment = pane("#moment", async (step) => {
-  const found = step ? await api("summary", { step }) : null;
-  if (document.activeElement !== $("#position")) $("#position").value = found?.position ?? "start";
-  $("#slider").ariaValueText = found?.position ?? "start";
-  return found ? time(found.time_ms) : "before the first command";
+  const detail = step ? await api("summary", { step }) : null;
+  if (document.activeElement !== $("#position")) $("#position").value = detail?.position ?? "start";
+  $("#slider").ariaValueText = detail?.position ?? "start";
+  return detail ? time(detail.time_ms) : "before the first command";
 });
 
 function render() {

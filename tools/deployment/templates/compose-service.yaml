@@ -11,6 +11,6 @@
       - @host:/data
       - backups:/backups
       - ./leftfold.toml:/etc/leftfold/leftfold.toml:ro,z
-      # Folders, since a container keeps the old version of a single file that is replaced.
+      # Mount folders: with a single file, the container would not see it being replaced.
       - ./certificates/replicas/@host:/etc/leftfold/tls:ro,z
       - ./certificates/access:/etc/leftfold/access:ro,z

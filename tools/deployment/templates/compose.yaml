@@ -1,4 +1,4 @@
-# Replicas send clients to the leader by its name, so clients belong in the network @{name}_default.
+# Replicas redirect clients to the leader by name, so clients must be on the network @{name}_default.
 name: "@name"
 
 x-replica: &replica
@@ -7,7 +7,7 @@ x-replica: &replica
     dockerfile: @containerfile
   # The owner of the keys, which nobody else may read.
   user: "@user"
-  # For LEFTFOLD_* and the credentials of S3.
+  # For LEFTFOLD_* and the S3 credentials.
   env_file:
     - path: certificates/environment
       required: false

@@ -70,7 +70,7 @@ spec:
             - {name: LEFTFOLD_TLS_CERTIFICATE, value: "/etc/leftfold/$(POD).@domain.pem"}
             - {name: LEFTFOLD_TLS_KEY, value: "/etc/leftfold/$(POD).@domain.key"}
             - {name: TMPDIR, value: /data}
-          # For the credentials of S3.
+          # For the S3 credentials.
           envFrom:
             - secretRef: {name: @name-environment, optional: true}
           ports:
@@ -89,7 +89,7 @@ spec:
             httpGet: {path: /readyz, port: health}
             periodSeconds: 2
             timeoutSeconds: 2
-          # All state is in memory, and once more during a snapshot or the check of a backup.
+          # All state is in memory, with a second copy during a snapshot or a backup's verification.
           resources:
             requests: {cpu: "1", memory: 1Gi}
           securityContext:

@@ -14,16 +14,16 @@ from .stores import require_store
 RESTART_S = 60.0
 
 
-def backup_arguments(directory: Path, place: str, every: str, keep: str) -> list[str]:
+def backup_arguments(directory: Path, location: str, every: str, keep: str) -> list[str]:
     """The arguments of `leftfold backup`. Raises OperatorError if it would refuse them."""
-    require_store(place)
+    require_store(location)
     parse_period(every)
     Retention.parse(keep)
-    return ["--every", every, "--keep", keep, "--", str(directory), place]
+    return ["--every", every, "--keep", keep, "--", str(directory), location]
 
 
 def backup_sidecar(arguments: list[str], report: OnEvent) -> Sidecar:
-    """The schedule, not yet started. `report` gets its events as a replica's notices and warnings."""
+    """The unstarted schedule. `report` gets its events as a replica's notices and warnings."""
 
     def translate(event: str, fields: dict[str, Any]) -> None:
         if event == "backup":
@@ -31,8 +31,8 @@ def backup_sidecar(arguments: list[str], report: OnEvent) -> Sidecar:
         elif event == "output":
             report("warning", {"sentence": fields["line"]})
         elif event == "exited":
-            sentence = f"The backup process {fields['reason']}; restarting in {RESTART_S:.0f} s."
-            report("warning", {"sentence": sentence})
+            message = f"The backup process {fields['reason']}; restarting in {RESTART_S:.0f} s."
+            report("warning", {"sentence": message})
 
     # Verifying a backup needs a second copy of the state, which must not get the replica killed.
     return Sidecar(["backup", *arguments], translate, restart_s=RESTART_S, expendable=True)
