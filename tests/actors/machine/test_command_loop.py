@@ -509,7 +509,7 @@ def test_a_session_is_restored_whole_or_not_at_all() -> None:
         assert table.find(A) is None and len(table) == 0
     table.restore(A, 2, 0, (1 << 63) - 50, [reply, reply])
     assert table.next_check_ns == (1 << 63) - 1
-    with pytest.raises(ValueError, match="there twice"):
+    with pytest.raises(ValueError, match="a session is duplicated"):
         table.restore(A, 0, 0, 0, [])
 
 
