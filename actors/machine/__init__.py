@@ -15,6 +15,7 @@ quarantines.py    quarantines for divergence, and when quarantines end
 system.py         requests for the machine itself; effects.py and imports.py handle their own
 web_requests.py   idempotency keys, presence and live queries, for web servers
 change_log.py     which actors recent entries have changed
+creation_log.py   how many actors recent handlers have created, by caller
 parked_timers.py  lists, retries and discards timers and results that have failed
 build_change.py   gives the state to another build of the App
 session_slots.py  opens and closes sessions

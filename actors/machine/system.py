@@ -221,6 +221,8 @@ QUERIES: Methods = {
     web_requests.ReadChanges: (WebRequests, WebRequests.read_changes),
     web_requests.ReadBuild: (WebRequests, WebRequests.read_build),
     web_requests.FindActor: (WebRequests, WebRequests.find_actor),
+    web_requests.FindKeys: (WebRequests, WebRequests.find_keys),
+    web_requests.ReadCreations: (WebRequests, WebRequests.read_creations),
     requests.ReadyEffects: (Effects, Effects.ready),
     requests.ListEffects: (Effects, Effects.rows),
     requests.ListParked: (ParkedTimers, ParkedTimers.rows),

@@ -70,7 +70,7 @@ PyObject *reach_actor(struct transaction *self, struct actors *actors, PyObject 
         return NULL;
     if (!instance) {
         instance = PyDict_Size(self->quarantined) ? NULL : table_object(actors->instances, bytes, (uint32_t)length);
-        if (!instance && call_context(self, ADMIT, actors->actor, key, NULL) &&
+        if (!instance && call_context(self, ADMIT, actors->actor, key, self->touched.count ? Py_True : Py_False) &&
             !(instance = table_object(actors->instances, bytes, (uint32_t)length)))
             PyErr_SetString(PyExc_AssertionError, "an actor was admitted and is not there");
         if (!instance)

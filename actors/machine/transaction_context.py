@@ -25,6 +25,7 @@ from ..protocol.failure import Undecodable, WrongReply, WrongValue
 from ..protocol.plain_text import shown
 from ..schema.routes import ActorType, Key, Route, decode_key, encode_key, key_and_message
 from . import strict_mode
+from .creation_log import CreationLog
 
 Touched = list[tuple[ActorType, bytes, Any]]
 
@@ -46,6 +47,7 @@ class TransactionContext(Context):
     (actor type id, None) for a lookup."""
     _changes: set[object] | None = field(default=None, init=False)
     """The same for the transactions that change something."""
+    _creations: CreationLog = field(factory=CreationLog, init=False)
     _depths: dict[tuple[int, bytes], int] = field(factory=dict[tuple[int, bytes], int], init=False)
     """For actors of a recursive type: no less than their depth. It only saves looking at them."""
     _before: dict[tuple[ActorType, bytes], bytes] = field(
@@ -183,7 +185,7 @@ class TransactionContext(Context):
 
     # What transaction.c calls
 
-    def _admit(self, actor: ActorType, key: bytes) -> None:
+    def _admit(self, actor: ActorType, key: bytes, is_from_handler: bool) -> None:
         """See to it that the actor exists and is in service."""
         self._check_not_quarantined(actor, key)
         state = self._state
@@ -197,6 +199,9 @@ class TransactionContext(Context):
         shape.adopt(instance)
         instances[key] = instance
         state.actors_count += 1
+        if is_from_handler and (caller := self.caller):
+            self._creations.add(self.position, caller, self._position[2])
+            _native.on_rollback(CreationLog.undo, self._creations)
         self._depths.pop((actor.id, key), None)
         if actor.id in self._posting:
             self._outputs.append(Lifetime(actor.id, key, begins=True))

@@ -16,9 +16,11 @@ from ..post import EncodedCommand
 from ..protocol import web_requests as requests
 from ..protocol.slot_layout import REPLY, Status
 from ..protocol.system_requests import Done
-from ..protocol.web_requests import OWNER_BYTES, Outcome, actor_hash
+from ..protocol.web_requests import DIGEST_BYTES, OWNER_BYTES, Outcome, actor_hash
 from .change_log import OBSERVED_MAX
+from .creation_log import CreationLog
 from .execution import Answer, Executor
+from .transaction_context import TransactionContext
 
 OWNERS_PER_ENTRY_MAX = 128
 """One TIME entry runs the wills of at most this many owners."""
@@ -125,7 +127,7 @@ class WebRequests:
     def read_changes(self, request: requests.ReadChanges) -> requests.Changes:
         """What has changed since an index."""
         state, log = self.state, self.executor.change_log
-        build, has_wills = crc32(state.build), bool(state.wills.by_owner)
+        status = crc32(state.build), bool(state.wills.by_owner), self._creations.last_index
         batch = None
         if request.after is not None:
             if log.changed is None:
@@ -133,9 +135,9 @@ class WebRequests:
                 self.executor.observe(None, log.changed)
             batch = log.since(request.after, state.index)
         if batch is None:
-            return requests.Changes(None, [*self.app.actor_types], build, has_wills)
+            return requests.Changes(None, [*self.app.actor_types], *status)
         actors = None if batch.actors is None else [*batch.actors]
-        return requests.Changes(actors, [*batch.actor_types], build, has_wills)
+        return requests.Changes(actors, [*batch.actor_types], *status)
 
     def read_build(self, request: requests.ReadBuild) -> requests.BuildPart:
         """A part of the active build's record."""
@@ -147,6 +149,25 @@ class WebRequests:
     def find_actor(self, request: requests.FindActor) -> requests.Existence:
         """Whether the actor exists."""
         return requests.Existence(request.key in self.state.actors.get(request.actor_type, ()))
+
+    def find_keys(self, request: requests.FindKeys) -> requests.UsedKeys:
+        """Which of the keys `run_once` would answer from a stored reply."""
+        receipts, sessions, keys = self.state.receipts.by_key, self.state.sessions, request.keys
+        starts = range(0, len(keys) - DIGEST_BYTES + 1, DIGEST_BYTES)
+        digests = (keys[at : at + DIGEST_BYTES] for at in starts)
+        return requests.UsedKeys(
+            [key in receipts or sessions.find(key) is not None for key in digests]
+        )
+
+    def read_creations(self, request: requests.ReadCreations) -> requests.Creations:
+        """The actors that handlers have created."""
+        return self._creations.after(request.after)
+
+    @property
+    def _creations(self) -> CreationLog:
+        context = self.executor.context
+        assert isinstance(context, TransactionContext), "these requests need cluster version 6"
+        return context._creations  # pyright: ignore[reportPrivateUsage]
 
 
 @cache

@@ -10,12 +10,13 @@ from msgspec import Meta
 
 from ..message import Command
 from ..post import EncodedCommand, Uint16
-from .system_requests import Count, Done, system_message
+from .system_requests import Count, Done, Uint32, system_message
 
 OWNER_BYTES = 8
 Owner = Annotated[bytes, Meta(min_length=OWNER_BYTES, max_length=OWNER_BYTES)]
 """A digest of a caller's name, or of the session of an anonymous page."""
-Digest = Annotated[bytes, Meta(min_length=16, max_length=16)]
+DIGEST_BYTES = 16
+Digest = Annotated[bytes, Meta(min_length=DIGEST_BYTES, max_length=DIGEST_BYTES)]
 DAY_NS = 86_400 * 10**9
 Grace = Annotated[int, Meta(ge=0, le=DAY_NS)]
 
@@ -46,6 +47,19 @@ class RunOnce(Command[Outcome]):
     keys_max: Count
     """The quota of the session's caller."""
     command: EncodedCommand
+
+
+@system_message()
+class UsedKeys:
+    used: list[bool]
+
+
+@system_message(39, since=6, role="gateway")
+class FindKeys(Command[UsedKeys]):
+    """A query: for each key, whether a command has run with it."""
+
+    keys: bytes
+    """Concatenated."""
 
 
 # Presence
@@ -110,6 +124,8 @@ class Changes:
     build: int
     """A checksum of the active build's record."""
     has_wills: bool
+    created_index: int
+    """The last log index at which a handler created an actor for a caller."""
 
 
 @system_message(36, since=6)
@@ -152,3 +168,18 @@ class FindActor(Command[Existence]):
 
     actor_type: Uint16
     key: bytes
+
+
+@system_message()
+class Creations:
+    counts: list[tuple[str, int, int]]
+    """A caller, a command's message id, and how many actors its handlers have created."""
+    more_after: tuple[int, int] | None
+    """The position at which to continue, if the answer is incomplete."""
+
+
+@system_message(45, since=6, role="gateway")
+class ReadCreations(Command[Creations]):
+    """A query: the actors that handlers have created after this (index, ordinal)."""
+
+    after: tuple[Count, Uint32]

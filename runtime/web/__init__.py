@@ -12,6 +12,8 @@ openapi.py             the description of that API
 static_files.py        the application's own pages
 logins.py              who is calling, and until when
 quotas.py              what each caller has used
+actor_quota.py         charges callers for new actors
+idempotency_keys.py    refuses the keys of a caller who has none left
 origins.py             which web pages may connect
 certificate.py         its certificate, read again when it is renewed
 cluster_link.py        the connection to the leader, which all browsers share

@@ -278,7 +278,8 @@ class BrowserConnection:
                 for frame in requests
                 if frame.kind in (SlotType.COMMAND, WILL) and frame.message_id in commands
             }
-            denied = await server.deny_new_actors(self._quota, actors)
+            if (unknown := server.actor_quota.unknown(actors)) and server.link.connected:
+                denied = await server.actor_quota.charge(self._quota, unknown)
         if self._closing is None:
             server.link.send(b"".join([self._pass_on(frame, denied) for frame in requests]))
         await self._spend(len(requests))
@@ -307,7 +308,10 @@ class BrowserConnection:
         route = self.server.exposure.commands.get(id)
         if route is None:
             return self._fail_command(frame, Status.UNKNOWN_MESSAGE, self._unlisted("command", id))
-        if (route.actor.id, key) in denied:
+        is_overdrawn = kind != CANCEL_WILL and self.server.actor_quota.is_overdrawn(
+            self._quota, route
+        )
+        if is_overdrawn or (route.actor.id, key) in denied:
             why = "this user has created too many actors: try again later"
             return self._fail_command(frame, TOO_MANY_REQUESTS, why)
         if kind != SlotType.COMMAND:

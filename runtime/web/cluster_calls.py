@@ -24,6 +24,8 @@ R = TypeVar("R")
 Response = frames.Reply | frames.Answer
 AGAIN_S = 0.25
 """After this time a request that the cluster refused for now is sent again."""
+ANSWER_S_MAX = 30.0
+"""How long an HTTP request waits for the cluster."""
 
 
 class TooLarge(Exception):

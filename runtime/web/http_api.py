@@ -22,14 +22,15 @@ from aiohttp import web
 from ...actors.codec.json_values import encode_json
 from ...actors.post import EncodedCommand
 from ...actors.protocol.slot_layout import Status
-from ...actors.protocol.web_requests import KEY_REUSED, NO_KEYS_LEFT, Outcome, RunOnce
+from ...actors.protocol.web_requests import KEY_REUSED, Outcome, RunOnce
 from ...actors.schema.routes import Route
 from ..protocol import client_frames as frames
 from ..protocol.client_frames import BEFORE_ALL, Position
 from .browser_connection import RUN_BYTES_MAX
-from .cluster_calls import Response, TooLarge, system_reply
+from .cluster_calls import ANSWER_S_MAX, Response, TooLarge, system_reply
 from .event_stream import Cursor
 from .exposure import Unreadable
+from .idempotency_keys import IdempotencyKeys
 from .json_requests import (
     Problem,
     bad_request,
@@ -44,7 +45,6 @@ from .openapi import openapi
 if TYPE_CHECKING:
     from .process import WebServer
 
-ANSWER_S_MAX = 30.0
 WAITING_MAX = 10_000
 """Calls without an answer."""
 QUIET_S = 15.0
@@ -78,7 +78,7 @@ class HttpApi:
     """The handlers. All raise Problem."""
 
     def __init__(self, server: "WebServer") -> None:
-        self._server = server
+        self._server, self._keys = server, IdempotencyKeys(server.calls)
         self._document: tuple[object, bytes] = None, b""
 
     def describe(self) -> web.Response:
@@ -180,34 +180,44 @@ class HttpApi:
         server, name = self._server, client.login.caller
         message, given = message_of_body(route.message, body)
         command, caller = self._encoded(route, key, message), name.encode()
-        if name and await server.deny_new_actors(server.quotas.of(name), {(route.actor.id, key)}):
+        digest = _digest(idempotency_key.encode(errors="surrogateescape") + b"\0" + caller)
+        # A retry gets its stored reply, even if the first attempt has used up the quota.
+        if (
+            name
+            and await self._has_too_many_actors(name, route, key)
+            and not (idempotency_key and await self._keys.may_be_used(digest))
+        ):
             raise too_many("This caller has created too many actors.", 60)
         plain = command.message_id, command.version, key, command.body, caller
         if not idempotency_key:
             return _outcome(await server.calls.command(*plain))
-        digest = _digest(idempotency_key.encode(errors="surrogateescape") + b"\0" + caller)
         # Programs with different shared tokens have one space of keys. The token is in the
         # fingerprint, so that none of them is given another's reply.
         token = client.token if server.config.tokens and not name else ""
         request = route.actor.id, key, command.message_id, given, token
         fingerprint = _digest(msgspec.json.encode(request, order="sorted"))
         keys_max = server.limits.caller_keys_max if name else server.limits.anonymous_keys_max
-        reply = await server.calls.system_command(
-            RunOnce(digest, fingerprint, keys_max, command), caller
-        )
+        reply = await self._keys.run_once(RunOnce(digest, fingerprint, keys_max, command), caller)
+        if reply is None:
+            raise too_many("This caller has used too many idempotency keys within an hour.", 60)
         if reply.status in (Status.UNKNOWN_MESSAGE, Status.FORBIDDEN):
             # Before cluster version 6, a key is a session with one request.
             return _outcome(await server.calls.command(*plain, session=digest))
         outcome = system_reply(RunOnce, reply)
         return _outcome(reply) if outcome is None else (reply.index, outcome)
 
+    async def _has_too_many_actors(self, caller: str, route: Route, key: bytes) -> bool:
+        actors, quota = self._server.actor_quota, self._server.quotas.of(caller)
+        if actors.is_overdrawn(quota, route):
+            return True
+        unknown = actors.unknown([(route.actor.id, key)])
+        return bool(unknown and await actors.charge(quota, unknown))
+
     async def _respond(self, index: int, outcome: Outcome) -> web.Response:
         server, status = self._server, outcome.status
         if status == KEY_REUSED:
             detail = "This Idempotency-Key was used for another request: choose a new one."
             raise Problem(HTTPStatus.UNPROCESSABLE_ENTITY, "IdempotencyKeyReused", detail)
-        if status == NO_KEYS_LEFT:
-            raise too_many("This caller has used too many idempotency keys within an hour.", 60)
         if status != Status.OK:
             title = Status(status).name.title().replace("_", "")
             detail = server.reason(status, outcome.body).decode(errors="replace")

@@ -11,7 +11,6 @@ import logging
 import secrets
 import ssl
 import sys
-from collections import OrderedDict
 from collections.abc import Callable
 from pathlib import Path
 
@@ -20,11 +19,12 @@ from aiohttp import web
 
 from ...actors.app import App
 from ...actors.protocol.slot_layout import REPLY, SlotType, Status
-from ...actors.protocol.web_requests import FindActor, Outcome, ReadChanges
+from ...actors.protocol.web_requests import Outcome, ReadChanges
 from ..client.reconnect import Addresses, parse
 from ..errors import OperatorError
 from ..protocol import client_frames as frames
 from .active_build import ActiveBuild
+from .actor_quota import ActorQuota
 from .browser_connection import SESSION, BrowserConnection, reply_frame
 from .browser_protocol import LIVE, Lost, Welcome
 from .certificate import Certificate
@@ -36,7 +36,7 @@ from .exposure import INTERNAL_ERROR, Exposure, Unreadable, is_internal
 from .live_queries import INTERVAL_S, LiveQueries, Watcher
 from .logins import Logins
 from .presence import Presence
-from .quotas import Bucket, Quota, Quotas
+from .quotas import Bucket, Quotas
 from .routes import Routes
 
 POLL_MIN_S, POLL_STALE_S, POLL_IDLE_S = 0.004, 0.01, 0.25
@@ -44,8 +44,6 @@ POLL_MIN_S, POLL_STALE_S, POLL_IDLE_S = 0.004, 0.01, 0.25
 POLL_DELAY_S = 0.001
 """From a reply or an event to the poll. The poll wakes the replica's processes, which on a small
 machine would take the CPU from the proxy or browser that is about to read that reply."""
-KNOWN_ACTORS_MAX = 100_000
-FIND_ACTORS_S = 1.0
 UNREADABLE = b"the web server cannot decode the reply: restart it with the active build of the app"
 
 
@@ -64,6 +62,7 @@ class WebServer:
         )
         self.logins = Logins(config, self.warn)
         self.quotas = Quotas(self.limits)
+        self.actor_quota = ActorQuota(self.calls, self.quotas)
         self.presence = Presence(self.calls, config.grace_s)
         self.welcome: frames.Welcome | None = None
         """From the last connection to the cluster."""
@@ -86,7 +85,6 @@ class WebServer:
         self._has_withheld = False
         """Whether a reply was dropped because a newer build may have written it."""
         self._unreadable: set[str] = set()
-        self._known_actors = OrderedDict[tuple[int, bytes], None]()
         self._poll = asyncio.Event()
         self._delayed_poll: asyncio.TimerHandle | None = None
         self._polled = asyncio.Event()
@@ -144,32 +142,6 @@ class WebServer:
     def _end_poll_delay(self) -> None:
         self._delayed_poll = None
         self.poll_soon()
-
-    async def deny_new_actors(
-        self, quota: Quota, actors: set[tuple[int, bytes]]
-    ) -> set[tuple[int, bytes]]:
-        """Charge a caller for those of the actors that do not exist. Returns those beyond the quota."""
-        unknown = [actor for actor in actors if actor not in self._known_actors]
-        denied: set[tuple[int, bytes]] = set()
-        if not unknown or not self.link.connected:
-            return denied
-        try:
-            async with asyncio.timeout(FIND_ACTORS_S):
-                asked = (self.calls.system_query(FindActor(*actor)) for actor in unknown)
-                exists = [
-                    found is None or found.exists for _, found in await asyncio.gather(*asked)
-                ]
-        except TimeoutError:  # There is no leader, and the commands will be sent again.
-            return denied
-        now_s = asyncio.get_running_loop().time()
-        for actor, is_there in zip(unknown, exists, strict=True):
-            if not is_there and not quota.actors.take(now_s):
-                denied.add(actor)
-                continue
-            self._known_actors[actor] = None
-            if len(self._known_actors) > KNOWN_ACTORS_MAX:
-                self._known_actors.popitem(last=False)
-        return denied
 
     # Replies as clients may see them
 
@@ -229,7 +201,7 @@ class WebServer:
         """Continue everything on the new connection."""
         if self.welcome is not None and self.welcome.cluster_id != welcome.cluster_id:
             self._checked_index = self.live.index = 0
-            self._known_actors.clear()
+            self.actor_quota.reset()
             self._start_over(self.exposure, "It is another cluster.")
         self.welcome, self.calls.frame_bytes_max = welcome, welcome.frame_bytes_max
         self.writable.set()
@@ -323,6 +295,9 @@ class WebServer:
                     await self._load_build()
             self._checked(index)
             self._run_live()
+            if changes is not None and self.config.caller_of is not None:
+                commands = self.exposure.commands
+                await self.actor_quota.charge_handlers(index, changes.created_index, commands)
             await asyncio.sleep(polled_s + POLL_MIN_S - loop.time())
             pause_s = (
                 POLL_STALE_S if self.live.has_stale else INTERVAL_S if self.live else POLL_IDLE_S

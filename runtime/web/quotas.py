@@ -28,6 +28,11 @@ class Bucket:
         self._used -= 1
         return False
 
+    def is_empty(self, now_s: float) -> bool:
+        """Whether `take` would fail."""
+        self.borrow(0, now_s)
+        return self._used + 1 > self.size
+
     def borrow(self, count: float, now_s: float) -> float:
         """Take tokens even if there are too few. Returns the seconds until the debt is paid."""
         self._used = max(0.0, self._used - (now_s - self._updated_s) * self.per_s) + count
@@ -44,6 +49,8 @@ class Quota:
     sessions: Bucket
     connections: int = 0
     live_queries: int = 0
+    creating_commands: set[int] = field(factory=set[int], init=False)
+    """The message ids of the commands whose handlers have created actors for this caller."""
     _recent: deque[bytes] = field(factory=lambda: deque(maxlen=RECENT_SESSIONS_MAX), init=False)
 
     def take_session(self, session: bytes, now_s: float) -> bool:
@@ -63,9 +70,13 @@ class Quotas:
     _connected: dict[str, Quota] = field(factory=dict[str, Quota], init=False)
     _idle: OrderedDict[str, Quota] = field(factory=OrderedDict[str, Quota], init=False)
 
+    def find(self, caller: str) -> Quota | None:
+        """The quota of a caller who has used this web server."""
+        return self._connected.get(caller) or self._idle.get(caller)
+
     def of(self, caller: str) -> Quota:
         """A caller's quota. Each anonymous client gets a new one."""
-        quota = self._connected.get(caller) or self._idle.get(caller)
+        quota = self.find(caller)
         if quota is None:
             limits = self.limits
             actors, sessions = (

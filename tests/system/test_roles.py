@@ -25,7 +25,7 @@ EVERYBODY, WRITERS = set(ROLES), set(ROLES) - {"read"}
 GATEWAYS, WORKERS, OPERATORS = {"gateway", "operator"}, {"worker", "operator"}, {"operator"}
 WORK = {1, 2, 3, 4, 8, 9, 11, 15, 42, 43}
 """The numbers of the system requests of workers, exporters and importers."""
-WEB = {32, 33, 34, 35, 37}
+WEB = {32, 33, 34, 35, 37, 39, 45}
 """Those of web servers."""
 HARMLESS = {0, 40, 41}
 """Those of the commands that only use up a request number."""

@@ -282,6 +282,62 @@ def test_idempotency_keys_belong_to_one_request_and_one_caller(server: RunningWe
     assert call(server, "kim", "/query/Room/keys/CountOf") == (200, {"said": 4, "asker": "kim"})
 
 
+def test_a_caller_without_keys_is_refused_without_a_log_entry_and_can_still_retry(
+    directory: Path, running: RunningReplica, server: RunningWebServer
+) -> None:
+    def say(web: RunningWebServer, key: object, text: str = ".") -> int:
+        path, body = "/ask/Room/flood/Say", {"text": text}
+        return call(web, "max", path, body, Idempotency_Key=str(key))[0]
+
+    def log_index() -> int:
+        with BlockingClient("127.0.0.1", running.port) as client:
+            return client.query_with_position("flood", CountOf())[1][0]
+
+    assert [say(server, key) for key in (1, 2, 3, 4)] == [200, 200, 200, 429]
+    options = ("--caller", "whispers:who")  # It allows more keys, as if some had expired.
+    with web_server(directory, f"127.0.0.1:{running.port}", *options, app=APP) as other:
+        assert say(other, "elsewhere") == 200
+    first, began_s = log_index(), time.monotonic()
+    assert {say(server, key) for key in range(5, 105)} == {429}
+    entries, elapsed_s = log_index() - first, time.monotonic() - began_s
+
+    assert entries < 20 + 10 * elapsed_s
+    assert [say(server, 1), say(server, "elsewhere"), say(server, 1, "other")] == [200, 200, 422]
+    assert call(server, "max", "/query/Room/flood/CountOf")[1]["said"] == 4
+
+
+def test_actors_that_handlers_create_count_against_the_caller(
+    chromium: Browser, directory: Path, tmp_path: Path
+) -> None:
+    options = ("--static", str(directory / "pages"), "--caller", "whispers:who")
+    with (
+        replica(tmp_path / "data", "tips:app") as started,
+        web_server(
+            tmp_path, f"127.0.0.1:{started.port}", *options, "--caller-actors", "5", app="tips:app"
+        ) as web,
+    ):
+
+        def share(user: str, *jars: str, **headers: str) -> int:
+            return call(web, user, "/ask/Jar/hub/share", {"jars": jars}, **headers)[0]
+
+        assert share("eve", *"abcdefghij", Idempotency_Key="1") == 200
+        wait_until(lambda: share("eve") == 429, "the handler's actors are charged")
+        page = chromium.open(web.url)
+        refused, total = run(
+            page,
+            """const jar = connect({ token: "eve" }).Jar("a");
+            return [await failure(jar.ask("share", { jars: ["k"] })), await jar.ask("tip")]""",
+        )
+        chromium.close(page)
+
+        assert refused.startswith("TooManyRequests: this user has created too many actors")
+        assert total == 2
+        assert share("eve", *"abcdefghij", Idempotency_Key="1") == 200
+        assert share("eve", "k", Idempotency_Key="2") == 429
+        assert call(web, "eve", "/query/Jar/k/total")[0] == 404
+        assert share("ann", "k") == 200
+
+
 def test_a_caller_that_asks_too_fast_gets_429(directory: Path, running: RunningReplica) -> None:
     options = ("--caller", "whispers:who", "--rate", "1")
     with web_server(directory, f"127.0.0.1:{running.port}", *options, app=APP) as web:

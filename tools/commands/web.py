@@ -113,7 +113,8 @@ def web(
     caller_keys
         The maximum number of idempotency keys per caller and hour.
     caller_actors
-        The maximum number of actors that one caller may create in an hour.
+        The maximum number of actors that one caller may create in an hour, directly or through
+        handlers.
     config
         The config file. Default: LEFTFOLD_CONFIG, or leftfold.toml if it exists.
     json

@@ -1,17 +1,20 @@
-"""What the machine does for web servers: idempotency keys and wills."""
+"""What the machine does for web servers: idempotency keys, wills and quotas."""
 
 import pytest
+import tips
 from whispers import Leave, Room, Say, app
 
 from leftfold import Folded, Rejected
-from leftfold.actors.limits import SECOND_NS
+from leftfold.actors.limits import OUTSIDE_BYTES_MAX, SECOND_NS
 from leftfold.actors.machine.change_log import OBSERVED_MAX
+from leftfold.actors.machine.creation_log import CreationLog
 from leftfold.actors.machine_state import receipts, wills
 from leftfold.actors.machine_state.receipts import Receipt, Receipts
 from leftfold.actors.post import EncodedCommand
 from leftfold.actors.protocol import web_requests as requests
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.slot_layout import EntryKind, Status, padded
+from leftfold.actors.schema.routes import encode_body
 from leftfold.actors.testing import CommandFailed
 from leftfold.runtime.protocol import client_frames as frames
 
@@ -120,3 +123,45 @@ def test_an_older_cluster_version_keeps_neither() -> None:
         run_once(fold, 1)
     with pytest.raises(CommandFailed, match="there is no system request 33"):
         fold.ask_system(requests.SetWill(OWNER, GRACE_NS, encoded(Leave())))
+
+
+def test_a_query_tells_which_keys_have_been_used() -> None:
+    fold = Folded(app)
+    assert [run_once(fold, key) for key in (1, 2, 3)] == [0, 0, 429]
+    keys = b"".join(key.to_bytes(16) for key in (3, 2, 4, 1))
+
+    assert fold.ask_system(requests.FindKeys(keys + b"rest")).used == [False, True, False, True]
+
+
+def test_the_actors_that_handlers_create_are_counted_by_caller() -> None:
+    fold = Folded(tips.app)
+    fold.at(tips.Jar, "a", caller="ann").share(["a", "b", "c"])
+    after = fold.machine.state.index
+    fold.at(tips.Jar, "d", caller="bob").share(["c", "e"])
+    last = fold.machine.state.index
+    fold.at(tips.Jar, "f", caller="bob").tip()
+    fold.at(tips.Jar, "g").share(["h"])
+    with pytest.raises(Rejected):
+        fold.at(tips.Jar, "i", caller="bob").share(["j", "k", ""])
+
+    def counts(index: int) -> list[tuple[str, int]]:
+        answer = fold.ask_system(requests.ReadCreations((index, 2**32 - 1)))
+        return [(caller, count) for caller, _, count in answer.counts]
+
+    assert counts(0) == [("ann", 2), ("bob", 1)]
+    assert counts(after) == [("bob", 1)]
+    assert fold.ask_system(requests.ReadChanges(None)).created_index == last
+
+
+def test_creations_of_many_callers_are_reported_in_parts() -> None:
+    log, callers = CreationLog(), [f"{number:256}" for number in range(300)]
+    for ordinal, caller in enumerate(callers):
+        log.add((7, ordinal), caller, 1)
+
+    reported, after = [], (0, 0)
+    while after is not None:
+        answer = log.after(after)
+        assert len(encode_body(answer)) < OUTSIDE_BYTES_MAX
+        reported, after = reported + answer.counts, answer.more_after
+
+    assert reported == [(caller, 1, 1) for caller in callers]

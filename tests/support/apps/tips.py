@@ -1,6 +1,6 @@
 """Plain actors for browsers."""
 
-from leftfold import Actor, App, audience, command, event, index, query
+from leftfold import Actor, App, Rejected, audience, command, event, index, query
 
 
 @event(web=True)
@@ -20,6 +20,13 @@ class Jar(Actor[str]):
         self.cents += cents
         self.context.emit(Tipped(cents))
         return self.cents
+
+    @command(web=True)
+    def share(self, jars: list[str]) -> None:
+        for jar in jars:
+            if not jar:
+                raise Rejected("a jar needs a name")
+            Jar.at(jar).tip()
 
     @command
     def empty(self) -> None:

@@ -1,0 +1,91 @@
+"""Limits how many actors each caller creates.
+
+The actor that a command addresses is charged before the command is sent. Those that its handler
+creates are charged afterwards, when the cluster reports them (actors/machine/creation_log.py), so a
+burst can overdraw the quota. Until that debt is paid, the caller may send none of the commands whose
+handlers have created actors for it.
+"""
+
+import asyncio
+from collections import OrderedDict
+from collections.abc import Container, Iterable
+
+from attrs import define, field
+
+from ...actors.protocol.web_requests import FindActor, ReadCreations
+from ...actors.schema.routes import Route
+from .cluster_calls import ClusterCalls
+from .quotas import Quota, Quotas
+
+KNOWN_ACTORS_MAX = 100_000
+FIND_ACTORS_S = 1.0
+END_OF_ENTRY = 2**32 - 1
+
+Address = tuple[int, bytes]
+"""An actor's type id and key."""
+
+
+@define(eq=False)
+class ActorQuota:
+    """Charges callers for new actors."""
+
+    calls: ClusterCalls
+    quotas: Quotas
+    _known: OrderedDict[Address, None] = field(factory=OrderedDict[Address, None], init=False)
+    """Actors that exist, or that a caller has been charged for."""
+    _charged_index: int | None = field(default=None, init=False)
+    """What handlers have created up to this log index has been charged."""
+
+    def reset(self) -> None:
+        """Forget what was known of another cluster."""
+        self._known.clear()
+        self._charged_index = None
+
+    def unknown(self, actors: Iterable[Address]) -> list[Address]:
+        """Those that `charge` has to look up."""
+        return [actor for actor in actors if actor not in self._known]
+
+    async def charge(self, quota: Quota, actors: list[Address]) -> set[Address]:
+        """Charge a caller for those of the actors that do not exist. Returns those over quota."""
+        denied: set[Address] = set()
+        try:
+            async with asyncio.timeout(FIND_ACTORS_S):
+                lookups = (self.calls.system_query(FindActor(*actor)) for actor in actors)
+                answers = await asyncio.gather(*lookups)
+        except TimeoutError:  # There is no leader, and the commands will be sent again.
+            return denied
+        now_s = asyncio.get_running_loop().time()
+        for actor, (_, answer) in zip(actors, answers, strict=True):
+            if answer is not None and not answer.exists and not quota.actors.take(now_s):
+                denied.add(actor)
+                continue
+            self._known[actor] = None
+            if len(self._known) > KNOWN_ACTORS_MAX:
+                self._known.popitem(last=False)
+        return denied
+
+    @staticmethod
+    def is_overdrawn(quota: Quota, route: Route) -> bool:
+        """Whether the command's handler has created actors for a caller who may create no more."""
+        return route.message_id in quota.creating_commands and quota.actors.is_empty(
+            asyncio.get_running_loop().time()
+        )
+
+    async def charge_handlers(self, index: int, created_index: int, web: Container[int]) -> None:
+        """Charge for what the handlers of the `web` commands have created. The cluster is at
+        `index`, and a handler last created an actor at `created_index`."""
+        if self._charged_index is None:
+            self._charged_index = index
+        if created_index <= self._charged_index:
+            return
+        after = self._charged_index, END_OF_ENTRY
+        while after is not None:
+            self._charged_index, answer = await self.calls.system_query(ReadCreations(after))
+            if answer is None:
+                return
+            now_s = asyncio.get_running_loop().time()
+            for caller, message_id, count in answer.counts:
+                if message_id in web and (quota := self.quotas.find(caller)) is not None:
+                    quota.actors.borrow(count, now_s)
+                    quota.creating_commands.add(message_id)
+            after = answer.more_after

@@ -1,0 +1,77 @@
+"""Refuses the idempotency keys of a caller who has none left, without writing to the log.
+
+The cluster keeps the keys and enforces the quota. Once it has refused a caller, that caller's keys are
+first looked up, many in one query. A key that the cluster knows is passed on, so a retry gets its
+stored reply, whichever web server ran the command. Of the unknown keys, one per second is passed on,
+to learn whether the caller has room again; the others are refused here.
+"""
+
+import asyncio
+import contextlib
+from collections import OrderedDict
+
+from attrs import define, field
+
+from ...actors.protocol.web_requests import DIGEST_BYTES, NO_KEYS_LEFT, FindKeys, RunOnce
+from .cluster_calls import ANSWER_S_MAX, ClusterCalls, Response, system_reply
+
+PROBE_S = 1.0
+EXHAUSTED_MAX = 50_000
+"""How many callers without keys are remembered."""
+WRAPPER_BYTES = 128
+"""The most that FindKeys and its frame add to the keys."""
+
+
+@define(eq=False)
+class IdempotencyKeys:
+    """Runs the commands that come with a key."""
+
+    calls: ClusterCalls
+    _probe_at_s: OrderedDict[bytes, float] = field(factory=OrderedDict[bytes, float], init=False)
+    """For each caller without keys: when its next unknown key is passed on."""
+    _batch: "tuple[list[bytes], asyncio.Task[list[bool]]] | None" = field(default=None, init=False)
+    """The keys of the next lookup, and the task that will send it."""
+
+    async def run_once(self, request: RunOnce, caller: bytes) -> Response | None:
+        """The cluster's reply; None if the caller has no keys left. Raises TooLarge."""
+        loop, is_probe = asyncio.get_running_loop(), False
+        if caller in self._probe_at_s and not await self.may_be_used(request.key):
+            if loop.time() < self._probe_at_s.get(caller, 0):
+                return None
+            self._postpone_probe(caller)
+            is_probe = True
+        reply = await self.calls.system_command(request, caller)
+        outcome = system_reply(RunOnce, reply)
+        if outcome is not None and outcome.status == NO_KEYS_LEFT:
+            self._postpone_probe(caller)
+            return None
+        if is_probe:
+            self._probe_at_s.pop(caller, None)
+        return reply
+
+    def _postpone_probe(self, caller: bytes) -> None:
+        self._probe_at_s[caller] = asyncio.get_running_loop().time() + PROBE_S
+        self._probe_at_s.move_to_end(caller)
+        if len(self._probe_at_s) > EXHAUSTED_MAX:
+            self._probe_at_s.popitem(last=False)
+
+    async def may_be_used(self, key: bytes) -> bool:
+        """Whether a command may have run with this key. The query is sent after this call begins, so
+        it sees every command that was answered before."""
+        keys_max = (self.calls.frame_bytes_max - WRAPPER_BYTES) // DIGEST_BYTES
+        if self._batch is None or len(self._batch[0]) >= keys_max:
+            keys: list[bytes] = []
+            self._batch = keys, asyncio.create_task(self._look_up(keys))
+        keys, lookup = self._batch
+        keys.append(key)
+        offset = len(keys) - 1
+        return (await asyncio.shield(lookup))[offset]
+
+    async def _look_up(self, keys: list[bytes]) -> list[bool]:
+        """It starts in the next loop iteration, so the requests of this one share it."""
+        self._batch = None
+        answer = None
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(ANSWER_S_MAX):
+                _, answer = await self.calls.system_query(FindKeys(b"".join(keys)))
+        return [True] * len(keys) if answer is None else answer.used
