@@ -1,5 +1,5 @@
-"""The web server: browsers as clients of a cluster. A process of its own, on any machine, and an
-ordinary client of the replicas.
+"""The web server, which connects browsers to a cluster. It is a separate process on any machine, and
+an ordinary client of the replicas.
 
 process.py             the process: its ports, and what all browsers share
 config.py              its options and limits
@@ -15,18 +15,18 @@ quotas.py              what each caller has used
 actor_quota.py         charges callers for new actors
 idempotency_keys.py    refuses the keys of a caller who has none left
 origins.py             which web pages may connect
-certificate.py         its certificate, read again when it is renewed
+certificate.py         its certificate, which is reloaded after a renewal
 cluster_link.py        the connection to the leader, which all browsers share
 cluster_calls.py       the web server's own requests on it
 active_build.py        follows the cluster to a new build of the app
-exposure.py            what of a build browsers may send and see; web_schema.py describes it
+exposure.py            the part of a build that browsers may use; web_schema.py describes it
 event_feed.py          the subscriptions to the cluster; event_stream.py keeps their events
 live_queries.py        queries that are rerun when an actor that they read has changed
 presence.py            tells the cluster who is connected
 leftfold.js            the client in the browser; leftfold.d.ts has its types, react.js its hooks
-leftfold-session.js    what of its session outlives a reload
-leftfold-values.js     its values as bytes
+leftfold-session.js    the part of its session that survives a reload
+leftfold-values.js     encodes and decodes values
 
-Begin with process.py. A command of a browser is the same bytes in the WebSocket message as on the
-connection to the cluster: the web server checks each, and changes only its session.
+Start with process.py. A browser's command has the same bytes in the WebSocket message as on the
+connection to the cluster: the web server validates it, and changes only its session.
 """

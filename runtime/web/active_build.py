@@ -34,7 +34,7 @@ class ActiveBuild:
     _loader: BuildLoader = field(init=False)
 
     def __attrs_post_init__(self) -> None:
-        # The files may be replaced while the web server runs, so its own build is named now.
+        # The files may be replaced while the web server runs, so its own build is identified now.
         names = build_of(self.own, self.name.partition(":")[0]).text
         self._loader = BuildLoader(self.own, BuildRecord(names, NEWEST), Path.cwd(), self.name)
 
@@ -45,8 +45,8 @@ class ActiveBuild:
         names, ids = [*app.ids], dict[str, int]()
         step = max(1, self.calls.frame_bytes_max // NAME_BYTES_MAX)
         for at in range(0, len(names), step):
-            _, found = await self.calls.system_query(ReadIds(names[at : at + step]))
-            ids |= {} if found is None else found.assigned
+            _, answer = await self.calls.system_query(ReadIds(names[at : at + step]))
+            ids |= {} if answer is None else answer.assigned
         try:
             return app.numbered(ids)
         except DefinitionError as error:
@@ -67,12 +67,12 @@ class ActiveBuild:
     async def _read(self) -> BuildRecord | None:
         record, build = b"", None
         while True:
-            _, found = await self.calls.system_query(ReadBuild(len(record)))
-            if found is None:
+            _, answer = await self.calls.system_query(ReadBuild(len(record)))
+            if answer is None:
                 return None
-            if record and found.build != build:
+            if record and answer.build != build:
                 record = b""  # Another upgrade came between two parts.
                 continue
-            record, build = record + found.part, found.build
-            if len(record) >= found.size:
+            record, build = record + answer.part, answer.build
+            if len(record) >= answer.size:
                 return BuildRecord.read(record)

@@ -1,11 +1,10 @@
 """One browser's WebSocket.
 
-Guarantees: nothing reaches the cluster that the App does not list, that belongs to another session,
-or that the cluster would not take for a valid frame. A request beyond a limit fails alone; a message
-that /leftfold.js would never send closes the connection, with the reason. A browser that sends too
-fast is read more slowly. One that reads too slowly gets no more events until it has caught up, and is
-not read meanwhile; events are not queued for it (event_stream.py), and what it asked for is limited
-by the cluster's window.
+Guarantees: a request reaches the cluster only if the app exposes it, it belongs to this session, and
+it is a valid frame. A request that exceeds a limit fails without affecting others; a message that
+/leftfold.js would never send closes the connection, with the reason. A browser that sends too fast is
+throttled. One that reads too slowly gets no more events until it has caught up, and is not read
+meanwhile; events are not queued for it (event_stream.py), and the cluster's window bounds its replies.
 """
 
 import asyncio
@@ -58,7 +57,7 @@ if TYPE_CHECKING:
 
 SESSION = slice(8, 24)
 RUN_BYTES_MAX = 64 * 1024
-"""Events that are sent at once. The next follow when the browser has room."""
+"""How many bytes of events are sent at once. More follow when the browser has room."""
 FRAMES_PER_STEP = 256
 SCANNED_PER_REQUEST = 2_000
 """A subscription that goes back this many events counts as one more request."""
@@ -92,7 +91,7 @@ class BrowserConnection:
         self.session = b""
         """Empty until Hello."""
         self.address = b""
-        """The session in the cluster. It is another one for each caller, so that a user who logs in
+        """The session in the cluster. It differs for each caller, so that a user who logs in
         on somebody else's page does not continue that user's session."""
         self.caller = b""
         self.subscriptions: dict[int, Cursor] = {}
@@ -123,9 +122,9 @@ class BrowserConnection:
         await self.socket.close(*(self._closing or (WSCloseCode.OK, "")))
 
     def refuse(self, why: str, *, again: bool = False) -> None:
-        """Close the connection, and say why. With `again` the page connects again."""
+        """Close the connection, and say why. With `again`, the page reconnects."""
         if self._closing is None:
-            self.give_text(Refused(why, "later" if again else "never"))
+            self.send_text(Refused(why, "later" if again else "never"))
             self._closing = (
                 WSCloseCode.TRY_AGAIN_LATER if again else WSCloseCode.POLICY_VIOLATION,
                 why,
@@ -136,9 +135,9 @@ class BrowserConnection:
     # The greeting
 
     async def _greet(self, cleanup: contextlib.ExitStack) -> bool:
-        """Take the Hello; whether the page is served."""
+        """Handle the Hello. Returns whether the page is admitted."""
         server, loop = self.server, asyncio.get_running_loop()
-        late = "The browser did not say which session it is."
+        late = "The browser did not name its session in time."
         timer = loop.call_later(server.limits.hello_s_max, lambda: self.refuse(late, again=True))
         cleanup.callback(timer.cancel)
         first = await self._receive()
@@ -171,7 +170,7 @@ class BrowserConnection:
             self._request,
             login,
             lambda why: self.refuse(why, again=True),
-            lambda: self.give_text(Renew()),
+            lambda: self.send_text(Renew()),
         )
         self._login.start()
         cleanup.callback(self._login.stop)
@@ -181,7 +180,7 @@ class BrowserConnection:
 
     @property
     def owner(self) -> bytes:
-        """Of the page's wills."""
+        """The owner of the page's wills."""
         return owner_of(self.caller, self.session)
 
     def _leave(self) -> None:
@@ -189,7 +188,7 @@ class BrowserConnection:
             self._stop(number)
         self.server.closed(self)
 
-    # What comes
+    # From the browser
 
     async def _receive(self) -> str | bytes | None:
         message = await self.socket.response.receive()
@@ -232,9 +231,7 @@ class BrowserConnection:
                 self.server.poll_soon()
                 self._flush_soon()
             case Hello():
-                raise Violation(
-                    "The first message, and no other, names the session: use /leftfold.js."
-                )
+                raise Violation("Only the first message may name the session: use /leftfold.js.")
         return 1
 
     def _frames_of(self, message: bytes) -> list[Frame]:
@@ -262,7 +259,7 @@ class BrowserConnection:
                 raise Violation("Browsers do not send such frames.")
             _, _, _, session, number, unanswered, key_bytes, version = COMMAND.unpack_from(frame)
             if session != self.session:
-                raise Violation("A page speaks for its own session only.")
+                raise Violation("A page may use only its own session.")
             body_at = COMMAND.size + key_bytes
             key, body = frame[COMMAND.size : body_at], frame[body_at:]
             requests.append(Frame(kind, tag, number, unanswered, version, key, body))
@@ -285,10 +282,10 @@ class BrowserConnection:
         await self._spend(len(requests))
 
     def _pass_on(self, frame: Frame, denied: set[tuple[int, bytes]]) -> bytes:
-        """What the cluster gets of a request. The caller is named here, whatever the browser says."""
+        """The frame to forward to the cluster. The caller is set here, whatever the browser claims."""
         kind, id, number, _, version, key, body = frame
         if kind == SlotType.PING:
-            self.give(HEADER.pack(HEADER.size + len(body), SlotType.PONG, id) + body)
+            self.send_frame(HEADER.pack(HEADER.size + len(body), SlotType.PONG, id) + body)
         elif kind == SlotType.OPEN:
             return frames.open_session(self.address, self.caller)
         elif kind == SlotType.CLOSE:
@@ -332,18 +329,18 @@ class BrowserConnection:
 
     def _fail_query(self, frame: Frame, status: int, why: str) -> None:
         kind = LIVE if frame.kind == LIVE else SlotType.ANSWER
-        self.give(reply_frame(kind, frame.number, (0, 0), status, 0, 0, why.encode()))
+        self.send_frame(reply_frame(kind, frame.number, (0, 0), status, 0, 0, why.encode()))
 
     def _unlisted(self, what: str, id: int) -> str:
         name = self.server.exposure.name_of(id)
-        return f"The app does not let the {what} {name} pass: App(web=[...])."
+        return f"The app does not expose the {what} {name}: give it web=True, or list it in App(web=[...])."
 
     # Subscriptions
 
-    def _lacks_room(self, number: int) -> str:
+    def _why_full(self, number: int) -> str:
         """Why the page may not subscribe to more, if it may not. Raises Violation."""
         if number in self.live or number in self.subscriptions:
-            raise Violation("A number belongs to one subscription only.")
+            raise Violation("Two subscriptions have the same number.")
         count_max = self.server.limits.subscriptions_max
         if len(self.subscriptions) + len(self.live) >= count_max:
             return f"A page has at most {count_max} subscriptions and live queries."
@@ -358,7 +355,7 @@ class BrowserConnection:
         count_max = server.limits.caller_live_queries_max
         if size > server.calls.frame_bytes_max:
             self._fail_query(frame, Status.BAD_REQUEST, TOO_LARGE)
-        elif why := self._lacks_room(number):
+        elif why := self._why_full(number):
             self._fail_query(frame, TOO_MANY_REQUESTS, why)
         elif self._quota.live_queries >= count_max:
             self._fail_query(
@@ -372,34 +369,34 @@ class BrowserConnection:
             server.poll_soon()
 
     def _subscribe(self, message: Subscribe) -> int:
-        """Returns how many kept events the subscription has to look at."""
+        """Returns how many retained events the subscription has to scan."""
         stream = self.server.feed.streams.get(message.actor)
         try:
             key = None if message.key is None else bytes.fromhex(message.key)
         except ValueError:
-            raise Violation("The key of a subscription is written in hexadecimal digits.") from None
+            raise Violation("The key of a subscription must be hexadecimal.") from None
         if stream is None or message.message not in stream.listed:
             why = self._unlisted("event", message.message)
-            self.give_text(Failed(message.number, "UnknownMessage", why))
+            self.send_text(Failed(message.number, "UnknownMessage", why))
             return 0
         if len(key or b"") > frames.KEY_BYTES_MAX:
-            self.give_text(Failed(message.number, "BadRequest", "the key is too long"))
+            self.send_text(Failed(message.number, "BadRequest", "the key is too long"))
             return 0
-        if why := self._lacks_room(message.number):
-            self.give_text(Failed(message.number, "TooManyRequests", why))
+        if why := self._why_full(message.number):
+            self.send_text(Failed(message.number, "TooManyRequests", why))
             return 0
         topic, after = (message.message, key), message.after
         if after is None:
             serial = stream.serial_of_last(max(0, message.last), topic, self.caller)
             cursor = Cursor(stream, topic, serial, caller=self.caller)
         else:
-            cursor = Cursor.behind(stream, topic, after, self.caller)
+            cursor = Cursor.after(stream, topic, after, self.caller)
         gap = cursor.skip_gap()
         self.subscriptions[message.number] = cursor
         cursor.watch(self._flush_soon)
         if after is None or gap:
             after = stream.position_before(cursor.serial)
-        self.give_text(Subscribed(message.number, after, gap))
+        self.send_text(Subscribed(message.number, after, gap))
         self._flush_soon()
         return stream.end - cursor.serial
 
@@ -412,15 +409,15 @@ class BrowserConnection:
             self._answers.pop(number, None)
             self.server.live.unwatch((self, number))
 
-    # What goes
+    # To the browser
 
-    def give(self, frame: bytes) -> None:
+    def send_frame(self, frame: bytes) -> None:
         """Send a frame with the next flush."""
         self._out.append(frame)
         self._flush_soon()
 
-    def give_reply(self, frame: bytes) -> None:
-        """Send the reply to a command; in place of an empty one's, why the real one was held back."""
+    def send_reply(self, frame: bytes) -> None:
+        """Send the reply to a command; for a placeholder, send why the real command was withheld."""
         if self._failures:
             _, _, _, _, number, index, ordinal, status, _ = REPLY.unpack_from(frame)
             if status == Status.UNKNOWN_MESSAGE and number in self._failures:
@@ -428,20 +425,20 @@ class BrowserConnection:
                 frame = reply_frame(
                     SlotType.REPLY, number, (index, ordinal), status, 0, 0, why.encode()
                 )
-        self.give(frame)
+        self.send_frame(frame)
 
-    def give_answer(self, number: int, frame: bytes) -> None:
+    def send_answer(self, number: int, frame: bytes) -> None:
         """Send the answer of a live query with the next flush, unless a newer one comes first."""
         self._answers[number] = frame
         self._flush_soon()
 
-    def give_text(self, message: Any) -> None:
-        """Send a text, before any frame that is given later."""
+    def send_text(self, message: Any) -> None:
+        """Send a text message, before any frame that is queued later."""
         self._send_out()
         self._send(WSMsgType.TEXT, text_of(message))
 
     def flush(self) -> None:
-        """Send what was given, and events as far as the browser has room for them."""
+        """Send the queued output, and events as far as the browser has room for them."""
         self.socket.cork()
         try:
             self._send_pending()
@@ -453,7 +450,7 @@ class BrowserConnection:
         if self.socket.draining is not None:
             if not self._behind and self._has_more:
                 self._behind = True
-                self.give_text(Behind(True))
+                self.send_text(Behind(True))
             return
         if self._answers:
             self._send(WSMsgType.BINARY, b"".join(self._answers.values()))
@@ -465,20 +462,20 @@ class BrowserConnection:
                 self._send_events(number, cursor)
         if self._behind and self._has_room and not self._has_more:
             self._behind = False
-            self.give_text(Behind(False))
+            self.send_text(Behind(False))
 
     def _send_synced(self, low: int, high: int) -> None:
         indexes = (self.server.live.valid_until((self, number)) for number in self.live)
         valid = min(indexes, default=high)
         if valid >= low:
-            self.give_text(Synced(valid))
+            self.send_text(Synced(valid))
             self._sync = (valid + 1, high) if valid < high else None
         if self._sync is None:
             self.server.syncing.discard(self)
 
     def _send_events(self, number: int, cursor: Cursor) -> None:
         if cursor.skip_gap():
-            self.give_text(Subscribed(number, cursor.stream.floor, gap=True))
+            self.send_text(Subscribed(number, cursor.stream.floor, gap=True))
         events, count = cursor.read(RUN_BYTES_MAX)
         if count:
             length = EVENTS_HEAD.size + len(events)
@@ -517,7 +514,7 @@ def reply_frame(
     version: int,
     body: bytes,
 ) -> bytes:
-    """A REPLY, ANSWER or LIVE for a page, which does not look at the session."""
+    """A REPLY, ANSWER or LIVE for a page, which ignores the session."""
     length = REPLY.size + len(body)
     return REPLY.pack(length, kind, id, bytes(16), number, *position, status, version) + body
 
@@ -536,10 +533,10 @@ def _hello_of(message: str | bytes) -> tuple[Hello, bytes]:
         raise Violation("The first message must name the session: use /leftfold.js.")
     if hello.version != VERSION:
         raise Violation(
-            "This page has another version of /leftfold.js than the web server: reload it."
+            "This page and the web server have different versions of /leftfold.js: reload it."
         )
     with contextlib.suppress(ValueError):
         session = bytes.fromhex(hello.session)
         if len(session) == 16 and any(session):
             return hello, session
-    raise Violation("A session is 32 hexadecimal digits, and not all 0.")
+    raise Violation("A session id must be 32 hexadecimal digits, not all 0.")

@@ -14,7 +14,7 @@ Binary messages hold frames, as clients and replicas exchange them (actors/proto
                       LIVE: as ANSWER, for a live query
                       EVENTS: the EVENT frames for one subscription
 
-A web server that names the caller in its Welcome also knows Token, Sync and wills. The script ignores
+A web server that names the caller in its Welcome also supports Token, Sync and wills. The script ignores
 text messages that it does not know.
 """
 
@@ -119,22 +119,22 @@ class Failed(msgspec.Struct, tag="failed"):
 
 
 class Lost(msgspec.Struct, tag="lost"):
-    """There is none now, and why."""
+    """There is no connection to the cluster, and why."""
 
     why: str
 
 
 class Subscribed(msgspec.Struct, tag="subscribed"):
-    """The events behind this position follow."""
+    """The events after this position follow."""
 
     number: int
     after: Position
     gap: bool = False
-    """Some events between the position that was asked for and this one are no longer kept."""
+    """Some events between the position that was asked for and this one are no longer retained."""
 
 
 class Behind(msgspec.Struct, tag="behind"):
-    """The browser reads more slowly than events come; or no longer."""
+    """Whether the browser reads more slowly than events arrive."""
 
     behind: bool
 
@@ -144,7 +144,7 @@ class Refused(msgspec.Struct, tag="refused"):
 
     why: str
     again: Literal["never", "later"] = "never"
-    """Whether it can help to connect again."""
+    """Whether reconnecting may help."""
 
 
 def text_of(message: Any) -> bytes:

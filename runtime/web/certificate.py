@@ -1,7 +1,7 @@
 """The certificate that the web server presents to browsers, reloaded when its files change.
 
-New connections get renewed files within a second; those that are open go on. While the files do not
-fit each other, as between the writing of a key and of its certificate, the old ones stay in use.
+New connections get renewed files within a second; open ones are unaffected. While the files do not
+match, such as when the key has been written but its certificate has not, the old ones stay in use.
 Renewing them in time is left to their issuer's tools.
 """
 
@@ -19,14 +19,14 @@ from ..gateway.tls_renewal import LOOK_NS, file_stamp
 
 @define(eq=False)
 class Certificate:
-    """Raises OperatorError if the files cannot be used at the start."""
+    """Raises OperatorError if the files cannot be used at startup."""
 
     certificate: Path
     key: Path
     context: ssl.SSLContext = field(
         factory=lambda: ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), init=False
     )
-    """It is changed in place: listening sockets keep the context that they began with."""
+    """It is changed in place: listening sockets keep the context that they started with."""
     _seen: list[tuple[int, int, int]] = field(init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -45,11 +45,11 @@ class Certificate:
                 # A failed load leaves its context without a key, so try a scratch one first.
                 self._load(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER))
                 self._load(self.context)
-                said = f"The certificate in {self.certificate} was renewed."
+                message = f"The certificate in {self.certificate} was renewed."
             except OperatorError as error:
-                said = f"The old certificate stays in use: {error}"
+                message = f"The old certificate stays in use: {error}"
             with contextlib.suppress(OSError):
-                print(said, file=sys.stderr, flush=True)
+                print(message, file=sys.stderr, flush=True)
 
     def _stamps(self) -> list[tuple[int, int, int]]:
         return [file_stamp(self.certificate), file_stamp(self.key)]

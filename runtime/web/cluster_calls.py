@@ -1,8 +1,8 @@
 """The web server's own requests to the cluster, and those of HTTP clients.
 
 Each is sent again on every new connection, and after a refusal, until it is answered or its task is
-cancelled. A command has a session of its own, so it is applied once. Nothing that a replica would
-close the shared connection for is ever sent.
+cancelled. A command has a session of its own, so it is applied once. Nothing is ever sent that would
+make a replica close the shared connection.
 """
 
 import asyncio
@@ -22,8 +22,8 @@ from ..protocol import client_frames as frames
 
 R = TypeVar("R")
 Response = frames.Reply | frames.Answer
-AGAIN_S = 0.25
-"""After this time a request that the cluster refused for now is sent again."""
+RETRY_S = 0.25
+"""The delay before a temporarily refused request is resent."""
 ANSWER_S_MAX = 30.0
 """How long an HTTP request waits for the cluster."""
 
@@ -43,11 +43,11 @@ class Call:
 
 @define(eq=False)
 class ClusterCalls:
-    """All requests that wait."""
+    """All pending requests."""
 
     send: Callable[[bytes], None]
     frame_bytes_max: int = 1024
-    """The smallest that a cluster may have, until it has named its own."""
+    """The smallest possible limit, until the cluster has reported its own."""
     _session: bytes = field(factory=lambda: secrets.token_bytes(16), init=False)
     """Queries share it, since the gateway keeps a route for each session that it has seen."""
     _calls: dict[tuple[bytes, int], Call] = field(factory=dict[tuple[bytes, int], Call], init=False)
@@ -59,7 +59,7 @@ class ClusterCalls:
 
     @property
     def key_bytes_max(self) -> int:
-        """The longest key that the cluster takes."""
+        """The longest key that the cluster accepts."""
         return min(frames.KEY_BYTES_MAX, self.frame_bytes_max // 4)
 
     async def query(
@@ -74,7 +74,7 @@ class ClusterCalls:
     async def command(
         self, id: int, version: int, key: bytes, body: bytes, caller: bytes, session: bytes = b""
     ) -> Response:
-        """The reply to a command. A `session` that is given stays open, and keeps that reply.
+        """The reply to a command. An explicit `session` stays open, and keeps that reply.
         Raises TooLarge."""
         self._check_size(key, len(body))
         used = session or secrets.token_bytes(16)
@@ -119,7 +119,7 @@ class ClusterCalls:
                 call.retry.cancel()
 
     def send_all(self) -> None:
-        """There is a new connection."""
+        """Resend all requests on a new connection."""
         for call in self._calls.values():
             self._send_again(call)
 
@@ -131,14 +131,14 @@ class ClusterCalls:
             self.send(call.frames)
 
     def take(self, kind: int, frame: bytes) -> None:
-        """Take a REPLY, an ANSWER or a REFUSED. Number 0 is the opening of a command's session."""
+        """Handle a REPLY, an ANSWER or a REFUSED. Number 0 is the opening of a command's session."""
         number = int.from_bytes(frame[24:32], "little")
         call = self._calls.get((frame[8:24], number or 1))
         if call is None or call.answer.done():
             return
         if kind == SlotType.REFUSED:
             later = asyncio.get_running_loop().call_later
-            call.retry = call.retry or later(AGAIN_S, self._send_again, call)
+            call.retry = call.retry or later(RETRY_S, self._send_again, call)
             return
         (response,) = frames.Decoder().receive(frame)
         assert isinstance(response, Response)

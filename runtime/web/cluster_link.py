@@ -1,8 +1,8 @@
 """The web server's connection to the cluster: one to the leader, for all browsers.
 
-It finds the leader, and again when that one dies, as any client does. What is sent while there is no
-connection is dropped: the listener hears of each new connection, and whoever waits for an answer asks
-again. A session's requests are numbered, so the cluster carries out none of them twice.
+It finds the leader, and fails over, as any client does. What is sent while there is no
+connection is dropped: the listener is told of each new connection, and unanswered requests are
+resent. A session's requests are numbered, so the cluster executes none of them twice.
 """
 
 import asyncio
@@ -50,7 +50,7 @@ class _Connection(asyncio.Protocol):
     def __init__(self, link: "ClusterLink") -> None:
         self.link = link
         self.transport: asyncio.Transport | None = None
-        self.kept = b""
+        self.partial = b""
         self.departure: failover.Departure | None = None
         """Why the connection ends; the first cause takes precedence."""
         self.retries = 0
@@ -65,8 +65,8 @@ class _Connection(asyncio.Protocol):
         self.transport.write(frames.hello(token=self.link.credentials.token))
 
     def data_received(self, data: bytes) -> None:
-        data = self.kept + data
-        found: list[tuple[int, bytes]] = []
+        data = self.partial + data
+        batch: list[tuple[int, bytes]] = []
         at = 0
         while len(data) - at >= HEADER.size:
             length, kind, _ = HEADER.unpack_from(data, at)
@@ -75,11 +75,11 @@ class _Connection(asyncio.Protocol):
                 return
             if len(data) - at < length:
                 break
-            found.append((kind, data[at : at + length]))
+            batch.append((kind, data[at : at + length]))
             at += length
-        self.kept = data[at:]
-        if found:
-            self.link.received(self, found)
+        self.partial = data[at:]
+        if batch:
+            self.link.received(self, batch)
 
     def connection_lost(self, exc: Exception | None) -> None:
         if self.departure is None and exc is not None:
@@ -161,7 +161,7 @@ class ClusterLink:
         self._liveness.began(loop.time())
         while not connection.ended.is_set():
             self._liveness.several = self.addresses.several
-            reason, ping, look_s = self._liveness.look(
+            reason, ping, check_in_s = self._liveness.look(
                 loop.time(), waiting=self._waiting, listening=True
             )
             if reason:
@@ -170,7 +170,7 @@ class ClusterLink:
             if ping and connection.transport is not None:
                 connection.transport.write(frames.ping(0))
             try:
-                async with asyncio.timeout(look_s):
+                async with asyncio.timeout(check_in_s):
                     await connection.ended.wait()
             except TimeoutError:
                 pass
@@ -185,11 +185,11 @@ class ClusterLink:
         if was_connected:
             self.listener.cluster_lost(departure.reason)
 
-    def received(self, connection: _Connection, found: list[tuple[int, bytes]]) -> None:
+    def received(self, connection: _Connection, batch: list[tuple[int, bytes]]) -> None:
         """Handle a connection's frames, and pass on those that are for the listener."""
         self._liveness.heard(asyncio.get_running_loop().time())
-        handed_on: list[tuple[int, bytes]] = []
-        for kind, frame in found:
+        forwarded: list[tuple[int, bytes]] = []
+        for kind, frame in batch:
             match kind:
                 case SlotType.WELCOME | SlotType.ERROR:
                     (decoded,) = frames.Decoder().receive(frame)
@@ -201,7 +201,7 @@ class ClusterLink:
                         self.listener.cluster_connected(decoded)
                 case SlotType.REFUSED:
                     if not self._leave_refusing(connection, frame):
-                        handed_on.append((kind, frame))
+                        forwarded.append((kind, frame))
                 case SlotType.PONG:
                     pass
                 case _:
@@ -209,12 +209,12 @@ class ClusterLink:
                         self._waiting, connection.retries = False, 0
                         self._liveness.answered()
                         self.addresses.served()
-                    handed_on.append((kind, frame))
-        if handed_on and self._connection is connection:
-            self.listener.cluster_sent(handed_on)
+                    forwarded.append((kind, frame))
+        if forwarded and self._connection is connection:
+            self.listener.cluster_sent(forwarded)
 
     def _leave_refusing(self, connection: _Connection, frame: bytes) -> bool:
-        """Leave the replica if the failover rule says so; the listener then hears of the next
+        """Leave the replica if the failover rule says so; the listener is then told of the next
         connection. Otherwise whoever sent the request retries it."""
         (refused,) = frames.Decoder().receive(frame)
         assert isinstance(refused, frames.Refused)

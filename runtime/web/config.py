@@ -1,4 +1,4 @@
-"""The options of one start of the web server, and all its limits (I10)."""
+"""The web server's options, and all its limits (I10)."""
 
 from collections.abc import Callable
 from pathlib import Path
@@ -22,7 +22,7 @@ class WebLimits:
 
     connections_max: int = 10_000
     requests_per_s_max: int = 200
-    """Per caller. A faster page is read more slowly; a faster HTTP client gets 429."""
+    """Per caller. A faster page is throttled; a faster HTTP client gets 429."""
     requests_burst_max: int = 400
     message_bytes_max: int = 1 * MIB
     """A WebSocket message, which may hold many requests."""
@@ -45,7 +45,7 @@ class WebLimits:
     login_s_max: float = 10.0
     """How long the caller function may take."""
     output_bytes_max: int = 256 * KIB
-    """Queued for one browser, before it gets no more events and is not read until it has room."""
+    """Queued for one browser, above which it gets no more events and is not read."""
     slow_s_max: float = 60.0
     """How long a browser may read nothing before its connection is closed."""
     hello_s_max: float = 5.0
@@ -76,7 +76,7 @@ class WebConfig:
     caller_of: Callable[..., Any] | None = None
     """The application's function that says who is calling (logins.py)."""
     recheck_s: float = 30.0
-    """How often that function is asked again about an open connection."""
+    """How often that function is called again for an open connection."""
     grace_s: float = 10.0
     """How long a user may be disconnected without having left."""
     tls_certificate: str = ""

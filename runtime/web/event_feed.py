@@ -11,7 +11,7 @@ from collections.abc import Callable
 from attrs import define, field
 
 from ..protocol import client_frames as frames
-from .cluster_calls import AGAIN_S
+from .cluster_calls import RETRY_S
 from .config import WebConfig
 from .event_stream import EventStream
 from .exposure import Exposure, Unreadable
@@ -25,7 +25,7 @@ class EventFeed:
     config: WebConfig
     send: Callable[[bytes], None]
     may_skip: Callable[[int, Unreadable], bool]
-    """Whether an unreadable event of this index has to be left out, or a newer build may read it."""
+    """Whether an unreadable event of this index has to be skipped; if not, a newer build may read it."""
     caught_up: Callable[[], None]
     """Called whenever all streams have all retained events."""
     session: bytes = field(factory=lambda: secrets.token_bytes(16), init=False)
@@ -54,7 +54,7 @@ class EventFeed:
         }
 
     def pause(self) -> None:
-        """Take no events until `resume`."""
+        """Accept no events until `resume`."""
         self.is_paused, self._retained = True, None
         for stream in self.streams.values():
             self._unsubscribe(stream)
@@ -92,12 +92,12 @@ class EventFeed:
         return next((stream for stream in self.streams.values() if stream.number == number), None)
 
     def take(self, frame: frames.Frame) -> None:
-        """Take an event, or the answer to a subscription."""
+        """Handle an event, or the answer to a subscription."""
         match frame:
             case frames.EventFrame():
                 self._take_event(frame)
             case frames.Refused():
-                asyncio.get_running_loop().call_later(AGAIN_S, self._retry, frame.request)
+                asyncio.get_running_loop().call_later(RETRY_S, self._retry, frame.request)
             case frames.Lost():
                 if (stream := self._stream_of(frame.request)) is not None:
                     stream.lost(frame.floor)

@@ -1,10 +1,10 @@
-"""The events of one actor class that browsers may see, as the web server keeps them. No I/O.
+"""The events of one actor class that browsers may see, as the web server retains them. No I/O.
 
-The web server subscribes once, however many browsers there are. It keeps what the cluster keeps, so
-a browser that comes back gets what it has missed from here. Every browser reads at its own place and
-its own pace, and nothing is queued for it. A private event is given only to the callers that it names.
+The web server subscribes once, however many browsers there are. It retains what the cluster
+retains, so a browser that reconnects gets what it has missed from here. Every browser reads at its own
+position and pace, and nothing is queued for it. A private event goes only to the callers that it names.
 
-An event is known by its position in the log, and here by its serial number, which has no gaps.
+An event is identified by its position in the log, and here by its serial number, which has no gaps.
 """
 
 from bisect import bisect_right
@@ -21,15 +21,15 @@ Topic = tuple[int, bytes | None]
 """A message id, and the key of one actor, or None for all."""
 
 SPARE_SHARE = 8
-"""Old events are removed when there are this share too many, since that moves all others."""
+"""Old events are removed only once a limit is exceeded by 1/8, since that moves all the others."""
 
 SCANNED_MAX = 5_000
-"""How many events one call of `read` looks at, so that a browser that comes late delays nobody."""
+"""How many events one call of `read` scans, so that a browser that is far behind delays nobody."""
 
 
 @define(eq=False)
 class EventStream:
-    """The kept events, oldest first."""
+    """The retained events, oldest first."""
 
     actor_type: int
     listed: frozenset[int]
@@ -37,16 +37,16 @@ class EventStream:
     kept_max: int
     kept_bytes_max: int
     position: Position = BEFORE_ALL
-    """Of the last event that came, listed or not."""
+    """The position of the last event received, listed or not."""
     floor: Position = BEFORE_ALL
-    """Of the last event that is no longer kept."""
+    """The position of the last event that is no longer retained."""
     first: int = 0
-    """The serial number of the oldest kept event."""
+    """The serial number of the oldest retained event."""
     number: int = 0
-    """Of the subscription in the cluster."""
+    """The number of the subscription in the cluster."""
     live: bool = False
     wake: dict[Topic, dict[Any, Callable[[], Any]]] = field(factory=dict[Topic, dict[Any, Any]])
-    """Who wants to know of new events, and how to tell."""
+    """By topic, the readers and the functions that wake them."""
     _events: list[tuple[Position, int, bytes, bytes, bytes]] = field(
         factory=list[tuple[Position, int, bytes, bytes, bytes]], init=False
     )
@@ -55,9 +55,9 @@ class EventStream:
     _last_private: int = field(default=-1, init=False)
     """The serial number of the newest private event."""
     _touched: set[Topic] = field(factory=set[Topic], init=False)
-    _untold: int = field(default=0, init=False)
-    _untold_bytes: int = field(default=0, init=False)
-    """Events since everybody was woken."""
+    _unannounced: int = field(default=0, init=False)
+    _unannounced_bytes: int = field(default=0, init=False)
+    """The events since all readers were last woken."""
     _read: tuple[tuple[Topic, int, int, int, bytes], tuple[bytes, int, int]] | None = field(
         default=None, init=False
     )
@@ -67,10 +67,10 @@ class EventStream:
         """The serial number of the next event."""
         return self.first + len(self._events)
 
-    # What comes from the cluster
+    # From the cluster
 
     def take(self, event: frames.EventFrame, frame: bytes) -> None:
-        """Keep an event, unless it came already."""
+        """Retain an event, unless it is a duplicate."""
         if event.position <= self.position:
             return
         self.position = event.position
@@ -82,71 +82,71 @@ class EventStream:
         self._bytes += len(frame) + len(event.audience)
         self._touched.add((event.message_id, event.key))
         self._touched.add((event.message_id, None))
-        self._untold += 1
-        self._untold_bytes += len(frame) + len(event.audience)
+        self._unannounced += 1
+        self._unannounced_bytes += len(frame) + len(event.audience)
         if (
-            self._untold * SPARE_SHARE >= self.kept_max
-            or self._untold_bytes * SPARE_SHARE >= self.kept_bytes_max
+            self._unannounced * SPARE_SHARE >= self.kept_max
+            or self._unannounced_bytes * SPARE_SHARE >= self.kept_bytes_max
         ):
-            # So that those whose actors are silent read on, before what they have not read is gone.
+            # Let the readers of quiet actors advance before their position is trimmed away.
             self._touched.update(self.wake)
-            self._untold = self._untold_bytes = 0
+            self._unannounced = self._unannounced_bytes = 0
         spare = 1 + 1 / SPARE_SHARE
         if len(self._events) > self.kept_max * spare or self._bytes > self.kept_bytes_max * spare:
             self._trim()
 
     def lost(self, floor: Position) -> None:
-        """The cluster keeps nothing up to here, and more than what came so far is missing."""
+        """The cluster retains nothing up to `floor`, so events may have been missed."""
         if floor > self.position:
-            self._begin_behind(floor)
-            # What is missing takes a serial number, so that a reader who had everything notices.
+            self._start_after(floor)
+            # The gap takes a serial number, so that a reader who was up to date notices it.
             self.first += 1
             self._touched.update(self.wake)
 
     def forget(self) -> None:
         """It is another cluster: its positions mean something else."""
-        self._begin_behind(BEFORE_ALL)
+        self._start_after(BEFORE_ALL)
 
-    def _begin_behind(self, floor: Position) -> None:
+    def _start_after(self, floor: Position) -> None:
         self.first = self.end
         self._events.clear()
         self._bytes = 0
         self.floor = self.position = floor
 
-    def tell(self) -> None:
-        """Wake whoever reads what has come since the last time."""
+    def wake_readers(self) -> None:
+        """Wake the readers of the events that have arrived since the last call."""
         touched, self._touched = self._touched, set[Topic]()
         for topic in touched:
             for wake in [*self.wake.get(topic, {}).values()]:
                 wake()
 
     def _trim(self) -> None:
-        gone = max(0, len(self._events) - self.kept_max)
-        size = self._bytes - sum(len(event[3]) + len(event[4]) for event in self._events[:gone])
+        removed = max(0, len(self._events) - self.kept_max)
+        size = self._bytes - sum(len(event[3]) + len(event[4]) for event in self._events[:removed])
         while size > self.kept_bytes_max:
-            size -= len(self._events[gone][3]) + len(self._events[gone][4])
-            gone += 1
-        self.floor = self._events[gone - 1][0]
-        self.first += gone
+            size -= len(self._events[removed][3]) + len(self._events[removed][4])
+            removed += 1
+        self.floor = self._events[removed - 1][0]
+        self.first += removed
         self._bytes = size
-        del self._events[:gone]
+        del self._events[:removed]
 
     # What browsers read
 
     def serial_after(self, position: Position) -> int:
-        """The first event behind a position."""
+        """The serial number of the first event after a position."""
         return self.first + bisect_right(self._events, position, key=lambda event: event[0])
 
     def serial_of_last(self, count: int, topic: Topic, caller: bytes = b"") -> int:
-        """Where to begin, to get this many events that there are."""
+        """The serial number from which to read the last `count` events of a topic."""
         at = len(self._events)
         while at and count:
             at -= 1
-            count -= self._is_of(at, topic, caller)
+            count -= self._matches(at, topic, caller)
         return self.first + at
 
     def position_before(self, serial: int) -> Position:
-        """The position behind which the event with this serial number is the next."""
+        """The position just before the event with this serial number."""
         at = serial - self.first
         if at >= len(self._events):
             return max(self.position, self.floor)
@@ -155,63 +155,63 @@ class EventStream:
     def read(
         self, topic: Topic, serial: int, bytes_max: int, caller: bytes = b""
     ) -> tuple[bytes, int, int]:
-        """The frames of a topic from a serial number on, their count, and where to read on.
+        """The frames of a topic from a serial number on, their count, and where to continue.
 
-        Most browsers are at the same place, so the last answer is kept.
+        Most browsers are at the same position, so the last result is cached.
         """
-        asked = (
+        request = (
             topic,
             serial,
             self.end,
             bytes_max,
             caller if serial <= self._last_private else b"",
         )
-        if self._read is not None and self._read[0] == asked:
+        if self._read is not None and self._read[0] == request:
             return self._read[1]
-        found: list[bytes] = []
+        matching: list[bytes] = []
         size = 0
         at = max(0, serial - self.first)
         limit = min(len(self._events), at + SCANNED_MAX)
         while at < limit and size < bytes_max:
-            if self._is_of(at, topic, caller):
-                found.append(self._events[at][3])
-                size += len(found[-1])
+            if self._matches(at, topic, caller):
+                matching.append(self._events[at][3])
+                size += len(matching[-1])
             at += 1
-        answer = (b"".join(found), len(found), self.first + at)
-        self._read = (asked, answer)
+        answer = (b"".join(matching), len(matching), self.first + at)
+        self._read = (request, answer)
         return answer
 
-    def _is_of(self, at: int, topic: Topic, caller: bytes) -> bool:
+    def _matches(self, at: int, topic: Topic, caller: bytes) -> bool:
         _, message_id, key, _, audience = self._events[at]
         return message_id == topic[0] and topic[1] in (None, key) and may_receive(audience, caller)
 
 
 @define(eq=False)
 class Cursor:
-    """Where one reader is in a stream. It gives each event of its topic once, or tells of a gap."""
+    """One reader's position in a stream. It returns each event of its topic once, or reports a gap."""
 
     stream: EventStream
     topic: Topic
     serial: int
     _after: Position | None = None
-    """The position that the reader asked for, until the stream has reached it: another web server,
+    """The position that the reader request for, until the stream has reached it: another web server,
     or the answer to a query, may have been ahead of this stream."""
     caller: bytes = b""
 
     @classmethod
-    def behind(
+    def after(
         cls, stream: EventStream, topic: Topic, after: Position, caller: bytes = b""
     ) -> "Cursor":
-        """For the events behind a position."""
+        """A cursor for the events after a position."""
         return cls(stream, topic, stream.serial_after(after), after, caller)
 
     @property
     def has_more(self) -> bool:
-        """Whether there are events that it has not looked at."""
+        """Whether there are events that it has not scanned."""
         return self.serial < self.stream.end
 
     def skip_gap(self) -> bool:
-        """Go past events that are no longer kept, if there are any. To be called before `read`."""
+        """Skip the events that are no longer retained; whether there were any. Call it before `read`."""
         stream, after = self.stream, self._after
         if after is None:
             gap = self.serial < stream.first

@@ -1,4 +1,4 @@
-"""What of one build of an app browsers may send and see, and its replies as they may see them.
+"""The messages of one build that browsers may send and receive.
 
 Guarantees: a reply or an event reaches a page in the version of this build, without the text of an
 internal exception and without the audience of a private event.
@@ -26,7 +26,7 @@ VALIDATION_ERRORS = (b"ValidationError", b"DecodeError", b"ValueError")
 
 
 class Unreadable(Exception):
-    """This build cannot decode a reply or an event. Probably a newer one has written it."""
+    """This build cannot decode a reply or an event. Probably a newer one wrote it."""
 
 
 @define(eq=False)
@@ -67,8 +67,8 @@ class Exposure:
 
     def name_of(self, id: int) -> str:
         """The name of a message, for an error."""
-        found = self.app.messages.get(id)
-        return f"{id}" if found is None else found.__name__
+        cls = self.app.messages.get(id)
+        return f"{id}" if cls is None else cls.__name__
 
     def decode(self, id: int, version: int, body: bytes) -> Any:
         """A reply or an event. Raises Unreadable."""

@@ -46,9 +46,9 @@ if TYPE_CHECKING:
     from .process import WebServer
 
 WAITING_MAX = 10_000
-"""Calls without an answer."""
+"""The most requests that may wait for the cluster."""
 QUIET_S = 15.0
-"""After so long without an event a comment is sent, so that proxies keep the connection."""
+"""After this long without an event, a comment is sent so that proxies keep the connection open."""
 GAP = b"event: gap\ndata: null\n\n"
 
 STATUSES: dict[int, HTTPStatus] = {
@@ -126,7 +126,7 @@ class HttpApi:
         body = await request.read() or b"{}"
         await self._wait_for_cluster()
         if len(server.calls) >= WAITING_MAX or not server.writable.is_set():
-            raise _busy("Too many requests wait.")
+            raise _busy("Too many requests are waiting.")
         route = self._route(verb, names)
         key = b"" if route.actor.is_keyless else key_of(route.actor.key, names[1])
         try:
@@ -137,9 +137,9 @@ class HttpApi:
                 else:
                     message = message_of_parameters(route.message, request.query.items())
                     command = self._encoded(route, key, message)
-                    asked = command.message_id, command.version, key, command.body
+                    arguments = command.message_id, command.version, key, command.body
                     caller = client.login.caller.encode()
-                    index, outcome = _outcome(await server.calls.query(*asked, caller))
+                    index, outcome = _outcome(await server.calls.query(*arguments, caller))
                 return await self._respond(index, outcome)
         except TooLarge as error:
             raise _too_large(str(error)) from None
@@ -147,8 +147,8 @@ class HttpApi:
             raise Problem(
                 HTTPStatus.GATEWAY_TIMEOUT,
                 "Unknown",
-                "The cluster has not answered in time. A command may have been executed: ask "
-                "again with the same Idempotency-Key.",
+                "The cluster has not answered in time. A command may have been executed: "
+                "retry with the same Idempotency-Key.",
             ) from None
 
     def _route(self, verb: str, names: list[str]) -> Route:
@@ -162,7 +162,7 @@ class HttpApi:
             or len(names) != 3 - route.actor.is_keyless
         ):
             what = "command" if verb == "ask" else "query"
-            detail = f"{actor} takes no {what} {message}: see /openapi.json."
+            detail = f"{actor} has no {what} {message}: see /openapi.json."
             raise Problem(HTTPStatus.NOT_FOUND, "NoSuchMessage", detail)
         return route
 
@@ -178,7 +178,7 @@ class HttpApi:
         self, client: Client, route: Route, key: bytes, body: bytes, idempotency_key: str
     ) -> tuple[int, Outcome]:
         server, name = self._server, client.login.caller
-        message, given = message_of_body(route.message, body)
+        message, fields = message_of_body(route.message, body)
         command, caller = self._encoded(route, key, message), name.encode()
         digest = _digest(idempotency_key.encode(errors="surrogateescape") + b"\0" + caller)
         # A retry gets its stored reply, even if the first attempt has used up the quota.
@@ -191,10 +191,10 @@ class HttpApi:
         plain = command.message_id, command.version, key, command.body, caller
         if not idempotency_key:
             return _outcome(await server.calls.command(*plain))
-        # Programs with different shared tokens have one space of keys. The token is in the
-        # fingerprint, so that none of them is given another's reply.
+        # Programs with different shared tokens share one key space. The token is in the
+        # fingerprint, so that none of them gets another's reply.
         token = client.token if server.config.tokens and not name else ""
-        request = route.actor.id, key, command.message_id, given, token
+        request = route.actor.id, key, command.message_id, fields, token
         fingerprint = _digest(msgspec.json.encode(request, order="sorted"))
         keys_max = server.limits.caller_keys_max if name else server.limits.anonymous_keys_max
         reply = await self._keys.run_once(RunOnce(digest, fingerprint, keys_max, command), caller)
@@ -283,16 +283,16 @@ class HttpApi:
         after = (
             _position(request.headers.get("Last-Event-ID", ""), server.cluster) or stream.position
         )
-        return Cursor.behind(stream, (id, key), after, caller), after
+        return Cursor.after(stream, (id, key), after, caller), after
 
     async def _stream(self, response: web.StreamResponse, cursor: Cursor, after: Position) -> None:
-        came = asyncio.Event()
-        cursor.watch(came.set)
+        arrived = asyncio.Event()
+        cursor.watch(arrived.set)
         try:
             # The browser remembers an id without data, so it resumes here even before any event.
             text = b": connected\n" + self._id(after) + b"\n"
             while True:
-                came.clear()
+                arrived.clear()
                 if cursor.skip_gap():
                     text += self._id(cursor.stream.floor) + GAP
                 text += self._texts(cursor.read(RUN_BYTES_MAX)[0])
@@ -303,7 +303,7 @@ class HttpApi:
                     await asyncio.sleep(0)
                 else:
                     try:
-                        await asyncio.wait_for(came.wait(), QUIET_S)
+                        await asyncio.wait_for(arrived.wait(), QUIET_S)
                     except TimeoutError:
                         text = b":\n\n"
         finally:
@@ -341,10 +341,10 @@ def _too_large(detail: str) -> Problem:
 
 
 def _position(text: str, cluster: str) -> Position | None:
-    """The position in an event's id; None: from now on. That of another cluster means nothing."""
-    named, _, place = text.partition(":")
+    """The position in an event's id; None: from now on. Another cluster's id means: all."""
+    prefix, _, numbers = text.partition(":")
     try:
-        index, ordinal, number = map(int, place.split("."))
+        index, ordinal, number = map(int, numbers.split("."))
     except ValueError:
         return None
-    return (index, ordinal, number) if named == cluster[:8] else BEFORE_ALL
+    return (index, ordinal, number) if prefix == cluster[:8] else BEFORE_ALL

@@ -71,28 +71,28 @@ def key_of(kind: type, segment: str) -> bytes:
 
 def message_of_body(cls: type[object], body: bytes) -> tuple[object, Any]:
     """The message in a JSON body, and its plain values. Raises Problem."""
-    given = _validated(lambda: msgspec.json.decode(body))
+    plain = _validated(lambda: msgspec.json.decode(body))
     message = _validated(lambda: decode_json(body, cls))
-    _check_fields(given, message, "$")
-    return message, given
+    _check_fields(plain, message, "$")
+    return message, plain
 
 
 def message_of_parameters(cls: type[object], parameters: Iterable[tuple[str, str]]) -> object:
     """The message in a query string. A list repeats its name, and a dict or a nested object is JSON.
     Raises Problem."""
-    given: dict[str, Any] = {}
+    plain: dict[str, Any] = {}
     shapes = _shapes(cls)
     for name, text in parameters:
         is_list, is_json = shapes.get(name, (False, False))
         value = _validated(lambda text=text: msgspec.json.decode(text)) if is_json else text
         if is_list:
-            given.setdefault(name, []).append(value)
+            plain.setdefault(name, []).append(value)
         else:
-            given.setdefault(name, value)
+            plain.setdefault(name, value)
     message = _validated(
-        lambda: msgspec.convert(given, cls, strict=False, str_keys=True, dec_hook=decode_union)
+        lambda: msgspec.convert(plain, cls, strict=False, str_keys=True, dec_hook=decode_union)
     )
-    _check_fields(given, message, "$")
+    _check_fields(plain, message, "$")
     return message
 
 
@@ -107,25 +107,25 @@ def _validated(decode: Callable[[], Any]) -> Any:
         raise bad_request("A value of the request is not valid.") from None
 
 
-def _check_fields(given: Any, value: Any, where: str) -> None:
+def _check_fields(plain: Any, value: Any, where: str) -> None:
     """Raise for a field of the plain values that the decoded ones have dropped."""
-    pending = [(given, value, where)]
+    pending = [(plain, value, where)]
     while pending:
-        given, value, where = pending.pop()
-        if isinstance(given, dict) and is_record(value.__class__):
+        plain, value, where = pending.pop()
+        if isinstance(plain, dict) and is_record(value.__class__):
             known = field_names(value.__class__)
-            for name, inner in cast(dict[str, Any], given).items():
+            for name, inner in cast(dict[str, Any], plain).items():
                 if name == TAG and inner == tag_of(value.__class__):
                     continue
                 if name not in known:
                     names = ", ".join(known) or "none"
                     raise bad_request(f"`{where}` has no field `{name}`; its fields are: {names}.")
                 pending.append((inner, getattr(value, name), f"{where}.{name}"))
-        elif isinstance(given, dict) and isinstance(value, dict):
-            pairs = zip(cast(Any, given).values(), cast(Any, value).values(), strict=False)
+        elif isinstance(plain, dict) and isinstance(value, dict):
+            pairs = zip(cast(Any, plain).values(), cast(Any, value).values(), strict=False)
             pending += ((*pair, f"{where}[...]") for pair in pairs)
-        elif isinstance(given, list) and isinstance(value, list | tuple):
-            pairs = zip(cast(Any, given), cast(Any, value), strict=False)
+        elif isinstance(plain, list) and isinstance(value, list | tuple):
+            pairs = zip(cast(Any, plain), cast(Any, value), strict=False)
             pending += ((*pair, f"{where}[{at}]") for at, pair in enumerate(pairs))
 
 

@@ -1,20 +1,20 @@
-/** What of a page's session outlives a reload: its id, and the commands without an answer.
+/** The part of a page's session that survives a reload: its id, and the unanswered commands.
  *
- * A duplicated tab gets a copy of what is stored, so a session belongs to the page that has its lock. Without locks
- * (on http, but for localhost) each page has a session of its own.
+ * A duplicated tab gets a copy of what is stored, so a session belongs to the page that holds its lock. Without locks
+ * (on http, except for localhost) each page has its own session.
  */
 
 import { hex } from "./leftfold-values.js";
 
-const LOCK_MS = 1_000; // how long the page before a reload may take to go
+const LOCK_MS = 1_000; // how long the page before a reload may take to unload
 
 /** Workers and Node.js may have locks, but no page that is reloaded. */
 const storable = () => Boolean(globalThis.document && navigator.locks);
 
 /** A Web Lock that this page holds until `release`, or null if another page has it. */
-function lock(session, patience_ms) {
+function lock(session, timeout_ms) {
   return new Promise(settled => {
-    const options = { signal: AbortSignal.timeout(patience_ms) };
+    const options = { signal: AbortSignal.timeout(timeout_ms) };
     navigator.locks.request(`leftfold ${session}`, options, () => new Promise(release => settled(release)))
       .catch(() => settled(null));
   });
@@ -54,13 +54,13 @@ export class SessionStore {
     try {
       sessionStorage.setItem(this.name, JSON.stringify(state));
     } catch {
-      sessionStorage.removeItem(this.name); // It is full: better no session than an old one.
+      sessionStorage.removeItem(this.name); // It is full: no session is better than an outdated one.
     }
   }
 
   forget() {
     this.release?.();
     this.release = null;
-    try { sessionStorage.removeItem(this.name); } catch { /* The page may store nothing. */ }
+    try { sessionStorage.removeItem(this.name); } catch { /* Storage may be disabled. */ }
   }
 }

@@ -1,8 +1,8 @@
-/** Values of an application's messages as bytes, and back: MessagePack, by the types that the schema names.
+/** Encodes and decodes an application's messages as MessagePack, according to the types in the schema.
  *
- * A value arrives as what it is, or is an error. So an integer beyond 2^53 is one, unless BigInt is asked for; and a
- * dict is a Map, whose keys may be numbers, and a set is a Set. Dates, times, durations, UUIDs and decimals are text,
- * which is exact. In a union of classes, `$type` is the name of the class.
+ * A value arrives exactly, or not at all: an integer beyond 2^53 is an error, unless BigInt is asked for. A dict is
+ * a Map, whose keys may be numbers, and a set is a Set. Dates, times, durations, UUIDs and decimals are strings, which
+ * are exact. In a union of classes, `$type` is the name of the class.
  */
 
 export class Writer {
@@ -10,7 +10,7 @@ export class Writer {
   view = new DataView(this.bytes.buffer);
   length = 0;
 
-  room(count) {
+  reserve(count) {
     const at = this.length;
     this.length += count;
     if (this.length > this.bytes.length) {
@@ -22,15 +22,15 @@ export class Writer {
     return at;
   }
 
-  // `room` may replace both arrays, so it comes first.
-  put(bytes) { const at = this.room(bytes.length); this.bytes.set(bytes, at); }
-  u8(value) { const at = this.room(1); this.bytes[at] = value; }
-  u16(value) { const at = this.room(2); this.view.setUint16(at, value); }
-  u32(value) { const at = this.room(4); this.view.setUint32(at, value); }
-  i64(value) { const at = this.room(8); this.view.setBigInt64(at, value); }
-  f64(value) { const at = this.room(8); this.view.setFloat64(at, value); }
+  // `reserve` may replace both arrays, so it comes first.
+  put(bytes) { const at = this.reserve(bytes.length); this.bytes.set(bytes, at); }
+  u8(value) { const at = this.reserve(1); this.bytes[at] = value; }
+  u16(value) { const at = this.reserve(2); this.view.setUint16(at, value); }
+  u32(value) { const at = this.reserve(4); this.view.setUint32(at, value); }
+  i64(value) { const at = this.reserve(8); this.view.setBigInt64(at, value); }
+  f64(value) { const at = this.reserve(8); this.view.setFloat64(at, value); }
 
-  /** The head of a text, of bytes, of a list or of a map. */
+  /** The header of a string, bytes, a list or a map. */
   head(length, short, limit, long) {
     if (length < limit) this.u8(short | length);
     else if (long.length === 3 && length < 256) { this.u8(long[0]); this.u8(length); }
@@ -55,12 +55,12 @@ const isSet = kind => kind === "set" || kind === "frozenset";
 const TAG = "$type";
 /** The names of a union's classes in the schema, by tag. */
 const classesOf = type => new Map(parts(type)[0] !== "union" ? [] :
-  type.slice(1).filter(one => parts(one)[0] === "class").map(([, name]) => [name.split("~")[0], name]));
+  type.slice(1).filter(member => parts(member)[0] === "class").map(([, name]) => [name.split("~")[0], name]));
 
 /** Write a value of this type, or throw what is wrong with it. `schema` has the classes and the enums. */
 function write(out, type, value, where, schema) {
   const [kind, ...of] = parts(type);
-  const wrong = () => {
+  const mismatch = () => {
     const shown = typeof value === "string" ? JSON.stringify(value) : String(value);
     const hint = TEXTS.has(kind) && kind !== "str" ? ", as text" : "";
     return new TypeError(`${where} is ${kind === "literal" ? `one of ${of.join(", ")}` : kind}${hint}, and not ${shown}`);
@@ -68,63 +68,63 @@ function write(out, type, value, where, schema) {
   if (kind === "datetime" && value instanceof Date && !Number.isNaN(+value)) value = value.toISOString();
   if (isSet(kind) && value instanceof Set) value = [...value];
   if (kind === "None") {
-    if (value != null) throw wrong();
+    if (value != null) throw mismatch();
     out.u8(0xc0);
   } else if (kind === "bool") {
-    if (typeof value !== "boolean") throw wrong();
+    if (typeof value !== "boolean") throw mismatch();
     out.u8(value ? 0xc3 : 0xc2);
   } else if (kind === "int") {
-    const whole = typeof value === "bigint" ? BigInt.asIntN(64, value) === value : Number.isSafeInteger(value);
-    if (!whole) throw wrong();
+    const isInteger = typeof value === "bigint" ? BigInt.asIntN(64, value) === value : Number.isSafeInteger(value);
+    if (!isInteger) throw mismatch();
     out.int(value);
   } else if (kind === "float") {
-    if (typeof value !== "number") throw wrong();
+    if (typeof value !== "number") throw mismatch();
     out.u8(0xcb);
     out.f64(value);
   } else if (TEXTS.has(kind)) {
-    if (typeof value !== "string") throw wrong();
+    if (typeof value !== "string") throw mismatch();
     const bytes = new TextEncoder().encode(value);
     out.head(bytes.length, 0xa0, 32, [0xd9, 0xda, 0xdb]);
     out.put(bytes);
   } else if (kind === "bytes") {
-    if (!(value instanceof Uint8Array)) throw wrong();
+    if (!(value instanceof Uint8Array)) throw mismatch();
     out.head(value.length, 0, 0, [0xc4, 0xc5, 0xc6]);
     out.put(value);
   } else if (LISTS.includes(kind)) {
-    if (!Array.isArray(value) || (kind === "tuple" && value.length !== of.length)) throw wrong();
+    if (!Array.isArray(value) || (kind === "tuple" && value.length !== of.length)) throw mismatch();
     out.head(value.length, 0x90, 16, [0xdc, 0xdd]);
-    value.forEach((one, at) => write(out, kind === "tuple" ? of[at] : of[0], one, `${where}[${at}]`, schema));
+    value.forEach((item, at) => write(out, kind === "tuple" ? of[at] : of[0], item, `${where}[${at}]`, schema));
   } else if (kind === "dict") {
     const isMap = value instanceof Map;
-    if (!isMap && (of[0] !== "str" || typeof value !== "object" || value === null)) throw wrong();
+    if (!isMap && (of[0] !== "str" || typeof value !== "object" || value === null)) throw mismatch();
     const items = isMap ? [...value] : Object.entries(value);
     out.head(items.length, 0x80, 16, [0xde, 0xdf]);
-    for (const [name, one] of items) {
+    for (const [name, item] of items) {
       write(out, of[0], name, `a key of ${where}`, schema);
-      write(out, of[1], one, `${where}[${String(name)}]`, schema);
+      write(out, of[1], item, `${where}[${String(name)}]`, schema);
     }
   } else if (kind === "literal" || kind === "enum") {
     const allowed = kind === "literal" ? of : Object.values(schema.enums[of[0]]);
     const plain = typeof value === "bigint" ? Number(value) : value;
-    if (!allowed.includes(plain)) throw wrong();
+    if (!allowed.includes(plain)) throw mismatch();
     write(out, plain === null ? "None" : { string: "str", boolean: "bool" }[typeof plain] ?? "int", plain, where, schema);
   } else if (kind === "union") {
     const before = out.length, classes = classesOf(type);
     if (classes.size > 1 && classes.has(value?.[TAG])) {
       return writeFields(out, [[TAG, "str"], ...schema.classes[classes.get(value[TAG])]], value, where, schema);
     }
-    for (const one of of.filter(one => classes.size < 2 || parts(one)[0] !== "class")) {
+    for (const member of of.filter(member => classes.size < 2 || parts(member)[0] !== "class")) {
       try {
-        return write(out, one, value, where, schema);
+        return write(out, member, value, where, schema);
       } catch (error) {
         if (!(error instanceof TypeError)) throw error;
         out.length = before;
       }
     }
     if (classes.size > 1) throw new TypeError(`${where} needs ${TAG}: ${[...classes.keys()].join(" or ")}`);
-    throw new TypeError(`${where} is ${of.map(one => parts(one)[0]).join(" or ")}, and not ${String(value)}`);
+    throw new TypeError(`${where} is ${of.map(member => parts(member)[0]).join(" or ")}, and not ${String(value)}`);
   } else {
-    if (typeof value !== "object" || value === null) throw wrong();
+    if (typeof value !== "object" || value === null) throw mismatch();
     writeFields(out, schema.classes[of[0]], value, where, schema);
   }
 }
@@ -133,11 +133,11 @@ export function writeFields(out, fields, value, where, schema) {
   const known = new Set(fields.map(([name]) => name));
   const extra = Object.keys(value).find(name => !known.has(name) && name !== TAG);
   if (extra !== undefined) throw new TypeError(`${where} has no field ${extra}, but ${[...known].join(", ") || "none"}`);
-  const given = fields.filter(([name]) => value[name] !== undefined);
+  const present = fields.filter(([name]) => value[name] !== undefined);
   const missing = fields.find(([name, , optional]) => !optional && value[name] === undefined);
   if (missing) throw new TypeError(`${where} needs ${missing[0]}`);
-  out.head(given.length, 0x80, 16, [0xde, 0xdf]);
-  for (const [name, type] of given) {
+  out.head(present.length, 0x80, 16, [0xde, 0xdf]);
+  for (const [name, type] of present) {
     write(out, "str", name, where, schema);
     write(out, type, value[name], `${where}.${name}`, schema);
   }
@@ -155,7 +155,7 @@ export class Reader {
 
   take(count) { return (this.at += count) - count; }
 
-  /** The length that follows a first byte of 8, 16 or 32 bits' length. */
+  /** The length of 8, 16 or 32 bits that follows the first byte. */
   size(bits) {
     if (bits === 8) return this.view.getUint8(this.take(1));
     return bits === 16 ? this.view.getUint16(this.take(2)) : this.view.getUint32(this.take(4));
@@ -169,7 +169,7 @@ export class Reader {
     throw new RangeError(`${big} is too large for a number: use connect({ bigint: true })`);
   }
 
-  /** The next value, whose type the schema says. */
+  /** The next value, whose type is in the schema. */
   value(type) {
     const first = this.view.getUint8(this.take(1));
     if (first < 0x80) return this.integer(first, type);
@@ -198,7 +198,7 @@ export class Reader {
       case 0xd9: case 0xda: case 0xdb: return this.text(this.size(8 << (first - 0xd9)));
       case 0xdc: case 0xdd: return this.list(this.size(16 << (first - 0xdc)), type);
       case 0xde: case 0xdf: return this.map(this.size(16 << (first - 0xde)), type);
-      default: throw new TypeError("the web server sent a value that is none");
+      default: throw new TypeError("the web server sent an invalid value");
     }
   }
 
@@ -220,7 +220,7 @@ export class Reader {
 
   /** The member of a union that is such a container, or the type itself. */
   member(type, kinds) {
-    return parts(type)[0] === "union" ? parts(type).slice(1).find(one => kinds.includes(parts(one)[0])) : type;
+    return parts(type)[0] === "union" ? parts(type).slice(1).find(member => kinds.includes(parts(member)[0])) : type;
   }
 
   list(length, type) {
@@ -244,22 +244,22 @@ export class Reader {
 
   fields(length, fields, name) {
     const types = new Map(fields.map(([field, type]) => [field, type]));
-    const made = new (this.schema.made[name] ??= { [name]: class {} }[name])();
+    const record = new (this.schema.constructors[name] ??= { [name]: class {} }[name])();
     for (let left = length; left > 0; left--) {
       const field = this.value("str");
-      made[field] = this.value(types.get(field));
+      record[field] = this.value(types.get(field));
     }
-    return made;
+    return record;
   }
 
   /** A message: its fields, in an object whose class has its name. */
   message(id) {
     if (id === 0) return null;
-    const found = this.schema.messages[id];
+    const description = this.schema.messages[id];
     const first = this.view.getUint8(this.take(1));
     const length = first < 0x90 ? first & 15 : this.size(16 << (first - 0xde));
-    const message = this.fields(length, found.fields, found.name);
-    return found.boxed ? message.value : message;
+    const message = this.fields(length, description.fields, description.name);
+    return description.boxed ? message.value : message;
   }
 }
 

@@ -26,7 +26,7 @@ export interface ConnectOptions {
   url?: string | string[];
   /** Integers are BigInt. */
   bigint?: Bigint;
-  /** Hears how a command ended that the page had sent before it was reloaded. */
+  /** Receives the outcome of a command that was sent before the page was reloaded. */
   resumed?: (name: string, reply: unknown, error: Error | null) => void;
 }
 

@@ -8,12 +8,12 @@
  *     book.on("Traded", (trade, at) => show(trade), { last: 30 });
  *     exchange.status((state, why) => { banner.hidden = state === "live"; });
  *
- * Each command is carried out once, whatever happens to the network, the web server or the leader: it
+ * Each command runs exactly once, whatever happens to the network, the web server or the leader: it
  * has a number in the page's session, and is sent again with that number until it is answered. The
- * session, and commands without an answer, outlive a reload of the page (on https and on localhost).
+ * session, and its unanswered commands, survive a reload of the page (on https and on localhost).
  * A session belongs to one caller, and its commands are never sent under another one's login.
  *
- * The web server says which messages there are and of what types. Values arrive as what they are: an
+ * The web server describes the messages and their types. Values are never rounded: an
  * integer that a number cannot hold is an error, unless connect({ bigint: true }) asks for BigInt.
  */
 
@@ -26,7 +26,7 @@ const VERSION = 1;
 const TYPE = { OPEN: 2, COMMAND: 3, CLOSE: 4, QUERY: 5, PING: 8, REPLY: 17, ANSWER: 18, EVENT: 19, REFUSED: 22,
   LIVE: 64, EVENTS: 65, WILL: 66, CANCEL_WILL: 67 };
 
-// Where the fields of frames are, as in actors/protocol/slot_layout.py.
+// The offsets of the fields in frames, as in actors/protocol/slot_layout.py.
 const COMMAND = { session: 8, request: 24, unanswered: 32, key_length: 36, version: 38, size: 40 };
 const REPLY = { request: 24, index: 32, ordinal: 40, status: 44, size: 48 };
 const EVENT = { index: 8, ordinal: 16, number: 20, key_length: 26, size: 40 };
@@ -39,22 +39,22 @@ const STATUS = ["", "Rejected", "ActorFailed", "Quarantined", "OutOfOrder", "Ses
 
 const TOO_MANY_REQUESTS = 429;          // the web server's own status
 
-const PAUSE_MS = [50, 2_000];           // before the next try to connect: the first and the longest
+const PAUSE_MS = [50, 2_000];           // between attempts to connect: the first and the longest
 const ATTEMPT_MS = 5_000;
-const PATIENCE_MS = { asking: 2_000, idle: 15_000 };
-const SLOW_BYTES_PER_MS = 2;            // a ping waits behind what was sent before it, on a line as slow as this
+const SILENCE_MS = { asking: 2_000, idle: 15_000 };
+const SLOW_BYTES_PER_MS = 2;            // a ping waits behind what was sent before it, on a link this slow
 const SLOWNESS_MAX = 16;
-const AGAIN_MS = 250;                   // before what the cluster refused for now is sent again
+const RETRY_MS = 250;                   // before a temporarily refused request is resent
 const KEY_BYTES_MAX = 1024;
 const CALLER_BYTES_MAX = 256;           // the web server adds the caller's name to a request
-const JOINED_BYTES = 256 * 1024;        // of commands in one WebSocket message, and one more
+const JOINED_BYTES = 256 * 1024;        // a WebSocket message ends with the command that exceeds this
 const END = 0xffffffff;
 const ADDRESS = Symbol.for("leftfold.address"); // by which react.js compares actors
 const KEYLESS = "App";                  // the actor of commands and queries without a key
 const ALL_KEYS = Symbol("all keys");
 
-/** A call that ended without a reply. `name` says why: Rejected (the handler said no), Unknown (nobody can tell
- *  whether it was carried out), ActorFailed, BadRequest and the other errors of leftfold's clients. */
+/** A call that ended without a reply. `name` says why: Rejected (the handler refused), Unknown (it may or may
+ *  not have run), ActorFailed, BadRequest and the other errors of leftfold's clients. */
 export class LeftfoldError extends Error {
   constructor(name, message) {
     super(message || name);
@@ -70,19 +70,19 @@ class Client {
   state = "reconnecting";
   why = "";
   watchers = new Set();
-  early = [];                   // what was asked before the schema was known
-  session = null;               // { id, caller, opened, last, at }: `at` is where in the log the last answer was
-  commands = new Map();         // without an answer, by number, in order
+  early = [];                   // requests made before the schema was known
+  session = null;               // { id, caller, opened, last, at }: `at` is the log position of the last reply
+  commands = new Map();         // unanswered, by number, in order
   next = 1;                     // the next command to send on this connection
   queries = new Map();
   subscriptions = new Map();    // to events, and live queries
-  numbers = 0;                  // of queries, subscriptions and live queries
+  numbers = 0;                  // the last number given to a query or a subscription
   socket = null;
-  ready = false;                // whether the cluster takes requests
+  ready = false;                // whether the cluster accepts requests
   tries = 0;
   behind = false;
   heard_ms = 0;
-  slowness = 1;                 // doubles the patience after each connection that fell silent
+  slowness = 1;                 // multiplies the timeout; doubles after each connection that falls silent
   caller = undefined;           // as the web server names it; undefined until it has, and with an older one
   identified = false;           // whether it is known for whom a new request is made
   token = undefined;            // of the last attempt to connect
@@ -101,22 +101,23 @@ class Client {
     if (saved) {
       this.session = saved;
       this.cluster = saved.cluster;
-      for (const one of saved.waiting) {
-        this.commands.set(one.number, { ...one, key: unhex(one.key), body: unhex(one.body), sent: 1, resumed: true });
+      for (const command of saved.waiting) {
+        const bytes = { key: unhex(command.key), body: unhex(command.body) };
+        this.commands.set(command.number, { ...command, ...bytes, sent: 1, resumed: true });
       }
     } else {
       this.session = { id: await this.store.begin(), opened: false, last: 0, at: [0, 0] };
     }
     if (this.state === "lost") return;
     this.connect();
-    this.looking = setInterval(() => this.look(), PATIENCE_MS.asking / 2);
+    this.watchdog = setInterval(() => this.checkLiveness(), SILENCE_MS.asking / 2);
     globalThis.addEventListener?.("online", () => {
       this.tries = 0;
-      clearTimeout(this.waiting);
+      clearTimeout(this.retryTimer);
       if (this.socket) this.reconnect("the network is back");
       else this.connect();
     });
-    globalThis.document?.addEventListener("visibilitychange", () => this.look());
+    globalThis.document?.addEventListener("visibilitychange", () => this.checkLiveness());
   }
 
   // Connecting
@@ -146,16 +147,16 @@ class Client {
     socket.binaryType = "arraybuffer";
     this.heard_ms = this.began_ms = Date.now();
     this.fresh = true;          // it has no subscriptions yet
-    const mine = action => event => { if (this.socket === socket) action(event); };
-    socket.onopen = mine(() => this.text({ type: "hello", version: VERSION, session: this.session.id, token }));
-    socket.onmessage = mine(({ data }) => {
+    const ifCurrent = action => event => { if (this.socket === socket) action(event); };
+    socket.onopen = ifCurrent(() => this.text({ type: "hello", version: VERSION, session: this.session.id, token }));
+    socket.onmessage = ifCurrent(({ data }) => {
       this.heard_ms = Date.now();
-      if (this.heard_ms - this.pinged_ms < PATIENCE_MS.asking) this.slowness = 1;
+      if (this.heard_ms - this.pinged_ms < SILENCE_MS.asking) this.slowness = 1;
       this.pinged_ms = 0;
       if (typeof data === "string") this.control(JSON.parse(data));
       else this.frames(new Uint8Array(data));
     });
-    socket.onclose = mine(() => this.reconnect("the connection was closed"));
+    socket.onclose = ifCurrent(() => this.reconnect("the connection was closed"));
   }
 
   reconnect(why) {
@@ -170,11 +171,11 @@ class Client {
 
   retry(why) {
     if (this.state === "lost") return;
-    this.become("reconnecting", why);
-    clearTimeout(this.waiting);
+    this.setState("reconnecting", why);
+    clearTimeout(this.retryTimer);
     const pause = Math.min(PAUSE_MS[0] * 1.5 ** this.tries, PAUSE_MS[1]) * (0.5 + Math.random() / 2);
     this.tries++;
-    this.waiting = setTimeout(() => this.connect(), pause);
+    this.retryTimer = setTimeout(() => this.connect(), pause);
   }
 
   /** The page says that its login has changed. New requests wait until the web server has named the caller. */
@@ -201,27 +202,27 @@ class Client {
     if (this.socket === socket && token !== this.token) this.text({ type: "token", token: this.token = token });
   }
 
-  /** A browser notices very late that the network is gone: ask the web server. */
-  look() {
+  /** A browser is slow to notice that the network is gone, so ping the web server. */
+  checkLiveness() {
     const now = Date.now();
     const asking = this.commands.size > 0 || this.queries.size > 0;
-    const patience = asking ? PATIENCE_MS.asking : PATIENCE_MS.idle;
+    const silence_ms = asking ? SILENCE_MS.asking : SILENCE_MS.idle;
     if (!this.socket || this.state === "lost") return;
     if (this.socket.readyState === WebSocket.CONNECTING) {
       if (now - this.began_ms > ATTEMPT_MS) this.reconnect("no answer in time");
     } else if (this.pinged_ms) {
       const bytes = [...this.commands.values(), ...this.queries.values()].reduce((sum, { body }) => sum + body.length, 0);
-      if (now - this.pinged_ms > PATIENCE_MS.asking * this.slowness + bytes / SLOW_BYTES_PER_MS) {
+      if (now - this.pinged_ms > SILENCE_MS.asking * this.slowness + bytes / SLOW_BYTES_PER_MS) {
         this.slowness = Math.min(2 * this.slowness, SLOWNESS_MAX);
         this.reconnect("the web server is silent");
       }
-    } else if (now - this.heard_ms > patience) {
+    } else if (now - this.heard_ms > silence_ms) {
       this.pinged_ms = now;
       this.send(new Uint8Array([16, 0, 0, 0, TYPE.PING, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]));
     }
   }
 
-  become(state, why = "") {
+  setState(state, why = "") {
     if (state === this.state && why === this.why) return;
     [this.state, this.why] = [state, why];
     for (const watcher of this.watchers) guarded(() => watcher(state, why));
@@ -232,15 +233,15 @@ class Client {
       case "welcome": this.welcome(message); break;
       case "lost":
         this.ready = false;
-        this.become("reconnecting", `the web server has no connection to the cluster: ${message.why}`);
+        this.setState("reconnecting", `the web server has no connection to the cluster: ${message.why}`);
         break;
       case "behind":
         this.behind = message.behind;
-        if (this.ready) this.become(this.behind ? "behind" : "live");
+        if (this.ready) this.setState(this.behind ? "behind" : "live");
         break;
       case "subscribed": {
-        const found = this.subscriptions.get(message.number);
-        if (found) this.subscribed(found, message);
+        const subscription = this.subscriptions.get(message.number);
+        if (subscription) this.subscribed(subscription, message);
         break;
       }
       case "failed":
@@ -260,23 +261,23 @@ class Client {
   welcome(message) {
     if (this.cluster && this.cluster !== message.cluster) {
       // Another cluster, restored from a backup perhaps: it knows nothing of this session.
-      for (const one of this.subscriptions.values()) one.after = null;
+      for (const subscription of this.subscriptions.values()) subscription.after = null;
       this.cluster = message.cluster;
       this.written = 0;
       for (const sync of this.syncs) sync.index = 0;
-      this.expire("it is another cluster", true);
+      this.expire("the cluster was replaced", true);
       return;
     }
     if (this.isOfAnotherCaller(message.caller)) {
       for (const command of this.commands.values()) {
         command.reject?.(command.sent
-          ? new LeftfoldError("Unknown", "another user has logged in: nobody can tell whether this was carried out")
+          ? new LeftfoldError("Unknown", "another user has logged in: this command may or may not have run")
           : new LeftfoldError("CallerChanged", "another user logged in before this command was sent"));
       }
       this.commands.clear();
       this.session.caller = message.caller;
       this.identified = false;
-      this.keepsToken = true;   // What was asked meanwhile was asked under this one.
+      this.keepsToken = true;   // Requests made meanwhile were made under this token.
       this.expire("another user has logged in");
       return;
     }
@@ -285,15 +286,15 @@ class Client {
     this.cluster = message.cluster;
     this.window = message.window;
     this.bytes_max = message.frame_bytes_max - COMMAND.size - CALLER_BYTES_MAX;
-    this.schema = { ...message.schema, made: {} };
+    this.schema = { ...message.schema, constructors: {} };
     this.ready = true;
     this.tries = 0;
-    if (this.fresh) for (const one of [...this.subscriptions.values()]) this.start(one);
+    if (this.fresh) for (const subscription of [...this.subscriptions.values()]) this.start(subscription);
     this.fresh = false;
     for (const query of this.queries.values()) this.send(query.frame());
     for (const { index } of this.syncs) this.text({ type: "sync", index });
-    this.become(this.behind ? "behind" : "live");
-    this.again();
+    this.setState(this.behind ? "behind" : "live");
+    this.resend();
     const early = this.early;
     this.early = [];
     for (const { run } of early) run();
@@ -307,14 +308,14 @@ class Client {
     return session.caller !== caller;
   }
 
-  /** Nothing can be asked any more. What was never sent is forgotten; of the rest nobody can tell. */
+  /** End permanently. Unsent commands are dropped, and the outcome of the others is unknown. */
   end(why) {
-    this.become("lost", why);
-    clearInterval(this.looking);
+    this.setState("lost", why);
+    clearInterval(this.watchdog);
     const error = new LeftfoldError("Disconnected", why);
     for (const { reject } of [...this.early, ...this.queries.values(), ...this.syncs.splice(0)]) reject(error);
     for (const { number, sent, reject } of [...this.commands.values()]) {
-      reject?.(sent ? new LeftfoldError("Unknown", `${why}: nobody can tell whether this was carried out`) : error);
+      reject?.(sent ? new LeftfoldError("Unknown", `${why}: this command may or may not have run`) : error);
       if (!sent) {
         this.commands.delete(number);
         this.session.last--;
@@ -352,10 +353,10 @@ class Client {
     return frame;
   }
 
-  // Asking
+  // Requests
 
   /** Run this as soon as the schema and the caller are known: at once, or after the next connection. */
-  known(action, reject, isCommand = false) {
+  whenIdentified(action, reject, isCommand = false) {
     const run = () => { try { action(); } catch (error) { reject(error); } };
     if (this.state === "lost") reject(new LeftfoldError("Disconnected", this.why));
     else if (this.identified) run();
@@ -363,10 +364,10 @@ class Client {
   }
 
   encode(kind, actor, key, name, fields) {
-    const found = Object.entries(this.schema.messages)
-      .find(([, one]) => one.name === name && one.actor === actor && one.kind === kind);
-    if (!found) throw new TypeError(`${actor} takes no ${kind} ${name} from browsers: list it in App(web=[...]), or give it web=True`);
-    const [id, { fields: types, version }] = found;
+    const entry = Object.entries(this.schema.messages)
+      .find(([, message]) => message.name === name && message.actor === actor && message.kind === kind);
+    if (!entry) throw new TypeError(`${actor} has no ${kind} ${name} for browsers: give it web=True, or list it in App(web=[...])`);
+    const [id, { fields: types, version }] = entry;
     const out = new Writer();
     writeFields(out, types, fields, name, this.schema);
     const call = { id: Number(id), version, key: encodeKey(this.schema.actors[actor].key, key, actor), body: out.done() };
@@ -382,9 +383,9 @@ class Client {
   }
 
   ask(actor, key, name, fields = {}, type = TYPE.COMMAND) {
-    return new Promise((resolve, reject) => this.known(() => {
+    return new Promise((resolve, reject) => this.whenIdentified(() => {
       if (type !== TYPE.COMMAND) this.require("onLeave");
-      this.number({ ...this.encode("command", actor, key, name, fields), type, sent: 0, resolve, reject });
+      this.enqueue({ ...this.encode("command", actor, key, name, fields), type, sent: 0, resolve, reject });
     }, reject, true));
   }
 
@@ -394,7 +395,7 @@ class Client {
   }
 
   synced() {
-    return new Promise((resolve, reject) => this.known(() => {
+    return new Promise((resolve, reject) => this.whenIdentified(() => {
       this.require("synced");
       this.syncs.push({ index: this.written, resolve, reject });
       if (this.ready) this.text({ type: "sync", index: this.written });
@@ -405,14 +406,14 @@ class Client {
     if (this.caller === undefined) throw new LeftfoldError("Unsupported", `${feature} needs a newer web server`);
   }
 
-  number(command) {
+  enqueue(command) {
     command.number = ++this.session.last;
     this.commands.set(command.number, command);
     this.flushSoon();
   }
 
   query(actor, key, name, fields = {}) {
-    return new Promise((resolve, reject) => this.known(() => {
+    return new Promise((resolve, reject) => this.whenIdentified(() => {
       const call = this.encode("query", actor, key, name, fields);
       const number = ++this.numbers;
       const frame = () => this.request(TYPE.QUERY, call.id, number, call);
@@ -467,18 +468,18 @@ class Client {
     if (frames.length) this.send(joined(frames));
   }
 
-  /** Send all commands without an answer again, in order. */
-  again() {
+  /** Resend all unanswered commands, in order. */
+  resend() {
     this.next = 1;
     this.opening = false;
     this.flush();
   }
 
-  againLater() {
-    this.later ??= setTimeout(() => { this.later = null; this.again(); }, AGAIN_MS);
+  resendLater() {
+    this.resendTimer ??= setTimeout(() => { this.resendTimer = null; this.resend(); }, RETRY_MS);
   }
 
-  // What comes
+  // Incoming frames
 
   frames(bytes) {
     const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
@@ -502,7 +503,7 @@ class Client {
     const error = status && new LeftfoldError(status, new TextDecoder().decode(body));
     const read = () => new Reader(body, this.schema, this.options.bigint).message(id);
     if (type === TYPE.LIVE) {
-      this.subscriptions.get(number)?.draw(error, read, this.position([at[0], END, END]));
+      this.subscriptions.get(number)?.render(error, read, this.position([at[0], END, END]));
     } else if (type === TYPE.ANSWER) {
       const query = this.queries.get(number);
       this.queries.delete(number);
@@ -529,15 +530,15 @@ class Client {
 
   answer(command, at, status, error, read) {
     const { number } = command;
-    const isNews = at[0] > this.session.at[0] || (at[0] === this.session.at[0] && at[1] > this.session.at[1]);
+    const isNewer = at[0] > this.session.at[0] || (at[0] === this.session.at[0] && at[1] > this.session.at[1]);
     if (status === "SessionExpired") {
       this.expire("the cluster has forgotten this session");
-    } else if (status === "OutOfOrder" && number === this.answered + 1 && isNews) {
+    } else if (status === "OutOfOrder" && number === this.answered + 1 && isNewer) {
       this.expire("the cluster has lost earlier commands of this session", true);
     } else if (status === "OutOfOrder" || status === "WindowExceeded") {
-      this.againLater();        // An earlier command has to come first.
+      this.resendLater();       // An earlier command has to come first.
     } else {
-      if (isNews) this.session.at = at;
+      if (isNewer) this.session.at = at;
       this.written = Math.max(this.written, at[0]);
       this.commands.delete(number);
       if (!command.resumed) settle(command, error, read);
@@ -545,7 +546,7 @@ class Client {
         const { name } = this.schema.messages[command.id] ?? {};
         if (this.options.resumed) settle({
           resolve: reply => guarded(() => this.options.resumed(name, reply, null)),
-          reject: wrong => guarded(() => this.options.resumed(name, null, wrong)),
+          reject: failure => guarded(() => this.options.resumed(name, null, failure)),
         }, error, read);
       }
       this.flushSoon();
@@ -558,71 +559,73 @@ class Client {
     const refused = view.getUint16(6, true) >> 8;
     if (refused === TYPE.QUERY) {
       const query = this.queries.get(number);
-      if (query) setTimeout(() => { if (this.ready && this.queries.has(number)) this.send(query.frame()); }, AGAIN_MS);
+      if (query) setTimeout(() => { if (this.ready && this.queries.has(number)) this.send(query.frame()); }, RETRY_MS);
       return;
     }
     const command = this.commands.get(number);
     if (command?.sent === 1 && !command.resumed) command.sent = 0; // It is in no log.
-    this.againLater();
+    this.resendLater();
   }
 
-  /** The session is gone. A command that was sent once, just now, was not carried out and goes on in a new session;
-   *  of one that was sent before nobody can tell. */
+  /** The session is gone. A command that was sent once, just now, has not run and moves to a new session;
+   *  the outcome of one that was sent earlier is unknown. */
   async expire(why, all = false) {
     const waiting = [...this.commands.values()];
     this.commands.clear();
     this.ready = false;
-    for (const one of waiting) {
-      const error = new LeftfoldError("Unknown", `${why}: nobody can tell whether this was carried out`);
-      if (one.resumed) guarded(() => this.options.resumed?.(this.schema?.messages[one.id]?.name, null, error));
-      else if (all || one.sent > 1) one.reject(error);
+    for (const command of waiting) {
+      const error = new LeftfoldError("Unknown", `${why}: this command may or may not have run`);
+      if (command.resumed) guarded(() => this.options.resumed?.(this.schema?.messages[command.id]?.name, null, error));
+      else if (all || command.sent > 1) command.reject(error);
     }
-    const moving = all ? [] : waiting.filter(one => !one.resumed && one.sent <= 1);
+    const moving = all ? [] : waiting.filter(({ resumed, sent }) => !resumed && sent <= 1);
     const id = await this.store.begin();
     const since = [...this.commands.values()];
     this.commands.clear();
     this.session = { id, caller: this.session.caller, opened: false, last: 0, at: [0, 0] };
-    for (const one of [...moving, ...since]) this.number({ ...one, sent: 0 });
+    for (const command of [...moving, ...since]) this.enqueue({ ...command, sent: 0 });
     this.reconnect(why);
   }
 
   // Subscriptions
 
-  live(actor, key, name, fields, draw, { error } = {}) {
+  live(actor, key, name, fields, render, { error } = {}) {
     const number = ++this.numbers;
     const fail = reporter(error);
-    this.known(() => this.subscribe(number, {
+    this.whenIdentified(() => this.subscribe(number, {
       fail,
       begin: () => {
         const call = this.encode("query", actor, key, name, fields ?? {});
         this.send(this.request(TYPE.LIVE, call.id, number, call));
       },
-      draw: (failure, read, at) => {
-        if (failure?.name === "NoSuchActor") guarded(() => draw(null, at));
-        else settle({ resolve: answer => guarded(() => draw(answer, at)), reject: fail }, failure, read);
+      render: (failure, read, at) => {
+        if (failure?.name === "NoSuchActor") guarded(() => render(null, at));
+        else settle({ resolve: answer => guarded(() => render(answer, at)), reject: fail }, failure, read);
       },
     }), fail);
     return () => this.stop(number);
   }
 
-  on(actor, key, name, take, { after = null, last = 0, gap, error } = {}) {
+  on(actor, key, name, listener, { after = null, last = 0, gap, error } = {}) {
     const number = ++this.numbers;
     const fail = reporter(error);
-    this.known(() => {
-      const one = { after: null, last, take, gap, name, fail };
+    this.whenIdentified(() => {
+      const subscription = { after: null, last, listener, gap, name, fail };
       const from = after && /^([0-9a-f]+):(\d+)\.(\d+)\.(\d+)$/.exec(after);
-      if (after && !from) throw new TypeError(`${after} is no position: pass on what a callback was given`);
-      if (from && this.cluster.startsWith(from[1])) one.after = from.slice(2).map(Number);
+      if (after && !from) throw new TypeError(`${after} is not a valid position: pass one that a callback has received`);
+      if (from && this.cluster.startsWith(from[1])) subscription.after = from.slice(2).map(Number);
       else if (from) guarded(() => gap?.());
-      one.begin = () => {
-        const found = Object.entries(this.schema.messages).find(([, each]) => each.name === name && each.emitted?.includes(actor));
-        if (!found) throw new TypeError(`${actor} has no event ${name} for browsers: list it in App(web=[...]), or give it web=True`);
+      subscription.begin = () => {
+        const entry = Object.entries(this.schema.messages)
+          .find(([, message]) => message.name === name && message.emitted?.includes(actor));
+        if (!entry) throw new TypeError(`${actor} has no event ${name} for browsers: give it web=True, or list it in App(web=[...])`);
         const { id, key: kind } = this.schema.actors[actor];
-        one.kind = kind;
-        this.text({ type: "subscribe", number, actor: id, message: Number(found[0]),
-          key: key === ALL_KEYS ? null : hex(encodeKey(kind, key, actor)), after: one.after, last: one.last });
+        subscription.kind = kind;
+        this.text({ type: "subscribe", number, actor: id, message: Number(entry[0]),
+          key: key === ALL_KEYS ? null : hex(encodeKey(kind, key, actor)),
+          after: subscription.after, last: subscription.last });
       };
-      this.subscribe(number, one);
+      this.subscribe(number, subscription);
     }, fail);
     return () => this.stop(number);
   }
@@ -635,10 +638,10 @@ class Client {
   /** Whether the web server has the page's subscriptions. It keeps them while it looks for a new leader. */
   get subscribing() { return this.socket !== null && !this.fresh; }
 
-  subscribe(number, one) {
+  subscribe(number, subscription) {
     if (this.stopped?.delete(number)) return;
-    this.subscriptions.set(number, one);
-    if (this.subscribing) this.start(one);
+    this.subscriptions.set(number, subscription);
+    if (this.subscribing) this.start(subscription);
   }
 
   stop(number) {
@@ -646,27 +649,28 @@ class Client {
     else if (this.subscribing) this.text({ type: "stop", number });
   }
 
-  subscribed(one, { after, gap }) {
-    one.after = after;
-    if (gap && one.gap) guarded(one.gap);
-    else if (gap) one.fail(new LeftfoldError("EventsLost", `${one.name}: some events are no longer kept`));
+  subscribed(subscription, { after, gap }) {
+    subscription.after = after;
+    if (gap && subscription.gap) guarded(subscription.gap);
+    else if (gap) subscription.fail(new LeftfoldError("EventsLost", `${subscription.name}: some events are no longer retained`));
   }
 
-  position(place) { return `${this.cluster.slice(0, 8)}:${place.join(".")}`; }
+  position(numbers) { return `${this.cluster.slice(0, 8)}:${numbers.join(".")}`; }
 
   events(frames) {
     const view = new DataView(frames.buffer, frames.byteOffset, frames.byteLength);
-    const one = this.subscriptions.get(view.getUint32(EVENTS.number, true));
-    for (let at = EVENTS.size; one && at < frames.length; at += view.getUint32(at, true)) {
-      const place = [Number(view.getBigUint64(at + EVENT.index, true)), view.getUint32(at + EVENT.ordinal, true),
+    const subscription = this.subscriptions.get(view.getUint32(EVENTS.number, true));
+    for (let at = EVENTS.size; subscription && at < frames.length; at += view.getUint32(at, true)) {
+      const position = [Number(view.getBigUint64(at + EVENT.index, true)), view.getUint32(at + EVENT.ordinal, true),
         view.getUint32(at + EVENT.number, true)];
       const body = at + EVENT.size + view.getUint16(at + EVENT.key_length, true);
       const key = frames.subarray(at + EVENT.size, body);
       const rest = frames.subarray(body, at + view.getUint32(at, true));
-      one.after = place;
+      subscription.after = position;
       settle({
-        resolve: event => guarded(() => one.take(event, this.position(place), decodeKey(one.kind, key, this.options.bigint))),
-        reject: one.fail,
+        resolve: event => guarded(() =>
+          subscription.listener(event, this.position(position), decodeKey(subscription.kind, key, this.options.bigint))),
+        reject: subscription.fail,
       }, null, () => new Reader(rest, this.schema, this.options.bigint).message(view.getUint16(at + 6, true)));
     }
   }
@@ -680,15 +684,15 @@ function joined(frames) {
 
 function settle({ resolve, reject }, error, read) {
   if (error) return reject(error);
-  try { resolve(read()); } catch (wrong) { reject(wrong); }
+  try { resolve(read()); } catch (failure) { reject(failure); }
 }
 
-/** The page's own code may fail without harm to others; its error is shown as any other. */
+/** An exception in the page's own callback is reported as uncaught, and affects no other. */
 function guarded(action) {
   try { action(); } catch (error) { (globalThis.reportError ?? console.error)(error); }
 }
 
-/** Gives an error to the page's callback, or shows it as any other if there is none. */
+/** Passes an error to the page's callback, or reports it as uncaught if there is none. */
 function reporter(callback) {
   return error => guarded(() => {
     if (!callback) throw error;
@@ -711,12 +715,12 @@ function actorOf(client, name) {
     [ADDRESS]: [client, name, key],
     ask: (command, fields) => client.ask(name, key, command, fields),
     query: (query, fields) => client.query(name, key, query, fields),
-    live: (query, fields, draw, options) => client.live(name, key, query, fields, draw, options),
+    live: (query, fields, render, options) => client.live(name, key, query, fields, render, options),
     onLeave: (command, fields) => client.onLeave(name, key, command, fields),
-    on: (event, take, options) => client.on(name, key, event, take, options),
+    on: (event, listener, options) => client.on(name, key, event, listener, options),
   });
   actor[ADDRESS] = [client, name];
-  actor.on = (event, take, options) => client.on(name, ALL_KEYS, event, take, options);
+  actor.on = (event, listener, options) => client.on(name, ALL_KEYS, event, listener, options);
   return actor;
 }
 
@@ -724,9 +728,9 @@ function actorOf(client, name) {
  *  leftfold.d.ts describes the options and the result. */
 export function connect(options = {}) {
   const client = new Client(options);
-  const known = {
+  const members = {
     ...actorOf(client, KEYLESS)(new Uint8Array()),
-    /** Tell now, and whenever it changes: "live", "reconnecting", "behind" (events come late) or "lost", and why. */
+    /** Call the watcher now and at each change: "live", "reconnecting", "behind" (events come late) or "lost", and why. */
     status(watcher) {
       client.watchers.add(watcher);
       watcher(client.state, client.why);
@@ -738,7 +742,7 @@ export function connect(options = {}) {
     close: () => client.close(),
     actor: name => actorOf(client, name),
   };
-  return new Proxy(known, {
+  return new Proxy(members, {
     get: (own, name) => (typeof name === "string" && /^[A-Z]/.test(name) ? actorOf(client, name) : own[name]),
   });
 }

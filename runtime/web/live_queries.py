@@ -20,7 +20,7 @@ from ...actors.protocol.system_requests import NO_KEY, SYSTEM
 from ...actors.protocol.web_requests import Changes, Outcome, TrackQuery
 from ...actors.schema.routes import encode_body
 from ..protocol import client_frames as frames
-from .cluster_calls import AGAIN_S, system_reply
+from .cluster_calls import RETRY_S, system_reply
 from .quotas import Bucket
 
 INTERVAL_S = 0.05
@@ -41,7 +41,7 @@ ANYTHING, TIME = ("anything", 0), ("time", 0)
 
 
 class Request(NamedTuple):
-    """What makes two queries the same."""
+    """What identifies a query."""
 
     message_id: int
     version: int
@@ -66,11 +66,11 @@ class LiveQuery:
 
 @define(eq=False)
 class LiveQueries:
-    """All live queries. `send` takes frames for the cluster, and `give` an answer and its index."""
+    """All live queries. `send` takes frames for the cluster, and `deliver` an answer and its index."""
 
     session: bytes
     send: Callable[[bytes], Any]
-    give: Callable[[Watcher, Outcome, int], Any]
+    deliver: Callable[[Watcher, Outcome, int], Any]
     count_max: int
     index: int = 0
     """Changes are known up to here."""
@@ -99,7 +99,7 @@ class LiveQueries:
         return bool(self._stale)
 
     def watch(self, watcher: Watcher, request: Request) -> bool:
-        """Start giving a page the answers; False if there are too many queries."""
+        """Start sending a page the answers; False if there are too many queries."""
         query = self._by_request.get(request)
         if query is None:
             if len(self) >= self.count_max:
@@ -110,11 +110,11 @@ class LiveQueries:
         query.watchers[watcher] = None
         self._watched[watcher] = query
         if query.outcome is not None:
-            self.give(watcher, query.outcome, self.valid_until(watcher))
+            self.deliver(watcher, query.outcome, self.valid_until(watcher))
         return True
 
     def unwatch(self, watcher: Watcher) -> None:
-        """Stop giving a page the answers."""
+        """Stop sending a page the answers."""
         query = self._watched.pop(watcher)
         del query.watchers[watcher]
         if not query.watchers:
@@ -123,7 +123,7 @@ class LiveQueries:
             self._set_reads(query, ())
 
     def valid_until(self, watcher: Watcher) -> int:
-        """The index up to which the answer that the page was given is known to be right."""
+        """The index up to which the page's last answer is known to be valid."""
         query = self._watched[watcher]
         is_stale = query in self._stale or query.number in self._in_flight
         return query.index if is_stale else max(query.index, self.index)
@@ -185,13 +185,13 @@ class LiveQueries:
         return frames.query(id, self.session, query.number, key, body, version, caller.encode())
 
     def take(self, frame: frames.Frame, now_s: float) -> None:
-        """Take an answer or a refusal."""
+        """Handle an answer or a refusal."""
         assert isinstance(frame, frames.Answer | frames.Refused)
         query, is_tracked = self._in_flight.pop(frame.request, (None, False))
         if query is None or not query.watchers:
             return
         if isinstance(frame, frames.Refused):
-            self._stale[query], query.due_s = None, now_s + AGAIN_S
+            self._stale[query], query.due_s = None, now_s + RETRY_S
             return
         outcome = Outcome(frame.status, frame.message_id, frame.version, frame.body)
         reads = [ANYTHING] if is_tracked else [ANYTHING, TIME]
@@ -210,13 +210,13 @@ class LiveQueries:
         if outcome != query.outcome:
             query.outcome = outcome
             for watcher in [*query.watchers]:
-                self.give(watcher, outcome, frame.index)
+                self.deliver(watcher, outcome, frame.index)
 
     def repeat_answers(self) -> None:
-        """Give every page its last answers again."""
+        """Send every page its last answers again."""
         for watcher, query in [*self._watched.items()]:
             if query.outcome is not None:
-                self.give(watcher, query.outcome, query.index)
+                self.deliver(watcher, query.outcome, query.index)
 
     def _set_reads(self, query: LiveQuery, reads: tuple[Dependency, ...]) -> None:
         if reads == query.reads:

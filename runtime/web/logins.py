@@ -75,8 +75,8 @@ class Logins:
         """Who has this token; None if it is not accepted. Raises LoginFailed."""
         function, tokens = self.config.caller_of, self.config.tokens
         if function is None:
-            given = token.encode(errors="replace")
-            matches = sum(hmac.compare_digest(given, known.encode()) for known in tokens)
+            offered = token.encode(errors="replace")
+            matches = sum(hmac.compare_digest(offered, known.encode()) for known in tokens)
             return Login("") if matches or not tokens else None
         arguments = (token, request) if self._takes_request else (token,)
         try:
@@ -115,7 +115,7 @@ class LoginWatch:
     request: LoginRequest
     login: Login
     end: Callable[[str], None]
-    """Takes the reason."""
+    """Called with the reason."""
     expiring: Callable[[], None] = lambda: None
     _timers: list[asyncio.TimerHandle] = field(factory=list[asyncio.TimerHandle], init=False)
     _renewal: tuple[float, float] = field(default=(0.0, 0.0), init=False)
@@ -136,7 +136,7 @@ class LoginWatch:
             self._timers.append(later(left_s, self.end, EXPIRED))
 
     def renew(self, token: str) -> None:
-        """Check this token, and continue with it. The old expiry holds meanwhile."""
+        """Check this token, and continue with it. The old expiry applies meanwhile."""
         if self._checking is None:
             self._checking = asyncio.create_task(self._check())
         self.token = token
@@ -158,7 +158,7 @@ class LoginWatch:
         self.start()
 
     def stop(self) -> None:
-        """The connection is over."""
+        """Cancel all checks, since the connection has closed."""
         while self._timers:
             self._timers.pop().cancel()
         if self._checking is not None:

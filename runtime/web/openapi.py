@@ -41,8 +41,8 @@ def openapi(exposure: Exposure, config: WebConfig) -> dict[str, Any]:
         cls for route in exposure.routes.values() for cls in (route.message, *route.replies)
     )
     classes |= dict.fromkeys(app.messages[id] for _, id in exposure.events.values())
-    found, components = _schema_components(list(classes))
-    schemas = dict(zip(classes, found, strict=True))
+    references, components = _schema_components(list(classes))
+    schemas = dict(zip(classes, references, strict=True))
     for cls in filter(is_boxed, classes):
         schemas[cls] = components.pop(schemas[cls]["$ref"].rpartition("/")[2])["properties"][
             "value"
@@ -138,27 +138,31 @@ def _json(schema: Any) -> dict[str, Any]:
 def _schema_components(classes: list[Any]) -> tuple[tuple[Any, ...], dict[str, Any]]:
     """msgspec's schemas of these classes, and of the members of the unions in them."""
     listed = list(classes)
-    found: tuple[Any, ...] = ()
+    references: tuple[Any, ...] = ()
 
     def union_schema(union: type) -> dict[str, Any]:
         assert issubclass(union, TaggedUnion)
-        listed.extend(one for one in union.alternatives if one not in listed)
-        known = dict(zip(listed, found, strict=False))
+        listed.extend(member for member in union.alternatives if member not in listed)
+        known = dict(zip(listed, references, strict=False))
         tags = {cls: tag for tag, cls in union.classes.items()}
         return {
             "anyOf": [
-                {**known.get(one, {}), "properties": {TAG: {"const": tags[one]}}, "required": [TAG]}
-                if one in tags
-                else known.get(one, {})
-                for one in union.alternatives
+                {
+                    **known.get(member, {}),
+                    "properties": {TAG: {"const": tags[member]}},
+                    "required": [TAG],
+                }
+                if member in tags
+                else known.get(member, {})
+                for member in union.alternatives
             ]
         }
 
     # A pass may find more members, and refers to their schemas from the pass before.
     while True:
-        before = found
-        found, components = msgspec.json.schema_components(
+        before = references
+        references, components = msgspec.json.schema_components(
             tuple(listed), schema_hook=union_schema, ref_template="#/components/schemas/{name}"
         )
-        if found == before and len(found) == len(listed):
-            return found[: len(classes)], components
+        if references == before and len(references) == len(listed):
+            return references[: len(classes)], components

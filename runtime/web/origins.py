@@ -1,12 +1,12 @@
 """Which web pages may connect.
 
 A browser lets any page open a WebSocket to any server, also to one on the visitor's own machine, and
-sends the page's origin with it. Accepted are the pages that this server itself serves, and the
+sends the page's origin with it. This server accepts the pages that it serves itself, and the
 origins that the operator names.
 
-That a page comes from here is not seen from the Host header alone: whoever owns a name can let it
-point to this machine, and then both headers hold that name. So this way counts only for numeric
-addresses and localhost, which nobody can redirect.
+The Host header alone does not prove that a page comes from here: whoever owns a name can point it to
+this machine (DNS rebinding), and then both headers hold that name. So matching headers suffice only
+for numeric addresses and localhost, which nobody can redirect.
 """
 
 from collections.abc import Collection
@@ -21,19 +21,19 @@ DEFAULT_PORTS = {"http": 80, "https": 443}
 def normal_origin(text: str) -> str:
     """An origin as browsers write it: `https://play.example`, or an installed app's
     `capacitor://localhost`. Raises OperatorError."""
-    found = urlsplit(text)
+    parts = urlsplit(text)
     try:
-        port = found.port
+        port = parts.port
     except ValueError:
         port = 0
-    extra = found.path.strip("/") or found.query or found.fragment or found.username
-    if found.scheme in ("", "ws", "wss") or not found.hostname or port == 0 or extra:
+    extra = parts.path.strip("/") or parts.query or parts.fragment or parts.username
+    if parts.scheme in ("", "ws", "wss") or not parts.hostname or port == 0 or extra:
         raise OperatorError(
             f"{text!r} is not a valid origin: write scheme, host and port, as in https://play.example or http://10.0.0.1:8080."
         )
-    host = f"[{found.hostname}]" if ":" in found.hostname else found.hostname
-    shown = "" if port in (None, DEFAULT_PORTS.get(found.scheme)) else f":{port}"
-    return f"{found.scheme}://{host}{shown}"
+    host = f"[{parts.hostname}]" if ":" in parts.hostname else parts.hostname
+    suffix = "" if port in (None, DEFAULT_PORTS.get(parts.scheme)) else f":{port}"
+    return f"{parts.scheme}://{host}{suffix}"
 
 
 def may_connect(origin: str | None, host: str | None, allowed: Collection[str]) -> bool:
@@ -41,10 +41,10 @@ def may_connect(origin: str | None, host: str | None, allowed: Collection[str]) 
     are not browsers send no origin, and could send any."""
     if origin is None or origin in allowed:
         return True
-    scheme, _, place = origin.partition("://")
-    return scheme in DEFAULT_PORTS and place == host and _is_fixed(place)
+    scheme, _, authority = origin.partition("://")
+    return scheme in DEFAULT_PORTS and authority == host and _is_fixed(authority)
 
 
-def _is_fixed(place: str) -> bool:
-    host = host_of(place)
+def _is_fixed(authority: str) -> bool:
+    host = host_of(authority)
     return host == "localhost" or is_numeric(host)

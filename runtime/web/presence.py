@@ -22,7 +22,7 @@ WRAPPER_BYTES = 128
 
 
 def owner_of(caller: bytes, session: bytes) -> bytes:
-    """Whose wills a page keeps waiting: its caller's, or without one its own."""
+    """Whose wills a connected page postpones: its caller's, or without a caller its own."""
     name = b"caller " + caller if caller else b"session " + session
     return blake2b(name, digest_size=OWNER_BYTES).digest()
 
@@ -41,7 +41,7 @@ class Presence:
 
     @property
     def grace_ns(self) -> int:
-        """From a report, which may precede the disconnect by a whole interval."""
+        """The grace period from a report, which may precede the disconnect by a whole interval."""
         return round(self.grace_s * (1 + 1 / REPORTS_PER_GRACE) * SECOND_NS)
 
     def connect(self, owner: bytes) -> None:

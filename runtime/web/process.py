@@ -58,7 +58,7 @@ class WebServer:
         self.calls = ClusterCalls(self.link.send)
         self.feed = EventFeed(self.exposure, config, self.link.send, self.may_skip, self._caught_up)
         self.live = LiveQueries(
-            secrets.token_bytes(16), self.link.send, self._give_live, self.limits.live_queries_max
+            secrets.token_bytes(16), self.link.send, self._send_live, self.limits.live_queries_max
         )
         self.logins = Logins(config, self.warn)
         self.quotas = Quotas(self.limits)
@@ -70,7 +70,7 @@ class WebServer:
         """Set once the events that the cluster has retained are here. Browsers wait for it: to one
         that subscribes from now on they would look new."""
         self.writable = asyncio.Event()
-        """Set while the cluster takes more requests."""
+        """Set while the cluster accepts more requests."""
         self.writable.set()
         self.browsers: dict[bytes, BrowserConnection] = {}
         """By session in the cluster."""
@@ -113,7 +113,7 @@ class WebServer:
         self.browsers[connection.address] = connection
         self.presence.connect(connection.owner)
         if not self.link.connected:
-            connection.give_text(Lost(self.link.why))
+            connection.send_text(Lost(self.link.why))
         elif self.caught_up.is_set():
             self._send_welcome(connection)
 
@@ -190,10 +190,10 @@ class WebServer:
         version = self.exposure.app.versions.get(id, 0)
         return reply_frame(kind, number, position, status, id, version, body)
 
-    def _give_live(self, watcher: Watcher, outcome: Outcome, index: int) -> None:
+    def _send_live(self, watcher: Watcher, outcome: Outcome, index: int) -> None:
         connection, number = watcher
         if frame := self._visible(LIVE, number, (index, 0), outcome):
-            connection.give_answer(number, frame)
+            connection.send_answer(number, frame)
 
     # From the cluster
 
@@ -202,7 +202,7 @@ class WebServer:
         if self.welcome is not None and self.welcome.cluster_id != welcome.cluster_id:
             self._checked_index = self.live.index = 0
             self.actor_quota.reset()
-            self._start_over(self.exposure, "It is another cluster.")
+            self._start_over(self.exposure, "The web server is now connected to another cluster.")
         self.welcome, self.calls.frame_bytes_max = welcome, welcome.frame_bytes_max
         self.writable.set()
         self.live.restart()
@@ -225,16 +225,16 @@ class WebServer:
         assert self.welcome is not None
         limits = self.welcome.window, self.welcome.frame_bytes_max
         schema, caller = msgspec.Raw(self.exposure.schema), connection.caller.decode()
-        connection.give_text(Welcome(self.cluster, *limits, schema, caller))
+        connection.send_text(Welcome(self.cluster, *limits, schema, caller))
 
     def cluster_lost(self, why: str) -> None:
         """There is no connection to the cluster."""
         self.writable.set()
         for connection in [*self.browsers.values()]:
-            connection.give_text(Lost(why))
+            connection.send_text(Lost(why))
 
     def cluster_writable(self, writable: bool) -> None:
-        """Read browsers only while the cluster takes what they ask."""
+        """Read browsers only while the cluster accepts more requests."""
         if writable:
             self.writable.set()
         else:
@@ -256,22 +256,22 @@ class WebServer:
             elif (connection := self.browsers.get(session)) is None:
                 self.calls.take(kind, frame)
             elif kind == SlotType.REFUSED:
-                connection.give(frame)
+                connection.send_frame(frame)
             else:
-                self._give_reply(connection, kind, frame)
+                self._send_reply(connection, kind, frame)
         for stream in self.feed.streams.values():
-            stream.tell()
+            stream.wake_readers()
         self._flush()  # The batch is complete, so waiting for the loop would only add latency.
         if has_live_answers:
             self._run_live()
         if has_changed and self.live and self._delayed_poll is None:
             self._delayed_poll = loop.call_later(POLL_DELAY_S, self._end_poll_delay)
 
-    def _give_reply(self, connection: BrowserConnection, kind: int, frame: bytes) -> None:
+    def _send_reply(self, connection: BrowserConnection, kind: int, frame: bytes) -> None:
         _, _, id, _, number, index, ordinal, status, version = REPLY.unpack_from(frame)
         outcome = Outcome(status, id, version, frame[REPLY.size :])
         if visible := self._visible(kind, number, (index, ordinal), outcome):
-            (connection.give_reply if kind == SlotType.REPLY else connection.give)(visible)
+            (connection.send_reply if kind == SlotType.REPLY else connection.send_frame)(visible)
 
     def _run_live(self) -> None:
         self.live.run_due(asyncio.get_running_loop().time())
@@ -377,7 +377,7 @@ class WebServer:
             ready(config.host, port, http_port)
             await asyncio.gather(*tasks)
         finally:
-            self._disconnect_all("The web server stops.")
+            self._disconnect_all("The web server is stopping.")
             await runner.cleanup()
             for task in tasks:
                 task.cancel()

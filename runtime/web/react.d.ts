@@ -16,11 +16,11 @@ export function useLive<Actor extends WithQueries, Name extends keyof Queries<Ac
     : [fields: Queries<Actor>[Name]["fields"]]
 ): { data: Queries<Actor>[Name]["answer"] | null | undefined; error: LeftfoldError | null };
 
-/** Call `take` once for each event, in order, while the component is mounted. */
+/** Call `listener` once for each event, in order, while the component is mounted. */
 export function useEvents<Actor extends WithEvents, Name extends keyof Events<Actor> & string>(
   actor: Actor | null | undefined,
   event: Name,
-  take: (event: Events<Actor>[Name]["event"], at: string, key: Events<Actor>[Name]["key"]) => void,
+  listener: (event: Events<Actor>[Name]["event"], at: string, key: Events<Actor>[Name]["key"]) => void,
   options?: EventOptions,
 ): void;
 

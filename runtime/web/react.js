@@ -22,38 +22,38 @@ function fingerprint(value) {
 
 export function useLive(actor, query, fields = {}) {
   const [client, ...address] = actor?.[ADDRESS] ?? [];
-  const asked = fingerprint([address, query, fields]);
+  const subject = fingerprint([address, query, fields]);
   const [latest, setLatest] = useState(null);
   useEffect(() => {
-    const show = result => setLatest({ client, asked, result });
+    const show = result => setLatest({ client, subject, result });
     return actor?.live(query, fields, data => show({ data, error: null }), {
       error: error => show({ data: undefined, error }),
     });
-  }, [client, asked]);
-  // The answer to an earlier question must not be shown for this one.
-  return latest?.asked === asked && latest.client === client ? latest.result : LOADING;
+  }, [client, subject]);
+  // The answer to an earlier query must not be shown for this one.
+  return latest?.subject === subject && latest.client === client ? latest.result : LOADING;
 }
 
-export function useEvents(actor, event, take, options = {}) {
+export function useEvents(actor, event, listener, options = {}) {
   const [client, ...address] = actor?.[ADDRESS] ?? [];
-  const asked = fingerprint([address, event]);
+  const subject = fingerprint([address, event]);
   const callbacks = useRef(null);
   const seen = useRef(null);
-  useEffect(() => { callbacks.current = { ...options, take }; });
+  useEffect(() => { callbacks.current = { ...options, listener }; });
   useEffect(() => {
-    // React may run an effect again with the same state. It then resumes, so that no event comes twice.
-    if (seen.current?.asked !== asked || seen.current.client !== client) seen.current = { client, asked, after: options.after };
+    // React may run an effect again with the same state. It then resumes, so that no event arrives twice.
+    if (seen.current?.subject !== subject || seen.current.client !== client) seen.current = { client, subject, after: options.after };
     const resume = seen.current;
     return actor?.on(event, (message, at, key) => {
       resume.after = at;
-      callbacks.current.take(message, at, key);
+      callbacks.current.listener(message, at, key);
     }, {
       after: resume.after,
       last: options.last,
       gap: options.gap && (() => callbacks.current.gap?.()),
       error: options.error && (error => callbacks.current.error?.(error)),
     });
-  }, [client, asked]);
+  }, [client, subject]);
 }
 
 export function useStatus(app) {

@@ -32,11 +32,11 @@ SCRIPTS = ("/leftfold.js", "/leftfold-session.js", "/leftfold-values.js")
 READING = ("GET", "HEAD")
 API_METHODS = {"ask": ("POST",), "query": READING, "events": READING}
 PREFLIGHT_S = 600
-FULL = "The web server has as many connections as it may have."
+FULL = "The web server has too many connections."
 
 
 class Routes:
-    """The one handler of all requests."""
+    """The handler of all requests."""
 
     def __init__(self, server: "WebServer") -> None:
         """Raises OperatorError."""
@@ -53,10 +53,10 @@ class Routes:
 
     def application(self) -> web.Application:
         """What aiohttp serves."""
-        made = web.Application(client_max_size=self._server.limits.body_bytes_max)
-        made.router.add_route("*", r"/{path:[\s\S]*}", self._answer)
-        made.on_response_prepare.append(self._add_headers)
-        return made
+        application = web.Application(client_max_size=self._server.limits.body_bytes_max)
+        application.router.add_route("*", r"/{path:[\s\S]*}", self._answer)
+        application.on_response_prepare.append(self._add_headers)
+        return application
 
     async def _add_headers(self, request: web.Request, response: web.StreamResponse) -> None:
         headers = response.headers
@@ -113,15 +113,17 @@ class Routes:
         return _response(request, page)
 
     def _check_origin(self, request: web.Request) -> None:
-        """A page from elsewhere sends its origin, or lets a name of its own point here; but then it
-        has neither a token nor a cookie."""
+        """A foreign page either sends its origin, or points its own host name here, in which case
+        it has neither a token nor a cookie."""
         config = self._server.config
         origin, host = request.headers.get("Origin"), request.headers.get("Host")
         if origin is None and (config.tokens or config.caller_of or host is None):
             return
         origins = [origin] if origin is not None else [f"http://{host}", f"https://{host}"]
         if not any(may_connect(candidate, host, self._origins) for candidate in origins):
-            detail = "Web pages from elsewhere may not ask: start the web server with --origin."
+            detail = (
+                "Requests from other origins are not allowed: start the web server with --origin."
+            )
             raise Problem(HTTPStatus.FORBIDDEN, "Forbidden", detail)
 
     def _preflight(self, request: web.Request) -> web.Response:
@@ -152,7 +154,7 @@ class Routes:
 
     async def _connect(self, request: web.Request) -> web.StreamResponse:
         if "Upgrade" not in request.headers:
-            text, headers = "Only WebSockets speak here.", {"Upgrade": "websocket"}
+            text, headers = "This path accepts only WebSockets.", {"Upgrade": "websocket"}
             return web.Response(status=HTTPStatus.UPGRADE_REQUIRED, text=text, headers=headers)
         server = self._server
         socket = await WebSocket.accept(request, server.limits)

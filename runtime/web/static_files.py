@@ -1,6 +1,6 @@
 """The application's own pages: the files below one directory, and nothing else.
 
-Each request checks the file, so a page that was just saved is there at the next reload. The ETag
+Each request checks the file, so a page that was just saved appears at the next reload. The ETag
 depends on the content alone, so it is the same on every web server.
 """
 
@@ -46,12 +46,12 @@ class Page:
 
     @property
     def size(self) -> int:
-        """What it takes in the cache."""
+        """Its size in the cache."""
         return len(self.body) + len(self.gzipped)
 
 
 def not_found(why: str) -> Page:
-    """There is nothing, and why."""
+    """A 404 page with the reason."""
     return Page(HTTPStatus.NOT_FOUND, why.encode())
 
 

@@ -356,7 +356,7 @@ def test_a_caller_that_asks_too_fast_gets_429(directory: Path, running: RunningR
         ("/ask/Room/hall/Say", {"text": ".", "too": []}, 400, "no field `too`"),
         ("/ask/Room/hall/Say", '{"x":' + "[" * 5000 + "]" * 5000 + "}", 400, "nested"),
         ("/ask/Room/hall/Say", None, 405, "Use POST"),
-        ("/ask/Room/hall/CountOf", {}, 404, "takes no command"),
+        ("/ask/Room/hall/CountOf", {}, 404, "has no command"),
         ("/query/Room/hall/CountOf?page=2", None, 400, "no field `page`"),
         ("/query/Room/hall/Sum?numbers=x", None, 400, "Expected `int`"),
     ],
@@ -564,7 +564,7 @@ def test_pages_use_the_marked_methods_of_plain_actors_by_name(
 
         assert shown == [[5, 5, "bob,5"], [1, 5, "bob,5 ann,1"], [None, None, "ann,1"]]
         assert tips == [1]
-        assert unmarked.startswith("TypeError: Jar takes no command empty")
+        assert unmarked.startswith("TypeError: Jar has no command empty")
         assert call(web, "ann", "/ask/Jar/ann/tip", {"cents": 2}, Idempotency_Key="1") == (200, 3)
         assert call(web, "ann", "/ask/Jar/ann/empty", {})[0] == 404
         assert call(web, "ann", "/query/App/fullest") == (200, [["ann", 3]])

@@ -147,13 +147,13 @@ def test_who_breaks_a_rule_is_refused_with_a_sentence(server: RunningWebServer) 
     with plain_browser(server, origin="https://other.example") as browser:
         assert "--origin https://other.example" in refusal(browser)
 
-    assert "speaks for its own session only" in after(command(stranger, 1, Cancel(1)))
+    assert "may use only its own session" in after(command(stranger, 1, Cancel(1)))
     assert "not a leftfold frame" in after(b"garbage that is long enough for a head")
     assert "not a leftfold frame" in after(bytes(100))
     assert "not a /leftfold.js message" in after("{")
     assert "not a /leftfold.js message" in after(json.dumps({"type": "drop", "table": "users"}))
     assert "do not send such frames" in after(control)
-    assert "other, names the session" in after(
+    assert "Only the first message may name the session" in after(
         json.dumps({"type": "hello", "version": 1, "session": "1" * 32})
     )
 
@@ -162,11 +162,13 @@ def test_a_request_that_the_app_does_not_list_fails_alone(server: RunningWebServ
     with plain_browser(server) as browser:
         browser.hello(TOKEN)
         browser.say(type="subscribe", number=1, actor=1, message=999)
-        assert "event 999 pass" in browser.text()["why"]
+        assert "not expose the event 999:" in browser.text()["why"]
         browser.connection.send(frames.open_session(browser.session))
         browser.bytes()
         browser.connection.send(frames.command(999, browser.session, 1, 1, b"", b""))
-        assert browser.bytes().endswith(b"not let the command 999 pass: App(web=[...]).")
+        assert browser.bytes().endswith(
+            b"not expose the command 999: give it web=True, or list it in App(web=[...])."
+        )
         browser.connection.send(command(browser, 2, Limit(1, "buy", 1, 1), "TWO"))
         assert REPLY.unpack_from(browser.bytes())[7] == 0
 

@@ -12,9 +12,9 @@ def event(index: int, message: int = TRADED, key: bytes = b"BTC") -> bytes:
 
 
 def stream(*frames: bytes, kept_max: int = 1000) -> EventStream:
-    made = EventStream(1, frozenset((TRADED, CHANGED)), kept_max, 1 << 20)
-    take(made, *frames)
-    return made
+    events = EventStream(1, frozenset((TRADED, CHANGED)), kept_max, 1 << 20)
+    take(events, *frames)
+    return events
 
 
 def take(into: EventStream, *frames: bytes) -> None:
@@ -24,72 +24,72 @@ def take(into: EventStream, *frames: bytes) -> None:
 
 
 def test_a_reader_gets_each_event_of_its_topic_once_and_in_order() -> None:
-    found = stream(event(1), event(2, CHANGED), event(3, key=b"ETH"), event(4))
-    take(found, event(4), event(2))  # What the cluster sends again after a reconnect.
+    events = stream(event(1), event(2, CHANGED), event(3, key=b"ETH"), event(4))
+    take(events, event(4), event(2))  # What the cluster sends again after a reconnect.
 
-    assert found.read((TRADED, b"BTC"), 0, 1000) == (event(1) + event(4), 2, 4)
-    assert found.read((TRADED, None), 1, 1000) == (event(3, key=b"ETH") + event(4), 2, 4)
-    assert found.read((TRADED, b"BTC"), found.serial_after((1, 0, 1)), 1000)[0] == event(4)
+    assert events.read((TRADED, b"BTC"), 0, 1000) == (event(1) + event(4), 2, 4)
+    assert events.read((TRADED, None), 1, 1000) == (event(3, key=b"ETH") + event(4), 2, 4)
+    assert events.read((TRADED, b"BTC"), events.serial_after((1, 0, 1)), 1000)[0] == event(4)
 
 
 def test_events_that_browsers_may_not_see_are_not_kept() -> None:
-    found = stream(event(1, HIDDEN), event(2))
+    events = stream(event(1, HIDDEN), event(2))
 
-    assert found.end == 1
-    assert found.read((HIDDEN, None), 0, 1000) == (b"", 0, 1)
+    assert events.end == 1
+    assert events.read((HIDDEN, None), 0, 1000) == (b"", 0, 1)
 
 
 def test_the_last_events_of_a_topic() -> None:
-    found = stream(event(1), event(2), event(3, key=b"ETH"), event(4))
+    events = stream(event(1), event(2), event(3, key=b"ETH"), event(4))
 
-    assert found.serial_of_last(2, (TRADED, b"BTC")) == 1
-    assert found.serial_of_last(9, (TRADED, b"BTC")) == 0
-    assert found.serial_of_last(0, (TRADED, b"BTC")) == found.end
-    assert found.position_before(1) == (1, 0, 1)
-    assert found.position_before(found.end) == (4, 0, 1)
+    assert events.serial_of_last(2, (TRADED, b"BTC")) == 1
+    assert events.serial_of_last(9, (TRADED, b"BTC")) == 0
+    assert events.serial_of_last(0, (TRADED, b"BTC")) == events.end
+    assert events.position_before(1) == (1, 0, 1)
+    assert events.position_before(events.end) == (4, 0, 1)
 
 
 def test_old_events_go_and_who_reads_on_is_woken_before() -> None:
     woken: list[int] = []
-    found = stream(kept_max=80)
-    found.wake[(TRADED, b"quiet")] = {1: lambda: woken.append(found.end)}
+    events = stream(kept_max=80)
+    events.wake[(TRADED, b"quiet")] = {1: lambda: woken.append(events.end)}
     for index in range(1, 201):
-        take(found, event(index))
-        found.tell()
+        take(events, event(index))
+        events.wake_readers()
 
-    assert 80 <= found.end - found.first <= 90
-    assert found.floor == (found.first, 0, 1)
+    assert 80 <= events.end - events.first <= 90
+    assert events.floor == (events.first, 0, 1)
     assert woken == list(range(10, 201, 10))
 
 
 def test_what_the_cluster_no_longer_keeps_is_a_gap() -> None:
-    found = stream(event(1))
-    found.lost((7, 0, 1))
-    take(found, event(7), event(8))
+    events = stream(event(1))
+    events.lost((7, 0, 1))
+    take(events, event(7), event(8))
 
-    assert found.floor == (7, 0, 1)
-    assert found.read((TRADED, None), found.first, 1000)[0] == event(8)
+    assert events.floor == (7, 0, 1)
+    assert events.read((TRADED, None), events.first, 1000)[0] == event(8)
 
 
 def test_a_reader_that_is_ahead_of_the_stream_gets_no_event_again() -> None:
-    found = stream(event(1))
-    cursor = Cursor.behind(found, (TRADED, None), (5, 0, 1))
-    take(found, event(2))
+    events = stream(event(1))
+    cursor = Cursor.after(events, (TRADED, None), (5, 0, 1))
+    take(events, event(2))
     assert (cursor.skip_gap(), cursor.read(1000)) == (False, (b"", 0))
 
-    found.lost((4, 0, 1))
-    take(found, event(5), event(6))
+    events.lost((4, 0, 1))
+    take(events, event(5), event(6))
     assert (cursor.skip_gap(), cursor.read(1000)) == (False, (event(6), 1))
 
 
 def test_a_reader_that_had_everything_is_told_once_of_events_that_never_came() -> None:
-    found = stream(event(1))
-    cursor = Cursor(found, (TRADED, None), found.end)
+    events = stream(event(1))
+    cursor = Cursor(events, (TRADED, None), events.end)
     woken: list[bool] = []
-    found.wake[cursor.topic] = {cursor: lambda: woken.append(cursor.has_more)}
-    found.tell()
-    found.lost((7, 0, 1))
-    found.tell()
+    events.wake[cursor.topic] = {cursor: lambda: woken.append(cursor.has_more)}
+    events.wake_readers()
+    events.lost((7, 0, 1))
+    events.wake_readers()
 
     assert woken == [False, True]
     assert [cursor.skip_gap(), cursor.skip_gap()] == [True, False]

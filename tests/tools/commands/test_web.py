@@ -14,7 +14,7 @@ EXCHANGE = "leftfold.actors.exchange:app"
 @pytest.mark.parametrize(
     ("options", "sentence"),
     [
-        (["counting:app"], "App 'counting' lets nothing pass to browsers: list its commands"),
+        (["counting:app"], "App 'counting' exposes nothing to browsers: list its commands"),
         ([EXCHANGE, "--host", "0.0.0.0"], "give --tls-certificate and --tls-key, stay on"),
         ([EXCHANGE, "--tls-key", "a.key"], "TLS needs two files"),
         (
