@@ -121,6 +121,11 @@ app = App(
 )
 
 
+async def named(token: str) -> str:
+    """A caller function that needs no thread: a token is a name."""
+    return token
+
+
 def who(token: str, request: Any) -> Any:
     """A token is a name; "NAME until TIME" expires; "NAME while FILE" holds while that file exists.
     Without one, the cookie `user` has the name."""
