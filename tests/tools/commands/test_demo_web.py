@@ -6,8 +6,27 @@ import sys
 from pathlib import Path
 
 import pytest
-from browser import browser
+from browser import Page, browser
 from replica import DEADLINE_S
+
+
+def click_a_price_while_it_changes(page: Page, side: str) -> None:
+    """Hold the mouse button down until the row shows another price; the pressed one is taken."""
+    page.wait(f"{side}.children[2].matches('.level')")
+    x, y = page.run(
+        f"""document.activeElement.blur();
+        window.row = {side}.children[2];
+        row.scrollIntoView({{ block: "center" }});
+        window.pressed = null;
+        addEventListener("pointerdown", () => {{ pressed = row.lastChild.textContent; }}, {{ once: true }});
+        (({{ x, y, width, height }}) => [x + width / 2, y + height / 2])(row.getBoundingClientRect())"""
+    )
+    mouse = {"x": x, "y": y, "button": "left", "clickCount": 1}
+    page.call("Input.dispatchMouseEvent", type="mousePressed", **mouse)
+    page.wait("pressed && row.lastChild.textContent !== pressed")
+    page.call("Input.dispatchMouseEvent", type="mouseReleased", **mouse)
+    page.wait("document.activeElement === quantity")
+    assert page.run("price.value") == page.run("pressed")
 
 
 @pytest.mark.campaign
@@ -23,9 +42,9 @@ def test_somebody_trades_and_kills_the_leader(tmp_path: Path) -> None:
             page = chromium.open(url)
             page.wait("document.querySelectorAll('#trades tr').length > 3")
             page.wait("document.querySelectorAll('#buys .level').length > 3")
-            page.run("window.row = buys.children[1]; window.rows = trades.rows[0]; null")
-            page.wait("trades.rows[0] !== rows")
-            assert page.run("row.isConnected")  # Or a slow click would hit nothing.
+            for side in ("buys", "sells"):
+                click_a_price_while_it_changes(page, side)
+            page.run("price.value = ''; price.oninput(); document.activeElement.blur()")
             page.call("Input.dispatchKeyEvent", type="keyDown", key="b", text="b")
             page.wait("answer.textContent.startsWith('Bought')")
             term = page.run("replicas.textContent")

@@ -1,4 +1,4 @@
-"""`leftfold run` and `up` start a web server with the options under [web] in leftfold.toml."""
+"""`leftfold run`, `dev` and `up` start a web server with the options under [web] in leftfold.toml."""
 
 import re
 import subprocess
@@ -20,7 +20,9 @@ prefix = "/chat"
 """
 
 
-@pytest.mark.parametrize("command", [["run"], ["up", "--replicas=1"]], ids=["run", "up"])
+@pytest.mark.parametrize(
+    "command", [["run"], ["dev"], ["up", "--replicas=1"]], ids=["run", "dev", "up"]
+)
 def test_the_web_section_starts_and_configures_a_web_server(command: list[str], tmp_path: Path):
     (tmp_path / "leftfold.toml").write_text(CONFIG)
     (tmp_path / "whispers.py").write_text((APPS / "whispers.py").read_text())
