@@ -2,7 +2,6 @@
 
 import json
 import os
-import re
 import signal
 import statistics
 from collections.abc import Iterator
@@ -13,15 +12,12 @@ from browser import Browser, Page, browser
 from campaign_length import rounds
 from cluster import cluster
 from echoing import Count
-from paths import ROOT
 from replica import RunningReplica, replica
 from web_server import RunningWebServer, web_server
 
 from leftfold import BlockingClient
 
 ECHOING = "echoing:app"
-FILE = re.compile(r"^```\w+\n(?:#|<!--) ([\w/.]+)[^\n]*\n(.*?)^```$", re.MULTILINE | re.DOTALL)
-"""A code block of a manual page that is a file."""
 
 PAGE = """<!doctype html><title>clicks</title><script type="module">
 import { connect } from "/leftfold.js";
@@ -173,35 +169,6 @@ def test_a_reload_goes_on_with_the_session_and_a_duplicated_tab_does_not(
 
 
 @pytest.mark.campaign
-def test_the_page_of_the_manual_sells_a_lamp(
-    chromium: Browser, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    for name in ("message-classes", "browsers"):
-        text = (ROOT / f"docs/guides/{name}.md").read_text()
-        for file, content in FILE.findall(text):
-            (tmp_path / file).parent.mkdir(exist_ok=True)
-            (tmp_path / file).write_text(content)
-    monkeypatch.syspath_prepend(tmp_path)
-    options = ("--static", str(tmp_path / "pages"))
-    with (
-        replica(tmp_path / "data", "lamps:app", app_directory=str(tmp_path)) as running,
-        web_server(
-            *(tmp_path, f"127.0.0.1:{running.port}", *options), app="lamps:app", cwd=tmp_path
-        ) as server,
-    ):
-        page = chromium.open(server.url)
-        page.wait("price.value === 'No'")
-        page.run(
-            "import('/leftfold.js').then(({ connect }) => connect().Lot('lamp')"
-            ".ask('Offer', { seller: 'eve', cents: 500, seconds: 3 }))"
-        )
-        page.wait("price.value === '500'")
-        page.run("bid.click()")
-        page.wait("price.value === '600'")
-        page.wait("sold.textContent === 'ann paid 600'")
-        assert page.errors == []
-
-
 @pytest.mark.campaign
 def test_no_click_is_lost_or_doubled_while_leaders_are_killed(
     chromium: Browser, pages: Path, tmp_path: Path

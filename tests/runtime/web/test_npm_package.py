@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 from browser import browser
+from browsers_guide import examples, lamps, save_files
 from paths import APPS, ROOT
 from replica import replica
 from web_server import web_server
@@ -56,6 +57,13 @@ useLive(room, "CountOf").data?.heard;
 // @ts-expect-error
 useEvents(room, "Said", ({ words }) => words);
 """
+GUIDE_MAIN = """
+import { createRoot } from "react-dom/client";
+import { Lot } from "./lot.jsx";
+
+window.bid = cents => fetch("/ask/Lot/lamp/bid", { method: "POST", body: JSON.stringify({ cents }) });
+createRoot(document.querySelector("main")).render(<Lot id="lamp" />);
+"""
 OPTIONS = {
     "strict": True,
     "noEmit": True,
@@ -66,24 +74,26 @@ OPTIONS = {
 }
 
 
-@pytest.mark.campaign
-def test_a_react_app_is_checked_built_and_run(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    def run(*command: str) -> "subprocess.CompletedProcess[str]":
-        return subprocess.run(
-            command, cwd=tmp_path, capture_output=True, text=True, timeout=200, check=False
-        )
+def run(directory: Path, *command: str) -> "subprocess.CompletedProcess[str]":
+    return subprocess.run(
+        command, cwd=directory, capture_output=True, text=True, timeout=200, check=False
+    )
 
-    def succeed(*command: str) -> None:
-        done = run(*command)
-        assert done.returncode == 0, done.stdout + done.stderr
 
-    if not shutil.which("npm") or run("node", "--version").stdout < "v18":
+def succeed(directory: Path, *command: str) -> None:
+    done = run(directory, *command)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+@pytest.fixture(scope="module")
+def project(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """A directory in which the package, React and Vite are installed."""
+    directory = tmp_path_factory.mktemp("react")
+    if not shutil.which("npm") or run(directory, "node", "--version").stdout < "v18":
         pytest.skip("needs npm, and Node.js 18")
-    (tmp_path / "package.json").write_text('{"type": "module"}')
-    succeed("npm", "pack", str(ROOT / "runtime/web"))
-    (archive,) = tmp_path.glob("leftfold-*.tgz")
+    (directory / "package.json").write_text('{"type": "module"}')
+    succeed(directory, "npm", "pack", str(ROOT / "runtime/web"))
+    (archive,) = directory.glob("leftfold-*.tgz")
     quick = (
         "--no-audit",
         "--no-fund",
@@ -92,27 +102,34 @@ def test_a_react_app_is_checked_built_and_run(
         "--fetch-retries=0",
         "--fetch-timeout=30000",
     )
-    if (installed := run("npm", "install", *quick, *PACKAGES)).returncode:
+    if (installed := run(directory, "npm", "install", *quick, *PACKAGES)).returncode:
         pytest.skip(f"needs the npm registry: {installed.stderr[-200:]}")
-    succeed("npm", "install", *quick, str(archive))
-    (tmp_path / "main.tsx").write_text(MAIN)
-    (tmp_path / "mistakes.ts").write_text(MISTAKES)
-    (tmp_path / "index.html").write_text(
+    succeed(directory, "npm", "install", *quick, str(archive))
+    return directory
+
+
+@pytest.mark.campaign
+def test_a_react_app_is_checked_built_and_run(
+    project: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (project / "main.tsx").write_text(MAIN)
+    (project / "mistakes.ts").write_text(MISTAKES)
+    (project / "index.html").write_text(
         '<main></main><script type="module" src="/main.tsx"></script>'
     )
     monkeypatch.chdir(APPS)
-    assert call(["types", "whispers:app", "--output", str(tmp_path / "app.d.ts")]) == 0
+    assert call(["types", "whispers:app", "--output", str(project / "app.d.ts")]) == 0
     for files, paths in (
         (["main.tsx", "mistakes.ts"], {"leftfold": ["./app.d.ts"]}),
         (["main.tsx"], {}),
     ):
         config = {"compilerOptions": OPTIONS | {"paths": paths}, "files": files}
-        (tmp_path / "tsconfig.json").write_text(json.dumps(config))
-        succeed("node_modules/.bin/tsc")
+        (project / "tsconfig.json").write_text(json.dumps(config))
+        succeed(project, "node_modules/.bin/tsc")
     monkeypatch.setenv("NODE_ENV", "development")  # Only then does StrictMode run effects twice.
-    succeed("node_modules/.bin/vite", "build")
+    succeed(project, "node_modules/.bin/vite", "build")
 
-    options = ("--static", str(tmp_path / "dist"), "--caller", "whispers:who")
+    options = ("--static", str(project / "dist"), "--caller", "whispers:who")
     with (
         replica(tmp_path / "data", "whispers:app") as running,
         web_server(tmp_path, f"127.0.0.1:{running.port}", *options, app="whispers:app") as server,
@@ -124,5 +141,27 @@ def test_a_react_app_is_checked_built_and_run(
         page.wait("shown.textContent === 'live|ann|hall|1|hall:hi|Rejected'")
         page.run("move.click()")
         page.wait("shown.textContent === 'live|ann|attic|empty|hall:hi|'")
+
+        assert page.errors == []
+
+
+@pytest.mark.campaign
+def test_the_component_of_the_guide_shows_the_price(project: Path, tmp_path: Path) -> None:
+    save_files(tmp_path)
+    (component,) = examples("jsx")
+    (root := project / "guide").mkdir()
+    (root / "lot.jsx").write_text(component)
+    (root / "main.jsx").write_text(GUIDE_MAIN)
+    (root / "index.html").write_text('<main></main><script type="module" src="/main.jsx"></script>')
+    (root / "vite.config.js").write_text('export default { esbuild: { jsx: "automatic" } };')
+    succeed(project, "node_modules/.bin/vite", "build", "guide")
+
+    with lamps(tmp_path, "--static", str(root / "dist")) as server, browser() as chromium:
+        page = chromium.open(server.url)
+        page.wait("document.body.innerText.trim() === '(live)'")
+        page.run("bid(300)")
+        page.wait("document.body.innerText.trim() === '300 (live)'")
+        page.run("bid(400)")  # The subscription precedes this one for certain.
+        page.wait("document.title === 'a guest leads'")
 
         assert page.errors == []

@@ -1,0 +1,66 @@
+"""The page and the scripts of docs/guides/browsers.md, in Chromium. test_npm_package.py runs its
+React component."""
+
+import runpy
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import jwt
+import pytest
+from browser import Browser, browser
+from browsers_guide import examples, lamps, save_files
+
+
+@pytest.fixture(scope="module")
+def chromium() -> Iterator[Browser]:
+    with browser() as running:
+        yield running
+
+
+def test_the_page_bids_on_a_lamp(chromium: Browser, tmp_path: Path) -> None:
+    save_files(tmp_path)
+    with lamps(tmp_path) as server:
+        page = chromium.open(server.url)
+        for cents in (0, 100):
+            page.wait(f"price.value === '{cents}'")
+            page.run("bid.click()")
+        page.wait("price.value === '200' && news.textContent === 'a guest bid 200'")
+
+        assert page.errors == []
+        chromium.close(page)
+
+
+def test_a_user_logs_in_with_a_token_and_withdraws_by_leaving(
+    chromium: Browser, tmp_path: Path
+) -> None:
+    presence, login = examples("js")
+    save_files(tmp_path)
+    secret = runpy.run_path(str(tmp_path / "login.py"))["SECRET"]
+    (tmp_path / "pages/blank.html").write_text("<!doctype html>")
+    with lamps(tmp_path, "--caller", "login:who", "--grace-s", "1") as server:
+        pages = {}
+        for cents, user in ((100, "bob"), (200, "ann")):
+            token = jwt.encode({"sub": user, "exp": time.time() + 3_600}, secret)
+            (tmp_path / "pages/token").write_text(token)
+            pages[user] = chromium.open(f"{server.url}/blank.html")
+            caller = pages[user].run(
+                f"""(async () => {{
+                  const {{ connect }} = await import("/leftfold.js");
+                  {login}
+                  await app.Lot("lamp").ask("bid", {{ cents: {cents} }});
+                  app.Lot("lamp").live("price", {{}}, cents => {{ window.price = cents; }});
+                  window.app = app;
+                  return app.caller;
+                }})()"""
+            )
+            assert caller == user
+        pages["bob"].wait("window.price === 200")
+        assert (
+            pages["ann"].run(f"(async () => {{ {presence} return typeof cancel; }})()")
+            == "function"
+        )
+        chromium.close(pages["ann"])
+
+        pages["bob"].wait("window.price === 100")
+        chromium.close(pages["bob"])
