@@ -99,7 +99,7 @@ def test_what_is_wrong_is_a_problem_with_a_sentence(server: RunningWebServer) ->
     trapped = called(server, "GET", "/query/OrderBook/BTC/DepthOf", Host="trap.example:8081")
 
     assert ask(server, "Limit", order_id="x")[0] == 400
-    assert ask(server, "Nothing")[1]["detail"].startswith("OrderBook takes no command Nothing")
+    assert ask(server, "Nothing")[1]["detail"].startswith("OrderBook has no command Nothing")
     assert called(server, "GET", "/query/OrderBook/none/DepthOf")[0] == 404
     assert called(server, "GET", "/nowhere")[0] == 404
     assert [elsewhere[0], trapped[0]] == [403, 403]
