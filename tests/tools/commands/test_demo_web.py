@@ -44,7 +44,7 @@ def test_somebody_trades_and_kills_the_leader(tmp_path: Path) -> None:
             page.wait("document.querySelectorAll('#buys .level').length > 3")
             for side in ("buys", "sells"):
                 click_a_price_while_it_changes(page, side)
-            page.run("price.value = ''; price.oninput(); document.activeElement.blur()")
+            page.run("document.activeElement.blur()")
             page.call("Input.dispatchKeyEvent", type="keyDown", key="b", text="b")
             page.wait("answer.textContent.startsWith('Bought')")
             term = page.run("replicas.textContent")
