@@ -84,7 +84,7 @@ async def _from_iterable(
         if not batch.room:
             await batch.requests[0]
         if added:
-            await asyncio.sleep(0)  # They are sent now, and other tasks get their turn.
+            await asyncio.sleep(0)  # They are sent now, and other tasks can run.
         # Once one has timed out, the rest of the input is not made to wait one by one.
         is_late = batch.requests[0].overdue
         yield batch.take()

@@ -120,7 +120,7 @@ class Client(ClusterClient):
         if self.session.dead is None:
             self.session.expire(ClientClosed("the client was closed"))
         self._deadlines.set(inf)
-        # Pending calls record their outcome in the next turn of the event loop.
+        # Pending calls record their outcome in the event loop's next iteration.
         await asyncio.sleep(0)
         self._stop_recording()
 
@@ -423,7 +423,7 @@ class Client(ClusterClient):
             self._flush_soon()
             await link.greeted
         while not link.lost.done():
-            why, ping, check_s = self._liveness.look(
+            why, ping, check_s = self._liveness.check(
                 loop.time(),
                 waiting=self.session.is_waiting,
                 listening=len(self.session.subscriptions) > 0,
@@ -454,7 +454,7 @@ class Client(ClusterClient):
             self._opened.set()
         self._in_step = False
         if session.woken and not self._flushing:
-            # Resume the tasks now: their next requests leave one turn of the event loop earlier.
+            # Resume the tasks now: their next requests leave one loop iteration earlier.
             loop.call_soon(self._flush_again)
             self._flushing = True
             try:
@@ -471,7 +471,7 @@ class Client(ClusterClient):
         self._flush_soon()
 
     def _flush_soon(self) -> None:
-        """Send all requests from this turn of the event loop in one write."""
+        """Send all requests from this iteration of the event loop in one write."""
         if not self._flushing:
             call_soon = asyncio.get_running_loop().call_soon
             call_soon(self._flush)

@@ -451,7 +451,7 @@ class BlockingClient(ClusterClient):
             if now_s >= self._greet_by_s:
                 raise _Leave(failover.NO_GREETING)
             return self._greet_by_s - now_s
-        why, ping, check_s = self._liveness.look(
+        why, ping, check_s = self._liveness.check(
             now_s, waiting=self.session.is_waiting, listening=len(self.session.subscriptions) > 0
         )
         if why:

@@ -25,10 +25,10 @@ struct request {
 
 extern PyTypeObject *request_type;
 
-static inline void replace(PyObject **place, PyObject *value)
+static inline void replace(PyObject **field, PyObject *value)
 {
-    PyObject *old = *place;
-    *place = Py_XNewRef(value);
+    PyObject *old = *field;
+    *field = Py_XNewRef(value);
     Py_XDECREF(old);
 }
 

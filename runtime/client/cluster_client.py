@@ -221,9 +221,9 @@ class ClusterClient:
 
     def _unopened(self) -> ClientError:
         """No session was opened in time."""
-        refusal = self.session.hindrance
+        refusal = self.session.open_refusal
         if refusal is None:
-            return Disconnected(f"No leftfold answers at {self._addresses.report()}")
+            return Disconnected(f"No replica answers at {self._addresses.report()}")
         failure = DiskFull if refusal.reason == DISK_FULL else Disconnected
         return failure(f"No session was opened at {self._addresses.report()}: {why(refusal)}")
 

@@ -359,7 +359,7 @@ class EventFilter:
             if declared and emitted not in declared.emits:
                 raise TypeError(f"{actor!r} does not emit {emitted.__qualname__}: see its `emits=`")
         if declared is None and key is not None:
-            raise TypeError("whose key is it? Give the actor's class as well, with actor=")
+            raise TypeError("key= needs the actor's class too: pass it as actor=")
         kind = declared.key if declared else bytes
         encoded = b"" if key is None else encode_key(kind, key)
         actor_type = (declared.id or 0) if declared else 0

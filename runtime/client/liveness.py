@@ -49,7 +49,7 @@ class Liveness:
         self._waiting_s = None
         self._stalled_s = 0.0
 
-    def look(
+    def check(
         self, now_s: float, *, waiting: bool, listening: bool = False
     ) -> tuple[str, bool, float]:
         """Why to leave (empty: stay), whether to ping, and how long until the next check.

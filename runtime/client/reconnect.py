@@ -35,7 +35,7 @@ ADDRESSES_MAX = 64
 def parse(addresses: "str | Iterable[str | Address]") -> tuple[Address, ...]:
     """`"127.0.0.1:7700,127.0.0.2:7700"`, or a list of such addresses or of (host, port)."""
     listed = addresses.split(",") if isinstance(addresses, str) else list(addresses)
-    parsed = tuple(dict.fromkeys(parse_address(one) for one in listed))
+    parsed = tuple(dict.fromkeys(parse_address(address) for address in listed))
     if not parsed or len(parsed) > ADDRESSES_MAX:
         raise OperatorError(f"A client needs from 1 to {ADDRESSES_MAX} addresses; give host:port.")
     return parsed
@@ -67,7 +67,7 @@ class Addresses:
 
     @property
     def several(self) -> bool:
-        """Whether there is another one to go to."""
+        """Whether there is another address to try."""
         return len(self.known) > 1
 
     @property
@@ -77,7 +77,7 @@ class Addresses:
 
     def next(self, now_s: float) -> tuple[Address, float]:
         """The address to try now, and how long to pause first."""
-        assert self.known, "nothing is left to be tried"
+        assert self.known, "no address is left to try"
         pause_s = 0.0
         if self._attempts and self._attempts % len(self.known) == 0:
             pause_s = self.pause_s()
@@ -86,7 +86,7 @@ class Addresses:
         if hinted is not None and not self._is_cold(hinted, now_s):
             self.current = hinted
         else:
-            self.current = self._next_in_turn(now_s)
+            self.current = self._next_available(now_s)
         return self.current, pause_s
 
     def pause_s(self) -> float:
@@ -147,13 +147,13 @@ class Addresses:
 
     def report(self) -> str:
         """Each address's last failure, as part of an error message."""
-        addresses = [*self.known, *(one for one in self.why if one not in self.known)]
+        addresses = [*self.known, *(address for address in self.why if address not in self.known)]
         return "; ".join(
-            f"{address_text(one)}{': ' + self.why[one] if one in self.why else ''}"
-            for one in addresses
+            f"{address_text(address)}{': ' + self.why[address] if address in self.why else ''}"
+            for address in addresses
         )
 
-    def _next_in_turn(self, now_s: float) -> Address:
+    def _next_available(self, now_s: float) -> Address:
         """The next address that is not being avoided, or else the one that is available soonest."""
         order = [
             self.known[(self._at + offset) % len(self.known)] for offset in range(len(self.known))

@@ -26,7 +26,7 @@ from .errors import BadRequest, ClientError, Forbidden, NoSuchActor, UnknownMess
 
 Reply = TypeVar("Reply")
 Report = Callable[[str, str], None]
-"""Tells the operator (level, sentence); the levels are "info" and "warning"."""
+"""Tells the operator (level, message); the levels are "info" and "warning"."""
 
 RETRY_S = 0.25
 POLL_FIRST_S, POLL_MAX_S = 0.002, 0.05

@@ -85,7 +85,7 @@ static int has_identity(const struct core *self)
 
 enum admission { FAILED, ADMITTED, NO_ROOM, UNSENDABLE };
 
-static enum admission give_number(struct core *self, struct request *request)
+static enum admission assign_number(struct core *self, struct request *request)
 {
     struct lane *lane = lane_of(self, request->is_query);
     if (request->settled || request->number)
@@ -117,7 +117,7 @@ static PyObject *core_submit(struct core *self, PyObject *argument)
         return NULL;
     PyObject *backlog = lane_of(self, request->is_query)->backlog;
     int is_dead = self->dead && self->dead != Py_None;
-    enum admission admission = PyList_Size(backlog) && !is_dead ? NO_ROOM : give_number(self, request);
+    enum admission admission = PyList_Size(backlog) && !is_dead ? NO_ROOM : assign_number(self, request);
     if (admission == FAILED || (admission != ADMITTED && PyList_Append(backlog, argument) < 0))
         return NULL;
     return admission == UNSENDABLE ? PyObject_CallMethodObjArgs((PyObject *)self, admit_name, NULL) : Py_NewRef(Py_None);
@@ -132,7 +132,7 @@ static PyObject *core_admit(struct core *self, PyObject *Py_UNUSED(unused))
         Py_ssize_t at = 0;
         while (at < PyList_Size(backlog) && admission == ADMITTED) {
             request = as_request(PyList_GetItem(backlog, at));
-            admission = request ? give_number(self, request) : FAILED;
+            admission = request ? assign_number(self, request) : FAILED;
             at += admission == ADMITTED;
         }
         if (admission == FAILED)
@@ -204,8 +204,8 @@ static uint8_t *put_frame(struct core *self, struct request *request, uint8_t *a
 /* NULL without an exception if the request was answered meanwhile, on an earlier connection. */
 static struct request *pending_request(const struct lane *lane, PyObject *number)
 {
-    PyObject *found = number ? PyDict_GetItemWithError(lane->pending, number) : NULL;
-    return found ? as_request(found) : NULL;
+    PyObject *request = number ? PyDict_GetItemWithError(lane->pending, number) : NULL;
+    return request ? as_request(request) : NULL;
 }
 
 static PyObject *core_frame(struct core *self, PyObject *const *arguments, Py_ssize_t argument_count)

@@ -64,7 +64,7 @@ class Session(SessionCore):
     id, caller       the session, and for whom it is opened (UTF-8; handlers see it)
     opened           whether commands and queries may be sent
     dead             the error that ended the session, or None
-    last_request     the highest number given out
+    last_request     the highest number assigned
     answered         all requests up to this one are answered
     replies          the count of answers of any kind, which shows whether the cluster makes progress
     woken            requests that `take` has completed while an asyncio task awaits them
@@ -87,11 +87,11 @@ class Session(SessionCore):
         """Set if an earlier process opened the session."""
         self.refusal: frames.Refused | None = None
         """The cluster refused for now: nothing is sent before `retry()` or a reconnect."""
-        self.hindrance: frames.Refused | None = None
-        """Why the session is not open yet: what was refused last."""
-        self._entered = False
+        self.open_refusal: frames.Refused | None = None
+        """The last refusal, while the session is not open yet."""
+        self._open_confirmed = False
         """OPEN was answered: requests may go out."""
-        self._found = False
+        self._probed = False
         """The probe of a resumed session was answered."""
         self.ids: dict[str, int] = {}
         """The ids assigned to names. A cluster never changes one."""
@@ -193,7 +193,7 @@ class Session(SessionCore):
         return request.why
 
     def forget_query(self, number: int) -> None:
-        """Nobody waits for this query any more."""
+        """The caller no longer waits for this query."""
         self._queries.pop(number, None)
 
     def subscribe(
@@ -227,18 +227,18 @@ class Session(SessionCore):
         self._key_bytes_max = min(KEY_BYTES_MAX, welcome.frame_bytes_max // 4)
         if self.opened:
             self.subscriptions.start()
-        elif not self._entered:
-            self._enter()
+        elif not self._open_confirmed:
+            self._request_open()
 
-    def _enter(self) -> None:
-        if self.resumption is not None and not self._found:
+    def _request_open(self) -> None:
+        if self.resumption is not None and not self._probed:
             self._out.append(frames.command(NO_MESSAGE, self.id, PROBE, 1, b"", b""))
         else:
-            # Never again once it is known to be open: a forgotten session would come back empty.
+            # Never resent once it is confirmed: an expired session would be recreated empty.
             self._out.append(frames.open_session(self.id, self.caller))
 
     def disconnected(self) -> None:
-        """The connection is gone: everything unanswered has to be sent again.
+        """The connection is lost: everything unanswered has to be sent again.
 
         It also repairs what an interrupt in the middle of any other method may have left.
         """
@@ -265,7 +265,7 @@ class Session(SessionCore):
         if self.refusal is not None or not self.connected_now:
             return b""
         out, keys = self._out, self._keys
-        if self._entered and not (self.opened and self.subscriptions.starting):
+        if self._open_confirmed and not (self.opened and self.subscriptions.starting):
             # While refused requests wait to be sent again, a new one would only be out of order.
             if self._unsent and not self._returned and not keys.waiting:
                 out.append(self._frame(False, keys.accepted))
@@ -284,7 +284,7 @@ class Session(SessionCore):
         self._out.append(self._keys.ask(request, self.id, self._last_query))
 
     def retry(self) -> None:
-        """The back-off is over: send what the cluster had refused."""
+        """The backoff is over: send what the cluster had refused."""
         self.refusal = None
         self._send_returned()
 
@@ -398,14 +398,14 @@ class Session(SessionCore):
             self._early.discard(self.answered)
 
     def _take_opened(self, reply: frames.Reply) -> None:
-        if self._entered:
+        if self._open_confirmed:
             return
         if reply.status != Status.OK:
             self.expire(failure_of(reply))
             return
         self.last_request = self.answered = reply.last_request
         self._answered_index, self._answered_ordinal = reply.index, reply.ordinal
-        self._entered = True
+        self._open_confirmed = True
         if self.resumption is None:
             self._open()
             return
@@ -415,17 +415,17 @@ class Session(SessionCore):
         self._continue_resuming()
 
     def _take_probed(self, reply: frames.Reply) -> None:
-        if self._found or self.resumption is None:
+        if self._probed or self.resumption is None:
             return
         if reply.status == Status.OUT_OF_ORDER:
-            self._found = True
-            self._enter()
+            self._probed = True
+            self._request_open()
         else:
             self.expire(SessionExpired("the cluster has forgotten this session"))
 
     def _open(self) -> None:
         self.opened = True
-        self.hindrance = None
+        self.open_refusal = None
         self.subscriptions.start()
 
     # Resuming
@@ -528,8 +528,8 @@ class Session(SessionCore):
 
     def _take_refused(self, frame: frames.Refused) -> None:
         kind = frame.refused_type
-        if kind == SlotType.COMMAND and frame.request == PROBE and not self._found:
-            self._enter()
+        if kind == SlotType.COMMAND and frame.request == PROBE and not self._probed:
+            self._request_open()
         elif kind == SlotType.COMMAND:
             request = self._commands.get(frame.request)
             if request is None or not request.in_flight:
@@ -561,18 +561,18 @@ class Session(SessionCore):
         elif kind == SlotType.SUBSCRIBE:
             if not self.subscriptions.ask_again(frame.request):
                 return
-        elif kind == SlotType.OPEN and not self._entered:
-            self._enter()
+        elif kind == SlotType.OPEN and not self._open_confirmed:
+            self._request_open()
         else:
             return
         self.refusal = frame
-        self.hindrance = None if self.opened else frame
+        self.open_refusal = None if self.opened else frame
 
 
 def why(refusal: frames.Refused) -> str:
-    """A refusal as a sentence; the hint of NOT_LEADER is an address."""
-    sentence = WHY.get(refusal.reason, f"the replica refused (reason {refusal.reason})")
-    return refusal.hint if refusal.hint and refusal.reason != NOT_LEADER else sentence
+    """A refusal as a message; the hint of NOT_LEADER is an address."""
+    reason = WHY.get(refusal.reason, f"the replica refused (reason {refusal.reason})")
+    return refusal.hint if refusal.hint and refusal.reason != NOT_LEADER else reason
 
 
 def _own(number: int, settle: Settle, body: bytes = b"", version: int = 0) -> Request:

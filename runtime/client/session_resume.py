@@ -21,7 +21,7 @@ the session, so its first and its last request carry a memo of them, which the c
 their reply.
 
 If the earlier process had several commands in flight, a later one may have been applied without an
-earlier one. Two processes must not use one session at the same time. session.py carries out the
+earlier one. Two processes must not use one session at the same time. session.py performs the
 steps.
 """
 

@@ -21,6 +21,7 @@ recent_outputs.py     the last outputs, kept for comparison with other replicas
 culprits.py           finds the actor behind a difference between replicas
 failure_reports.py    tells operators which handlers fail
 quarantine_reports.py tells operators which actors are quarantined
+invariant_check.py    checks the app's invariants after a snapshot
 forked_child.py       a fork that works on the state as it was, and yields the cores to logic
 snapshot_child.py     the fork that writes a snapshot
 digest_child.py       the fork that digests the whole state

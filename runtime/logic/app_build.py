@@ -24,22 +24,22 @@ from .load_app import settings_of
 def build_of(app: App, module: str | None = None) -> Build:
     """The build of an app. `module` is the module of the `App` object, if its code is part of the
     build."""
-    build = _named(app, module)
+    build = _build_by_name(app, module)
     return build.with_entropy() if app.needs_entropy else build
 
 
-def _named(app: App, module: str | None) -> Build:
+def _build_by_name(app: App, module: str | None) -> Build:
     settings = settings_of(app).values
     if settings:  # The same code answers differently with other settings.
-        both = json.dumps([app.build or code_hash(app, module), settings], sort_keys=True)
-        return Build((blake2b(both.encode(), digest_size=DIGEST_BYTES).hexdigest(),))
+        identity = json.dumps([app.build or code_hash(app, module), settings], sort_keys=True)
+        return Build((blake2b(identity.encode(), digest_size=DIGEST_BYTES).hexdigest(),))
     if app.build is not None:
         return Build((app.build,))
     code = Code()
-    found = code_hash(app, module, code)
+    name = code_hash(app, module, code)
     if code.has_schedules or not is_as_in_c87f290(app):
-        return Build((found,))
+        return Build((name,))
     try:
-        return Build((found, first_name(app, module)))
+        return Build((name, first_name(app, module)))
     except OperatorError:  # Such a release runs this app only with App(build=...).
-        return Build((found,))
+        return Build((name,))

@@ -48,18 +48,20 @@ class ArchiveFinder(MetaPathFinder, InspectLoader):
     def uses_files(self) -> bool:
         """Whether the build needs a directory."""
         own = (
-            one.text for name, one in self.archive.modules.items() if not name.startswith(f"{OWN}.")
+            module.text
+            for name, module in self.archive.modules.items()
+            if not name.startswith(f"{OWN}.")
         )
         return bool(self.archive.extras.files) or any(map(USES_FILES.search, own))
 
-    def write(self, parent: Path, today: Mapping[str, Path]) -> None:
+    def write(self, parent: Path, current_files: Mapping[str, Path]) -> None:
         """Make the build's directory within `parent`, which is empty. Raises OSError."""
         root = parent / self._label
         contents = {
-            self._file(name): one.text.encode() for name, one in self.archive.modules.items()
+            self._file(name): module.text.encode() for name, module in self.archive.modules.items()
         }
         contents = self.archive.extras.files | contents
-        for name in (*contents, *today):
+        for name in (*contents, *current_files):
             path = root / name
             if name_within(root, path) is None:
                 raise OSError(f"{name!r} is not within the build")
@@ -67,7 +69,7 @@ class ArchiveFinder(MetaPathFinder, InspectLoader):
             if name in contents:
                 path.write_bytes(contents[name])
             else:
-                path.symlink_to(os.path.abspath(today[name]))
+                path.symlink_to(os.path.abspath(current_files[name]))
         self.root = root
 
     def kept_file(self, path: Path) -> Path | None:

@@ -1,7 +1,7 @@
 """Checks that this build of the app may replay entries of a build whose sources the log does not
 have.
 
-Another build may answer differently, and what clients were answered must stay true. So such entries
+Another build may reply differently, and the replies that clients got must stay true. So such entries
 are refused before a handler sees the first of them, unless the operator has accepted that. The
 build of an entry is named by the preceding TERM_START (build_names.py); for the first ones after a
 snapshot it is the snapshot's. Logs from before builds were recorded name none, and fit any build.
@@ -50,6 +50,6 @@ class BuildCheck:
             return ""
         self.warning = (
             f"Entry {index} and those after it were written under build {self.build} and are replayed under build "
-            f"{self.own}, as accepted: clients may have been answered otherwise."
+            f"{self.own}, as accepted: clients may have received different replies."
         )
         return self.warning

@@ -73,7 +73,7 @@ class BuildLoader:
     """The data files for which the log has no room."""
     scratch: Path | None = field(default=None, kw_only=True)
     """Where builds from the log get their directories; by default a temporary one."""
-    _today: dict[str, Path] = field(factory=dict[str, Path], init=False)
+    _current_files: dict[str, Path] = field(factory=dict[str, Path], init=False)
     """The files of the offered build, which stand in for those that the log does not keep."""
     _decimal: DecimalContext | None = field(default=None, init=False)
     """The recorded context with which the offered code runs."""
@@ -103,7 +103,7 @@ class BuildLoader:
         try:
             archive = SourceArchive.of(app, name, directory)
             loader._offered_modules, loader._decimal = set(archive.modules), archive.extras.decimal
-            loader._today = archive.found.wanted | archive.found.beside
+            loader._current_files = archive.local_files.wanted | archive.local_files.others
             archive, loader.omitted = archive.with_files(bytes_max)
             packed = archive.pack(bytes_max)
         except OperatorError as error:
@@ -118,9 +118,9 @@ class BuildLoader:
         return loader
 
     def _try(self, build: Build, archive: SourceArchive) -> str:
-        """Why the App that its archive gives is not the offered one; empty if it is."""
+        """Why the App in the archive differs from the offered one; empty if it does not."""
         try:
-            again = self._import(build, archive)
+            reimported = self._import(build, archive)
         except ImportError as error:
             return f"its modules cannot be imported from their sources alone: {error}"
         finally:
@@ -128,8 +128,8 @@ class BuildLoader:
                 shutil.rmtree(self.scratch, ignore_errors=True)
         if self._unkept_reads:
             return f"its modules read {self._unkept_reads[0]} while they are imported"
-        if again.schema_json() != self.app.schema_json():
-            return "its classes are others when it is imported a second time"
+        if reimported.schema_json() != self.app.schema_json():
+            return "its classes differ when it is imported a second time"
         return ""
 
     @staticmethod
@@ -157,7 +157,7 @@ class BuildLoader:
             return self.app
         if last is not None and last.build.can_run(build):
             self._enter(last.finder)
-            _put_back(last.modules)
+            _restore_modules(last.modules)
             self._loaded = last
             return last.app
         try:
@@ -224,7 +224,7 @@ class BuildLoader:
             if name is None and INSTALLED.isdisjoint(path.parts):
                 self._unkept_reads.append(path)
             elif name is not None and path.is_symlink():
-                self._unkept_reads.append(self._today.get(name, path))
+                self._unkept_reads.append(self._current_files.get(name, path))
         return app
 
     def _write(self, finder: ArchiveFinder) -> None:
@@ -233,18 +233,20 @@ class BuildLoader:
             if self.scratch is not None:
                 with suppress(OSError):  # The replica's disk may be full.
                     self.scratch.mkdir(exist_ok=True)
-                    finder.write(Path(tempfile.mkdtemp(dir=self.scratch.absolute())), self._today)
+                    finder.write(
+                        Path(tempfile.mkdtemp(dir=self.scratch.absolute())), self._current_files
+                    )
                     return
             self.scratch = Path(tempfile.mkdtemp(prefix="leftfold-builds-"))
             weakref.finalize(self, shutil.rmtree, self.scratch, ignore_errors=True)
-            finder.write(Path(tempfile.mkdtemp(dir=self.scratch)), self._today)
+            finder.write(Path(tempfile.mkdtemp(dir=self.scratch)), self._current_files)
         except OSError as error:
             raise ImportError(f"its files cannot be written: {error}") from error
 
     def _enter(self, finder: "ArchiveFinder") -> None:
         """Remove the offered build's modules, and make `import` ask this finder first."""
         archive = finder.archive
-        self._modules = _take_away(
+        self._modules = _remove_modules(
             {*self._offered_modules, *archive.modules, *archive.data_packages}
         )
         self._context = getcontext()
@@ -259,7 +261,7 @@ class BuildLoader:
         if self._finder is None:
             return
         sys.meta_path.remove(self._finder)
-        modules = _take_away(self._finder.imported)
+        modules = _remove_modules(self._finder.imported)
         if self._loaded is not None:
             self._loaded.modules = modules
             self._last = self._loaded
@@ -268,22 +270,22 @@ class BuildLoader:
         self._finder = self._loaded = None
         setcontext(self._context)
         use_settings(self._settings)
-        _put_back(self._modules)
+        _restore_modules(self._modules)
         self._modules = {}
 
 
-def _take_away(names: set[str]) -> dict[str, ModuleType]:
+def _remove_modules(names: set[str]) -> dict[str, ModuleType]:
     """Remove modules from those that `import` finds, and from the packages that stay."""
-    taken = {name: sys.modules.pop(name) for name in names if name in sys.modules}
-    for name in taken:
+    removed = {name: sys.modules.pop(name) for name in names if name in sys.modules}
+    for name in removed:
         package, _, last = name.rpartition(".")
         if package in sys.modules:
             vars(sys.modules[package]).pop(last, None)
-    return taken
+    return removed
 
 
-def _put_back(modules: dict[str, ModuleType]) -> None:
-    """Undo `_take_away`."""
+def _restore_modules(modules: dict[str, ModuleType]) -> None:
+    """Undo `_remove_modules`."""
     sys.modules.update(modules)
     for name, module in modules.items():
         package, _, last = name.rpartition(".")
@@ -295,19 +297,19 @@ def _resolve_annotations(app: App, names: Collection[str]) -> None:
     """Resolve the string annotations of all classes in these modules. Resolving them later would
     look in `sys.modules`, which may hold another build by then."""
     # Functions may have made the classes that the App knows.
-    found: list[object] = [actor.cls for actor in app.actor_types.values()]
-    found += app.messages.values()
+    pending: list[object] = [actor.cls for actor in app.actor_types.values()]
+    pending += app.messages.values()
     for name in names:
         if name in sys.modules:
-            found += vars(sys.modules[name]).values()
+            pending += vars(sys.modules[name]).values()
     done: set[type] = set()
-    while found:
-        cls = found.pop()
+    while pending:
+        cls = pending.pop()
         if not isinstance(cls, type) or cls.__module__ not in names or cls in done:
             continue
         done.add(cls)
-        found += vars(cls).values()
-        with suppress(Exception):  # A type for the type checker alone, which no message has.
+        pending += vars(cls).values()
+        with suppress(Exception):  # It is defined only for type checkers, so no message uses it.
             hints = get_type_hints(cls, include_extras=True)
             cls.__annotations__ = {name: hints[name] for name in get_annotations(cls)}
 

@@ -6,7 +6,7 @@ they import from the same directory, at any depth, including `import` within fun
 that were imported by computed names while the app was loaded.
 
 The hash does not depend on comments, docstrings, formatting, file names and locations, the order of
-adjacent imports, leftfold's own code, or the version of Python. A module is identified by its place
+adjacent imports, leftfold's own code, or the version of Python. A module is identified by its position
 among the imports, and not by its name: the one that is needed first is number 1.
 
 The hash does not cover libraries outside of the app's directory, compiled modules, files that the
@@ -56,13 +56,13 @@ c87f290 go into first_parts.json.xz: see first_release/rebuild.py."""
 LIBRARIES = {f"{OWN}.actors.cache": "lupa"}
 """Libraries that affect these apps' answers. Their presence and versions are hashed too."""
 INSTALLED = frozenset(("site-packages", "dist-packages"))
-UNSAID = frozenset(("ctx", "kind", "type_comment", "type_ignores"))
+IGNORED_FIELDS = frozenset(("ctx", "kind", "type_comment", "type_ignores"))
 """Fields of a syntax tree that do not affect what the code does, or that follow from others."""
 
 
 def code_hash(app: App, module: str | None = None, code: "Code | None" = None) -> str:
-    """The hash of an app's code. `module` is the module of the `App` object, if it counts too.
-    Afterwards `code` holds the modules that count."""
+    """The hash of an app's code. `module` is the module of the `App` object, if it is hashed too.
+    Afterwards `code` holds the modules that were hashed."""
     code = code or Code()
     digest = blake2b(app.schema_json(), digest_size=DIGEST_BYTES)
     for name in dict.fromkeys((*((module,) if module else ()), *_modules_of(app))):
@@ -160,7 +160,7 @@ class Source:
         parts = self.name.split(".")
         return parts if self.file.name == "__init__.py" else parts[:-1]
 
-    def beside(self, name: str) -> "Source | None":
+    def sibling(self, name: str) -> "Source | None":
         """The module that this one imports by that name, if it belongs to the app."""
         file = None if name.partition(".")[0] in ("", OWN) else self.place.find(name)
         return None if file is None else Source(name, file, self.place)
@@ -183,7 +183,7 @@ class Code:
         file = Path(module.__file__ or "")
         if file.suffix != ".py" or not file.is_file():
             raise OperatorError(
-                f"Module {module.__name__} has no source from which its build could be told: give the app a build, "
+                f"Module {module.__name__} has no source to compute its build from: give the app a build, "
                 'App(build="..."), and another one whenever its code changes.'
             )
         name = file.stem if module.__name__ == "__main__" else module.__name__
@@ -218,7 +218,7 @@ class Code:
         """Add the packages that Python runs before the module, except those without statements."""
         parts = source.name.split(".")
         for end in range(1, len(parts)):
-            package = source.beside(".".join(parts[:end]))
+            package = source.sibling(".".join(parts[:end]))
             if package is not None and _statements(package.file):
                 self._number(package)
 
@@ -239,32 +239,32 @@ class Code:
         """Statements as words, which are the same for equal syntax trees on every version of
         Python."""
         # Without recursion: a sum of a thousand terms is a thousand nodes deep.
-        waiting: list[object] = [statements]
-        while waiting:
-            found = waiting.pop()
-            if isinstance(found, ast.AST):
-                self.has_schedules |= _is_schedule(found)
-                yield f"({type(found).__name__}"
-                waiting.append(")")
-                for name, value in reversed([*ast.iter_fields(found)]):
-                    if name in UNSAID:
+        stack: list[object] = [statements]
+        while stack:
+            node = stack.pop()
+            if isinstance(node, ast.AST):
+                self.has_schedules |= _is_schedule(node)
+                yield f"({type(node).__name__}"
+                stack.append(")")
+                for name, value in reversed([*ast.iter_fields(node)]):
+                    if name in IGNORED_FIELDS:
                         continue
-                    if isinstance(found, ast.Constant):
+                    if isinstance(node, ast.Constant):
                         value = _constant(value)
                     elif isinstance(value, list):
-                        value = _that_act(cast(list[object], value), found)
+                        value = _significant(cast(list[object], value), node)
                     if value not in (None, []):  # Later Pythons have fields that earlier ones lack.
-                        waiting += (value, name)
-            elif isinstance(found, list):
+                        stack += (value, name)
+            elif isinstance(node, list):
                 parts: list[object] = ["["]
-                for imports, run in groupby(cast(list[object], found), _imports):
+                for imports, run in groupby(cast(list[object], node), _imports):
                     if imports:
                         parts += self._imported(source, run)
                     else:
                         parts += run
-                waiting += ("]", *reversed(parts))
+                stack += ("]", *reversed(parts))
             else:
-                yield str(found)
+                yield str(node)
 
     def _imported(self, source: Source, run: Iterator[Any]) -> Iterator[str]:
         """The names that adjacent imports bind, in alphabetical order, each with what it refers
@@ -279,15 +279,15 @@ class Code:
             for alias in statement.names:
                 name = alias.asname or alias.name
                 bound.append((name, origin, alias.name) if origin else (name, alias.name, ""))
-        for name, *of in sorted(bound, key=itemgetter(0)):
-            yield f"{name} = {self._target(source, *of)}"
+        for name, *target in sorted(bound, key=itemgetter(0)):
+            yield f"{name} = {self._target(source, *target)}"
 
     def _target(self, source: Source, origin: str, name: str) -> str:
         """What an import refers to: `name` in the module `origin`, or the whole module."""
-        module = source.beside(f"{origin}.{name}") if name else None
+        module = source.sibling(f"{origin}.{name}") if name else None
         if module is not None:
             return f"module {self._number(module)}"
-        module = source.beside(origin)
+        module = source.sibling(origin)
         if module is not None:
             origin = f"module {self._number(module)}"
         elif origin.partition(".")[0] == OWN:
@@ -309,27 +309,27 @@ def _statements(file: Path) -> list[ast.stmt]:
         with warnings.catch_warnings():
             warnings.simplefilter("ignore")
             parsed = ast.parse(source)
-            return _that_act(parsed.body, parsed)
+            return _significant(parsed.body, parsed)
     except (SyntaxError, ValueError, RecursionError, MemoryError):
         return [ast.Expr(ast.Constant(source))]
 
 
-def _that_act(parts: list[T], of: ast.AST) -> list[T]:
+def _significant(parts: list[T], parent: ast.AST) -> list[T]:
     """The parts without `pass`, docstrings and other strings that are statements; in an f-string,
     without the empty strings that Python 3.12 adds."""
-    if isinstance(of, ast.JoinedStr):
+    if isinstance(parent, ast.JoinedStr):
         return [part for part in parts if not isinstance(part, ast.Constant) or part.value]
-    return [part for part in parts if not isinstance(part, ast.Pass) and not _is_text(part)]
+    return [part for part in parts if not isinstance(part, ast.Pass) and not _is_bare_string(part)]
 
 
-def _is_text(part: object) -> bool:
+def _is_bare_string(part: object) -> bool:
     constant = part.value if isinstance(part, ast.Expr) else None
     return isinstance(constant, ast.Constant) and isinstance(constant.value, str)
 
 
 def _imports(part: object) -> int:
     """1 for an import, 0 for anything else; 2 for `import *`, which replaces what was imported
-    before it under the same names, and so keeps its place."""
+    before it under the same names, and so keeps its position."""
     if not isinstance(part, ast.Import | ast.ImportFrom):
         return 0
     return 2 if part.names[0].name == "*" else 1

@@ -1,6 +1,6 @@
 """Finds the actor behind a difference between replicas, for the leader's consensus.
 
-Consensus knows the place at which the outputs or the states of two replicas differ
+Consensus knows the position at which the outputs or the states of two replicas differ
 (runtime/consensus/divergence/settlement.py). Logic knows which actor that is, and answers with the
 next entry of the log: a QUARANTINE that names the actor, or a CHECK of a smaller group of actors.
 """
@@ -17,7 +17,7 @@ from ..protocol.digests import AskCulprit, Difference
 from .digest_child import DigestChild
 from .recent_outputs import RecentOutputs
 
-NOBODY = EntryKind.QUARANTINE, QuarantineRecord().encode()
+NO_CULPRIT = EntryKind.QUARANTINE, QuarantineRecord().encode()
 """The source of this difference is unknown: restart the comparison at the next entry."""
 
 Entry = tuple[EntryKind, bytes]
@@ -25,58 +25,58 @@ HINTS_MAX = 3
 
 
 def entry_for(
-    asked: AskCulprit, machine: Machine, recent: RecentOutputs, checked: DigestChild
+    request: AskCulprit, machine: Machine, recent: RecentOutputs, checked: DigestChild
 ) -> Entry:
     """The entry that the leader must propose."""
-    if asked.difference == Difference.OF_STATE:
-        return _in_table(asked, machine, checked)
-    if asked.difference == Difference.UNKNOWN:
-        return NOBODY
-    if found := machine.actor_behind(asked.index, asked.ordinal):
-        return _quarantine(asked, *found)
-    if asked.command:
-        _, _, message, _, _, _, key_bytes, _ = COMMAND.unpack_from(asked.command)
-        key = asked.command[COMMAND.size : COMMAND.size + key_bytes]
-        return _quarantine(asked, machine.app.commands.get(message), key)
-    timers = recent.timers(asked.index)
-    if asked.ordinal >= len(timers):
-        return NOBODY
-    timer = timers[asked.ordinal]
-    return _quarantine(asked, machine.app.timers.get(timer.message_id), timer.key)
+    if request.difference == Difference.OF_STATE:
+        return _in_table(request, machine, checked)
+    if request.difference == Difference.UNKNOWN:
+        return NO_CULPRIT
+    if actor := machine.actor_behind(request.index, request.ordinal):
+        return _quarantine(request, *actor)
+    if request.command:
+        _, _, message, _, _, _, key_bytes, _ = COMMAND.unpack_from(request.command)
+        key = request.command[COMMAND.size : COMMAND.size + key_bytes]
+        return _quarantine(request, machine.app.commands.get(message), key)
+    timers = recent.timers(request.index)
+    if request.ordinal >= len(timers):
+        return NO_CULPRIT
+    timer = timers[request.ordinal]
+    return _quarantine(request, machine.app.timers.get(timer.message_id), timer.key)
 
 
-def _quarantine(asked: AskCulprit, route: Route | None, key: bytes) -> Entry:
+def _quarantine(request: AskCulprit, route: Route | None, key: bytes) -> Entry:
     """The entry that names the actor of a command or a timer whose outputs differ."""
     if route is None:
-        return NOBODY
+        return NO_CULPRIT
     method = route.method
     where = suspicion(method.function)
     why = f"{route.message.__qualname__} had different results on the replicas; {where}"
     quarantine = Quarantine(
-        asked.index, asked.ordinal, str(Code.DIFFERENT_STATES), method.name, why
+        request.index, request.ordinal, str(Code.DIFFERENT_STATES), method.name, why
     )
     record = QuarantineRecord(route.actor.id, key, quarantine)
     return EntryKind.QUARANTINE, record.encode()
 
 
-def _in_table(asked: AskCulprit, machine: Machine, checked: DigestChild) -> Entry:
+def _in_table(request: AskCulprit, machine: Machine, checked: DigestChild) -> Entry:
     """The entry for a state difference at a position in the last table."""
     table, group = checked.table, checked.group
-    if table is None or group is None or checked.index != asked.index:
-        return NOBODY
-    found = [(id, key) for place, id, key in table.actors if place == asked.ordinal]
-    part = group.part(asked.ordinal)
-    if (len(found) != 1 or not table.has_all) and part is not None:
+    if table is None or group is None or checked.index != request.index:
+        return NO_CULPRIT
+    actors = [(id, key) for ordinal, id, key in table.actors if ordinal == request.ordinal]
+    part = group.part(request.ordinal)
+    if (len(actors) != 1 or not table.has_all) and part is not None:
         return EntryKind.CHECK, part.encode()
-    if not found:
-        return NOBODY
-    id, key = found[0]
+    if not actors:
+        return NO_CULPRIT
+    id, key = actors[0]
     handlers = _handlers(machine.app, id)
     hints = [suspicion(route.method.function) for route in handlers]
-    found_in = [one for one in dict.fromkeys(hints) if not one.startswith("look")]
-    hint = "; ".join(found_in[:HINTS_MAX]) or "look at its handlers"
+    specific = [hint for hint in dict.fromkeys(hints) if not hint.startswith("look")]
+    hint = "; ".join(specific[:HINTS_MAX]) or "look at its handlers"
     quarantine = Quarantine(
-        asked.index,
+        request.index,
         0,
         str(Code.DIFFERENT_STATES),
         "state",
@@ -85,7 +85,7 @@ def _in_table(asked: AskCulprit, machine: Machine, checked: DigestChild) -> Entr
     return EntryKind.QUARANTINE, QuarantineRecord(id, key, quarantine).encode()
 
 
-def mending(index: int, actor_type: int, key: bytes, value: str) -> Entry:
+def repair_entry(index: int, actor_type: int, key: bytes, value: str) -> Entry:
     """The entry that repairs or quarantines an actor with a value that no snapshot can hold."""
     why = Quarantine(index, 0, str(Code.LOST_STATE), "state", f"no snapshot can hold it: {value}")
     return EntryKind.QUARANTINE, QuarantineRecord(actor_type, key, why).encode()

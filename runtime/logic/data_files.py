@@ -1,10 +1,10 @@
 """Finds the data files of an application, which the log keeps with its sources.
 
-A data file is one of these, if it lies with the app's modules:
+A data file is one of these, if it is stored with the app's modules:
 
     a file that the modules read while they are imported
     a file with one of SUFFIXES whose name is in a string in the app's code, or the name of its folder,
-    or, beside a module in a package, its suffix alone, as in f"{country}.json"
+    or, next to a module in a package, its suffix alone, as in f"{country}.json"
 
 Anyone who can read the log or a backup can read these files. So hidden files, and those whose names
 suggest a secret, are never kept.
@@ -66,7 +66,7 @@ class DataFiles:
 
     wanted: dict[str, Path]
     """The data files; those that are read at import come first."""
-    beside: dict[str, Path]
+    others: dict[str, Path]
     """All other files in the app's packages. A build from the log sees their current versions."""
 
 
@@ -74,21 +74,21 @@ class DataFiles:
 def files_read(substitute: Callable[[Path], Path | None] = lambda _: None) -> Generator[list[Path]]:
     """Record the files that Python code opens for reading. `substitute` may return another file to
     open instead."""
-    found: list[Path] = []
+    paths: list[Path] = []
     original, is_active = io.open, True
 
-    def noting(file: Any, mode: str = "r", *more: Any, **options: Any) -> Any:
+    def recording_open(file: Any, mode: str = "r", *arguments: Any, **options: Any) -> Any:
         if is_active and not isinstance(file, int) and ("r" in mode or "+" in mode):
             path = Path(os.fsdecode(file))
             if (other := substitute(path)) is not None:
                 file = path = other
             if path.is_file():
-                found.append(path)
-        return original(file, mode, *more, **options)
+                paths.append(path)
+        return original(file, mode, *arguments, **options)
 
-    io.open = builtins.open = noting
+    io.open = builtins.open = recording_open
     try:
-        yield found
+        yield paths
     finally:
         io.open = builtins.open = original
         is_active = False  # A module may have kept the function.
@@ -111,21 +111,21 @@ def find_data_files(sources: list[Source], directory: Path, read: Iterable[Path]
             if name is not None and INSTALLED.isdisjoint(name.split("/")):
                 wanted.setdefault(f"{prefix}/{name}".lstrip("/"), path)
                 break
-    beside: dict[str, Path] = {}
+    others: dict[str, Path] = {}
     for prefix, folder in sorted(folders.items()):
         for path in _entries(folder):
             name = f"{prefix}/{path.name}".lstrip("/")
             if path.name in words and name not in folders and path.is_dir():
-                wanted |= islice(_below(name, path), FOLDER_FILES_MAX)
+                wanted |= islice(_files_under(name, path), FOLDER_FILES_MAX)
             elif path.suffix in SUFFIXES and (
                 path.name in words or (prefix and path.suffix in words)
             ):
                 wanted[name] = path
             elif prefix:
-                beside[name] = path
+                others[name] = path
     files = {
         name: path
-        for name, path in (wanted | beside).items()
+        for name, path in (wanted | others).items()
         if path.suffix not in CODE_SUFFIXES and os.path.isfile(path)
     }
     kept = {
@@ -149,7 +149,7 @@ def _entries(folder: Path) -> list[Path]:
         return []
 
 
-def _below(name: str, folder: Path) -> Iterator[tuple[str, Path]]:
+def _files_under(name: str, folder: Path) -> Iterator[tuple[str, Path]]:
     """The files with one of SUFFIXES in a folder, at any depth. A replica's directory has none."""
     entries = _entries(folder)
     is_foreign = any(path.name in (IDENTITY_NAME, "cluster.json", "pyvenv.cfg") for path in entries)
@@ -157,7 +157,7 @@ def _below(name: str, folder: Path) -> Iterator[tuple[str, Path]]:
         if path.suffix in SUFFIXES:
             yield f"{name}/{path.name}", path
         elif path.is_dir() and not path.is_symlink() and not path.name.startswith("."):
-            yield from _below(f"{name}/{path.name}", path)
+            yield from _files_under(f"{name}/{path.name}", path)
 
 
 def _words(file: Path) -> Iterator[str]:

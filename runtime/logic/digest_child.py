@@ -1,7 +1,7 @@
 """Computes a digest of the whole state in a child process, while logic continues (forked_child.py).
 
 The child has no open files. It writes the digest into a piece of shared memory that only it writes
-(I1), and logic reads it when the child has ended. If the fork or the child fails, one comparison of
+(I1), and logic reads it when the child has exited. If the fork or the child fails, one comparison of
 replicas is skipped.
 
 Where the states of replicas differed, the child writes a table, by which they find the actor
@@ -52,17 +52,17 @@ class DigestChild:
 
         def digest() -> int:
             if group is None:
-                found = machine.comparable_digest()
+                result = machine.comparable_digest()
             else:
                 parts = table(machine.state, group)
                 values = parts.values.tobytes()
-                found = blake2b(values).digest()
+                result = blake2b(values).digest()
                 written = _encode((values, parts.actors, parts.has_all))
                 self._answer[8 : 16 + len(written)] = len(written).to_bytes(8, "little") + written
-            self._answer[:STATE_DIGEST_BYTES] = found[:STATE_DIGEST_BYTES]
+            self._answer[:STATE_DIGEST_BYTES] = result[:STATE_DIGEST_BYTES]
             return EXIT_DONE
 
-        gc.freeze()  # Otherwise our next garbage collection would write to, and so copy, the memory shared with the child.
+        gc.freeze()  # A collection would write to the pages shared with the child, and copy them.
         try:
             self.process.begin(digest)
         except OSError:
@@ -70,7 +70,7 @@ class DigestChild:
         self.index, self.group, self.table = machine.state.index, group, None
 
     def ended(self) -> tuple[int, int] | None:
-        """Return (entry, digest) after the child has ended; None while it works, if it failed, or
+        """Return (entry, digest) after the child has exited; None while it works, if it failed, or
         if there is no child."""
         if self.process.ended() != EXIT_DONE:
             return None

@@ -5,13 +5,13 @@
 #include "waiting.h"
 #include "wire.h"
 
-/* After so many silent entries in a row, the next ones gather for this time, or up to this size. */
+/* After this many silent entries in a row, logic waits for a batch of them: this long, or until it has this size. */
 enum { GATHER_AFTER = 100, GATHER_NS = 2000000, GATHER_BYTES = 4096 };
 
 _Static_assert(sizeof((struct entry_io *)0)->report ==
                    WIRE_DIGESTS_BYTES + 4 * ENTRY_IO_ENTRIES_MAX + WIRE_APPLIED_BYTES, "room for the longest report");
 
-/* Relaxed: readers want no order between words, only whole ones (shm/histogram.h). */
+/* Relaxed: readers need no order between words, only whole words (shm/histogram.h). */
 static void set(uint64_t *word, uint64_t value) { __atomic_store_n(word, value, __ATOMIC_RELAXED); }
 
 static int is_ordinary(const uint8_t *run, uint64_t bytes)
@@ -27,11 +27,11 @@ static int is_ordinary(const uint8_t *run, uint64_t bytes)
 
 static int take_run(struct entry_io *io)
 {
-    uint64_t found = io->calls->peek_upto(io->apply, io->run_bytes_max);
-    uint64_t bytes = (uint32_t)found; /* UINT32_MAX if the ring refused */
+    uint64_t peeked = io->calls->peek_upto(io->apply, io->run_bytes_max);
+    uint64_t bytes = (uint32_t)peeked; /* UINT32_MAX if the ring refused */
     if (!bytes || bytes == UINT32_MAX)
         return 0;
-    io->run = io->calls->data(io->apply) + (found >> 32);
+    io->run = io->calls->data(io->apply) + (peeked >> 32);
     if (!is_ordinary(io->run, bytes)) {
         io->silent_count = 0; /* it may be a query, and more may follow */
         return 0;
@@ -56,7 +56,7 @@ int entry_io_take(struct entry_io *io)
     return 1;
 }
 
-/* The same bytes as pack_digests and pack_applied of runtime/protocol. The digests are in their places already. */
+/* The same bytes as pack_digests and pack_applied of runtime/protocol. The digests are already in place. */
 static void make_report(struct entry_io *io)
 {
     uint8_t *slot = io->report;
@@ -107,7 +107,7 @@ int entry_io_give(struct entry_io *io, const uint8_t *outputs, uint64_t bytes)
     return io->done_bytes < io->run_bytes ? ENTRY_IO_DONE : end_run(io);
 }
 
-/* 0: a signal, the time-out or an error has ended the wait. Python's next wait raises the error. */
+/* 0: a signal, the timeout or an error has ended the wait. Python's next wait raises the error. */
 static int wait_for_run(struct entry_io *io)
 {
     if (io->silent_count >= GATHER_AFTER) {

@@ -1,11 +1,11 @@
 /* entry_io: what logic does before and after an ordinary entry: wait for it and take it from `apply`; then write its
  * outputs to `egress`, and its index and digest to `applied`.
  *
- * Ordinary is a run of entries with commands and no replay, as nearly all are. Any other run stays in the ring for
- * Python, and so does whatever a ring has no space for. What an entry does to the state is the machine's business, which
- * calls these functions (actors/machine/entry_loop.c).
+ * A run is ordinary if all its entries hold commands and none is replayed, which is the common case. Any other run stays
+ * in the ring for Python, which also writes whatever a ring has no space for. The machine applies the entries, and calls
+ * these functions (actors/machine/entry_loop.c).
  *
- * No client waits for a follower's entries. So after many of them in a row, logic lets them gather for a moment, and is
+ * No client waits for a follower's entries. So after many of them in a row, logic lets them accumulate briefly, and is
  * woken once for several.
  */
 #ifndef CFFI_CDEF
@@ -25,7 +25,7 @@ struct entry_io {
     /* set once */
     const struct shm_calls *calls;
     struct ring_end *apply, *egress, *applied;
-    uint64_t run_bytes_max, egress_bytes_max; /* the most of `apply` to look at; the longest run that is written whole */
+    uint64_t run_bytes_max, egress_bytes_max; /* the most of `apply` to read; the longest run that is written whole */
     uint64_t *running;                        /* 1 from take to give: see runtime/replica/running_command.py */
     uint64_t *acknowledged;                   /* see runtime/replica/acknowledged.py; may be NULL */
     uint64_t *apply_ns;                       /* a histogram; NULL: nothing is counted */
@@ -40,7 +40,7 @@ struct entry_io {
     int rest;
     uint64_t report_bytes;
     uint8_t report[304]; /* DIGESTS and APPLIED */
-    /* the present run */
+    /* the current run */
     const uint8_t *run;
     uint64_t run_bytes, done_bytes, done_count;
     uint64_t silent_count; /* entries in a row that no client waited for */

@@ -37,8 +37,8 @@ class EntryIO:
     io: "CData" = field(init=False, repr=False)
     source: int = field(init=False)
     """The address of `io`, for the machine."""
-    _figures: list[object] = field(factory=list[object], init=False, repr=False)
-    """Keeps the memory mapped that C writes its counts to."""
+    _metrics: list[object] = field(factory=list[object], init=False, repr=False)
+    """Keeps the counters mapped while C writes to them."""
 
     def __attrs_post_init__(self) -> None:
         io = self.io = ffi.new("struct entry_io *")
@@ -54,11 +54,11 @@ class EntryIO:
         with ffi.from_buffer("uint64_t[]", self.acknowledged) as word:
             io.acknowledged = ffi.cast("uint64_t *", word)
         histogram = self.counters.histograms["apply_ns"]
-        self._figures.append(histogram)
+        self._metrics.append(histogram)
         io.apply_ns = ffi.cast("uint64_t *", histogram.words)
         for name in COUNTERS:
             counter = self.counters.counters[name]
-            self._figures.append(counter)
+            self._metrics.append(counter)
             with ffi.from_buffer("uint64_t[]", counter.word) as word:
                 setattr(io, name, ffi.cast("uint64_t *", word))
 
@@ -66,7 +66,7 @@ class EntryIO:
         """Take the next entry if the fast path can handle it. The machine must then apply it."""
         return bool(lib.entry_io_take(self.io))
 
-    def let_wait(self, doorbell: Waiter, spin_ns: int, park_ns: int) -> None:
+    def allow_waiting(self, doorbell: Waiter, spin_ns: int, park_ns: int) -> None:
         """Until `finish`, C also waits for further entries. The doorbell must watch `apply`."""
         self.io.bell = ffi.cast("struct doorbell *", doorbell.handle)
         self.io.spin_ns, self.io.park_ns = spin_ns, park_ns

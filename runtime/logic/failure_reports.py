@@ -26,24 +26,24 @@ NAMED_MAX = 5
 FRAMES_HEADER = "The handler's stack (most recent call last):\n"
 """Not Python's usual header, so that a search of the output for that finds only real crashes."""
 
-Facts = dict[str, Any]
+Fields = dict[str, Any]
 
 
 @define(eq=False)
 class FailureReports:
     """Logic's side of the reports."""
 
-    report: Callable[[Facts], None]
+    report: Callable[[Fields], None]
     clock_ns: Callable[[], int] = monotonic_ns
     _counts: Counter[str] = field(factory=Counter[str], init=False)
-    _last: dict[str, Facts] = field(factory=dict[str, Facts], init=False)
+    _last: dict[str, Fields] = field(factory=dict[str, Fields], init=False)
     """By handler, the most recent one last."""
     _unreported: set[str] = field(factory=set[str], init=False)
     _traceback_due_ns: dict[str, int] = field(factory=dict[str, int], init=False)
     _parked: int = field(default=0, init=False)
     _due_ns: int = field(default=0, init=False)
 
-    def has_news(self, machine: "Machine") -> bool:
+    def is_pending(self, machine: "Machine") -> bool:
         """Whether a report is pending."""
         has_failed = bool(machine.failures.unreported or self._unreported)
         return has_failed or len(machine.state.timers.parked) != self._parked
@@ -60,13 +60,13 @@ class FailureReports:
         self._counts.update(failures.counts)
         for failure in sorted(failures.unreported.values(), key=lambda f: (f.index, f.ordinal)):
             self._last.pop(failure.handler, None)
-            self._last[failure.handler] = _facts_of(failure, machine)
+            self._last[failure.handler] = _fields_of(failure, machine)
             self._unreported.add(failure.handler)
         self.ignore(machine)
 
-    def look(self, machine: "Machine") -> None:
+    def poll(self, machine: "Machine") -> None:
         """Report what has failed since the last report, unless that was a moment ago."""
-        if not self.has_news(machine) or (now_ns := self.clock_ns()) < self._due_ns:
+        if not self.is_pending(machine) or (now_ns := self.clock_ns()) < self._due_ns:
             return
         self._due_ns = now_ns + REPORT_NS
         self.collect(machine)
@@ -76,7 +76,8 @@ class FailureReports:
         self._parked = parked
         last = [*reversed(self._last.values())]
         newest = [
-            {n: value for n, value in one.items() if n != "stack"} for one in last[:NAMED_MAX]
+            {n: value for n, value in failure.items() if n != "stack"}
+            for failure in last[:NAMED_MAX]
         ]
         self.report({"failures": {"counts": {**self._counts}, "newest": newest, "parked": parked}})
         due = [
@@ -90,7 +91,7 @@ class FailureReports:
             self.report({"handler_failed": self._last[handler] | {"count": self._counts[handler]}})
 
 
-def _facts_of(failure: "Failure", machine: "Machine") -> Facts:
+def _fields_of(failure: "Failure", machine: "Machine") -> Fields:
     error = f"{failure.error}: {failure.message}" if failure.message else failure.error
     return {
         "handler": failure.handler,
@@ -111,23 +112,23 @@ def parked_line(count: int) -> str:
     return f"{what} parked after a failure: see `leftfold parked`"
 
 
-def failure_lines(report: Facts | None) -> Iterator[str]:
+def failure_lines(report: Fields | None) -> Iterator[str]:
     """A report as lines for `status` and `top`, the most recent failure first."""
     if report is None:
         return
     counts: dict[str, int] = report["counts"]
-    for one in report["newest"]:
-        count = counts[one["handler"]]
+    for failure in report["newest"]:
+        count = counts[failure["handler"]]
         times = "once, at" if count == 1 else f"{count:,} times, last at"
-        where = f"{one['index']}.{one['ordinal']}"
-        yield f"{one['handler']} failed {times} {where}: {one_line(one['error'])} ({one['code']})"
+        where = f"{failure['index']}.{failure['ordinal']}"
+        yield f"{failure['handler']} failed {times} {where}: {one_line(failure['error'])} ({failure['code']})"
     if len(counts) > len(report["newest"]):
         yield f"{len(counts) - len(report['newest'])} more handlers have failed: see --json"
     if report["parked"]:
         yield parked_line(report["parked"])
 
 
-def traceback_text(failure: Facts, directory: object) -> str:
+def traceback_text(failure: Fields, directory: object) -> str:
     """What the replica prints for a `handler_failed` event."""
     where = f"{failure['index']}.{failure['ordinal']}"
     outcome = (

@@ -1,13 +1,13 @@
 """A fork of logic that works on the state as it was, while logic continues.
 
 It is the one exception to I2. It uses no ring, opens no file, and closes all descriptors except
-the standard ones and those that it is given. It dies with logic. Its own death costs nothing but
-its work, and logic never waits for that work. What the forks do is in snapshot_child.py and
+the standard ones and those that it is given. It dies with logic. If it dies itself, only its work
+is lost, and logic never waits for that work. What the forks do is in snapshot_child.py and
 digest_child.py.
 
 The child leaves the cores to the processes that serve clients: it works for a millisecond, then
 sleeps for four times as long as it worked. A low priority alone is not enough. A child that
-computed without a pause, at nice 10 or as SCHED_IDLE, kept one of two cores for half a second, and
+ran without pausing, at nice 10 or as SCHED_IDLE, kept one of two cores for half a second, and
 the other processes queued for the second core: at half of the highest load, clients waited 70 to
 110 ms, and with the pauses 10 to 12 ms. The price: while clients are served, a snapshot takes
 about five times as long, and more of the shared memory is copied.
@@ -102,11 +102,11 @@ def _keep_only(descriptors: Collection[int]) -> None:
     """Close the lock, the supervisor's pipe and whatever else logic has open."""
     for name in os.listdir("/proc/self/fd"):  # Their numbers may go up to a billion.
         if int(name) > 2 and int(name) not in descriptors:
-            with contextlib.suppress(OSError):  # The list's own one is closed already.
+            with contextlib.suppress(OSError):  # The listing's own descriptor is already closed.
                 os.close(int(name))
 
 
-def computed_ns(pid: int) -> int:
+def cpu_time_ns(pid: int) -> int:
     """The CPU time of a process. The kernel derives the number of its clock from the process id, as
     clock_getcpuclockid(3) does."""
     return time.clock_gettime_ns(~pid << 3 | 2)
@@ -120,12 +120,12 @@ class Throttle:
     """The process id of logic."""
     _resumed_ns: int = field(factory=time.process_time_ns, init=False)
     """This process's CPU time at the end of the last pause."""
-    _looked_ns: int = field(factory=time.monotonic_ns, init=False)
-    _seen_ns: int = field(init=False)
+    _checked_ns: int = field(factory=time.monotonic_ns, init=False)
+    _logic_cpu_ns: int = field(init=False)
     """Logic's CPU time at the last check."""
 
     def __attrs_post_init__(self) -> None:
-        self._seen_ns = computed_ns(self.logic)
+        self._logic_cpu_ns = cpu_time_ns(self.logic)
 
     def begin(self) -> None:
         """Pause regularly from now on."""
@@ -135,9 +135,9 @@ class Throttle:
     def due_ns(self) -> int:
         """How long to pause for the work since the last pause; 0 while logic is idle."""
         worked_ns = time.process_time_ns() - self._resumed_ns
-        now_ns, seen_ns = time.monotonic_ns(), computed_ns(self.logic)
-        busy = (seen_ns - self._seen_ns) * IDLE_SHARE > now_ns - self._looked_ns
-        self._looked_ns, self._seen_ns = now_ns, seen_ns
+        now_ns, logic_cpu_ns = time.monotonic_ns(), cpu_time_ns(self.logic)
+        busy = (logic_cpu_ns - self._logic_cpu_ns) * IDLE_SHARE > now_ns - self._checked_ns
+        self._checked_ns, self._logic_cpu_ns = now_ns, logic_cpu_ns
         return min(PAUSE_SHARE * worked_ns, PAUSE_NS_MAX) if busy else 0
 
     def _interrupt(self, number: int, frame: FrameType | None) -> None:

@@ -37,7 +37,9 @@ def contained() -> Generator[None]:
     """Wraps the import of a module from the log, and discards what it logs."""
     _share_metrics()
     root = logging.root
-    loggers = [one for one in root.manager.loggerDict.values() if isinstance(one, logging.Logger)]
+    loggers = [
+        logger for logger in root.manager.loggerDict.values() if isinstance(logger, logging.Logger)
+    ]
     before = [
         (logger, {name: _copied(getattr(logger, name)) for name in _LOGGER_FIELDS})
         for logger in (root, *loggers)
@@ -72,7 +74,7 @@ def _share_metrics() -> None:
         except ValueError:
             for name in self._get_names(collector):
                 first = self._names_to_collectors.get(name)
-                labels = (getattr(one, "_labelnames", None) for one in (first, collector))
+                labels = (getattr(metric, "_labelnames", None) for metric in (first, collector))
                 if type(first) is type(collector) and len(set(labels)) == 1:
                     collector.__dict__ = first.__dict__
 
@@ -141,11 +143,13 @@ def in_child(trial: Callable[[], str]) -> str:
             os.close(writing)
         waiting = select.poll()
         waiting.register(pipe, select.POLLIN)
-        said = pipe.read(1 + REASON_BYTES_MAX) if waiting.poll(CHILD_S * 1e3) else b"."
+        output = pipe.read(1 + REASON_BYTES_MAX) if waiting.poll(CHILD_S * 1e3) else b"."
     os.kill(pid, signal.SIGKILL)
     os.waitpid(pid, 0)
     return (
-        said[1:].decode(errors="ignore") if said else "importing its modules again ends the process"
+        output[1:].decode(errors="ignore")
+        if output
+        else "importing its modules again terminates the process"
     )
 
 

@@ -45,8 +45,8 @@ class InvariantCheck:
         signal.signal(signal.SIGVTALRM, interrupt)
         try:
             signal.setitimer(signal.ITIMER_VIRTUAL, BUDGET_S)
-            for one in Invariants(machine.app).broken(machine.state, machine.read):
-                broken.append(str(one))
+            for violation in Invariants(machine.app).broken(machine.state, machine.read):
+                broken.append(str(violation))
             signal.setitimer(signal.ITIMER_VIRTUAL, 0)
         except OutOfTime:
             broken.append(f"the invariants were not checked within {BUDGET_S:g} s of CPU time")
@@ -59,7 +59,7 @@ class InvariantCheck:
     def collect(
         self, index: int, counter: Counter, report: Callable[[dict[str, Any]], None]
     ) -> None:
-        """In logic, after the child has exited: set the metric, and warn of what is new."""
+        """In logic, after the child has exited: set the metric, and warn of new violations."""
         length = int.from_bytes(self._result[:8], "little")
         if not length:  # It did not get that far.
             return

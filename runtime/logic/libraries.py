@@ -57,12 +57,12 @@ def _normalized(name: str) -> str:
 
 def _installed() -> dict[str, tuple[str, Path]]:
     """Version and folder of each distribution; the first on the path takes precedence."""
-    found: dict[str, tuple[str, Path]] = {}
+    distributions: dict[str, tuple[str, Path]] = {}
     for entry in sys.path:
         for folder in sorted(Path(entry).glob("*.dist-info")):
             name, _, version = folder.stem.partition("-")
-            found.setdefault(_normalized(name), (version, folder))
-    return found
+            distributions.setdefault(_normalized(name), (version, folder))
+    return distributions
 
 
 def _modules_in(folder: Path) -> set[str]:

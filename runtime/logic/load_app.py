@@ -74,17 +74,17 @@ def load_app(
             module = load_module(module_name, directory, failure_hint)
     finally:
         use_settings(before)
-    found = getattr(module, attribute, None)
-    if isinstance(found, App):
+    app = getattr(module, attribute, None)
+    if isinstance(app, App):
         packages = frozenset(name for name in sys.modules.keys() - known if "." not in name)
-        _imports.setdefault(found, Import(tuple(path.absolute() for path in files), packages))
+        _imports.setdefault(app, Import(tuple(path.absolute() for path in files), packages))
         if used.defaults:
             used.values = {
                 name: settings[name] for name in sorted(used.defaults) if name in settings
             }
-            _settings.append((found, used))
+            _settings.append((app, used))
             use_settings(used)
-        return found
+        return app
     apps = [known for known, value in vars(module).items() if isinstance(value, App)]
     remedy = (
         f"write {module_name}:{(difflib.get_close_matches(attribute, apps, 1) or apps)[0]}"
@@ -104,10 +104,10 @@ def _correction(name: str) -> str:
 def load_function(name: str, option: str) -> Any:
     """The function that the value of an option names as `module:function`."""
     module, _, attribute = name.partition(":")
-    found = getattr(load_module(module), attribute, None) if module and attribute else None
-    if not callable(found):
-        raise OperatorError(f"{option} {name} names no function: write module:function.")
-    return found
+    function = getattr(load_module(module), attribute, None) if module and attribute else None
+    if not callable(function):
+        raise OperatorError(f"{option} {name} is not a function: write module:function.")
+    return function
 
 
 def load_module(name: str, directory: Path = Path("."), failure_hint: str = "") -> object:

@@ -7,7 +7,7 @@ space in the rings that it writes, and for nothing else (I12).
 
 Entries marked REPLAY change the state and the digest, but their outputs go nowhere: they were
 answered before the restart, and a client that got no answer asks again. Entries marked SILENT are
-answered by the leader; here they emit nothing, unless somebody has subscribed to this replica's
+answered by the leader; here they emit nothing, unless a client has subscribed to this replica's
 events.
 
 Until the replica serves, the outputs are checked against the digests in the log (replay_digests.py).
@@ -159,14 +159,14 @@ class Logic:
         if self.child.pid or self.digest_child.pid:
             self._collect_children()
         if not self.replaying and not self.verdict.is_wrong:
-            self.quarantine_reports.look(self.machine)
-            self.failure_reports.look(self.machine)
+            self.quarantine_reports.poll(self.machine)
+            self.failure_reports.poll(self.machine)
             while self.machine.dropped_holds:
                 name, why = self.machine.dropped_holds.popitem()
                 message = f"The hold {name!r} is dropped, since {why}: its export may lose events."
                 self.report({"warning": message})
             if self._entry_io.take():
-                self._apply_ordinary()
+                self._apply_fast_path()
                 return 1
         run = self.apply.peek(APPLY_RUN_BYTES)
         if not run:
@@ -194,7 +194,7 @@ class Logic:
             elif kind == slots.ASK_ORDINALS:
                 self._send_ordinals(unpack_ask_ordinals(slot))
             elif kind == slots.ASK_CULPRIT:
-                self._name_culprit(unpack_ask_culprit(slot))
+                self._identify_culprit(unpack_ask_culprit(slot))
             else:
                 raise AssertionError(f"apply carried a slot of type {kind}")
         done = len(run)
@@ -212,10 +212,10 @@ class Logic:
             )
         return 1
 
-    def _apply_ordinary(self) -> None:
-        """Apply the entry that was taken, and those that follow while they are ordinary (entry_io.h)."""
+    def _apply_fast_path(self) -> None:
+        """Apply the entry that was taken, and those that follow while C can (entry_io.h)."""
         if self.spin_ns is not None and not self.more:
-            self._entry_io.let_wait(self.doorbell, self.spin_ns, PARK_NS)
+            self._entry_io.allow_waiting(self.doorbell, self.spin_ns, PARK_NS)
             self.doorbell.watch(self.watched)
         kept: list[tuple[int, bytes]] = []
         self.machine.apply_entries(self._entry_io.source, kept if self.has_peers else None)
@@ -225,19 +225,19 @@ class Logic:
 
     @property
     def more(self) -> bool:
-        """Whether there may be work that no ring tells of: a child that ended just before the wait,
+        """Whether there may be work that no ring shows: a child that exited just before the wait,
         or a failure or a quarantine to report."""
-        if self.failure_reports.has_news(self.machine):
+        if self.failure_reports.is_pending(self.machine):
             return True
         children = self.child.pid != 0 or self.digest_child.pid != 0
-        return children or len(self.machine.state.quarantined) != self.quarantine_reports.told
+        return children or len(self.machine.state.quarantined) != self.quarantine_reports.reported
 
     def ends(self) -> Ends:
         """The one ring that it reads."""
         return self.watched
 
     def sleep_ns(self) -> int:
-        """Nothing here is due by itself: time comes in entries."""
+        """Logic has no timers of its own: time arrives in entries."""
         return PARK_NS
 
     def _apply_entry(self, slot: memoryview, tag: int) -> int:
@@ -263,13 +263,13 @@ class Logic:
                 raise
             words[RUNNING] = IDLE
             self.replay_digests.halt(entry.index, str(error))  # A peer's snapshot may not need it.
-            self._tell_verdict()
+            self._report_verdict()
             return 0
         words[RUNNING] = IDLE
         if is_checked:
             self.replay_digests.after(entry, body, self.machine.digest, self.machine.app)
             if self.replay_digests.verdict is not self.verdict:
-                self._tell_verdict()
+                self._report_verdict()
         if self.verdict.is_wrong:
             tag |= slots.SILENT
         elif not tag & slots.REPLAY and tag != slots.CATCH_UP | slots.SILENT:
@@ -304,8 +304,8 @@ class Logic:
         self.counters.counters["entries"].add()
         return entry.index
 
-    def _tell_verdict(self) -> None:
-        """Tell consensus if the replay has shown something new."""
+    def _report_verdict(self) -> None:
+        """Tell consensus if the verdict on the replay has changed."""
         before, self.verdict = self.verdict, self.replay_digests.verdict
         verdict, build = self.verdict, self.machine.build
         if verdict == before:
@@ -319,8 +319,8 @@ class Logic:
     def _check_replayed(self, entry: slots.EntryHeader, body: memoryview) -> None:
         """Refuse entries of another build whose sources the log does not have, unless the operator
         has accepted them, and this code can read them."""
-        found = self.machine.build
-        if found is not None and found.sources:
+        build = self.machine.build
+        if build is not None and build.sources:
             return
         check = self.build_check
         if entry.kind == EntryKind.TERM_START:
@@ -347,13 +347,15 @@ class Logic:
         former = BuildRecord.read(before)
         if former is not None and former.names != build.names:
             self.build_since = entry.index
-        told = evolve(self._in_force(), is_first=not before and entry.index > 1)
-        self._write(self.applied, pack_build_in_force(told))
+        active = evolve(self._active_build(), is_first=not before and entry.index > 1)
+        self._write(self.applied, pack_build_in_force(active))
         if replayed:
             return
         if refused:
-            named = BuildRecord.read(bytes(body))
-            if entry.kind == EntryKind.UPGRADE or (named and named.name == machine.refused_name):
+            proposed = BuildRecord.read(bytes(body))
+            if entry.kind == EntryKind.UPGRADE or (
+                proposed and proposed.name == machine.refused_name
+            ):
                 why = f"{refused.removesuffix('.')}."
                 message = f"Build {machine.refused_name} of the app is not used: {why} Build {build.name} stays active."
                 self.report({"warning": message})
@@ -370,8 +372,8 @@ class Logic:
                 {"notice": f"From entry {entry.index} on, the app reads its new data files."}
             )
 
-    def _in_force(self) -> BuildInForce:
-        return evolve(in_force(self.machine), since=self.build_since)
+    def _active_build(self) -> BuildInForce:
+        return evolve(active_build_of(self.machine), since=self.build_since)
 
     def _send_digests(self) -> None:
         """Send the digest after each entry, by which consensus finds replicas that differ."""
@@ -383,21 +385,21 @@ class Logic:
     def _send_ordinals(self, index: int) -> None:
         """A replica differs at this entry: send the digests by which consensus finds the
         command."""
-        child, found = self.digest_child, None
+        child, digests = self.digest_child, None
         if index == child.index and child.table is not None:
-            found = child.table.values
+            digests = child.table.values
         elif index <= self.machine.state.index:
             with_sources = self.machine.active_rules.differences_settled
-            found = self.recent.digests(index, with_sources=with_sources)
-        for part in pack_ordinals(index, found):
+            digests = self.recent.digests(index, with_sources=with_sources)
+        for part in pack_ordinals(index, digests):
             self._write(self.applied, part)
 
-    def _name_culprit(self, asked: AskCulprit) -> None:
+    def _identify_culprit(self, request: AskCulprit) -> None:
         """Tell the leader's consensus which entry settles a difference."""
-        kind, body = culprits.entry_for(asked, self.machine, self.recent, self.digest_child)
-        self._want(kind, body)
+        kind, body = culprits.entry_for(request, self.machine, self.recent, self.digest_child)
+        self._propose(kind, body)
 
-    def _want(self, kind: EntryKind, body: bytes) -> None:
+    def _propose(self, kind: EntryKind, body: bytes) -> None:
         """Ask consensus to propose an entry, if this replica leads."""
         for part in pack_culprit(kind, body, self.applied.capacity // 8):
             self._write(self.applied, part)
@@ -415,10 +417,10 @@ class Logic:
             return
         if entry.kind in (EntryKind.QUARANTINE, EntryKind.TERM_START):
             for record in self.machine.unsettled:
-                self._want(EntryKind.QUARANTINE, record.encode())
+                self._propose(EntryKind.QUARANTINE, record.encode())
 
     def _answer_queries(self, run: memoryview) -> Iterator[tuple[int, int, memoryview]]:
-        """Answer the queries of a run in their turn, and yield (type, tag, slot) for its other slots."""
+        """Answer the queries of a run in order, and yield (type, tag, slot) for its other slots."""
         while run:
             kind, tag, slot = next(slots.slots_of(run))
             done = slots.padded(len(slot))
@@ -431,22 +433,22 @@ class Logic:
 
     # Snapshots
 
-    def _take_snapshot(self, asked: slots.TakeSnapshot) -> None:
+    def _take_snapshot(self, request: slots.TakeSnapshot) -> None:
         """Fork the child, or report at once why there will be no snapshot."""
         assert not self.verdict.is_wrong, "only a replica that serves takes snapshots"
         if self.child.pid:
-            # Consensus asks only after the last snapshot is finished. On busy cores, that
+            # Consensus asks only after the last snapshot has finished. On busy cores, that
             # snapshot's low-priority child may not have exited yet.
             self.child.process.kill()
             self._collect_children()
-        gc.freeze()  # Otherwise our next garbage collection would write to, and so copy, the memory shared with the child.
+        gc.freeze()  # A collection would write to the pages shared with the child, and copy them.
         began_ns = monotonic_ns()
-        why = self.child.begin(self.machine, asked, self._write_to_journal)
+        why = self.child.begin(self.machine, request, self._write_to_journal)
         if why is None:
             self.counters.histograms["fork_ns"].record(monotonic_ns() - began_ns)
             self.counters.counters["snapshots"].add()
             return
-        state = slots.SnapshotState(asked.index, 0, 0, why, slots.NOT_TAKEN)
+        state = slots.SnapshotState(request.index, 0, 0, why, slots.NOT_TAKEN)
         self._write(self.applied, slots.pack_snapshot_state(state))
 
     def _write_to_journal(self, slot: bytes) -> None:
@@ -459,16 +461,16 @@ class Logic:
             broken = self.counters.counters["broken_invariants"]
             self.child.invariants.collect(self.child.index, broken, self.report)
             if status == EXIT_NOT_ENCODABLE and self.machine.active_rules.differences_settled:
-                self._write_anew(*self.child.refused)
+                self._propose_repair(*self.child.refused)
         digested = self.digest_child.ended()
         if digested is not None:
             self._write(self.applied, pack_state_digest(*digested))
 
-    def _write_anew(self, actor_type: int, key: bytes, value: str) -> None:
+    def _propose_repair(self, actor_type: int, key: bytes, value: str) -> None:
         """Propose an entry that repairs, on all replicas, an actor that no snapshot can hold."""
         if actor_type:
-            kind, body = culprits.mending(self.machine.state.index, actor_type, key, value)
-            self._want(kind, body)
+            kind, body = culprits.repair_entry(self.machine.state.index, actor_type, key, value)
+            self._propose(kind, body)
 
     def _restore(self, index: int, content_bytes: int, build: str) -> None:
         """Replace the state by the snapshot of `index`. Raises OperatorError if this code cannot
@@ -476,11 +478,11 @@ class Logic:
         self.build_check.build = Build.read(build)
         try:
             machine = self.rebuild(self._content(index, content_bytes))
-        except ActorsError as refused:
+        except ActorsError as error:
             raise OperatorError(
-                f"This code cannot load the snapshot of entry {index}: {refused}. Nothing was "
+                f"This code cannot load the snapshot of entry {index}: {error}. Nothing was "
                 "changed: start the code that wrote it, or fix this one."
-            ) from refused
+            ) from error
         assert machine.state.index == index, f"{machine.state.index} was restored for {index}"
         if self.has_peers:  # Subscribers here did not get the events in between.
             self._write(self.egress, slots.HEADER.pack(slots.HEADER_BYTES, slots.RESTORE, 0))
@@ -488,12 +490,12 @@ class Logic:
         self.machine, self.build_since = machine, 0
         self.on_build(machine)
         if machine.state.build:
-            self._write(self.applied, pack_build_in_force(in_force(machine)))
+            self._write(self.applied, pack_build_in_force(active_build_of(machine)))
         self.recent.restart(index)
         self.replay_digests.restart(index)
-        self._tell_verdict()
-        for place in self.skips:
-            machine.skip(*place)
+        self._report_verdict()
+        for position in self.skips:
+            machine.skip(*position)
         gc.freeze()  # All of these objects live long.
 
     def _content(self, index: int, content_bytes: int) -> Iterator[bytes]:
@@ -519,26 +521,26 @@ class Logic:
                 report_ns = monotonic_ns() + REPORT_NS
                 self.report({"restored": done, "of": content_bytes, "index": index})
 
-    # The collector
+    # The end of the replay, and garbage collection
 
     def _end_replay(self) -> None:
         """The replay is over. Its objects are long-lived, so keep the garbage collector from
         rescanning them."""
         self.replaying = False
         self.machine.dropped_holds.clear()
-        self._check_way_back()
+        self._check_rollback()
         withdrawn, build = self.machine.state.withdrawn_build, self.machine.build
         if build is not None and self.offered.is_called(withdrawn):
             message = (
-                f"Build {withdrawn} of the app, with which this replica was started, was taken back: build {build.name} "
+                f"Build {withdrawn} of the app, with which this replica was started, was rolled back: build {build.name} "
                 "stays active until `leftfold upgrade --now`."
             )
             self.report({"notice": message})
         gc.collect()
         gc.freeze()
 
-    def _check_way_back(self) -> None:
-        """Tell consensus if the build before this one cannot be imported here any more. A library
+    def _check_rollback(self) -> None:
+        """Tell consensus if the previous build can no longer be imported here. A library
         may be gone, and rolling back would then stop all replicas."""
 
         def trial() -> str:
@@ -550,7 +552,7 @@ class Logic:
 
         if self.machine.state.previous_build and (why := in_child(trial)):
             self._write(
-                self.applied, pack_build_in_force(evolve(self._in_force(), no_way_back=why))
+                self.applied, pack_build_in_force(evolve(self._active_build(), no_way_back=why))
             )
 
     def _collect(self, applied_bytes: int) -> None:
@@ -571,7 +573,7 @@ class Logic:
                 self.doorbell.wait((producer,), 0, PARK_NS)
 
 
-def in_force(machine: Machine) -> BuildInForce:
+def active_build_of(machine: Machine) -> BuildInForce:
     """Which build applies the entries, for consensus."""
     build, state = machine.build, machine.state
     if build is None:

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from ...actors.machine.machine import Machine
 
 NAMED_MAX = 8
-TELL_NS = 1_000_000_000
+REPORT_NS = 1_000_000_000
 
 
 @define(eq=False)
@@ -30,19 +30,19 @@ class QuarantineReports:
     counter: Counter
     report: Callable[[dict[str, Any]], None]
     clock_ns: Callable[[], int] = monotonic_ns
-    told: int = field(default=0, init=False)
+    reported: int = field(default=0, init=False)
     next_ns: int = field(default=0, init=False)
 
-    def look(self, machine: "Machine") -> None:
+    def poll(self, machine: "Machine") -> None:
         """Report the actors that were quarantined since the last report."""
         quarantined = machine.state.quarantined
         count = len(quarantined)
-        if count == self.told:
+        if count == self.reported:
             return
         now_ns = self.clock_ns()
         if now_ns < self.next_ns:
             return
-        self.next_ns = now_ns + TELL_NS
+        self.next_ns = now_ns + REPORT_NS
         self.counter.set(count)
         newest = [
             {
@@ -56,29 +56,29 @@ class QuarantineReports:
             }
             for (actor, key), why in islice(reversed(quarantined.items()), NAMED_MAX)
         ]
-        for facts in newest:
-            if isinstance(facts["key"], bytes):
-                facts["key"] = facts["key"].hex()
-            elif not isinstance(facts["key"], str | int):
-                facts["key"] = str(facts["key"])
-        new = max(0, count - self.told)
-        self.told = count
+        for record in newest:
+            if isinstance(record["key"], bytes):
+                record["key"] = record["key"].hex()
+            elif not isinstance(record["key"], str | int):
+                record["key"] = str(record["key"])
+        new = max(0, count - self.reported)
+        self.reported = count
         self.report({"quarantined": {"count": count, "new": new, "newest": newest}})
 
 
-def sentences(told: dict[str, Any] | None, *, new: bool = False) -> Iterator[str]:
-    """A report as messages, newest first. With `new`, only the new ones."""
-    if told is None:
+def quarantine_lines(report: dict[str, Any] | None, *, new: bool = False) -> Iterator[str]:
+    """A report as lines, newest first. With `new`, only the new ones."""
+    if report is None:
         return
-    count = told["new"] if new else told["count"]
-    named = told["newest"][:count]
-    for facts in named:
-        where = f"{facts['index']}.{facts['ordinal']}"
-        differs = facts["code"] in (Code.DIFFERENT, Code.DIFFERENT_STATES)
-        what = f"at {where}" if differs else f"{facts['handler']} failed at {where}"
+    count = report["new"] if new else report["count"]
+    records = report["newest"][:count]
+    for record in records:
+        where = f"{record['index']}.{record['ordinal']}"
+        differs = record["code"] in (Code.DIFFERENT, Code.DIFFERENT_STATES)
+        what = f"at {where}" if differs else f"{record['handler']} failed at {where}"
         yield (
-            f"{facts['actor']} {facts['key']!r} is quarantined: {what}: {one_line(facts['error'])} "
-            f"({facts['code']})"
+            f"{record['actor']} {record['key']!r} is quarantined: {what}: {one_line(record['error'])} "
+            f"({record['code']})"
         )
-    if count > len(named):
-        yield f"{count - len(named)} more actors are quarantined."
+    if count > len(records):
+        yield f"{count - len(records)} more actors are quarantined."

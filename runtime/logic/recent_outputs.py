@@ -49,8 +49,8 @@ class RecentOutputs:
         self.runs.append((index, run))
         self.kept_bytes += len(run) + RUN_OVERHEAD_BYTES
         while self.kept_bytes > OUTPUTS_BYTES_MAX:
-            oldest, gone = self.runs.popleft()
-            self.kept_bytes -= len(gone) + RUN_OVERHEAD_BYTES
+            oldest, evicted = self.runs.popleft()
+            self.kept_bytes -= len(evicted) + RUN_OVERHEAD_BYTES
             self.first = oldest + 1
 
     def restart(self, index: int) -> None:
@@ -63,9 +63,9 @@ class RecentOutputs:
         None: not kept any more. `with_sources`: the last byte of each is a `Source`."""
         if index < self.first:
             return None
-        found = next((run for at, run in self.runs if at == index), bytearray())
-        digests = by_ordinal(index, found)
-        return self._with_sources(index, found, digests) if with_sources else digests
+        outputs = next((run for at, run in self.runs if at == index), bytearray())
+        digests = by_ordinal(index, outputs)
+        return self._with_sources(index, outputs, digests) if with_sources else digests
 
     def timers(self, index: int) -> list[Timer]:
         """The timers that fired in this entry."""

@@ -2,7 +2,7 @@
 log.
 
 A message whose class is gone, or whose fields no longer fit, is reported before the replica serves
-anybody. Otherwise the replay would answer it with an error that no client receives.
+clients. Otherwise the replay would answer it with an error that no client receives.
 
 Only entries that an operator has accepted are checked here (build_check.py). A command that no
 build could ever read looks the same. So the operator has two choices: start the old code, or skip
@@ -19,11 +19,11 @@ from ..errors import OperatorError
 from ..protocol.build_names import Build
 from ..protocol.slots import slots_of
 
-Place = tuple[int, int]
+Position = tuple[int, int]
 
 
 def check_readable(
-    app: App, index: int, body: memoryview, build: Build, skips: Container[Place]
+    app: App, index: int, body: memoryview, build: Build, skips: Container[Position]
 ) -> None:
     """Decode the commands of an entry. Raises OperatorError at the first that this code cannot
     read."""

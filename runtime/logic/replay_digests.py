@@ -1,4 +1,4 @@
-"""Checks that a replay produces the outputs that clients were answered with.
+"""Checks that a replay produces the outputs that clients received.
 
 Each entry records the leader's digest of all outputs up to an earlier entry (`outputs_note` in
 slots.py), and the file `acknowledged` has this replica's own digest of its newest one. If the replay
@@ -56,11 +56,11 @@ class ReplayDigests:
     def restart(self, index: int) -> None:
         """The replay continues after a snapshot of this entry."""
         self.agreed, self.verdict = index, ReplayVerdict()
-        self._skips = {place for place in self._skips if place[0] > index}
+        self._skips = {position for position in self._skips if position[0] > index}
 
-    def halt(self, index: int, sentence: str) -> None:
+    def halt(self, index: int, message: str) -> None:
         """This entry cannot be applied."""
-        self.verdict = ReplayVerdict(Finding.HALTED, index, sentence)
+        self.verdict = ReplayVerdict(Finding.HALTED, index, message)
 
     def before(self, entry: slots.EntryHeader) -> None:
         """Compare with the digest that the next entry records."""
@@ -94,7 +94,7 @@ class ReplayDigests:
     def _settle(self, index: int, record: QuarantineRecord) -> None:
         if not record.is_first:
             return
-        # A difference before the one that the replicas found is another one.
+        # This does not settle a difference that precedes the one the replicas found.
         found_at = 0 if record.quarantine is None else record.quarantine.index
         if self.verdict.finding is Finding.DIFFERS and found_at <= self.verdict.index:
             self.verdict = ReplayVerdict()
@@ -118,7 +118,7 @@ class ReplayDigests:
 
 
 def _commands(app: App, index: int, body: bytes) -> Iterator[str]:
-    """The commands in the beginning of an entry's body, for people."""
+    """The commands in the beginning of an entry's body, for error messages."""
     at = ordinal = 0
     while at + COMMAND.size <= len(body):
         length, kind, message_id, _, _, _, key_bytes, _ = COMMAND.unpack_from(body, at)

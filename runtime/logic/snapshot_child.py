@@ -10,14 +10,14 @@ state as it was.
 1. Consensus chooses the entry (runtime/consensus/snapshot_schedule.py).
 2. Logic forks. The child has one end of a socket to the journal. It sends nothing until logic has
    put SNAPSHOT_BEGUN into the ring, or the journal could not tell whose packets these are.
-3. The journal writes the file, reads it back and checks it; only then does it count
+3. The journal writes the file, reads it back and checks it; only then is it used
    (runtime/journal/snapshot_writer.py, runtime/journal/snapshot_store.py).
 
 Logic forks because the alternative, to encode the state in slices between batches, costs it more.
 With a million accounts, a fork takes 13 to 17 ms of logic's time, and the longest pause is 13 ms.
 Slices take 120 to 670 ms, with pauses of 30 ms, since everything that is about to change must be
 copied first (a large dict as a whole); this does not include verification and compression. A fork
-needs more memory: 150 to 210 MB are copied, against 2 to 80 MB (processor time of two runs on two
+needs more memory: 150 to 210 MB are copied, against 2 to 80 MB (CPU time of two runs on two
 cores; `python -m leftfold.tools.benchmarks.snapshot --fork`).
 """
 
@@ -50,7 +50,7 @@ class SnapshotChild:
     owner: Owner
     build: str
     """The build that this replica was started with. It applies the entries if the log does not keep
-    the sources of the build in force."""
+    the sources of the active build."""
     process: ForkedChild
     index: int = field(default=0, init=False)
     invariants: InvariantCheck = field(factory=InvariantCheck, init=False)
@@ -63,30 +63,30 @@ class SnapshotChild:
         return self.process.pid
 
     def begin(
-        self, machine: Machine, asked: slots.TakeSnapshot, tell: Callable[[bytes], None]
+        self, machine: Machine, request: slots.TakeSnapshot, announce: Callable[[bytes], None]
     ) -> str | None:
         """Fork a child for the state as it is now, and announce it to the journal; or return why
         not."""
-        assert machine.state.index == asked.index, "a snapshot follows the entry that it names"
+        assert machine.state.index == request.index, "a snapshot follows the entry that it names"
         if self.pid:
             return f"the snapshot of entry {self.index} is being written"
-        waiting, going = os.pipe()
+        read_end, write_end = os.pipe()
 
         def write() -> int:
-            os.read(waiting, 1)  # It ends when logic closes the pipe: the journal knows this child.
-            os.close(waiting)
-            return _write(self, machine, asked)
+            os.read(read_end, 1)  # Logic closes the pipe once the journal knows this child.
+            os.close(read_end)
+            return _write(self, machine, request)
 
         try:
             try:
-                self.process.begin(write, {self.socket.fileno(), waiting})
+                self.process.begin(write, {self.socket.fileno(), read_end})
             except OSError as error:
-                return f"there is no second process: {error.strerror}"
-            self.index = asked.index
-            tell(slots.pack_snapshot_begun(asked.index, self.pid))
+                return f"logic could not fork: {error.strerror}"
+            self.index = request.index
+            announce(slots.pack_snapshot_begun(request.index, self.pid))
         finally:
-            os.close(waiting)
-            os.close(going)
+            os.close(read_end)
+            os.close(write_end)
         return None
 
     def ended(self) -> int | None:
@@ -105,27 +105,27 @@ class SnapshotChild:
         """In the child: note the actor."""
         actor_type, key = refused.actor or (0, b"")
         value = refused.value.encode("utf-8", "backslashreplace")[:VALUE_BYTES_MAX]
-        found = _encode((actor_type, key, value.decode("utf-8", "ignore")))
-        self._refused[: 8 + len(found)] = len(found).to_bytes(8, "little") + found
+        encoded = _encode((actor_type, key, value.decode("utf-8", "ignore")))
+        self._refused[: 8 + len(encoded)] = len(encoded).to_bytes(8, "little") + encoded
 
 
 _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder(tuple[int, bytes, str]).decode
 
 
-def _write(child: SnapshotChild, machine: Machine, asked: slots.TakeSnapshot) -> int:
-    """Send the bytes of the file, or a sentence that says why there are none."""
-    in_force = machine.build
+def _write(child: SnapshotChild, machine: Machine, request: slots.TakeSnapshot) -> int:
+    """Send the bytes of the file, or a message that explains the failure."""
+    active = machine.build
     header = SnapshotHeader(
         cluster_id=child.owner.cluster_id,
         replica_id=child.owner.replica_id,
-        index=asked.index,
-        term=asked.term,
+        index=request.index,
+        term=request.term,
         time_ns=machine.state.time_ns,
-        build=in_force.names if in_force is not None and in_force.sources else child.build,
-        membership=asked.membership,
+        build=active.names if active is not None and active.sources else child.build,
+        membership=request.membership,
     )
-    packets = _Packets(child.socket, asked.index)
+    packets = _Packets(child.socket, request.index)
     try:
         encoder = Encoder(header)
         packets.data(encoder.header())
@@ -138,7 +138,7 @@ def _write(child: SnapshotChild, machine: Machine, asked: slots.TakeSnapshot) ->
         child.refuse(refused)
         return EXIT_NOT_ENCODABLE
     except MemoryError:
-        packets.send(slots.PACKET_FAILED, b"there is no memory for the child that writes it")
+        packets.send(slots.PACKET_FAILED, b"the child that writes it ran out of memory")
         return EXIT_BROKEN
     except OSError as error:
         if error.errno in (errno.EPIPE, errno.ECONNRESET):

@@ -1,5 +1,5 @@
 """The sources of a build, as the log and the snapshots keep them: the text of every module that
-counts for the build's name (code_hash.py), where the App is, and its settings.
+is hashed into the build's name (code_hash.py), where the App is, and its settings.
 
 A replica that was started with other code replays the entries of that build with them
 (build_loader.py). Libraries and compiled modules are not kept.
@@ -29,9 +29,9 @@ from .libraries import versions_of
 from .load_app import import_of, settings_of
 
 BYTES_MAX = 192 * 1024
-"""The most that the packed sources may take, since they are in the body of one entry."""
+"""The size limit of the packed sources, which must fit into the body of one entry."""
 NAMES_BYTES = 4 * 1024
-"""What the rest of that body may take."""
+"""The space reserved for the rest of that body."""
 FILE_BYTES_MAX = 4 * 1024 * 1024
 """A larger data file is not even tried."""
 IMPORT = re.compile(r"^\s*(?:import|from)\s+(\w+)", re.MULTILINE)
@@ -50,7 +50,7 @@ class DecimalContext:
 
     @classmethod
     def current(cls) -> "DecimalContext":
-        """Those of this thread."""
+        """The settings of this thread."""
         now = decimal.getcontext()
         traps = tuple(sorted(trap.__name__ for trap, is_set in now.traps.items() if is_set))
         return cls(now.prec, now.rounding, (now.Emin, now.Emax), now.capitals, now.clamp, traps)
@@ -97,7 +97,7 @@ class SourceArchive:
     modules: dict[str, Module] = field(factory=dict[str, Module])
     settings: dict[str, str] = field(factory=dict[str, str])
     extras: Extras = field(factory=Extras)
-    found: DataFiles = field(factory=lambda: DataFiles({}, {}), eq=False)
+    local_files: DataFiles = field(factory=lambda: DataFiles({}, {}), eq=False)
     """Where the files of the app are on this machine. This is not packed."""
 
     @classmethod
@@ -108,7 +108,7 @@ class SourceArchive:
         try:
             code_hash(app, name.partition(":")[0], code)
         except OperatorError as error:
-            # Behind the colon it advises to give the app a build, which has no sources either.
+            # The remedy after the colon, an explicit build, would not provide sources either.
             raise OperatorError(str(error).partition(": ")[0]) from None
         files = {source.name: source.file for source in code.sources}
         for shipped in SHIPPED:
@@ -119,10 +119,12 @@ class SourceArchive:
             known: Module(_text(file), file.name == "__init__.py") for known, file in files.items()
         }
         imported = import_of(app)
-        named = {top for one in code.sources for top in IMPORT.findall(modules[one.name].text)}
+        named = {
+            top for source in code.sources for top in IMPORT.findall(modules[source.name].text)
+        }
         extras = Extras({}, versions_of(named | imported.packages), DecimalContext.current())
-        found = find_data_files(code.sources, directory, imported.files)
-        return cls(name, modules, dict(settings_of(app).values), extras, found)
+        local_files = find_data_files(code.sources, directory, imported.files)
+        return cls(name, modules, dict(settings_of(app).values), extras, local_files)
 
     def with_files(self, bytes_max: int) -> tuple["SourceArchive", list[str]]:
         """This archive with as many of its data files as fit, and the names of the others. Raises
@@ -130,7 +132,7 @@ class SourceArchive:
         room = bytes_max - len(self.pack(bytes_max))
         files: dict[str, bytes] = {}
         omitted: list[str] = []
-        for name, path in self.found.wanted.items():
+        for name, path in self.local_files.wanted.items():
             try:
                 content = path.read_bytes() if path.stat().st_size <= FILE_BYTES_MAX else None
             except OSError:
@@ -147,8 +149,8 @@ class SourceArchive:
         return evolve(self, extras=evolve(self.extras, files=files)), omitted
 
     def with_first_parts(self) -> "SourceArchive":
-        """The same application with leftfold's apps as they answered in c87f290, where they are others
-        since. first_parts.json.xz has their modules."""
+        """The same application with leftfold's apps as they were in c87f290, for those that have
+        changed since. first_parts.json.xz has their modules."""
         with lzma.open(Path(__file__).parent / "first_release/first_parts.json.xz") as file:
             first = {name: Module(*module) for name, module in json.load(file).items()}
         packages = tuple(f"{name}." for name, module in first.items() if module.is_package)
@@ -194,11 +196,11 @@ class SourceArchive:
     @property
     def packages(self) -> set[str]:
         """The packages that hold the modules, whether or not they have a source of their own."""
-        found = self.data_packages
-        for name in (*self.modules, *found):
+        names = self.data_packages
+        for name in (*self.modules, *names):
             parts = name.split(".")
-            found |= {".".join(parts[:end]) for end in range(1, len(parts))}
-        return found
+            names |= {".".join(parts[:end]) for end in range(1, len(parts))}
+        return names
 
 
 def _text(file: Path) -> str:

@@ -161,7 +161,7 @@ class ClusterLink:
         self._liveness.began(loop.time())
         while not connection.ended.is_set():
             self._liveness.several = self.addresses.several
-            reason, ping, check_in_s = self._liveness.look(
+            reason, ping, check_in_s = self._liveness.check(
                 loop.time(), waiting=self._waiting, listening=True
             )
             if reason:

@@ -597,10 +597,10 @@ def test_an_address_from_a_hint_is_kept_only_after_it_has_answered() -> None:
 def test_a_connection_to_the_only_address_is_closed_only_after_a_long_silence() -> None:
     liveness = Liveness(1.0)
     liveness.began(0.0)
-    assert liveness.look(10.0, waiting=True) == ("", False, PING_S)
-    assert liveness.look(PING_S, waiting=True)[1]
-    assert liveness.look(PING_S + 1, waiting=True) == ("", False, PING_S)
-    assert liveness.look(SILENCE_S, waiting=True)[0] == "the gateway is silent"
+    assert liveness.check(10.0, waiting=True) == ("", False, PING_S)
+    assert liveness.check(PING_S, waiting=True)[1]
+    assert liveness.check(PING_S + 1, waiting=True) == ("", False, PING_S)
+    assert liveness.check(SILENCE_S, waiting=True)[0] == "the gateway is silent"
 
 
 def test_the_time_limit_for_a_stalled_connection_doubles_after_each_stall() -> None:
@@ -609,7 +609,7 @@ def test_the_time_limit_for_a_stalled_connection_doubles_after_each_stall() -> N
     def stalls_at(begin_s: float) -> float:
         liveness.began(begin_s)
         now_s = begin_s
-        while not liveness.look(now_s, waiting=True)[0]:
+        while not liveness.check(now_s, waiting=True)[0]:
             now_s += 0.25
             liveness.heard(now_s)
         return now_s - begin_s

@@ -3,8 +3,8 @@
     python -m leftfold.tools.benchmarks.alternatives [--accounts N] [--seconds S] [--runs N]
     [--only NAME ...] [--dir DIR] [--json]
 
-Each system runs on one node and syncs a transfer before it replies. They take turns, and after each
-turn the sum of all accounts must be unchanged. rivals/ describes how each one is set up. Those that
+Each system runs on one node and syncs a transfer before it replies. They run in rotation, and after
+each run the sum of all accounts must be unchanged. rivals/ describes how each one is set up. Those that
 are not installed are named, with the way to install them.
 """
 
@@ -65,7 +65,9 @@ async def _leftfold(names: list[str], directory: Path | None) -> AsyncGenerator[
             yield Bank(lambda key, to: client.ask(key, transfer(to, 1)), total, pipeline)
 
 
-async def _turn(system: str, bank: Bank, names: list[str], seconds: float) -> dict[str, Results]:
+async def _measure_system(
+    system: str, bank: Bank, names: list[str], seconds: float
+) -> dict[str, Results]:
     pick, expected = picker(names), OPENING_CENTS * len(names)
 
     async def settle() -> None:
@@ -119,7 +121,9 @@ def run(
             for number in range(1, runs + 1):
                 for name, bank in banks.items():
                     print(f"Measuring {name}, run {number} of {runs}.", file=sys.stderr)
-                    systems.setdefault(name, []).append(await _turn(name, bank, names, seconds))
+                    systems.setdefault(name, []).append(
+                        await _measure_system(name, bank, names, seconds)
+                    )
 
     asyncio.run(measure())
     return {"machine": machine(), "accounts": accounts, "systems": systems, "absent": absent}

@@ -53,12 +53,12 @@ def run(
         progress("measuring", len(loads), "loads") as advance,
     ):
         unlogged, unlogged_port = synced_server(Path(scratch) / "unlogged", logs=False)
-        named = {"redis": ports.redis, "leftfold": ports.cache, "unlogged": unlogged_port}
+        ports_by_name = {"redis": ports.redis, "leftfold": ports.cache, "unlogged": unlogged_port}
         with unlogged:
             # A new replica fills its first files with zeros, which would slow down both servers.
-            _measure(named, 1, 16, min(seconds, WARM_UP_S), WARM_UP_RUNS)
+            _measure(ports_by_name, 1, 16, min(seconds, WARM_UP_S), WARM_UP_RUNS)
             for clients, pipeline in loads:
-                rates = _measure(named, clients, pipeline, seconds, runs)
+                rates = _measure(ports_by_name, clients, pipeline, seconds, runs)
                 rows.append({"clients": clients, "pipeline": pipeline} | rates)
                 advance(len(rows))
         return {"machine": machine(), "slower_ms": slower_ms, "rows": rows} | sync_alone(

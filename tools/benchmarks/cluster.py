@@ -72,7 +72,7 @@ SPAWN = multiprocessing.get_context("spawn")
 
 @frozen
 class Sizes:
-    """How much of each part to do."""
+    """The size of each part."""
 
     commands: Annotated[int, Flag("pipelined, in each run")] = 500_000
     singles: Annotated[int, Flag("one at a time, in each run")] = 5_000
@@ -115,7 +115,7 @@ class Cluster:
             consensus_counters(replica).get("term", 0) for replica in self.layout.replicas.values()
         )
 
-    def figure(self, id: int, name: str) -> int:
+    def counter(self, id: int, name: str) -> int:
         """One counter of a replica."""
         return consensus_counters(self.layout.replicas[id]).get(name, 0)
 
@@ -131,10 +131,10 @@ class Cluster:
         """Wait until a restarted replica lags by at most BEHIND_S; return the seconds it took."""
         began_s = time.monotonic()
         while True:
-            goal = self.figure(self.leader(), "commit_index")
+            goal = self.counter(self.leader(), "commit_index")
             time.sleep(BEHIND_S)
             list(self.members.wait(0))
-            if self.members.members[id].ready and self.figure(id, "applied_index") >= goal:
+            if self.members.members[id].ready and self.counter(id, "applied_index") >= goal:
                 return time.monotonic() - began_s
             if not self.members.members[id].alive:
                 raise OperatorError(f"Replica {id} exited while catching up.")
@@ -470,7 +470,7 @@ def run(
     parts: Annotated[Sequence[str], Flag("only these", "--part", PARTS)] = PARTS,
     runs: int = 3,
     sizes: Sizes = FULL,
-    place: Directory = None,
+    parent: Directory = None,
 ) -> dict[str, Any]:
     """Measure the parts: latency, throughput and restart several times, the others once."""
     absent = [
@@ -486,7 +486,7 @@ def run(
     for part in parts:
         measured: list[dict[str, Any]] = []
         for _ in range(runs if part in ("latency", "throughput", "restart") else 1):
-            with tempfile.TemporaryDirectory(dir=place, prefix="leftfold-bench-") as directory:
+            with tempfile.TemporaryDirectory(dir=parent, prefix="leftfold-bench-") as directory:
                 measured.append(MEASURE[part](Path(directory), sizes))
         results[part] = measured
     return results | {"load_after": os.getloadavg()}
@@ -502,9 +502,9 @@ def show(results: dict[str, Any]) -> None:
     )
     for part in PARTS:
         for name in results[part][0] if part in results else ():
-            values = [one[name] for one in results[part]]
+            values = [result[name] for result in results[part]]
             for label, numbers in _columns(name, values):
-                table.add_row(part, label, _middle(numbers), " · ".join(map(_say, numbers)))
+                table.add_row(part, label, _median(numbers), " · ".join(map(_format, numbers)))
     console = Console()
     console.print(table)
     for name in results["absent"]:
@@ -520,12 +520,12 @@ def _columns(name: str, values: list[Any]) -> list[tuple[str, list[Any]]]:
     return [(name, values)]
 
 
-def _middle(numbers: list[Any]) -> str:
+def _median(numbers: list[Any]) -> str:
     plain = all(isinstance(number, int | float) for number in numbers)
-    return _say(statistics.median(numbers)) if plain and numbers else ""
+    return _format(statistics.median(numbers)) if plain and numbers else ""
 
 
-def _say(value: Any) -> str:
+def _format(value: Any) -> str:
     return f"{value:,.1f}" if isinstance(value, float) else str(value)
 
 

@@ -46,7 +46,7 @@ PIPELINE = 128
 CLIENTS = 50
 REDIS, LEDGER, CACHE = "redis", "ledger", "cache"
 
-Figures = dict[str, float]
+Results = dict[str, float]
 
 RATIOS = {
     "transfers_by_redis": ("ledger_pipelined_per_s", "redis_pipelined_per_s"),
@@ -80,11 +80,11 @@ class Ports:
 
 
 @contextlib.contextmanager
-def servers(place: Path) -> Generator[Ports]:
+def servers(directory: Path) -> Generator[Ports]:
     """Run all three servers for the duration of the block."""
-    server, redis_port = synced_server(place / REDIS)
-    ledger = Child(LEDGER_APP, place / LEDGER)
-    cache = Child(CACHE_APP, place / CACHE, options=("--resp", "0"))
+    server, redis_port = synced_server(directory / REDIS)
+    ledger = Child(LEDGER_APP, directory / LEDGER)
+    cache = Child(CACHE_APP, directory / CACHE, options=("--resp", "0"))
     with contextlib.ExitStack() as running:
         running.enter_context(server)
         for child in (ledger, cache):
@@ -94,17 +94,17 @@ def servers(place: Path) -> Generator[Ports]:
         yield Ports(redis_port, ledger.port, int(read_status(cache.directory)["resp_port"]))
 
 
-def of_redis(ports: Ports, sizes: Sizes) -> Figures:
+def measure_redis(ports: Ports, sizes: Sizes) -> Results:
     """Measure Redis with redis-benchmark and with our own clients."""
-    return _of_resp(REDIS, ports.redis, sizes)
+    return _measure_resp(REDIS, ports.redis, sizes)
 
 
-def of_cache(ports: Ports, sizes: Sizes) -> Figures:
+def measure_cache(ports: Ports, sizes: Sizes) -> Results:
     """The same for the cache."""
-    return _of_resp(CACHE, ports.cache, sizes)
+    return _measure_resp(CACHE, ports.cache, sizes)
 
 
-def of_ledger(ports: Ports, sizes: Sizes) -> Figures:
+def measure_ledger(ports: Ports, sizes: Sizes) -> Results:
     """Transfers in leftfold's frames."""
     rate = load.throughput(LOOPBACK, ports.ledger, commands=sizes.commands, prepared=True)
     if rate["failures"] or rate["refused"]:
@@ -129,7 +129,7 @@ def of_ledger(ports: Ports, sizes: Sizes) -> Figures:
     }
 
 
-def _of_resp(name: str, port: int, sizes: Sizes) -> Figures:
+def _measure_resp(name: str, port: int, sizes: Sizes) -> Results:
     clients = sizes.clients
     many = benchmark(port, clients=clients, pipeline=PIPELINE, requests=sizes.commands)
     single: Benchmark = benchmark(port, clients=clients, pipeline=1, requests=sizes.singles)
@@ -156,18 +156,22 @@ def run(sizes: Sizes, runs: int = 5, directory: Directory = None) -> dict[str, A
     """Return the results of all runs. Raises OperatorError if Redis is not installed."""
     if reason := missing():
         raise OperatorError(f"{reason}.")
-    parts: list[Callable[[Ports, Sizes], Figures]] = [of_redis, of_ledger, of_cache]
+    parts: list[Callable[[Ports, Sizes], Results]] = [measure_redis, measure_ledger, measure_cache]
     measured: dict[str, list[float]] = {}
     with tempfile.TemporaryDirectory(prefix="leftfold-bench-", dir=directory) as name:
-        place = Path(name)
-        with servers(place) as ports, progress("beside Redis", runs * len(parts), "parts") as done:
+        root = Path(name)
+        with (
+            servers(root) as ports,
+            progress("comparing with Redis", runs * len(parts), "parts") as done,
+        ):
             for at in range(runs):
-                results = sync_alone(place)
+                results = sync_alone(root)
                 for number in range(len(parts)):
                     results |= parts[(at + number) % len(parts)](ports, sizes)
                     done(at * len(parts) + number + 1)
                 results |= {
-                    name: results[over] / results[under] for name, (over, under) in RATIOS.items()
+                    name: results[numerator] / results[denominator]
+                    for name, (numerator, denominator) in RATIOS.items()
                 }
                 for name, value in results.items():
                     measured.setdefault(name, []).append(value)
@@ -193,16 +197,16 @@ def show(results: dict[str, Any]) -> None:
     )
     table = Table("metric", "median", "runs")
     for name, values in results["runs"].items():
-        shown = _times if name in RATIOS else _whole
+        shown = _ratio if name in RATIOS else _integer
         table.add_row(name, shown(results["median"][name]), " ".join(map(shown, values)))
     console.print(table)
 
 
-def _times(value: float) -> str:
+def _ratio(value: float) -> str:
     return f"{value:.2f} x"
 
 
-def _whole(value: float) -> str:
+def _integer(value: float) -> str:
     return f"{value:,.0f}"
 
 

@@ -37,18 +37,18 @@ SYNCS = 400
 SINGLES = 2000
 SYNC_BYTES = 4096
 
-Figures = dict[str, float]
+Results = dict[str, float]
 
 
-def ledger(place: Path, commands: int) -> Figures:
+def ledger(directory: Path, commands: int) -> Results:
     """Measure pipelined and single transfers, the Python client, and a restart on that log."""
-    child = Child(LEDGER_APP, place / "ledger")
+    child = Child(LEDGER_APP, directory / "ledger")
     empty_s = _start(child)
     try:
         rate = load.throughput("127.0.0.1", child.port, commands=commands)
         assert not rate["failures"] and not rate["refused"], rate
         busy_s = _handler_seconds(child.directory)
-        alone = load.latency("127.0.0.1", child.port, commands=SINGLES)
+        single = load.latency("127.0.0.1", child.port, commands=SINGLES)
         python = python_client(child.port, commands // 10)
         child.kill()
         child = Child(LEDGER_APP, child.directory)
@@ -60,9 +60,9 @@ def ledger(place: Path, commands: int) -> Figures:
     return {
         "transfers_per_s": rate["per_second"],
         "logic_busy_us_per_transfer": busy_s * 1e6 / commands,
-        "latency_p50_us": alone["p50_us"],
-        "latency_p99_us": alone["p99_us"],
-        "latency_p999_us": alone["p999_us"],
+        "latency_p50_us": single["p50_us"],
+        "latency_p99_us": single["p99_us"],
+        "latency_p999_us": single["p999_us"],
         "python_client_per_s": python,
         "empty_start_s": empty_s,
         "restart_s": restart_s,
@@ -73,10 +73,10 @@ def ledger(place: Path, commands: int) -> Figures:
     }
 
 
-def exchange(place: Path, file: Path) -> Figures:
+def exchange(directory: Path, file: Path) -> Results:
     """The orders of the file through the asyncio client, with one actor for each symbol."""
     orders = [to_command(action) for action in read_pitch(file)]
-    child = Child(EXCHANGE_APP, place / "exchange")
+    child = Child(EXCHANGE_APP, directory / "exchange")
     child.start()
     try:
         sent = asyncio.run(traffic.send("127.0.0.1", child.port, orders, lambda done: None))
@@ -93,11 +93,11 @@ def exchange(place: Path, file: Path) -> Figures:
     }
 
 
-def sync_alone(place: Path) -> Figures:
+def sync_alone(directory: Path) -> Results:
     """The cost of the disk alone: a 4 KiB write and an fdatasync, in a zero-filled file."""
     took_ns: list[int] = []
     block = bytes(SYNC_BYTES)
-    with (place / "sync").open("w+b", buffering=0) as file:
+    with (directory / "sync").open("w+b", buffering=0) as file:
         file.write(bytes(SYNCS * SYNC_BYTES))
         os.fsync(file.fileno())
         for at in range(SYNCS):
@@ -116,19 +116,19 @@ def run(
     commands: int = 1_000_000,
     runs: int = 3,
     file: Annotated[Path | None, Flag("a PITCH file of real orders")] = None,
-    place: Directory = None,
+    parent: Directory = None,
 ) -> dict[str, Any]:
     """Return the median of each metric, and the values of every run."""
     measured: dict[str, list[float]] = {}
     for _ in range(runs):
-        with tempfile.TemporaryDirectory(dir=place) as directory:
-            here = Path(directory)
-            parts: list[Callable[[], Figures]] = [
-                lambda here=here: sync_alone(here),
-                lambda here=here: ledger(here, commands),
+        with tempfile.TemporaryDirectory(dir=parent) as directory:
+            root = Path(directory)
+            parts: list[Callable[[], Results]] = [
+                lambda root=root: sync_alone(root),
+                lambda root=root: ledger(root, commands),
             ]
             if file is not None:
-                parts.append(lambda here=here, file=file: exchange(here, file))
+                parts.append(lambda root=root, file=file: exchange(root, file))
             for part in parts:
                 for name, value in part().items():
                     measured.setdefault(name, []).append(value)

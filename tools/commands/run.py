@@ -531,9 +531,9 @@ class Display:
             )
 
     def _quarantined(self, fields: dict[str, Any]) -> None:
-        from ...runtime.logic.quarantine_reports import sentences
+        from ...runtime.logic.quarantine_reports import quarantine_lines
 
-        for message in sentences(fields, new=True):
+        for message in quarantine_lines(fields, new=True):
             self._print(message, WARNING)
         if not fields["new"]:
             self._print("Quarantined actors are back in service.", NOTICE)

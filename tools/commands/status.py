@@ -21,7 +21,7 @@ from ...actors.protocol.system_requests import ReadOverview
 from ...runtime.errors import OperatorError
 from ...runtime.gateway.tls_renewal import announcement
 from ...runtime.logic.failure_reports import failure_lines
-from ...runtime.logic.quarantine_reports import sentences
+from ...runtime.logic.quarantine_reports import quarantine_lines
 from ...runtime.protocol.slots import CONTROL_MEMBERS, CONTROL_STATUS
 from ...runtime.replica.config import KIB, MIB, TransportLimits
 from ...runtime.replica.host_address import parse_address
@@ -247,7 +247,7 @@ def _headline(report: dict[str, Any]) -> Text:
     if report.get("stuck"):
         lines.append(report["stuck"]["sentence"])
     lines.extend(failure_lines(report["failures"]))
-    lines.extend(sentences(report["quarantined"]))
+    lines.extend(quarantine_lines(report["quarantined"]))
     if report["alive"] and report["port"]:
         lines.append(f"listens on {report['address']}:{report['port']}")
     if report["build"]:

@@ -9,12 +9,12 @@ change, though code_hash.py has better ones. The hash covers
 - the sources of the modules that define the app's actors and messages, and of the app's own module
   if it is given;
 - all modules that these import from their own directory, at any depth, including `import` within
-  functions. Of a package all Python files count, imported or not; of an installed module (in
-  site-packages) only its package;
+  functions. All Python files of a package are hashed, imported or not; for an installed module
+  (in site-packages), only its own package is;
 - the app's schema, which tells which classes the app consists of.
 
 Each source is hashed with its dotted name, as it is on disk. If the app has actors from
-leftfold.actors, the sources of that package count as they were in c87f290; first_actors.json.xz has
+leftfold.actors, the sources of that package are hashed as they were in c87f290; first_actors.json.xz has
 them by name.
 """
 
@@ -50,18 +50,18 @@ LIST = re.compile(rb"[\w.]+")
 
 def first_name(app: App, module: str | None = None, schema: bytes | None = None) -> str:
     """The name that such a release would give to the app's build on this version of Python.
-    `module` is the module of the `App` object. `schema` is the app's schema then, if it is another one
-    since because parts of it come with leftfold."""
+    `module` is the module of the `App` object. `schema` is the app's schema in that release, if the
+    bundled apps that it uses have changed since."""
     sources = Sources()
     for name in sorted(_modules_of(app) | ({module} if module else set[str]())):
         sources.add_module(name)
     digest = blake2b(schema or app.schema_json(), digest_size=DIGEST_BYTES)
-    found = {name: path.read_bytes() for name, path in sources.found.items() if not _own(name)}
-    if len(found) < len(sources.found):
+    contents = {name: path.read_bytes() for name, path in sources.files.items() if not _own(name)}
+    if len(contents) < len(sources.files):
         with lzma.open(Path(__file__).with_name("first_actors.json.xz")) as actors:
             texts: dict[str, str] = json.load(actors)
-        found |= {name: text.encode() for name, text in texts.items()}
-    for name, source in sorted(found.items()):
+        contents |= {name: text.encode() for name, text in texts.items()}
+    for name, source in sorted(contents.items()):
         digest.update(b"%d %s %d " % (len(name), name.encode(), len(source)))
         digest.update(source)
     python = ".".join(platform.python_version_tuple()[:2])
@@ -85,8 +85,8 @@ def _modules_of(app: App) -> set[str]:
 class Sources:
     """The Python files that an app consists of, by dotted name."""
 
-    found: dict[str, Path] = field(factory=dict[str, Path])
-    _looked_for: set[tuple[Path, str]] = field(factory=set[tuple[Path, str]])
+    files: dict[str, Path] = field(factory=dict[str, Path])
+    _searched: set[tuple[Path, str]] = field(factory=set[tuple[Path, str]])
 
     def add_module(self, name: str) -> None:
         """Add a module that was imported, and what it imports."""
@@ -107,23 +107,23 @@ class Sources:
             self._add(".".join((name, *parts)), path, root)
 
     def _add(self, name: str, path: Path, root: Path | None) -> None:
-        if name in self.found:
+        if name in self.files:
             return
-        if len(self.found) == SOURCES_MAX:
+        if len(self.files) == SOURCES_MAX:
             raise OperatorError(
                 f"The app's code has more than {SOURCES_MAX} files, {path} among them: move the app to a "
                 'directory of its own, or give it a build, App(build="...").'
             )
-        self.found[name] = path
+        self.files[name] = path
         if root is not None and not _own(name):
             for imported in imports(name, path.read_bytes()):
-                self._look_for(root, imported)
+                self._search(root, imported)
 
-    def _look_for(self, root: Path, name: str) -> None:
+    def _search(self, root: Path, name: str) -> None:
         """Add the module or package to which an import refers, if it is in the directory."""
-        if (root, name) in self._looked_for:
+        if (root, name) in self._searched:
             return
-        self._looked_for.add((root, name))
+        self._searched.add((root, name))
         path, known = root, ""
         for part in name.split("."):
             path, known = path / part, f"{known}.{part}".lstrip(".")
@@ -141,7 +141,7 @@ def _file_of(module: ModuleType) -> Path:
     file = Path(module.__file__ or "")
     if file.suffix != ".py" or not file.is_file():
         raise OperatorError(
-            f"Module {module.__name__} has no source from which its build could be told: give the app a build, "
+            f"Module {module.__name__} has no source to compute its build from: give the app a build, "
             'App(build="..."), and another one whenever its code changes.'
         )
     return file

@@ -10,7 +10,7 @@ from paths import ROOT
 from rich.table import Table
 
 from leftfold.actors.protocol.plain_text import json_for_terminals, one_line, several_lines
-from leftfold.runtime.logic.quarantine_reports import sentences
+from leftfold.runtime.logic.quarantine_reports import quarantine_lines
 from leftfold.tools.history.outputs import command_text, output_text
 from leftfold.tools.terminal.console import PlainConsole
 from leftfold.tools.terminal.log_lines import INFO, LogLines
@@ -53,7 +53,7 @@ def test_no_line_of_a_log_can_be_forged() -> None:
         "code": "A101",
         "error": HOSTILE,
     }
-    [sentence] = sentences({"count": 1, "new": 1, "newest": [facts]})
+    [sentence] = quarantine_lines({"count": 1, "new": 1, "newest": [facts]})
     lines = list(LogLines(io.StringIO(), journal=False).stamped(sentence, INFO, 0.0))
 
     assert len(lines) == 1 and not CONTROL.search(lines[0])

@@ -642,7 +642,7 @@ def test_a_subscriber_can_ask_for_events_of_some_classes(cells: RunningGateway) 
         for wrong, text in (
             ({"message": Value, "actor": Cell}, "does not emit Value"),
             ({"message": int}, "is not a message"),
-            ({"message": Written, "key": "b"}, "whose key is it?"),
+            ({"message": Written, "key": "b"}, "key= needs the actor's class too"),
         ):
             with pytest.raises(TypeError, match=text):
                 client.events(**wrong)  # type: ignore[arg-type]
@@ -770,12 +770,12 @@ def test_a_client_that_finds_no_replica_raises_an_error_with_the_reason() -> Non
         port = unused.getsockname()[1]
 
         async def run() -> None:
-            with pytest.raises(Disconnected, match=f"No leftfold answers at 127.0.0.1:{port}"):
+            with pytest.raises(Disconnected, match=f"No replica answers at 127.0.0.1:{port}"):
                 async with Client("127.0.0.1", port, connect_s=1.0):
                     pass
 
         asyncio.run(run())
-        with pytest.raises(Disconnected, match=f"No leftfold answers at 127.0.0.1:{port}"):
+        with pytest.raises(Disconnected, match=f"No replica answers at 127.0.0.1:{port}"):
             BlockingClient("127.0.0.1", port, connect_s=1.0).__enter__()
 
 

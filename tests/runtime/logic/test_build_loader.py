@@ -490,7 +490,7 @@ UNKEPT = {
     "other classes each time": (
         {"bank.py": bank("pass", "import rates").replace("id=1, key", "id=rates.N, key")},
         "import sys\nsys.rates_loaded = N = getattr(sys, 'rates_loaded', 0) + 1\n",
-        "its classes are others when it is imported a second time",
+        "its classes differ when it is imported a second time",
     ),
     "a file elsewhere": (
         {"bank.py": bank("pass", "import rates")},
@@ -541,7 +541,7 @@ def test_a_compiled_module_has_no_source_to_keep(tmp_path) -> None:
     sys.modules["bank"].__file__ = str(tmp_path / "bank.so")
     loader = BuildLoader.of(app, "bank:app", tmp_path)
 
-    assert loader.unkept == "Module bank has no source from which its build could be told"
+    assert loader.unkept == "Module bank has no source to compute its build from"
 
 
 def test_a_library_that_is_missing_for_the_old_code_is_named(tmp_path, monkeypatch) -> None:

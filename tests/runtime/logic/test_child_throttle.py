@@ -14,7 +14,7 @@ from leftfold.runtime.logic.forked_child import (
     PAUSE_SHARE,
     ForkedChild,
     Throttle,
-    computed_ns,
+    cpu_time_ns,
 )
 
 pytestmark = pytest.mark.filterwarnings("ignore:.*multi-threaded.*:DeprecationWarning")
@@ -46,7 +46,7 @@ def test_nobody_rests_for_a_logic_that_has_nothing_to_do() -> None:
             return not rests.due_ns()
 
         wait_until(is_at_work, "the other process has started, and waits")
-        assert computed_ns(idle.pid) > 0
+        assert cpu_time_ns(idle.pid) > 0
 
 
 def test_a_child_rests_by_itself_while_the_process_that_forked_it_works() -> None:

@@ -24,9 +24,9 @@ class Bank:
         with pytest.raises(ActorFailed):
             self.fold.ask("a", command)
 
-    def look(self, after_ns=0):
+    def poll(self, after_ns=0):
         self.now_ns += after_ns
-        self.reports.look(self.fold.machine)
+        self.reports.poll(self.fold.machine)
 
     def sent_as(self, name):
         return [one[name] for one in self.sent if name in one]
@@ -35,7 +35,7 @@ class Bank:
 def test_a_failure_is_reported_with_its_traceback_and_the_command_to_debug_it():
     bank = Bank()
     bank.fail()
-    bank.look()
+    bank.poll()
 
     first, header, *frames, error, command = traceback_text(
         *bank.sent_as("handler_failed"), "data"
@@ -44,25 +44,25 @@ def test_a_failure_is_reported_with_its_traceback_and_the_command_to_debug_it():
     assert header.startswith("The handler's stack") and frames[0].endswith("in Account.deposit")
     assert "raise IndexError" in frames[-1] and error == "IndexError: with 5 cents (A101)"
     assert command.endswith("leftfold replay data --to 3.0 --pdb")
-    assert not bank.reports.has_news(bank.fold.machine)
+    assert not bank.reports.is_pending(bank.fold.machine)
 
 
 def test_a_flood_is_counted_exactly_and_hides_no_other_handler():
     bank = Bank()
     for _ in range(50):
         bank.fail()
-        bank.look()
+        bank.poll()
     bank.fail(Transfer(["b"], 1, "bug"))
-    bank.look()
+    bank.poll()
     assert len(bank.sent_as("failures")) == 1
-    bank.look(REPORT_NS)
+    bank.poll(REPORT_NS)
 
     assert list(failure_lines(bank.sent_as("failures")[-1])) == [
         "Account.transfer failed once, at 53.0: IndexError: with -1 cents (A101)",
         "Account.deposit failed 50 times, last at 52.0: IndexError: with 5 cents (A101)",
     ]
     bank.fail()
-    bank.look(TRACEBACK_NS)
+    bank.poll(TRACEBACK_NS)
     assert [(one["handler"], one["count"]) for one in bank.sent_as("handler_failed")] == [
         ("Account.deposit", 1),
         ("Account.transfer", 1),
@@ -74,12 +74,12 @@ def test_a_replay_is_not_counted_and_a_restore_loses_no_count():
     bank = Bank()
     bank.fail()
     bank.reports.ignore(bank.fold.machine)
-    bank.look()
+    bank.poll()
     assert bank.sent == []
 
     bank.fail()
     bank.reports.collect(bank.fold.machine)
     bank.fold = Folded(app)
-    bank.look()
+    bank.poll()
 
     assert bank.sent_as("failures")[-1]["counts"] == {"Account.deposit": 1}

@@ -9,9 +9,9 @@ from sample_bank import Account, Misbehave, app
 from leftfold.actors.testing import CommandFailed, Folded
 from leftfold.runtime.logic.quarantine_reports import (
     NAMED_MAX,
-    TELL_NS,
+    REPORT_NS,
     QuarantineReports,
-    sentences,
+    quarantine_lines,
 )
 from leftfold.runtime.metrics.definitions import schema
 from leftfold.shm import Counters
@@ -32,8 +32,8 @@ class Bank:
             self.counter, lambda facts: self.told.append(facts["quarantined"]), lambda: self.now_ns
         )
 
-    def look(self) -> None:
-        self.quarantine_reports.look(self.folded.machine)
+    def poll(self) -> None:
+        self.quarantine_reports.poll(self.folded.machine)
 
     def break_one(self, key: str) -> None:
         with pytest.raises(CommandFailed):
@@ -46,39 +46,41 @@ def bank(tmp_path: Any) -> Bank:
 
 
 def test_a_quarantine_is_told_once_with_actor_key_handler_place_and_reason(bank: Bank) -> None:
-    bank.look()
+    bank.poll()
     assert bank.told == []
 
     bank.break_one("alice")
-    bank.look()
-    bank.now_ns += TELL_NS
-    bank.look()
+    bank.poll()
+    bank.now_ns += REPORT_NS
+    bank.poll()
 
     assert [one["count"] for one in bank.told] == [1]
     assert bank.folded.quarantine(Account, "alice") is not None
     named = bank.told[0]["newest"][0]
     where = f"{named['index']}.{named['ordinal']}"
     said = f"Account 'alice' is quarantined: Account.misbehave failed at {where}: "
-    assert list(sentences(bank.told[0])) == [said + "RuntimeError: at <object object at 0x> (A101)"]
+    assert list(quarantine_lines(bank.told[0])) == [
+        said + "RuntimeError: at <object object at 0x> (A101)"
+    ]
     assert bank.counter.value == 1
 
 
 def test_a_flood_is_told_once_a_second_with_the_newest_named(bank: Bank) -> None:
     bank.break_one("first")
-    bank.look()
+    bank.poll()
     for number in range(3 * NAMED_MAX):
         bank.break_one(f"k{number}")
-        bank.look()
+        bank.poll()
     assert len(bank.told) == 1
-    bank.now_ns += TELL_NS
-    bank.look()
+    bank.now_ns += REPORT_NS
+    bank.poll()
 
     later = bank.told[1]
     assert (later["count"], later["new"]) == (3 * NAMED_MAX + 1, 3 * NAMED_MAX)
     assert [one["key"] for one in later["newest"]] == [
         f"k{number}" for number in reversed(range(2 * NAMED_MAX, 3 * NAMED_MAX))
     ]
-    lines = list(sentences(later, new=True))
+    lines = list(quarantine_lines(later, new=True))
     assert len(lines) == NAMED_MAX + 1
     assert lines[-1] == f"{2 * NAMED_MAX} more actors are quarantined."
-    assert list(sentences(None)) == []
+    assert list(quarantine_lines(None)) == []

@@ -127,9 +127,9 @@ def test_a_command_is_followed_through_a_cluster(tmp_path, capsys):
         with BlockingClient.connect(cluster.layout.addresses) as client:
             for _ in range(150):  # From the hundredth on, followers apply several at a time.
                 client.ask("book", Deposit("a", 1))
-            last = cluster.figure(cluster.leader(), "commit_index")
+            last = cluster.counter(cluster.leader(), "commit_index")
             wait_until(
-                lambda: all(cluster.figure(id, "applied_index") >= last for id in (1, 2, 3)),
+                lambda: all(cluster.counter(id, "applied_index") >= last for id in (1, 2, 3)),
                 "all have applied the last command",
             )
     hops = traced(place, commands_of(place / "replica-1")[-1], capsys)["hops"]

@@ -24,7 +24,7 @@ EXCHANGE = "leftfold.actors.exchange:app"
         ([EXCHANGE, "--origin", "play.example"], "write scheme, host and port"),
         ([EXCHANGE, "--static", "nowhere"], "There is no directory nowhere"),
         ([EXCHANGE, "--connect", "here"], "'here' is not a valid address: write host:port"),
-        ([EXCHANGE, "--caller", "guestbook:nobody"], "names no function: write module:function"),
+        ([EXCHANGE, "--caller", "guestbook:nobody"], "is not a function: write module:function"),
         ([EXCHANGE, "--caller", "nowhere:who"], "There is no module nowhere"),
     ],
 )
