@@ -341,19 +341,23 @@ class Client(ClusterClient):
     async def _events(
         self, wanted: EventFilter, subscription: Subscription, arrived: asyncio.Event
     ) -> AsyncGenerator[Event[Any], None]:
+        subscriptions = self.session.subscriptions
         try:
             # Consumed by `subscribe`, so that even an unread subscription is cleaned up.
             yield cast(Any, None)
             while True:
-                received = self.session.subscriptions.next_events(subscription)
+                received = subscriptions.next_events(subscription)
+                if subscriptions.out:  # It has asked for more.
+                    self._flush_soon()
+                    if received:
+                        await asyncio.sleep(0)
                 if not received:
-                    self._flush_soon()  # It may have asked for more.
                     arrived.clear()
                     await arrived.wait()
                 for event in wanted.events(received):
                     yield event
         finally:
-            self.session.subscriptions.unsubscribe(subscription)
+            subscriptions.unsubscribe(subscription)
             self._flush_soon()
 
     # Recovery from interrupts

@@ -303,6 +303,8 @@ class BlockingClient(ClusterClient):
                             return
                         self._pump(min(deadline, now_s + TURN_S))
                         received = subscriptions.next_events(subscription)
+                    if received and subscriptions.out:  # It has asked for more.
+                        self._pump(time.monotonic() + TURN_S, wait=False)
                 if not received:
                     time.sleep(HANDOVER_S)
                 for event in wanted.events(received):

@@ -10,7 +10,7 @@ This is the only place where the clients interpret messages. `call`, `Call.decod
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from functools import lru_cache
-from itertools import islice
+from itertools import chain, islice
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeAlias, TypeVar
 
 import msgspec
@@ -396,14 +396,20 @@ class EventFilter:
 
     def events(self, received: Iterable[frames.EventFrame]) -> Iterator[Event[Any]]:
         """The event objects of the frames that it wants."""
+        return chain.from_iterable(self._chunks(iter(received)))
+
+    def _chunks(self, unread: Iterator[frames.EventFrame]) -> Iterator[Iterable[Event[Any]]]:
         classes = (frames.EventFrame, Event, self.key_kind)
-        unread = iter(received)
         while items := _native.read_events(islice(unread, EVENTS_CHUNK), *classes, self.readers):
-            for item in items:
-                if type(item) is not frames.EventFrame:
-                    yield item
-                elif self.wants(item):
-                    yield self.event(item)
+            yield self._remaining(items) if frames.EventFrame in map(type, items) else items
+
+    def _remaining(self, items: list[Any]) -> Iterator[Event[Any]]:
+        """Decode the frames that C has left, each in its turn, so that an error loses no event."""
+        for item in items:
+            if type(item) is not frames.EventFrame:
+                yield item
+            elif self.wants(item):
+                yield self.event(item)
 
     def event(self, frame: "frames.EventFrame") -> Event[Any]:
         """The event object of a frame."""

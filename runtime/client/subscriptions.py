@@ -146,10 +146,15 @@ class Subscriptions:
         return None
 
     def next_events(self, subscription: Subscription) -> "deque[frames.EventFrame]":
-        """Take all queued events. If there are none, raises what ended the stream."""
+        """Take all queued events. If there are none, raises what ended the stream.
+
+        If the cluster has more, they are requested now, and arrive while the reader handles these.
+        """
         if not subscription.events:
             self.next_event(subscription)
         events, subscription.events = subscription.events, deque()
+        if subscription.behind and self.flowing:
+            self._ask(subscription)
         return events
 
     # The connection
