@@ -66,10 +66,17 @@ async def outcomes_of(
             async for chunk in chunks:
                 yield chunk
         while batch.requests:
-            await batch.requests[0]
+            await _oldest(batch)
             yield batch.take()
     finally:
         batch.close()
+
+
+def _oldest(batch: Batch) -> Request:
+    """The oldest request, ready to be awaited."""
+    request = batch.requests[0]
+    request.loop = asyncio.get_running_loop()
+    return request
 
 
 async def _from_iterable(
@@ -82,7 +89,7 @@ async def _from_iterable(
         if len(added) < count:
             return
         if not batch.room:
-            await batch.requests[0]
+            await _oldest(batch)
         if added:
             await asyncio.sleep(0)  # They are sent now, and other tasks can run.
         # Once one has timed out, the rest of the input is not made to wait one by one.
@@ -114,7 +121,7 @@ async def _from_async(
     try:
         while not reader.done():
             if batch.requests:
-                await batch.requests[0]
+                await _oldest(batch)
                 yield batch.take()
                 changed.set()
             else:

@@ -152,6 +152,7 @@ class Client(ClusterClient):
     async def ask(self, key: Any, command: Any = None, *, deadline_s: float | None = None) -> Any:
         """Execute the command exactly once on the actor with this key, and return its reply."""
         request = self._submit(key, command, False, deadline_s)
+        del key, command  # Freeing them is cheaper now, while they are in the CPU cache.
         try:  # As `_wait`, without the cost of a second coroutine.
             await request
         except BaseException as error:
@@ -182,7 +183,7 @@ class Client(ClusterClient):
             def watch(requests: list[Request]) -> None:
                 due_s = loop.time() + limit_s if per_command else end_s
                 for request in requests:
-                    request.loop, request.deadline_s = loop, due_s
+                    request.deadline_s = due_s
                 self._watch(due_s)
 
             return outcomes_of(self._batch(), pairs, watch)
@@ -198,6 +199,7 @@ class Client(ClusterClient):
     async def query(self, key: Any, query: Any = None, *, deadline_s: float | None = None) -> Any:
         """Run a linearizable query, which sees every command acknowledged before it."""
         request = self._submit(key, query, True, deadline_s)
+        del key, query
         try:  # See `ask`.
             await request
         except BaseException as error:
@@ -273,7 +275,7 @@ class Client(ClusterClient):
         if unresolved is None:
             return await self._resolve_earlier(number, key, command, deadline_s)
         due_s = loop.time() + (self.deadline_s if deadline_s is None else deadline_s)
-        unresolved.overdue, unresolved.deadline_s = False, due_s
+        unresolved.loop, unresolved.overdue, unresolved.deadline_s = loop, False, due_s
         self._watch(due_s)
         return await self._wait(unresolved)
 

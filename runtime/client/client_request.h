@@ -4,6 +4,7 @@
  */
 #pragma once
 #include "message_codec.h"
+#include "objects.h"
 
 #include <structmember.h>
 
@@ -11,16 +12,17 @@
 
 /* A command or a query, from the call until its outcome. request.py documents the fields. */
 struct request {
-    PyObject_HEAD
+    PyObject_VAR_HEAD /* its size is that of `content` */
     unsigned long long number;
     unsigned short message_id, version;
     char is_query, in_flight, raw, filler, exposed, settled, overdue, blocking;
     double deadline_s;
-    PyObject *key, *body; /* bytes; never NULL */
     PyObject *key_type, *why, *full, *settle;
     PyObject *call, *readers, *recording;
     PyObject *reply, *error;
     PyObject *loop, *callback, *context; /* of the task that awaits it */
+    Py_ssize_t key_length;
+    uint8_t content[]; /* the key, then the body */
 };
 
 extern PyTypeObject *request_type;

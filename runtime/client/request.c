@@ -23,18 +23,41 @@ struct request *as_request(PyObject *object)
     return NULL;
 }
 
-static struct request *new_request(PyObject *key, PyObject *body, PyObject *key_type)
+struct span {
+    const void *bytes; /* NULL: there is none */
+    Py_ssize_t length;
+};
+
+static struct span span_of(PyObject *bytes)
 {
-    struct request *request = new_instance(request_type);
+    struct span span = {0};
+    span.bytes = bytes_of(bytes, &span.length);
+    return span;
+}
+
+/* The garbage collector does not track it yet. */
+static struct request *new_request(struct span key, struct span body, PyObject *key_type)
+{
+    struct request *request = PyObject_GC_NewVar(struct request, request_type, key.length + body.length);
     if (!request)
         return NULL;
-    request->key = Py_NewRef(key);
-    request->body = Py_NewRef(body);
+    memset((char *)request + sizeof(PyVarObject), 0, offsetof(struct request, content) - sizeof(PyVarObject));
+    request->key_length = key.length;
+    memcpy(request->content, key.bytes, (size_t)key.length);
+    memcpy(request->content + key.length, body.bytes, (size_t)body.length);
     request->key_type = Py_NewRef(key_type);
     request->why = Py_NewRef(empty_string);
     request->full = Py_NewRef(empty_string);
     request->deadline_s = INFINITY;
     return request;
+}
+
+/* The thousands of requests of `ask_many` would make every collection slow. They cannot be in a reference cycle until
+ * one is awaited or gets its outcome from Python, so they are tracked only from then on. */
+static void track(PyObject *request)
+{
+    if (request && Py_IS_TYPE(request, request_type) && !PyObject_GC_IsTracked(request))
+        PyObject_GC_Track(request);
 }
 
 static int fits_16_bits(long number)
@@ -56,13 +79,14 @@ static PyObject *request_new(PyTypeObject *Py_UNUSED(type), PyObject *arguments,
                                      &key_type, &is_query) ||
         !fits_16_bits(message_id) || !fits_16_bits(version))
         return NULL;
-    struct request *request = new_request(key, body, key_type);
+    struct request *request = new_request(span_of(key), span_of(body), key_type);
     if (request) {
         request->message_id = (unsigned short)message_id;
         request->version = (unsigned short)version;
         request->is_query = (char)is_query;
         request->settle = settle == Py_None ? NULL : Py_NewRef(settle);
     }
+    track((PyObject *)request);
     return (PyObject *)request;
 }
 
@@ -89,34 +113,33 @@ static void request_dealloc(struct request *self)
 {
     PyObject_GC_UnTrack(self);
     request_clear(self);
-    Py_DECREF(self->key);
-    Py_DECREF(self->body);
     end_instance((PyObject *)self);
 }
 
 /* Encoding */
 
-/* NULL, with or without an exception, if the key is unusual. */
-static PyObject *new_key_bytes(PyObject *key)
+/* The bytes are in the key itself or in `number`. None, with or without an exception, if the key is unusual. */
+static struct span key_span(PyObject *key, int64_t *number)
 {
-    if (PyUnicode_CheckExact(key))
-        return PyUnicode_AsUTF8String(key);
-    if (PyBytes_CheckExact(key))
-        return Py_NewRef(key);
+    struct span span = {0};
     int overflow = 1;
-    int64_t number = PyLong_CheckExact(key) ? PyLong_AsLongLongAndOverflow(key, &overflow) : 0;
-    return overflow ? NULL : bytes_from((const uint8_t *)&number, sizeof number);
+    if (PyUnicode_CheckExact(key))
+        span.bytes = PyUnicode_AsUTF8AndSize(key, &span.length);
+    else if (PyBytes_CheckExact(key))
+        span = span_of(key);
+    else if (PyLong_CheckExact(key))
+        *number = PyLong_AsLongLongAndOverflow(key, &overflow);
+    return overflow ? span : (struct span){number, sizeof *number};
 }
 
-/* NULL, with or without an exception, if the codec in C cannot encode the message. */
-static PyObject *new_plain_body(PyObject *route, PyObject *message)
+/* The bytes are in `buffer`. None if the codec in C cannot encode the message. */
+static struct span body_span(PyObject *route, PyObject *message, uint8_t buffer[CODEC_TEXT_BYTES])
 {
     PyObject *codec = PyTuple_GetItem(route, CODEC);
     if (!Py_IS_TYPE(codec, message_codec_type) || !Py_IS_TYPE(message, ((struct message_codec *)codec)->type))
-        return NULL;
-    uint8_t body[CODEC_TEXT_BYTES];
-    size_t length = codec_encode((struct message_codec *)codec, message, body);
-    return length ? bytes_from(body, length) : NULL;
+        return (struct span){0};
+    size_t length = codec_encode((struct message_codec *)codec, message, buffer);
+    return (struct span){length ? buffer : NULL, (Py_ssize_t)length};
 }
 
 static PyObject *new_routed(PyObject *route, PyObject *key, PyObject *message, int is_query, int may_call_python)
@@ -127,15 +150,16 @@ static PyObject *new_routed(PyObject *route, PyObject *key, PyObject *message, i
     long version = PyLong_AsLong(PyTuple_GetItem(route, VERSION));
     if (!fits_16_bits(version))
         return NULL;
-    PyObject *new_key = new_key_bytes(key);
-    if (!new_key)
+    int64_t number;
+    struct span encoded_key = key_span(key, &number);
+    if (!encoded_key.bytes)
         return PyErr_Occurred() ? NULL : Py_NewRef(Py_None);
-    PyObject *body = new_plain_body(route, message);
-    if (!body && !PyErr_Occurred() && may_call_python)
-        body = PyObject_Vectorcall(PyTuple_GetItem(route, ENCODE), &message, 1, NULL);
-    struct request *request = NULL;
-    if (body && PyBytes_Size(body) >= 0)
-        request = new_request(new_key, body, PyTuple_GetItem(route, KEY_TYPE));
+    uint8_t buffer[CODEC_TEXT_BYTES];
+    struct span body = body_span(route, message, buffer);
+    PyObject *new_body = NULL;
+    if (!body.bytes && may_call_python && (new_body = PyObject_Vectorcall(PyTuple_GetItem(route, ENCODE), &message, 1, NULL)))
+        body = span_of(new_body);
+    struct request *request = body.bytes ? new_request(encoded_key, body, PyTuple_GetItem(route, KEY_TYPE)) : NULL;
     if (request) {
         request->message_id = (unsigned short)message_id;
         request->version = (unsigned short)version;
@@ -143,8 +167,7 @@ static PyObject *new_routed(PyObject *route, PyObject *key, PyObject *message, i
         request->readers = Py_NewRef(PyTuple_GetItem(route, READERS));
         request->call = Py_NewRef(PyTuple_GetItem(route, CALL));
     }
-    Py_DECREF(new_key);
-    Py_XDECREF(body);
+    Py_XDECREF(new_body);
     return request || PyErr_Occurred() ? (PyObject *)request : Py_NewRef(Py_None);
 }
 
@@ -154,7 +177,7 @@ static PyObject *new_encoded(PyObject *routes, PyObject *key, PyObject *message,
     PyObject *route = PyDict_GetItemWithError(routes, (PyObject *)Py_TYPE(message));
     if (!route)
         return PyErr_Occurred() ? NULL : Py_NewRef(Py_None);
-    if (PyTuple_Size(route) != ROUTE_FIELDS)
+    if (!PyTuple_Check(route) || Py_SIZE(route) != ROUTE_FIELDS)
         return PyErr_Format(PyExc_TypeError, "expected a Route");
     if (PyTuple_GetItem(route, KEY_CLASS) != (PyObject *)Py_TYPE(key))
         Py_RETURN_NONE;
@@ -166,7 +189,11 @@ static PyObject *new_encoded(PyObject *routes, PyObject *key, PyObject *message,
 
 static PyObject *encode_request(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_ssize_t count)
 {
-    return has_arguments(count, 4) ? new_encoded(arguments[0], arguments[1], arguments[2], arguments[3] == Py_True, 1) : NULL;
+    if (!has_arguments(count, 4))
+        return NULL;
+    PyObject *request = new_encoded(arguments[0], arguments[1], arguments[2], arguments[3] == Py_True, 1);
+    track(request);
+    return request;
 }
 
 /* The Request for an item of `ask_many`, or None. No Python runs, so an error cannot come from a signal handler. */
@@ -198,10 +225,12 @@ static PyObject *submit_pairs(PyObject *Py_UNUSED(module), PyObject *const *argu
         PyObject *request = new_encoded_pair(arguments[0], item);
         int submitted = request && request != Py_None && call_with(arguments[2], request) && call_with(arguments[3], request);
         PyObject *unusual = request == Py_None ? PyTuple_Pack(1, item) : NULL;
+        PyObject *message = submitted ? Py_NewRef(PyTuple_GetItem(item, 1)) : NULL;
         Py_XDECREF(request);
         Py_DECREF(item);
         if (!submitted)
             return unusual;
+        release_message(message);
     }
     return PyErr_Occurred() ? NULL : PyTuple_New(0);
 }
@@ -224,7 +253,7 @@ PyObject *new_decoded(PyObject *readers, PyObject *message_id, unsigned long ver
         if (!message || Py_SIZE(entry) < 3)
             return message;
         PyObject *value = Py_XNewRef(*place_of(message, &codec->fields[0]));
-        Py_DECREF(message);
+        release_message(message);
         return value;
     }
     PyObject *new_bytes = bytes_from(body, length);
@@ -237,7 +266,7 @@ PyObject *new_decoded(PyObject *readers, PyObject *message_id, unsigned long ver
 
 static PyObject *new_reply(const struct request *self)
 {
-    if (!self->readers || !PyBytes_CheckExact(self->reply) || PyBytes_Size(self->reply) < REPLY_BYTES)
+    if (!self->readers || !PyBytes_CheckExact(self->reply) || Py_SIZE(self->reply) < REPLY_BYTES)
         return NULL;
     const uint8_t *frame = (const uint8_t *)PyBytes_AsString(self->reply);
     struct reply head;
@@ -245,7 +274,7 @@ static PyObject *new_reply(const struct request *self)
     PyObject *message_id = head.status == STATUS_OK ? PyLong_FromLong(head.tag) : NULL;
     if (!message_id)
         return NULL;
-    size_t length = (size_t)PyBytes_Size(self->reply) - REPLY_BYTES;
+    size_t length = (size_t)Py_SIZE(self->reply) - REPLY_BYTES;
     PyObject *reply = new_decoded(self->readers, message_id, head.version, frame + REPLY_BYTES, length);
     Py_DECREF(message_id);
     return reply;
@@ -267,19 +296,20 @@ static PyObject *take_replies(PyObject *Py_UNUSED(module), PyObject *const *argu
 {
     if (!has_arguments(count, 2))
         return NULL;
-    PyObject *requests = arguments[0];
-    for (int taken = 1; taken && PySequence_Size(requests) > 0;) {
+    PyObject *requests = arguments[0], *popleft = PyObject_GetAttr(requests, popleft_name);
+    for (int taken = popleft != NULL; taken && PySequence_Size(requests) > 0;) {
         PyObject *first = PySequence_GetItem(requests, 0), *removed = NULL;
         struct request *request = first ? as_request(first) : NULL;
         int is_ordinary = request && request->reply && !request->error && !request->recording;
         PyObject *reply = is_ordinary ? new_reply(request) : NULL;
         if (reply && PyList_Append(arguments[1], reply) == 0)
-            removed = PyObject_CallMethodObjArgs(requests, popleft_name, NULL);
+            removed = PyObject_Vectorcall(popleft, NULL, 0, NULL);
         taken = removed != NULL;
         Py_XDECREF(removed);
         Py_XDECREF(reply);
         Py_XDECREF(first);
     }
+    Py_XDECREF(popleft);
     return PyErr_Occurred() ? NULL : Py_NewRef(Py_None);
 }
 
@@ -345,6 +375,7 @@ static PyObject *request_call(struct request *self, PyObject *arguments, PyObjec
         return NULL;
     if (error != Py_None && !PyExceptionInstance_Check(error))
         return PyErr_Format(PyExc_TypeError, "expected an exception");
+    track((PyObject *)self);
     if (!self->settled) {
         self->settled = 1;
         self->reply = reply == Py_None ? NULL : Py_NewRef(reply);
@@ -367,6 +398,7 @@ static PyObject *add_done_callback(struct request *self, PyObject *const *argume
         return NULL;
     if (self->callback)
         return PyErr_Format(PyExc_RuntimeError, "another task already awaits this request");
+    track((PyObject *)self);
     self->callback = Py_NewRef(arguments[0]);
     self->context = Py_NewRef(arguments[1]);
     return (self->settled || self->overdue) && !wake_soon(self) ? NULL : Py_NewRef(Py_None);
@@ -410,14 +442,22 @@ static PyObject *request_settle(struct request *self, void *Py_UNUSED(closure))
     return Py_NewRef(self->settle ? self->settle : (PyObject *)self);
 }
 
+static PyObject *request_key(struct request *self, void *Py_UNUSED(closure))
+{
+    return bytes_from(self->content, (size_t)self->key_length);
+}
+
+static PyObject *request_body(struct request *self, void *Py_UNUSED(closure))
+{
+    return bytes_from(self->content + self->key_length, (size_t)(Py_SIZE((PyObject *)self) - self->key_length));
+}
+
 #define MEMBER(name, type, flags) {#name, type, offsetof(struct request, name), flags, NULL}
 
 static PyMemberDef members[] = {
     MEMBER(number, T_ULONGLONG, 0),
     MEMBER(message_id, T_USHORT, 0),
     MEMBER(version, T_USHORT, 0),
-    MEMBER(key, T_OBJECT_EX, READONLY),
-    MEMBER(body, T_OBJECT_EX, READONLY),
     MEMBER(key_type, T_OBJECT_EX, 0),
     MEMBER(is_query, T_BOOL, READONLY),
     MEMBER(in_flight, T_BOOL, 0),
@@ -449,7 +489,12 @@ static PyMethodDef methods[] = {
     {0},
 };
 
-static PyGetSetDef properties[] = {{"settle", (getter)request_settle, NULL, NULL, NULL}, {0}};
+static PyGetSetDef properties[] = {
+    {"key", (getter)request_key, NULL, NULL, NULL},
+    {"body", (getter)request_body, NULL, NULL, NULL},
+    {"settle", (getter)request_settle, NULL, NULL, NULL},
+    {0},
+};
 
 static PyType_Slot slots[] = {
     {Py_tp_new, request_new},           {Py_tp_dealloc, request_dealloc},
@@ -460,7 +505,7 @@ static PyType_Slot slots[] = {
     {Py_tp_getset, properties},         {0, NULL},
 };
 
-static PyType_Spec spec = {"leftfold.actors._native.Request", sizeof(struct request), 0,
+static PyType_Spec spec = {"leftfold.actors._native.Request", offsetof(struct request, content), 1,
                            Py_TPFLAGS_DEFAULT | Py_TPFLAGS_HAVE_GC | Py_TPFLAGS_IMMUTABLETYPE, slots};
 
 static PyMethodDef functions[] = {

@@ -97,9 +97,8 @@ static enum admission assign_number(struct core *self, struct request *request)
         return NO_ROOM;
     if (!has_identity(self))
         return FAILED;
-    Py_ssize_t key_bytes = PyBytes_Size(request->key);
-    if (key_bytes > self->key_bytes_max ||
-        COMMAND_BYTES + key_bytes + PyBytes_Size(request->body) + PyBytes_Size(self->caller) > self->frame_bytes_max)
+    if (request->key_length > self->key_bytes_max ||
+        COMMAND_BYTES + Py_SIZE((PyObject *)request) + Py_SIZE(self->caller) > self->frame_bytes_max)
         return UNSENDABLE;
     PyObject *number = PyLong_FromLongLong(lane->last + 1);
     int ok = number && PyList_Append(lane->unsent, number) == 0 &&
@@ -117,7 +116,7 @@ static PyObject *core_submit(struct core *self, PyObject *argument)
         return NULL;
     PyObject *backlog = lane_of(self, request->is_query)->backlog;
     int is_dead = self->dead && self->dead != Py_None;
-    enum admission admission = PyList_Size(backlog) && !is_dead ? NO_ROOM : assign_number(self, request);
+    enum admission admission = Py_SIZE(backlog) && !is_dead ? NO_ROOM : assign_number(self, request);
     if (admission == FAILED || (admission != ADMITTED && PyList_Append(backlog, argument) < 0))
         return NULL;
     return admission == UNSENDABLE ? PyObject_CallMethodObjArgs((PyObject *)self, admit_name, NULL) : Py_NewRef(Py_None);
@@ -164,14 +163,13 @@ static int needs_key_check(struct request *request, PyObject *accepted)
 
 static size_t frame_length(const struct core *self, const struct request *request)
 {
-    Py_ssize_t caller_bytes = request->is_query ? PyBytes_Size(self->caller) : 0;
-    return (size_t)(COMMAND_BYTES + PyBytes_Size(request->key) + PyBytes_Size(request->body) + caller_bytes);
+    Py_ssize_t caller_bytes = request->is_query ? Py_SIZE(self->caller) : 0;
+    return (size_t)(COMMAND_BYTES + Py_SIZE((PyObject *)request) + caller_bytes);
 }
 
-static uint8_t *put(uint8_t *at, PyObject *bytes)
+static uint8_t *put(uint8_t *at, const void *bytes, Py_ssize_t length)
 {
-    size_t length = (size_t)PyBytes_Size(bytes);
-    memcpy(at, PyBytes_AsString(bytes), length);
+    memcpy(at, bytes, (size_t)length);
     return at + length;
 }
 
@@ -182,12 +180,12 @@ static uint8_t *put_frame(struct core *self, struct request *request, uint8_t *a
         .type = request->is_query ? TYPE_QUERY : TYPE_COMMAND,
         .tag = request->message_id,
         .request = request->number,
-        .key_length = (uint16_t)PyBytes_Size(request->key),
+        .key_length = (uint16_t)request->key_length,
         .version = request->version,
     };
     memcpy(head.session, PyBytes_AsString(self->id), SESSION_ID_BYTES);
     if (request->is_query) {
-        uint32_t caller_bytes = (uint32_t)PyBytes_Size(self->caller);
+        uint32_t caller_bytes = (uint32_t)Py_SIZE(self->caller);
         head.unanswered = caller_bytes ? CALLER_FOLLOWS + caller_bytes : 0;
     } else {
         long long unanswered = (long long)request->number - self->answered;
@@ -196,9 +194,8 @@ static uint8_t *put_frame(struct core *self, struct request *request, uint8_t *a
         self->in_flight++;
         replace(&request->full, empty_string);
     }
-    memcpy(at, &head, sizeof head);
-    at = put(put(at + sizeof head, request->key), request->body);
-    return request->is_query ? put(at, self->caller) : at;
+    at = put(put(at, &head, sizeof head), request->content, Py_SIZE((PyObject *)request));
+    return request->is_query ? put(at, PyBytes_AsString(self->caller), Py_SIZE(self->caller)) : at;
 }
 
 /* NULL without an exception if the request was answered meanwhile, on an earlier connection. */
@@ -214,7 +211,7 @@ static PyObject *core_frame(struct core *self, PyObject *const *arguments, Py_ss
         return NULL;
     struct lane *lane = lane_of(self, arguments[0] == Py_True);
     Py_ssize_t count = 0;
-    for (; count < PyList_Size(lane->unsent); count++) {
+    for (; count < Py_SIZE(lane->unsent); count++) {
         struct request *request = pending_request(lane, PyList_GetItem(lane->unsent, count));
         Py_XINCREF((PyObject *)request); /* The check allocates, so the garbage collector may run. */
         int stops = request ? needs_key_check(request, arguments[1]) : PyErr_Occurred() != NULL;
