@@ -539,6 +539,21 @@ def test_after_a_partial_answer_the_client_requests_the_later_events() -> None:
     assert session.outgoing() == frames.subscribe(session.id, subscription.number, (3, 0, 1))
 
 
+def test_the_next_page_of_events_is_requested_as_soon_as_the_reader_takes_this_one() -> None:
+    session = opened()
+    subscription = session.subscribe(0, b"", (0, 0, 0), lambda: None)
+    session.outgoing()
+    session.receive(subscribed(session, subscription.number, 2, partial=True))
+    session.receive(event(3))
+    assert list(session.subscriptions.next_events(subscription)) == [event(3)]
+    assert session.outgoing() == b"", "the page is not complete"
+    session.receive(event(4))
+
+    assert list(session.subscriptions.next_events(subscription)) == [event(4)]
+    assert session.outgoing() == frames.subscribe(session.id, subscription.number, (4, 0, 1))
+    assert not session.subscriptions.next_events(subscription) and session.outgoing() == b""
+
+
 def test_a_subscription_faster_than_its_reader_pauses_and_continues() -> None:
     session = opened()
     subscription = session.subscribe(0, b"", (0, 0, 0), lambda: None)

@@ -184,6 +184,30 @@ def test_a_batch_makes_the_requests_that_single_calls_make() -> None:
             assert request in session.waiting()
 
 
+def test_a_batch_leaves_the_callers_messages_intact() -> None:
+    requests, kept = Codec(), Ask(7, "kept")
+    batch = Batch(opened(), requests.request, None, None, requests.routes)
+    batch.add((("a", Ask(n, "new") if n % 2 else kept) for n in range(10)), 10)
+    bodies = [encode_body(Ask(n, "new") if n % 2 else Ask(7, "kept")) for n in range(10)]
+    assert [request.body for request in batch.requests] == bodies
+    assert (kept.number, kept.text) == (7, "kept")
+
+
+@pytest.mark.parametrize("is_awaited", [False, True])
+def test_a_cycle_through_a_request_of_a_batch_is_collected(is_awaited: bool) -> None:
+    requests = Codec()
+    batch = Batch(opened(), requests.request, None, None, requests.routes)
+    holder = Alarm(batch.add([("a", Ask(1, ""))] * 2, 2)[-1])
+    if is_awaited:
+        holder.args[0].add_done_callback(holder, None)
+    else:
+        holder.args[0](None, holder)
+    reference = weakref.ref(holder)
+    del batch, holder
+    gc.collect()
+    assert reference() is None
+
+
 @pytest.mark.parametrize(
     ("actor_class", "classes"), [(None, None), (None, Flat), (Numbered, None), (Named, Flat)]
 )
@@ -317,6 +341,31 @@ def test_each_call_has_its_own_deadline(served: RunningGateway) -> None:
             assert (await client.ask(*ONE)).cents == WINDOW + 1
 
     asyncio.run(run())
+
+
+def test_calls_share_one_timer_and_start_no_tasks(served: RunningGateway) -> None:
+    class CountingLoop(asyncio.SelectorEventLoop):
+        scheduled = 0
+
+        def call_at(self, *arguments: Any, **options: Any) -> Any:
+            self.scheduled += 1
+            return super().call_at(*arguments, **options)
+
+        def create_task(self, *arguments: Any, **options: Any) -> Any:
+            self.scheduled += 1
+            return super().create_task(*arguments, **options)
+
+    async def run(loop: CountingLoop) -> None:
+        async with Client(served.host, served.port) as client:
+            before = loop.scheduled
+            for _ in range(50):
+                await client.ask(*ONE)
+                await client.query("bank", BalanceOf("alice"))
+                await client.ask_many([ONE] * 2)
+            assert loop.scheduled - before < 10
+
+    with asyncio.Runner(loop_factory=CountingLoop) as runner:
+        runner.run(run(runner.get_loop()))
 
 
 def test_a_request_that_is_too_large_fails_at_once_before_the_session_is_open(
