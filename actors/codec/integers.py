@@ -20,7 +20,7 @@ import msgspec
 
 from .. import _native
 from ..table import Table, dict_hint
-from .set_order import SetOrder
+from .set_order import SetOrder, sets_as_lists
 from .unions import TaggedUnion, decode_member, is_tagged_union, tagged
 
 T = TypeVar("T")
@@ -74,7 +74,7 @@ def _encode(value: object) -> bytes:
     try:
         return encode_64_bits(value)
     except OverflowError:
-        out = bytearray()
+        out, value = bytearray(), sets_as_lists(value)
         _write(msgspec.to_builtins(value, builtin_types=NATIVE, enc_hook=_from_table), out)
         return bytes(out)
 

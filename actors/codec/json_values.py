@@ -9,6 +9,7 @@ from typing import Any, TypeVar
 import msgspec
 
 from .. import _native
+from .set_order import sets_as_lists
 from .unions import decode_member, tagged
 
 T = TypeVar("T")
@@ -16,7 +17,7 @@ T = TypeVar("T")
 
 def to_builtins(value: object) -> Any:
     """As dicts, lists, strings and numbers."""
-    return _native.with_sorted_sets(_to_builtins, value)
+    return msgspec.to_builtins(sets_as_lists(_native.with_sorted_sets(_with_tags, value)))
 
 
 def encode_json(value: object) -> bytes:
@@ -36,10 +37,6 @@ def decode_union(union: Any, value: object) -> object:
 
 def _convert(value: object, hint: Any) -> object:
     return msgspec.convert(value, hint, str_keys=True, dec_hook=decode_union)
-
-
-def _to_builtins(value: object) -> Any:
-    return msgspec.to_builtins(_with_tags(value))
 
 
 def _encode_json(value: object) -> bytes:

@@ -15,6 +15,7 @@ from typing import Any, ClassVar, cast
 from uuid import UUID
 
 from .. import _native
+from ..table import Table
 from .records import field_names, is_record
 
 SELF_ORDERED = frozenset((int, str, bytes, date, timedelta, UUID))
@@ -64,6 +65,30 @@ def _sort_key(value: Any) -> tuple[Any, ...]:
     if is_record(cls):
         return cls.__name__, *(_sort_key(getattr(value, name)) for name in field_names(cls))
     return "datetime" if isinstance(value, datetime) else cls.__name__, value
+
+
+def sets_as_lists(value: Any) -> Any:
+    """What to give to `msgspec.to_builtins` in place of this value, with every set in sorted order.
+
+    It calls `list(a_set)`, which from Python 3.13 on reads the set's table without iterating it.
+    """
+    return _sets_as_lists(value) if SetOrder.is_encoded_sorted else value
+
+
+def _sets_as_lists(value: Any) -> Any:
+    cls = cast(type[Any], type(value))
+    if cls in SELF_ORDERED:
+        return value
+    if issubclass(cls, set | frozenset):
+        return list(map(_sets_as_lists, in_order(list(value))))
+    if issubclass(cls, list | tuple):
+        items = list(map(_sets_as_lists, value))
+        return items if issubclass(cls, list) else tuple(items)
+    if issubclass(cls, dict | Table):
+        return {key: _sets_as_lists(item) for key, item in value.items()}
+    if is_record(cls):
+        return {name: _sets_as_lists(getattr(value, name)) for name in field_names(cls)}
+    return value
 
 
 def iterate(self: set[Any]) -> Iterator[Any]:

@@ -41,7 +41,8 @@ from leftfold import (
     message,
     timer,
 )
-from leftfold.actors.codec.json_values import decode_json, encode_json
+from leftfold.actors.codec import integers
+from leftfold.actors.codec.json_values import decode_json, encode_json, to_builtins
 from leftfold.actors.errors import StrictViolation
 from leftfold.actors.schema.field_compatibility import FieldComparison
 from leftfold.runtime.web import web_schema
@@ -103,6 +104,15 @@ def test_sets_iterate_in_sorted_order(order_of: Callable[[Any], Any]) -> None:
     fold = acted(lambda order, _: order.numbers.update([64, 8, 1024, -3]))
     acted(lambda order, _: order.seen.extend(one for one in order_of(order.numbers)), fold)
     assert fold.actor(Order, KEY).seen == [-3, 8, 64, 1024]
+
+
+@pytest.mark.parametrize("number", [1, 2**70])
+def test_sets_are_encoded_in_sorted_order(number: int) -> None:
+    """A large integer sends the whole value down another path of the encoder."""
+    tags = frozenset("abcdefghij")
+    receipt = Receipt(number, datetime(2026, 1, 1, tzinfo=UTC), tags)
+    assert integers.decode_untyped(integers.encode(receipt))["tags"] == sorted(tags)
+    assert to_builtins(receipt)["tags"] == json.loads(encode_json(receipt))["tags"] == sorted(tags)
 
 
 def test_other_apps_and_other_code_keep_the_order_of_python() -> None:
