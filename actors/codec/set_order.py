@@ -36,9 +36,10 @@ def holds_sets(classes: Iterable[type]) -> bool:
 def install() -> None:
     """Enable sorted iteration of sets in the call mode SORTED_SETS."""
     _native.intercept_set_iteration(in_order)
-    # These two read a set's table without iterating it.
+    # These read a set's table without iterating it.
     _native.intercept(cast(Any, dict).fromkeys, _native.SORTED_SETS, _from_keys)
     _native.intercept(set[object]().pop, _native.SORTED_SETS, _pop)
+    _native.intercept(list[object]().extend, _native.SORTED_SETS, _extend)
     SetOrder.is_encoded_sorted = True
 
 
@@ -101,6 +102,10 @@ def _pop(original: Any) -> Any:
         original.__self__.discard(first)
         return first
     return original()
+
+
+def _extend(original: Any, members: set[Any]) -> None:
+    original(in_order(list(members)))
 
 
 def _from_keys(original: Any, keys: set[Any], *value: Any) -> Any:

@@ -97,7 +97,8 @@ static PyObject *substitute(struct intercepted *function, PyObject *self, PyObje
 /* METH_NOARGS, METH_O and METH_VARARGS */
 __attribute__((noinline)) static PyObject *call_simple(struct intercepted *function, PyObject *self, PyObject *given)
 {
-    if (!applies(function, self))
+    /* The one method with an argument that is intercepted for sets is list.extend. */
+    if (!applies(function, self) || (function->mode == SORTED_SETS && given && !PyAnySet_Check(given)))
         return function->original.ml_meth(self, given);
     if (!(function->original.ml_flags & METH_VARARGS))
         return substitute(function, self, &given, given != NULL, NULL);
@@ -273,6 +274,39 @@ static PyObject *iterate_set(PyObject *set)
     return new_iterator;
 }
 
+/* From Python 3.13 on, a list reads a set's table without iterating it. */
+
+static PyObject *(*original_list_call)(PyObject *, PyObject *const *, size_t, PyObject *);
+static binaryfunc original_list_concatenate;
+
+static int needs_sorting(PyObject *items)
+{
+    return PyAnySet_CheckExact(items) && running.mode & SORTED_SETS;
+}
+
+static PyObject *call_list(PyObject *class, PyObject *const *arguments, size_t count, PyObject *names)
+{
+    /* The highest bit of the count is a flag. */
+    if (count << 1 == 2 && !names && needs_sorting(arguments[0]))
+        return sorted_members(arguments[0]);
+    return original_list_call(class, arguments, count, names);
+}
+
+static PyObject *concatenate_list(PyObject *list, PyObject *items)
+{
+    if (!needs_sorting(items))
+        return original_list_concatenate(list, items);
+    PyObject *new_members = sorted_members(items);
+    PyObject *new_result = new_members ? original_list_concatenate(list, new_members) : NULL;
+    Py_XDECREF(new_members);
+    return new_result;
+}
+
+PyObject *list_of_items(PyObject *items)
+{
+    return needs_sorting(items) ? sorted_members(items) : PySequence_List(items);
+}
+
 static PyObject *intercept_set_iteration(PyObject *module, PyObject *sort)
 {
     (void)module;
@@ -283,6 +317,15 @@ static PyObject *intercept_set_iteration(PyObject *module, PyObject *sort)
     for (size_t at = 0; at < 2; at++)
         if ((void *)((struct type_object *)types[at])->iterate != original)
             return unknown_python(types[at]);
+    void *volatile list_type = &PyList_Type;
+    struct type_object *list = list_type;
+    if ((void *)list->new != PyType_GetSlot(list_type, Py_tp_new) || !list->call ||
+        (void *)list->sequence->concatenate_in_place != PyType_GetSlot(list_type, Py_sq_inplace_concat))
+        return unknown_python(list_type);
+    original_list_call = list->call;
+    list->call = call_list;
+    original_list_concatenate = list->sequence->concatenate_in_place;
+    list->sequence->concatenate_in_place = concatenate_list;
     sort_members = Py_NewRef(sort);
     original_set_iterator = ((struct type_object *)types[0])->iterate;
     for (size_t at = 0; at < 2; at++)

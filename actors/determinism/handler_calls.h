@@ -21,6 +21,8 @@ enum { PORTABLE_FLOATS = 1, CHECKED_CALLS = 2, TRACKED_WRITES = 4, SORTED_SETS =
 PyObject *call_in_mode(int mode, PyObject *call, PyObject *const *arguments, size_t count, PyObject *names);
 /* The members of a set or a frozenset, as a new list; sorted if any app declares a set. */
 PyObject *sorted_members(PyObject *set);
+/* PySequence_List, which keeps the order that a handler sees in a set. */
+PyObject *list_of_items(PyObject *items);
 int add_handler_calls(PyObject *module);
 /* The parts of call_in_mode, for many calls in a row. Garbage collection is off from begin to
  * end. */

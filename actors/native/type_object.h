@@ -15,6 +15,11 @@ struct number_methods {
     ternaryfunc power;
 };
 
+struct sequence_methods {
+    void *before[8];
+    binaryfunc concatenate_in_place;
+};
+
 struct type_object {
     PyObject_VAR_HEAD
     const char *name;
@@ -23,7 +28,8 @@ struct type_object {
     Py_ssize_t call_offset; /* where an instance keeps its `call` */
     void *before_number[4];
     struct number_methods *number;
-    void *sequence, *mapping;
+    struct sequence_methods *sequence;
+    void *mapping;
     hashfunc hash;
     void *before_iterate[11];
     getiterfunc iterate;

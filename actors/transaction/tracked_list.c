@@ -4,6 +4,7 @@
  * heapq's C functions write to a list's memory, past any subclass, so they have replacements here. tracked.py adds the
  * methods that need no speed.
  */
+#include "handler_calls.h"
 #include "tracked.h"
 #include "type_object.h"
 
@@ -150,7 +151,7 @@ static int set_item(PyObject *list, Py_ssize_t at, PyObject *item)
 /* `items` may be NULL. */
 static int set_slice(PyObject *list, Py_ssize_t start, Py_ssize_t end, PyObject *items)
 {
-    PyObject *new_items = items ? PySequence_List(items) : NULL;
+    PyObject *new_items = items ? list_of_items(items) : NULL;
     if (items && !new_items)
         return 0;
     start = start < Py_SIZE(list) ? start : Py_SIZE(list);

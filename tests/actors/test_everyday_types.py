@@ -1,6 +1,7 @@
 """Datetimes, sets, dataclasses, unions of classes and UUID keys, in the state and in messages."""
 
 import json
+import operator
 import subprocess
 from collections.abc import Callable
 from datetime import UTC, date, datetime, timedelta, timezone
@@ -96,6 +97,9 @@ def test_a_naive_datetime_is_refused() -> None:
         frozenset,
         dict.fromkeys,
         lambda numbers: numbers | {8},
+        lambda numbers: list(numbers | {8}),
+        lambda numbers: (items := [], items.extend(numbers | {8}))[0],
+        lambda numbers: operator.iadd([], frozenset(numbers)),
         lambda numbers: dict.fromkeys({8} | numbers),
         lambda numbers: [one.pop() for one in [set(numbers)] * 4],
     ],
@@ -103,6 +107,11 @@ def test_a_naive_datetime_is_refused() -> None:
 def test_sets_iterate_in_sorted_order(order_of: Callable[[Any], Any]) -> None:
     fold = acted(lambda order, _: order.numbers.update([64, 8, 1024, -3]))
     acted(lambda order, _: order.seen.extend(one for one in order_of(order.numbers)), fold)
+    assert fold.actor(Order, KEY).seen == [-3, 8, 64, 1024]
+
+
+def test_a_list_in_the_state_takes_a_set_in_sorted_order() -> None:
+    fold = acted(lambda order, _: order.seen.extend({64, 8, 1024, -3}))
     assert fold.actor(Order, KEY).seen == [-3, 8, 64, 1024]
 
 
