@@ -1,12 +1,14 @@
 """Treats attrs classes and dataclasses alike. Both are *records*: objects made of named fields."""
 
 import dataclasses
+from inspect import getattr_static
 from typing import Any, cast
 
 import attrs
 
 HOOKS = ("__attrs_post_init__", "__post_init__")
 """What msgspec calls when it has decoded a record."""
+_ABSENT = object()
 
 
 def is_record(cls: type) -> bool:
@@ -18,6 +20,30 @@ def field_names(cls: type) -> list[str]:
     """The fields of a record class, in the order of their declaration."""
     fields = attrs.fields(cls) if attrs.has(cls) else dataclasses.fields(cast(Any, cls))
     return [field.name for field in fields]
+
+
+@attrs.frozen
+class _InstanceDefault:
+    """Stands in for a default on the class, and stores it in an instance that lacks the field."""
+
+    name: str
+    value: object
+
+    def __get__(self, instance: object, _owner: type) -> object:
+        if instance is not None:
+            vars(instance)[self.name] = self.value
+        return self.value
+
+
+def store_defaults_in_instances(cls: type) -> None:
+    """Make decoded instances of a dataclass without slots hold all of their fields.
+
+    Such a class keeps its defaults as class attributes. msgspec finds an omitted field there and
+    does not set it, whereas the undo log looks only at the instance.
+    """
+    for field in () if attrs.has(cls) else dataclasses.fields(cast(Any, cls)):
+        if getattr_static(cls, field.name, _ABSENT) is field.default:
+            setattr(cls, field.name, _InstanceDefault(field.name, field.default))
 
 
 def is_frozen(cls: type) -> bool:

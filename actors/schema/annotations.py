@@ -16,7 +16,7 @@ import msgspec
 from attrs import Factory, define
 
 from ..codec import set_order
-from ..codec.records import field_names, is_record
+from ..codec.records import field_names, is_record, store_defaults_in_instances
 from ..codec.unions import TaggedUnion, is_tagged_union
 from ..errors import DefinitionError
 from ..table import Table, dict_hint
@@ -46,6 +46,7 @@ def prepare_annotations(root: type) -> None:
         cls = waiting.pop()
         if cls not in fields:
             fields[cls] = _prepare(cls)
+            store_defaults_in_instances(cls)
             waiting += (inner for field in fields[cls].values() for inner in field.classes)
     all_fields = [field for found in fields.values() for field in found.values()]
     if any(field.has_set for field in all_fields):

@@ -57,6 +57,9 @@ int check_object(struct check *check, const struct shape *shape, PyObject *objec
     for (Py_ssize_t at = 0; at < shape->count; at++) {
         const struct part *field = &shape->parts[at];
         PyObject *value = get_field(object, field);
+        /* __init__ leaves the default of a field with init=False on the class. Reading it stores it in the instance. */
+        if (!value && !field->offset && PyObject_HasAttr(object, field->name))
+            value = get_field(object, field);
         if (!value) {
             PyErr_Format(PyExc_TypeError, "the field %U is missing", field->name);
             return 0;

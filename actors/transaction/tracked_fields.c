@@ -205,6 +205,9 @@ static PyObject *attribute_get(PyObject *object, PyObject *instance, PyObject *c
     PyObject *value = instance ? get_field(instance, &self->field) : NULL;
     if (!value && !self->default_value)
         PyErr_SetObject(PyExc_AttributeError, self->field.name);
+    /* See store_defaults_in_instances in codec/records.py. */
+    else if (!value && instance && !set_field(instance, &self->field, Py_NewRef(self->default_value)))
+        return NULL;
     return Py_XNewRef(value ? value : self->default_value);
 }
 
