@@ -14,6 +14,7 @@ import sys
 from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable, Container
+from pathlib import PurePath
 from typing import Any, TypeVar
 
 import attrs
@@ -46,7 +47,7 @@ from ..schema.default_values import DefaultValue
 from ..schema.routes import ActorType, Route, decode_key, encode_body
 from . import lifetimes, strict_mode
 from .change_log import ChangeLog
-from .failures import Failure, Failures
+from .failures import Failure, Failures, stack_of
 from .targets import Target, Targets
 
 T = TypeVar("T")
@@ -290,7 +291,7 @@ class Executor(ABC):
 
     def end_query(self, error: BaseException, id: int) -> Answer:
         """The answer to a query that raised. Only one replica answers, so it may include the
-        message."""
+        message and the line."""
         if isinstance(error, FATAL):
             raise error
         if isinstance(error, Rejected):
@@ -298,7 +299,11 @@ class Executor(ABC):
         if self._strict:
             self.last_error = error
         name = self._queries[id].route.method.name
-        return self._text(Status.FAILED, f"{Code.RAISED} {name}: {describe_error(error)}")
+        text = f"{Code.RAISED} {name}: {describe_error(error)}"
+        if self._rules.transactions and (stack := stack_of(error)):
+            file, line, _ = stack[-1]
+            text += f" (at {PurePath(file).name}:{line})"
+        return self._text(Status.FAILED, text)
 
     def refuse_answer(self, length: int) -> Answer:
         """The replacement for an answer that is too large."""

@@ -20,6 +20,16 @@ FRAMES_MAX = 30
 OWN = __name__.removesuffix("failures")
 
 
+def stack_of(error: BaseException) -> tuple[tuple[str, int, str], ...]:
+    """The file, line and function of each frame outside the machine, the innermost last."""
+    stack = [
+        (frame.f_code.co_filename, line, frame.f_code.co_qualname)
+        for frame, line in walk_tb(error.__traceback__)
+        if not str(frame.f_globals.get("__name__")).startswith(OWN)
+    ]
+    return tuple(stack[-FRAMES_MAX:])
+
+
 @frozen
 class Failure:
     """A command, timer or result that was rolled back because of a bug."""
@@ -69,11 +79,6 @@ class Failures:
         is_parked: bool,
     ) -> Failure:
         """Record a failure. The exception is not kept, since its frames refer to the state."""
-        stack = [
-            (frame.f_code.co_filename, line, frame.f_code.co_qualname)
-            for frame, line in walk_tb(error.__traceback__)
-            if not str(frame.f_globals.get("__name__")).startswith(OWN)
-        ]
         name, _, message = describe_error(error).partition(": ")
         failure = Failure(
             *position,
@@ -83,7 +88,7 @@ class Failures:
             decode_key(actor.key, key),
             name,
             message,
-            tuple(stack[-FRAMES_MAX:]),
+            stack_of(error),
             is_parked,
         )
         self.counts[handler] += 1

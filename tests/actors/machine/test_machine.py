@@ -188,6 +188,13 @@ def test_memory_error_stops_the_replica() -> None:
         bank.ask("a", Misbehave("memory"))
 
 
+def test_a_query_that_raises_names_the_line() -> None:
+    bank = Folded(app)
+    bank.ask("a", Deposit(1))
+    with pytest.raises(CommandFailed, match=r"\(at \w+\.py:\d+\)$"):
+        bank.ask("a", MisbehaveQuery("raise"))
+
+
 @pytest.mark.parametrize("how", ["raise", "exit", "recurse", "big reply", "wrong reply"])
 def test_a_query_that_fails_is_only_its_answer(how: str) -> None:
     bank = Folded(app)
