@@ -89,7 +89,25 @@ class NoHoldsLeft(LimitExceeded):
 
 
 class StrictViolation(ActorsError, AssertionError):
-    """Strict mode, for tests, found state that would not survive a snapshot, or a mutation."""
+    """A test found a mistake that a replica would not report, such as a query that writes.
+
+    ```python
+    class Counter(Actor[str]):
+        reads: int = 0
+
+        @command
+        def create(self) -> None: ...
+
+        @query
+        def read(self) -> None:
+            self.reads += 1
+
+    counter = Folded(App(actors=[Counter])).at(Counter, "a")
+    counter.create()
+    with pytest.raises(StrictViolation):
+        counter.read()
+    ```
+    """
 
 
 class SnapshotError(ActorsError):

@@ -12,7 +12,7 @@ addition, strict mode raises StrictViolation for a query that writes to the stat
 event that its receiver could not decode, and for a write that bypasses the undo log.
 """
 
-from datetime import timedelta
+from datetime import datetime, timedelta
 from functools import cache, lru_cache, partial
 from hashlib import blake2b
 from typing import Any, TypeVar, overload
@@ -21,6 +21,7 @@ import msgspec
 from attrs import define, frozen
 
 from .app import App
+from .clock.instants import datetime_of, instant_ns
 from .effect import Effect, GaveUp
 from .errors import ActorsError, Rejected
 from .limits import SECOND_NS, Limits
@@ -29,7 +30,7 @@ from .machine.system import QUERIES
 from .machine_state.pending_effects import PendingEffect, decode_effect
 from .machine_state.state import Quarantine
 from .message import Command, message_version
-from .plain.proxy import proxy
+from .plain.proxy import ActorType, proxy
 from .post import POST, Post, decode_post
 from .private_events import decode_audience
 from .protocol import system_requests as requests
@@ -50,6 +51,7 @@ from .protocol.slot_layout import (
 from .schema.routes import Key, encode_body, encode_key, key_and_message, reply_types
 
 A = TypeVar("A")
+K = TypeVar("K")
 R = TypeVar("R")
 
 SESSION = b"the tests' own \x01"
@@ -126,8 +128,10 @@ class Folded:
         seed: int = 1,
         strict: bool = True,
         rules: int = NEWEST,
+        now: datetime | None = None,
     ) -> None:
-        """`rules`: the cluster version, to see how a log of an older release behaves."""
+        """`rules`: the cluster version, to see how a log of an older release behaves. `now`: the
+        log time at the start; by default 14 November 2023, 22:13:20 UTC."""
         self.app = app
         """The App, with the ids that this log has assigned."""
         self.machine = Machine(app, limits, seed, strict=strict)
@@ -135,7 +139,7 @@ class Folded:
         self.events: list[Event] = []
         self.posts: list[Post] = []
         """What was posted to other clusters, and not given to `carry` yet."""
-        self.time_ns = START_NS
+        self.time_ns = START_NS if now is None else instant_ns(now, "now")
         self._requests: dict[str, int] = {}
         """By caller, the last request of the caller's session."""
         self.apply(EntryKind.TERM_START, BuildRecord("", rules).encode())
@@ -143,7 +147,12 @@ class Folded:
             self.apply(EntryKind.TIME, b"seed %d" % seed)
         self._ensure_session("")
 
-    def at(self, actor: type[A], key: Key, *, caller: str = "") -> A:
+    @property
+    def now(self) -> datetime:
+        """Log time in UTC, as handlers see it in `context.now`. Only `advance` moves it."""
+        return datetime_of(self.time_ns)
+
+    def at(self, actor: ActorType[K, A], key: K, *, caller: str = "") -> A:
         """A plain actor as a client sees it: `fold.at(Account, "alice").deposit(100)`."""
         ask: Any = partial(self.ask, caller=caller)
         return proxy(actor, key, ask, ask)

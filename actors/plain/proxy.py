@@ -1,13 +1,23 @@
 """What `at` of a blocking client or of `Folded` returns: an object whose method calls are requests."""
 
 from collections.abc import Callable
-from typing import Any, TypeVar, cast
+from typing import Any, Protocol, TypeVar, cast
 
 from .. import _native
 
 A = TypeVar("A")
+A_co = TypeVar("A_co", covariant=True)
+K_contra = TypeVar("K_contra", contravariant=True)
 Send = Callable[[Any, Any], Any]
 """Takes a key and a message, and returns the reply."""
+
+
+class ActorType(Protocol[K_contra, A_co]):
+    """A subclass of `Actor`, from which type checkers take the type of its key."""
+
+    def at(self, key: K_contra, /) -> A_co:
+        """The actor with this key."""
+        ...
 
 
 class Proxy:
@@ -45,10 +55,10 @@ class Proxy:
         return f"<{cls.__qualname__} {key!r}>"
 
 
-def proxy(cls: type[A], key: object, ask: Send, query: Send) -> A:
+def proxy(cls: ActorType[Any, A], key: object, ask: Send, query: Send) -> A:
     """To type checkers it is the actor itself."""
     if _native.ActorBase not in getattr(cls, "__mro__", ()):
         raise TypeError(
             f"`at` takes a subclass of Actor, not {cls!r}; send other actors their messages with `ask`"
         )
-    return cast(A, Proxy(cls, key, ask, query))
+    return cast(A, Proxy(cast(type, cls), key, ask, query))

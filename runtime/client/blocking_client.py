@@ -27,7 +27,7 @@ from typing import Any, Self, TypeVar, cast, overload
 from attrs import define, field
 
 from ...actors.message import Command
-from ...actors.plain.proxy import proxy
+from ...actors.plain.proxy import ActorType, proxy
 from ...actors.schema.routes import Key
 from ..protocol import client_frames as frames
 from ..protocol.client_frames import BEFORE_ALL, Position
@@ -49,6 +49,7 @@ HANDOVER_S = 0.0001
 
 
 A = TypeVar("A")
+K = TypeVar("K")
 
 
 class _Leave(Exception):
@@ -128,7 +129,7 @@ class BlockingClient(ClusterClient):
 
     # Asking
 
-    def at(self, actor: type[A], key: Key) -> A:
+    def at(self, actor: ActorType[K, A], key: K) -> A:
         """A plain actor, whose commands and queries are sent when they are called:
         `client.at(Account, "alice").deposit(100)`."""
         return proxy(actor, key, self.ask, self.query)

@@ -1,5 +1,6 @@
 """What tests import: `from leftfold.testing import Folded, Scenario, simulate`."""
 
+from leftfold.actors.errors import StrictViolation
 from leftfold.actors.invariants import BrokenInvariant
 from leftfold.actors.simulation.scenario import Scenario, UpgradeRefused
 from leftfold.actors.testing import CommandFailed, Folded, carry
@@ -14,6 +15,7 @@ __all__ = [
     "Scenario",
     "Simulation",
     "SimulationFailed",
+    "StrictViolation",
     "UpgradeRefused",
     "carry",
     "check_determinism",

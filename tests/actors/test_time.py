@@ -202,3 +202,10 @@ def test_failed_runs_are_parked_and_none_is_lost(hours: int, parked: int) -> Non
 def test_a_wrong_schedule_is_explained(options: dict[str, Any], text: str) -> None:
     with pytest.raises(ActorFailed, match=text):
         scheduled(**options)
+
+
+def test_a_test_can_choose_the_time_at_the_start() -> None:
+    start = datetime(2027, 3, 28, 1, 30, tzinfo=UTC)
+    fold = Folded(App(actors=[Alarm]), now=start)
+    fold.advance(timedelta(hours=1))
+    assert fold.now == start + timedelta(hours=1)

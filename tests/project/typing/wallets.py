@@ -74,6 +74,7 @@ def in_a_test() -> None:
 def blocking(client: BlockingClient) -> None:
     assert_type(client.at(Account, "a").deposit(1), int)
     assert_type(client.at(Account, "a").balance(), int)
+    client.at(Account, 1)  # type: ignore[misc]  # pyright: ignore[reportArgumentType]
     client.at(Account, "a").deposit("1")  # type: ignore[arg-type]  # pyright: ignore[reportArgumentType]
 
 
