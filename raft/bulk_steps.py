@@ -4,24 +4,24 @@ on its own, for example in C.
 Afterwards the shell reports the result with a single call to `Raft.import_state`. That must leave
 the core in the same state as some sequence of these calls would:
 
-    propose(kind, body, time_ns)     accepted, of a kind that has no meaning for Raft
+    propose(kind, body, time_ns)     accepted, and of a kind that is opaque to Raft
     persisted(sequence), applied(index)
     step(message)                    an AppendEntriesReply that accepts, or a HeartbeatReply, of
                                      this term, from a peer that has been sent the whole log, on the
                                      regular flow, and is not under repair
     tick()                           while its own disk is not late, and, when an election timeout
                                      expires, a majority has answered since the last one
-    read_index(context)              of the only member of a cluster, answered with the next ready()
+    read_index(context)              on a single-member cluster; answered by the next ready()
     ready() until NOTHING            after each batch of them
 
 starting when `Raft.is_steady` holds. For a follower, starting when `Raft.follows_steadily` holds,
 the calls are:
 
-    step(AppendEntries)              of its leader, of this term, that begins where the log ends,
-                                     with entries of this term and of kinds that have no meaning for
+    step(AppendEntries)              from its leader in this term, starting where the log ends,
+                                     with entries of this term and of kinds that are opaque to
                                      Raft
-    step(Heartbeat)                  of its leader, of this term
-    tick()                           that does not reach the election timeout
+    step(Heartbeat)                  from its leader in this term
+    tick()                           without reaching the election timeout
     persisted(sequence), applied(index), ready() until NOTHING
 
 During these steps the shell must honor the contract in ready.py.

@@ -61,7 +61,7 @@ class Config:
             1 if self.election_spread_ticks is None else self.election_spread_ticks,
         )
         members = self.voters | self.learners
-        for wrong, sentence in (
+        for is_invalid, message in (
             (not self.voters and not self.joining, "A cluster needs at least one voter."),
             (bool(members) and self.joining, "A joining replica must not list any members."),
             (
@@ -81,5 +81,5 @@ class Config:
                 "recent_bytes_max must be at least unapplied_bytes_max.",
             ),
         ):
-            if wrong:
-                raise ConfigurationError(sentence)
+            if is_invalid:
+                raise ConfigurationError(message)

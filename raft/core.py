@@ -159,9 +159,9 @@ class Raft:
         # A torn write may have left a term's entries without its hard state. Nothing in that hard
         # state was promised to anyone, so this replica is free to vote.
         last_term = log.last_term if damage is None else max(log.last_term, damage.last_term)
-        torn = hard_state.term < last_term
-        self.term = last_term if torn else hard_state.term
-        self.voted_for = 0 if torn else hard_state.voted_for
+        is_torn = hard_state.term < last_term
+        self.term = last_term if is_torn else hard_state.term
+        self.voted_for = 0 if is_torn else hard_state.voted_for
         self.leader_id = 0
         self.commit = max(min(hard_state.commit, log.last), applied)
         self._repair = None if damage is None else Repair(damage)
@@ -169,11 +169,11 @@ class Raft:
         self._random = random.Random(config.seed * 1_000_003 + config.id)
 
         # The configurations that the log and its snapshot hold, by index; the last one is active.
-        founded = Membership(voters=config.voters, learners=config.learners)
-        self._configurations = [(0, founded), *configurations]
+        initial = Membership(voters=config.voters, learners=config.learners)
+        self._configurations = [(0, initial), *configurations]
         indexes = [index for index, _ in self._configurations]
         assert indexes == sorted(set(indexes)) and indexes[-1] <= log.last, indexes
-        self.membership = founded
+        self.membership = initial
         self.membership_index = 0
         self._quorum: Quorum = ()
         self._is_elector = False
@@ -209,8 +209,8 @@ class Raft:
         # Durability: what the journal has synced, what is submitted, and what is still to submit.
         self._durable_hard_state = hard_state
         self._durable_last = log.last
-        self._given_hard_state = hard_state
-        self._given_last = log.last
+        self._submitted_hard_state = hard_state
+        self._submitted_last = log.last
         self._truncate_from: int | None = None
         self._restart: Restart | None = None
         self._chunks: list[SnapshotChunk] = []
@@ -232,15 +232,15 @@ class Raft:
         self._unapplied_bytes = 0
 
         # Output pending for ready(), and whether there may be any.
-        self._touched = True
+        self._has_work = True
         self._send_now: list[Message] = []
         self._send_waiting: deque[tuple[int, Message]] = deque()
         self._fetch: list[Fetch] = []
         self._fetch_chunks: list[FetchChunk] = []
         self._restore: int | None = None
         self._repaired = False
-        self._shown = (self.role, self.term, self.leader_id)
-        self._shown_membership = self.membership
+        self._reported = (self.role, self.term, self.leader_id)
+        self._reported_membership = self.membership
         if self._repair is not None and self._repair.may_be_emptied:
             self._check_repaired(self._repair)
         self._observer = observer
@@ -315,7 +315,10 @@ class Raft:
     def membership_at(self, index: int) -> Membership:
         """The configuration that was active at `index`, which a snapshot there records."""
         assert self.log.first - 1 <= index <= self.log.last, index
-        position = bisect_right(self._configurations, index, key=lambda known: known[0]) - 1
+        position = (
+            bisect_right(self._configurations, index, key=lambda configuration: configuration[0])
+            - 1
+        )
         return self._configurations[position][1]
 
     def needed_from(self) -> int:
@@ -335,12 +338,12 @@ class Raft:
 
     def tick(self) -> None:
         """A fixed amount of time has passed."""
-        self._touched = True
+        self._has_work = True
         if self.role is LEADER:
             self._tick_leader()
             return
         if not self._is_elector and not self._may_campaign():
-            self._election_elapsed += 1  # _hears_leader() needs it.
+            self._election_elapsed += 1  # _has_live_leader() needs it.
             return
         if self._is_alone:
             if self.role is FOLLOWER:
@@ -359,7 +362,7 @@ class Raft:
             raise ProtocolViolation(
                 f"A message for replica {message.target} reached replica {self.id}."
             )
-        self._touched = True
+        self._has_work = True
         if self._observer is not None:
             self._observe(EventKind.MESSAGE, message=message)
         if message.term > self.term and not self._accept_higher_term(message):
@@ -395,8 +398,8 @@ class Raft:
         """
         assert self.role is LEADER and not self._term_start_index
         self._term_start_index = self._append_own(TERM_START, body, time_ns)
-        for further in more:
-            self._append_own(TERM_START, further, time_ns)
+        for extra_body in more:
+            self._append_own(TERM_START, extra_body, time_ns)
         return self._term_start_index
 
     def follow_up(self, kind: int, body: bytes, time_ns: int) -> int:
@@ -434,9 +437,9 @@ class Raft:
             return Refused(
                 f"Replica {self.id} is transferring leadership to replica {self._transfer_target}."
             )
-        behind = self.log.last - self._applied
-        if behind >= config.unapplied_entries_max:
-            return Refused(f"{behind} entries are not applied yet.")
+        unapplied = self.log.last - self._applied
+        if unapplied >= config.unapplied_entries_max:
+            return Refused(f"{unapplied} entries are not applied yet.")
         if self._unapplied_bytes + size > config.unapplied_bytes_max and self._unapplied:
             return Refused(f"{self._unapplied_bytes} bytes are not applied yet.")
         return None
@@ -457,12 +460,12 @@ class Raft:
         if isinstance(changed, Refused):
             return changed
         if changed.outgoing:
-            heard = frozenset(
+            responsive = frozenset(
                 peer
                 for peer, progress in self._peers.items()
                 if progress.is_heard(self.config.election_ticks) and not progress.repairing
             )
-            if not won((changed.voters,), heard | {self.id}):
+            if not won((changed.voters,), responsive | {self.id}):
                 return Refused(
                     f"The leader cannot reach a majority of the voters that would remain, "
                     f"{sorted(changed.voters)}: the cluster would lose its quorum."
@@ -481,7 +484,7 @@ class Raft:
         # The next round confirms it: only a heartbeat that is sent after this call proves that
         # no newer leader had been elected before.
         self._reads.append(_PendingRead(context, self.log.last, self._round + 1))
-        self._touched = True
+        self._has_work = True
         return True
 
     def transfer(self, target: int) -> bool:
@@ -496,7 +499,7 @@ class Raft:
         if self._peers[target].repairing:
             return False
         self._stop_transfer()
-        self._touched = True
+        self._has_work = True
         self._transfer_target = target
         self._election_elapsed = 0
         for progress in self._peers.values():
@@ -508,17 +511,17 @@ class Raft:
 
         Valid only on a leader. A voter under repair is not eligible.
         """
-        able = [
-            (self._is_heard(peer), self._peers[peer].match, -peer)
+        eligible = [
+            (self._is_responsive(peer), self._peers[peer].match, -peer)
             for peer in self.membership.voters - {self.id} - excluded
             if not self._peers[peer].repairing
         ]
-        return -max(able)[2] if able else 0
+        return -max(eligible)[2] if eligible else 0
 
     def persisted(self, sequence: int) -> None:
         """The journal has synced every Persist up to `sequence`. May cover several."""
         assert sequence <= self._sequence, (sequence, self._sequence)
-        self._touched = True
+        self._has_work = True
         while self._writes and self._writes[0].sequence <= sequence:
             write = self._writes.popleft()
             self._persisted = write.sequence
@@ -551,7 +554,7 @@ class Raft:
         if progress is None or not progress.fetching:
             return
         progress.fetching = False
-        self._touched = True
+        self._has_work = True
         if (
             entries
             and entries[0].index == progress.next
@@ -568,7 +571,7 @@ class Raft:
         if (outgoing.snapshot.index, outgoing.fetching) != (index, offset):
             return
         outgoing.fetching = None
-        self._touched = True
+        self._has_work = True
         if not chunk:
             progress.needs_snapshot(self._stored)
             if progress.outgoing is not None:
@@ -584,7 +587,7 @@ class Raft:
         assert stored.index <= self._applied and stored.size > 0, (stored, self._applied)
         if self._stored is None or stored.index > self._stored.index:
             self._stored = stored
-            self._touched = True
+            self._has_work = True
 
     def compacted(self, first: int) -> None:
         """The journal has discarded all entries before `first`; the newest snapshot covers them."""
@@ -592,7 +595,7 @@ class Raft:
         if first > self.log.first:
             self.log.compact(first)
             self._forget_configurations()
-            self._touched = True
+            self._has_work = True
 
     def snapshot_received(self, received: Received) -> bool:
         """The received snapshot is complete, verified, and durable under its final name.
@@ -602,7 +605,7 @@ class Raft:
         """
         incoming, self._incoming = self._incoming, None
         index, term = received.index, received.term
-        self._touched = True
+        self._has_work = True
         if index <= self.commit or self.role is LEADER:
             return False
         if self.role is not FOLLOWER:
@@ -640,7 +643,7 @@ class Raft:
             and 0 < started <= self.commit
             and self.membership_index <= self.commit
             and self.log.last_term == self.term
-            and not self._touched
+            and not self._has_work
             and not self._unsettled
             and self._peers.keys() <= self.membership.members
             and not self._transfer_target
@@ -652,7 +655,7 @@ class Raft:
             and not self._hard_state_changed()
             and self._durable_hard_state.term == self.term
             and self.voted_for == self.id
-            and self._given_last == self.log.last
+            and self._submitted_last == self.log.last
             and self._applying == min(self.commit, self._durable_last)
             and len(self._unapplied) == self.log.last - self._applied
         )
@@ -667,13 +670,13 @@ class Raft:
             and self.leader_id != 0
             and self.log.last_term == self.term == durable.term
             and self.voted_for == durable.voted_for
-            and not self._touched
+            and not self._has_work
             and not self._catching_up
             and not self._undurable_chunk_bytes
             and self._repair is None
             and self._observer is None
             and not self._hard_state_changed()
-            and self._given_last == self.log.last
+            and self._submitted_last == self.log.last
             and self._applying == min(self.commit, self._durable_last)
             and all(self._acknowledges(message) for _, message in self._send_waiting)
         )
@@ -705,7 +708,7 @@ class Raft:
             None,
             (),
             self._sequence,
-            self._given_hard_state.commit,
+            self._submitted_hard_state.commit,
             self._persisted,
             self._durable_last,
             self._durable_hard_state.commit,
@@ -743,8 +746,8 @@ class Raft:
         term, vote = self.term, self.voted_for
         for peer, peer_state in done.peers.items():
             self._peers[peer].import_state(peer_state)
-        for peer, hearing in done.hearing.items():
-            self._peers[peer].was_heard(hearing)
+        for peer, activity in done.hearing.items():
+            self._peers[peer].was_heard(activity)
         if done.packed is not None:
             assert done.packed.last <= done.applied, (done.packed, done.applied)
             self.log.append_packed(done.packed)
@@ -752,9 +755,9 @@ class Raft:
         for entry in done.entries:
             self._unapplied.append((entry.index, len(entry.body)))
             self._unapplied_bytes += len(entry.body)
-        self._given_last = self.log.last
+        self._submitted_last = self.log.last
         self._sequence, self._persisted = done.sequence, done.persisted
-        self._given_hard_state = HardState(term, vote, done.given_commit)
+        self._submitted_hard_state = HardState(term, vote, done.given_commit)
         self._durable_hard_state = HardState(term, vote, done.durable_commit)
         self._writes = deque(
             _Write(sequence, HardState(term, vote, commit), last)
@@ -782,32 +785,32 @@ class Raft:
 
     def ready(self) -> Ready:
         """Return all pending work, exactly once. See ready.py."""
-        if not self._touched:
+        if not self._has_work:
             return NOTHING
-        leads = self.role is LEADER
-        if leads and self._unsettled:
+        is_leader = self.role is LEADER
+        if is_leader and self._unsettled:
             self._settle_membership()
-            leads = self.role is LEADER
+            is_leader = self.role is LEADER
         # Evict first: the bodies left in memory decide what is sent below, and on which flow.
         if self.log.recent_bytes > self.config.recent_bytes_max:
             self.log.drop_bodies_over(self.config.recent_bytes_max, self._durable_last + 1)
-        if leads:
+        if is_leader:
             if self._reads:
                 self._start_round()
             for peer, progress in self._peers.items():
                 self._replicate(peer, progress)
             if self._transfer_target:
-                self._hand_over()
+                self._continue_transfer()
         persist = self._take_persist()
         apply = self._take_apply()
         released = self._take_released() if self._send_waiting else ()
         reads = self._take_reads() if self._reads else ()
-        shown = (self.role, self.term, self.leader_id)
-        role_changed = shown != self._shown
-        term_to_start = leads and not self._term_start_index
-        self._touched = term_to_start
+        status = (self.role, self.term, self.leader_id)
+        role_changed = status != self._reported
+        term_to_start = is_leader and not self._term_start_index
+        self._has_work = term_to_start
         restore, repaired = self._restore, self._repaired
-        other_membership = self.membership is not self._shown_membership
+        membership_changed = self.membership is not self._reported_membership
         if not (
             persist
             or apply
@@ -819,7 +822,7 @@ class Raft:
             or self._fetch
             or self._fetch_chunks
             or restore is not None
-            or other_membership
+            or membership_changed
             or repaired
         ):
             return NOTHING
@@ -834,12 +837,12 @@ class Raft:
             term_to_start,
             restore,
             tuple(self._fetch_chunks) if self._fetch_chunks else (),
-            self.membership if other_membership else None,
+            self.membership if membership_changed else None,
             repaired,
         )
         self._restore, self._repaired = None, False
-        self._shown = shown
-        self._shown_membership = self.membership
+        self._reported = status
+        self._reported_membership = self.membership
         if ready.send_now:
             self._send_now.clear()
         if ready.fetch or ready.fetch_chunks:
@@ -857,7 +860,7 @@ class Raft:
         return tuple(released)
 
     def _take_persist(self) -> Persist | None:
-        first, last = self._given_last + 1, self.log.last
+        first, last = self._submitted_last + 1, self.log.last
         if (
             first > last
             and self._truncate_from is None
@@ -870,7 +873,7 @@ class Raft:
         assert entries is not None, "entries stay in memory until durable"
         # I6: the commit index that is written never passes the entries that are durable already.
         commit = min(self.commit, self._durable_last)
-        hard_state = self._given_hard_state
+        hard_state = self._submitted_hard_state
         changed = commit != hard_state.commit or self._hard_state_changed()
         if changed:
             hard_state = HardState(self.term, self.voted_for, commit)
@@ -883,8 +886,8 @@ class Raft:
             self._restart,
             tuple(self._chunks) if self._chunks else (),
         )
-        self._given_hard_state = hard_state
-        self._given_last = last
+        self._submitted_hard_state = hard_state
+        self._submitted_last = last
         self._truncate_from = None
         self._restart = None
         chunk_bytes = 0
@@ -920,8 +923,8 @@ class Raft:
     # Sending. A message's term, and anything it promises, must be durable before it leaves (I4).
 
     def _hard_state_changed(self) -> bool:
-        given = self._given_hard_state
-        return given.term != self.term or given.voted_for != self.voted_for
+        submitted = self._submitted_hard_state
+        return submitted.term != self.term or submitted.voted_for != self.voted_for
 
     def _send(self, message: Message, *, promises: bool = False) -> None:
         """Queue a message: to be sent now, or once everything written so far is durable."""
@@ -931,17 +934,17 @@ class Raft:
         unwritten = (
             self._hard_state_changed()
             or self._truncate_from is not None
-            or self._given_last < self.log.last
+            or self._submitted_last < self.log.last
             or self._restart is not None
             or bool(self._chunks)
         )
         self._send_waiting.append((self._sequence + unwritten, message))
 
     def _is_still_valid(self, message: Message) -> bool:
-        """Is a message that waited for the disk still true, and of use?
+        """Is a message that waited for the disk still true and useful?
 
-        A promise of a past term is of no use. And a candidate that has found the leader of its term
-        may since have removed entries that its request for votes names.
+        A promise from a past term is useless. A candidate that has found the leader of its term may
+        since have removed entries that its vote request refers to.
         """
         if isinstance(message, RequestVote) and not message.pre_vote:
             return message.term == self.term and self.role is CANDIDATE
@@ -952,7 +955,7 @@ class Raft:
     def _accept_higher_term(self, message: Message) -> bool:
         """§5.1: a higher term makes any replica a follower of it. False: ignore the message."""
         match message:
-            case RequestVote(transfer=False) if self._hears_leader():
+            case RequestVote(transfer=False) if self._has_live_leader():
                 # Thesis §4.2.3: a replica that hears a leader ignores requests for votes.
                 return False
             case RequestVote(pre_vote=True) | RequestVoteReply(pre_vote=True, granted=True):
@@ -984,7 +987,7 @@ class Raft:
 
     def _become_follower(self, term: int, leader_id: int) -> None:
         assert term >= self.term
-        news = term > self.term or self.role is not FOLLOWER
+        changed = term > self.term or self.role is not FOLLOWER
         if term > self.term:
             self.term = term
             self.voted_for = 0
@@ -999,7 +1002,7 @@ class Raft:
         self._fetch_chunks.clear()
         self._term_start_index = 0
         self._stop_transfer()
-        if news and self._observer is not None:
+        if changed and self._observer is not None:
             self._observe(EventKind.ROLE)
 
     def _pre_campaign(self) -> None:
@@ -1053,14 +1056,14 @@ class Raft:
 
     def _count_vote(self, voter: int, *, granted: bool) -> None:
         self._votes.setdefault(voter, granted)
-        granting = {v for v, yes in self._votes.items() if yes}
-        founding = self.role is PRE_CANDIDATE and not self.log.last
-        if granting >= self.membership.electors if founding else won(self._quorum, granting):
+        granting = {peer for peer, vote in self._votes.items() if vote}
+        bootstrapping = self.role is PRE_CANDIDATE and not self.log.last
+        if granting >= self.membership.electors if bootstrapping else won(self._quorum, granting):
             if self.role is PRE_CANDIDATE:
                 self._campaign()
             else:
                 self._become_leader()
-        elif lost(self._quorum, {v for v, yes in self._votes.items() if not yes}):
+        elif lost(self._quorum, {peer for peer, vote in self._votes.items() if not vote}):
             self._become_follower(self.term, 0)
 
     def _become_leader(self) -> None:
@@ -1085,7 +1088,7 @@ class Raft:
         shortest, spread = self.config.election_ticks, self.config.election_spread_ticks
         return shortest + self._random.randrange(shortest if spread is None else spread)
 
-    def _hears_leader(self) -> bool:
+    def _has_live_leader(self) -> bool:
         """Is this the leader, or has it heard from one within the minimum election timeout?"""
         return self.leader_id != 0 and self._election_elapsed < self.config.election_ticks
 
@@ -1094,13 +1097,13 @@ class Raft:
     def _on_request_vote(self, message: RequestVote) -> None:
         if message.pre_vote:
             # A campaign in a term that is not higher would be refused.
-            free = message.term > self.term
+            may_vote = message.term > self.term
         else:
-            free = self.voted_for in (0, message.source) and self.leader_id == 0
+            may_vote = self.voted_for in (0, message.source) and self.leader_id == 0
         # A replica that lost entries cannot tell whether the candidate has those that it had
         # acknowledged.
-        free = free and (self._repair is None or self._may_bootstrap_with(message))
-        granted = free and self.log.is_up_to_date(message.last_index, message.last_term)
+        may_vote = may_vote and (self._repair is None or self._may_bootstrap_with(message))
+        granted = may_vote and self.log.is_up_to_date(message.last_index, message.last_term)
         reply_term = message.term if granted else self.term
         reply = RequestVoteReply(self.id, message.source, reply_term, granted, message.pre_vote)
         if granted and message.pre_vote:
@@ -1113,16 +1116,16 @@ class Raft:
         self._send(reply, promises=granted and not message.pre_vote)
 
     def _on_request_vote_reply(self, message: RequestVoteReply) -> None:
-        asked = PRE_CANDIDATE if message.pre_vote else CANDIDATE
-        if self.role is asked:
+        expected_role = PRE_CANDIDATE if message.pre_vote else CANDIDATE
+        if self.role is expected_role:
             if message.granted and message.pre_vote and message.term != self._asked_term:
                 return  # Granted for an earlier campaign.
             self._count_vote(message.source, granted=message.granted)
 
     def _on_timeout_now(self, message: TimeoutNow) -> None:
         """Campaign at once, flagging the election as a leadership transfer."""
-        asked = self.role is FOLLOWER and self.leader_id == message.source
-        if asked and self._repair is None and self._may_campaign():
+        is_from_leader = self.role is FOLLOWER and self.leader_id == message.source
+        if is_from_leader and self._repair is None and self._may_campaign():
             self._campaign(transfer=True)
 
     # The follower's log.
@@ -1167,16 +1170,16 @@ class Raft:
         its directory was replaced with an old copy. Following it would change results that clients
         have already seen.
         """
-        named = [(message.prev_index, message.prev_term)]
-        named += [(entry.index, entry.term) for entry in message.entries]
-        for index, term in named:
+        positions = [(message.prev_index, message.prev_term)]
+        positions += [(entry.index, entry.term) for entry in message.entries]
+        for index, term in positions:
             if index > self.commit:
                 return
-            known = self.log.term_at(index)
-            if known is not None and known != term:
+            local_term = self.log.term_at(index)
+            if local_term is not None and local_term != term:
                 raise ProtocolViolation(
                     f"Replica {message.source} leads term {self.term} and would overwrite "
-                    f"committed entry {index} of term {known} with one of term {term}."
+                    f"committed entry {index} of term {local_term} with one of term {term}."
                 )
 
     def _undurable_bytes_full(self) -> bool:
@@ -1201,10 +1204,10 @@ class Raft:
                 )
             index, term = entry.index, entry.term
         for position, entry in enumerate(message.entries):
-            known = self.log.term_at(entry.index)
-            if known == entry.term:
+            local_term = self.log.term_at(entry.index)
+            if local_term == entry.term:
                 continue
-            if known is not None:
+            if local_term is not None:
                 self._truncate(entry.index)
             self._append(message.entries[position:])
             return
@@ -1212,9 +1215,9 @@ class Raft:
     def _truncate(self, first: int) -> None:
         assert first > self.commit, (first, self.commit)
         self.log.truncate(first)
-        if first <= self._given_last:
+        if first <= self._submitted_last:
             self._truncate_from = min(first, self._truncate_from or first)
-            self._given_last = first - 1
+            self._submitted_last = first - 1
         # Writes that are not confirmed yet held entries that are removed now (see ready.py).
         self._durable_last = min(self._durable_last, first - 1)
         for write in self._writes:
@@ -1230,7 +1233,7 @@ class Raft:
             self._adopt_membership()
 
     def _append(self, entries: tuple[Entry, ...]) -> None:
-        self._touched = True
+        self._has_work = True
         self.log.append(entries)
         for entry in entries:
             self._unapplied.append((entry.index, len(entry.body)))
@@ -1354,17 +1357,21 @@ class Raft:
     def _restart_log(self, received: Received, *, keep_suffix: bool) -> None:
         """Restart the log after the snapshot. With `keep_suffix`, later entries are kept."""
         index = received.index
-        behind = [known for known in self._configurations if known[0] > index and keep_suffix]
-        self._configurations = [(index, received.membership), *behind]
+        later = [
+            configuration
+            for configuration in self._configurations
+            if configuration[0] > index and keep_suffix
+        ]
+        self._configurations = [(index, received.membership), *later]
         if keep_suffix:
             self.log.compact(index + 1)
-            self._given_last = max(self._given_last, index)
+            self._submitted_last = max(self._submitted_last, index)
             self._durable_last = max(self._durable_last, index)
             while self._unapplied and self._unapplied[0][0] <= index:
                 self._unapplied_bytes -= self._unapplied.popleft()[1]
         else:
             self.log.restart(index, received.term, received.time_ns)
-            self._given_last = self._durable_last = index
+            self._submitted_last = self._durable_last = index
             self._truncate_from = None
             # Writes that are not confirmed yet hold nothing of the new log (see ready.py).
             for write in self._writes:
@@ -1409,8 +1416,10 @@ class Raft:
     def _may_bootstrap(self) -> bool:
         """Is this an initial member with an empty log, which may bootstrap the cluster?"""
         repair = self._repair
-        founder = self.id in self.membership.electors
-        return repair is not None and repair.may_be_emptied and not self.log.last and founder
+        is_initial_member = self.id in self.membership.electors
+        return (
+            repair is not None and repair.may_be_emptied and not self.log.last and is_initial_member
+        )
 
     def _may_bootstrap_with(self, message: RequestVote) -> bool:
         """While bootstrapping, grant a pre-vote only to a candidate whose log is also empty, and a
@@ -1471,8 +1480,10 @@ class Raft:
         """Stop replicating to removed members that know of their removal or are unresponsive."""
         for peer in sorted(self._peers.keys() - self.membership.members):
             progress = self._peers[peer]
-            told = self.commit >= self.membership_index and progress.match >= self.membership_index
-            if told or not progress.is_heard(self.config.election_ticks):
+            knows_removal = (
+                self.commit >= self.membership_index and progress.match >= self.membership_index
+            )
+            if knows_removal or not progress.is_heard(self.config.election_ticks):
                 del self._peers[peer]
 
     # The leader.
@@ -1515,10 +1526,10 @@ class Raft:
             return
         self._awaited_ticks = 0
         target = self.best_transfer_target()
-        if target and self._peers[target].match >= self._awaited and self._is_heard(target):
+        if target and self._peers[target].match >= self._awaited and self._is_responsive(target):
             self.transfer(target)
 
-    def _is_heard(self, peer: int) -> bool:
+    def _is_responsive(self, peer: int) -> bool:
         return self._peers[peer].is_heard(self.config.election_ticks)
 
     def _broadcast_heartbeat(self) -> None:
@@ -1526,7 +1537,7 @@ class Raft:
             commit = min(self.commit, progress.match)
             self._send(Heartbeat(self.id, peer, self.term, commit, self._round))
 
-    def _hand_over(self) -> None:
+    def _continue_transfer(self) -> None:
         """Thesis §3.10: once the target has the whole log, it may campaign without waiting."""
         target = self._transfer_target
         if target and not self._transfer_sent and self._peers[target].match == self.log.last:
@@ -1544,7 +1555,7 @@ class Raft:
             self._broadcast_heartbeat()
 
     def _append_own(self, kind: int, body: bytes, time_ns: int, note: int = 0) -> int:
-        assert time_ns >= self.log.last_time_ns, "log time never goes back"
+        assert time_ns >= self.log.last_time_ns, "log time never decreases"
         self._append((Entry(self.log.last + 1, self.term, time_ns, kind, body, note),))
         return self.log.last
 
@@ -1614,9 +1625,11 @@ class Raft:
     def _send_chunk(self, peer: int, snapshot: Stored, offset: int, chunk: bytes) -> None:
         index, term, size = snapshot.index, snapshot.term, snapshot.size
         done = offset + len(chunk) == size
-        check = checksum(index, term, size, offset, chunk)
+        chunk_checksum = checksum(index, term, size, offset, chunk)
         self._send(
-            InstallSnapshot(self.id, peer, self.term, index, term, size, offset, check, chunk, done)
+            InstallSnapshot(
+                self.id, peer, self.term, index, term, size, offset, chunk_checksum, chunk, done
+            )
         )
 
     def _on_append_entries_reply(self, message: AppendEntriesReply) -> None:
@@ -1624,7 +1637,7 @@ class Raft:
         if progress is None:
             return
         progress.spoke()
-        counted = not progress.repairing
+        was_counted = not progress.repairing
         progress.repairing = message.repairing
         if message.success:
             if message.index > self.log.last:
@@ -1632,7 +1645,7 @@ class Raft:
                     f"Replica {message.source} acknowledges {message.index}, "
                     f"which its leader has not written."
                 )
-            if progress.accepted(message.index) or not counted:
+            if progress.accepted(message.index) or not was_counted:
                 self._advance_commit()
             return
         retry = self.log.last_index_of_term_at_most(message.hint_term, message.hint_index)
@@ -1655,10 +1668,10 @@ class Raft:
                 self._ask_for_snapshot(message.source)
                 progress.needs_snapshot(self._stored)
             return
-        waits = progress.next > self.log.last or progress.bulk
+        is_waiting = progress.next > self.log.last or progress.bulk
         if (
             (progress.match < progress.next - 1 or progress.repairing)
-            and waits
+            and is_waiting
             and progress.next >= self.log.first
             and progress.may_send(
                 self.config.appends_in_flight_max, self.config.entries_in_flight_bytes_max
@@ -1677,9 +1690,9 @@ class Raft:
         is a no-op.
         """
         end = self.log.last
-        is_at_rest = progress.match == end == min(self.commit, self._durable_last)
+        is_idle = progress.match == end == min(self.commit, self._durable_last)
         is_settled = not self.membership.outgoing and not self._transfer_target
-        if is_at_rest and is_settled and progress.told_end == end:
+        if is_idle and is_settled and progress.told_end == end:
             self._append_configuration(self.membership)
         progress.told_end = end
 
@@ -1735,12 +1748,12 @@ class Raft:
 
     # The observer.
 
-    def _observe(self, what: EventKind, *, message: Message | None = None, first: int = 0) -> None:
+    def _observe(self, kind: EventKind, *, message: Message | None = None, first: int = 0) -> None:
         if self._observer is None:
             return
         self._observer.observed(
             Observation(
-                what=what,
+                what=kind,
                 id=self.id,
                 term=self.term,
                 voted_for=self.voted_for,

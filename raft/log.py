@@ -62,11 +62,11 @@ class Log:
         self._starts = [start for start, _ in boundaries]
         self._terms = [term for _, term in boundaries]
         ordered = all(a < b for a, b in zip(self._starts, self._starts[1:], strict=False))
-        rising = all(a < b for a, b in zip(self._terms, self._terms[1:], strict=False))
+        increasing = all(a < b for a, b in zip(self._terms, self._terms[1:], strict=False))
         covered = not self._starts or self._starts[-1] <= last
         if last >= first:
             covered = bool(self._starts) and self._starts[0] <= first and covered
-        if not (ordered and rising and covered and self.last_term == last_term):
+        if not (ordered and increasing and covered and self.last_term == last_term):
             raise StateLost(
                 f"The recovered log {first}…{last} (last term {last_term}) contradicts "
                 f"its table of terms {list(boundaries)}."
@@ -117,7 +117,7 @@ class Log:
         assert self.first <= first and last <= self.last, (first, last)
         if first < self._recent_first:
             return None
-        if first == last:  # As when one client waits for each answer.
+        if first == last:  # The common case with one closed-loop client.
             return (self._entry(first),)
         return tuple([self._entry(index) for index in range(first, last + 1)])
 
@@ -131,15 +131,15 @@ class Log:
             return ()
         if first < self._recent_first:
             return None
-        found: list[Entry] = []
+        entries: list[Entry] = []
         total = 0
         for index in range(first, self.last + 1):
             entry = self._entry(index)
             total += len(entry.body)
-            if found and total > bytes_max:
+            if entries and total > bytes_max:
                 break
-            found.append(entry)
-        return tuple(found)
+            entries.append(entry)
+        return tuple(entries)
 
     def append(self, entries: Iterable[Entry]) -> None:
         """Add entries at the end."""

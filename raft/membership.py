@@ -113,9 +113,9 @@ class Membership:
 
     def changed(self, change: Change) -> "Membership | Refused":
         """The configuration that the change leads to, joint if the voters change."""
-        sentence = self._rejection_reason(change)
-        if sentence:
-            return Refused(sentence)
+        reason = self._rejection_reason(change)
+        if reason:
+            return Refused(reason)
         voters = self.voters - change.remove
         learners = (self.learners | {id for id, _ in change.add}) - change.remove
         changed = Membership(
@@ -196,21 +196,23 @@ class Membership:
                 addresses[id] = body[at : at + length]
             at += length
 
-        def having(flag: int) -> frozenset[int]:
+        def with_flag(flag: int) -> frozenset[int]:
             return frozenset(id for id, flags in flagged.items() if flags & flag)
 
         return cls(
-            voters=having(_VOTER),
-            outgoing=having(_OUTGOING),
-            learners=having(_LEARNER),
-            joining=having(_JOINING),
+            voters=with_flag(_VOTER),
+            outgoing=with_flag(_OUTGOING),
+            learners=with_flag(_LEARNER),
+            joining=with_flag(_JOINING),
             addresses=addresses,
             last_id=last_id,
         )
 
     def _without_stale_addresses(self) -> "Membership":
-        kept = tuple((id, where) for id, where in self.addresses if id in self.members and where)
-        return evolve(self, addresses=kept)
+        current = tuple(
+            (id, address) for id, address in self.addresses if id in self.members and address
+        )
+        return evolve(self, addresses=current)
 
     def _rejection_reason(self, change: Change) -> str:
         added = frozenset(id for id, _ in change.add)
@@ -219,13 +221,13 @@ class Membership:
         unknown = sorted((change.promote - added | change.remove | moved) - self.members)
         voting = sorted(change.promote & self.voters)
         both = sorted(change.remove & (added | change.promote | moved))
-        longest = max((len(where) for _, where in change.add + change.move), default=0)
+        longest = max((len(address) for _, address in change.add + change.move), default=0)
         if self.outgoing:
             return "A membership change is in progress; try again when it is done."
         if used:
             return (
-                f"Replica id {used[0]} has been used, and none is used twice: what it promised may "
-                f"be lost. The next free id is {self.last_id + 1}."
+                f"Replica id {used[0]} has been used before, and ids are never reused: its votes "
+                f"and acknowledgements may be lost. The next free id is {self.last_id + 1}."
             )
         if unknown:
             return f"Replica {unknown[0]} is not a member."

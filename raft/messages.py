@@ -4,7 +4,7 @@ These are plain values: no behavior, no encoding (runtime encodes them), and non
 another; receivers match on the type. Indexes and terms start at 1; 0 means "none", and so does
 replica id 0. Every message carries `source`, `target` and the sender's `term`.
 
-Departures from the paper's figures, for the sake of disks, queries and repair:
+Departures from the paper's figures, to support disks, queries and repair:
 
 * `Heartbeat` is a separate message, so that it never waits behind entries or a disk. Its `round`
   numbers batches of reads (thesis §6.4), and the reply echoes it.
@@ -110,7 +110,7 @@ class AppendEntries:
 
 @frozen
 class AppendEntriesReply:
-    """Success: all up to `index` equals the leader's log and is durable at `source` (I4).
+    """Success: everything up to `index` matches the leader's log and is durable at `source` (I4).
 
     Otherwise `index` is the refused prev_index, and (`hint_index`, `hint_term`) the highest
     position of the follower's log that may still agree with the leader's.

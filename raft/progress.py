@@ -97,13 +97,13 @@ class Progress:
         """The peer has all entries up to `index`. Returns whether `match` advanced."""
         while self.in_flight and self.in_flight[0][0] <= index:
             self._pop_in_flight()
-        news = index > self.match
+        advanced = index > self.match
         self.match = max(self.match, index)
         self.next = max(self.next, self.match + 1)
-        if self.state is not ProgressState.REPLICATE and (news or index == self.next - 1):
+        if self.state is not ProgressState.REPLICATE and (advanced or index == self.next - 1):
             self._enter(ProgressState.REPLICATE)
             self.next = self.match + 1
-        return news
+        return advanced
 
     def refused(self, index: int, retry: int) -> bool:
         """The peer refused prev_index `index`; `retry` is where the logs may still agree.
@@ -135,19 +135,23 @@ class Progress:
         """The peer's activity, which the fast path also tracks for lagging peers."""
         return PeerActivity(self.active, self.spoken, self.silent_ticks)
 
-    def import_state(self, done: PeerState) -> None:
+    def import_state(self, state: PeerState) -> None:
         """Adopt the state in which a fast-path run ended (bulk_steps.py)."""
-        self.match, self.next, self.round = done.match, done.next, done.round
-        self.in_flight = deque(done.in_flight)
-        self.in_flight_bytes = sum(size for _, size in done.in_flight)
+        self.match, self.next, self.round = state.match, state.next, state.round
+        self.in_flight = deque(state.in_flight)
+        self.in_flight_bytes = sum(size for _, size in state.in_flight)
 
     # The names under which these two were released.
     standing = export_state
     stretch = import_state
 
-    def was_heard(self, done: PeerActivity) -> None:
+    def was_heard(self, activity: PeerActivity) -> None:
         """Adopt the peer's activity from a fast-path run."""
-        self.active, self.spoken, self.silent_ticks = done.active, done.spoken, done.silent_ticks
+        self.active, self.spoken, self.silent_ticks = (
+            activity.active,
+            activity.spoken,
+            activity.silent_ticks,
+        )
 
     def lost_down_to(self, index: int) -> None:
         """The peer is under repair, and retains its accepted entries only up to `index` at most."""

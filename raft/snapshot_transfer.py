@@ -23,12 +23,12 @@ from attrs import define, frozen
 
 QUIET_HEARTBEATS_MAX = 2
 
-_PLACE = Struct("<QQQQ")
+_POSITION = Struct("<QQQQ")
 
 
 def checksum(index: int, term: int, size: int, offset: int, chunk: bytes) -> int:
     """The checksum of the chunk at `offset` of the snapshot (index, term) of `size` bytes."""
-    return crc32(chunk, crc32(_PLACE.pack(index, term, size, offset)))
+    return crc32(chunk, crc32(_POSITION.pack(index, term, size, offset)))
 
 
 @frozen
@@ -60,7 +60,7 @@ class Outgoing:
         return free and self.next < self.snapshot.size and in_flight < in_flight_bytes_max
 
     def answered(self, offset: int) -> None:
-        """All up to `offset` is durable at the peer."""
+        """Everything up to `offset` is durable at the peer."""
         offset = min(offset, self.snapshot.size)
         if self.probing:
             self.acknowledged = self.next = offset

@@ -1,13 +1,13 @@
 """Every error of the runtime, as one tree.
 
     LeftfoldError
-    ├── OperatorError           a person must act; the text is one sentence that says what to do
+    ├── OperatorError           an operator must act; the message says what to do
     │   ├── DirectoryInUse      another replica holds the lock of the directory
     │   ├── NotAReplica         the directory is something else, or has lost its identity
     │   ├── ForeignJournal      a segment of another cluster or another replica
     │   ├── NewerFormat         written by a later leftfold
     │   ├── CorruptJournal      durable bytes changed or vanished: file, offset, why
-    │   ├── LostJournal         there was a log; it is gone, and term and vote with it
+    │   ├── LostJournal         the log is gone, along with the term and vote
     │   ├── BuildUnavailable    a build that the log names cannot be imported here
     │   ├── ForeignSnapshot     a snapshot of another cluster or another replica
     │   └── CorruptSnapshot     a snapshot that fails verification: file, offset, why
@@ -32,7 +32,7 @@ class LeftfoldError(Exception):
 
 
 class OperatorError(LeftfoldError):
-    """Only an operator can fix this. The text is the message to show."""
+    """Only an operator can fix this. The message is meant to be shown."""
 
 
 class DirectoryInUse(OperatorError):
@@ -90,7 +90,7 @@ class CorruptSnapshot(OperatorError):
 
 
 class SnapshotFailed(LeftfoldError):
-    """A snapshot was not written; the text says why, as a part of a sentence."""
+    """A snapshot was not written. The message gives the reason, worded as a clause."""
 
 
 class JournalFailed(LeftfoldError):

@@ -3,7 +3,7 @@
 import re
 
 USER_INFO = re.compile(r"(?<=://)[^\s/]*@|(?<=://)[^\s/:]*:(?!\d*[/,])[^\s]*@")
-"""The second form has a slash in its password, which is invalid and happens."""
+"""The second form has a slash in its password, which is invalid but does occur."""
 PARAMETER = re.compile(
     r"((?:password|passwd|pwd|secret|token|api_?key|signature)=)('[^']*'|[^\s&'\"]+)", re.IGNORECASE
 )

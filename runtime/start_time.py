@@ -1,12 +1,12 @@
 """Speeds up the start of leftfold's own programs. Applications' programs are unaffected.
 
-Most of a start is imports, and two things slow these down without need:
+Most of a start is imports, and two things slow these down needlessly:
 
 - With Python's threshold of 700 objects, garbage collections take a fifth of the time, and find
   nothing.
 - attrs compiles the methods of each class again in each process, which takes a quarter of the time.
-  So the code is kept in `__pycache__`, as Python keeps that of modules: found by a hash of its source,
-  and not written where that is forbidden. attrs has no hook for this. If it should stop calling
+  So the code is cached in `__pycache__`, like that of modules: keyed by a hash of its source,
+  and not written where that is forbidden. attrs has no hook for this. If it ever stops calling
   `compile` in `attr._make`, a start is slower, and nothing else changes.
 """
 
@@ -53,15 +53,16 @@ def compile_once(source: str, filename: str, mode: str, *flags: Any, **options: 
     # The hash differs between versions of Python whose bytecode differs.
     name = source_hash(f"{filename} {mode} {sys.flags.optimize} {source}".encode()).hex()
     path = f"{CACHE}/{name}.methods"
-    # Not by `open`, which logic watches for the files that an app reads (logic/build_loader.py).
+    # Avoid `open`, which logic monitors to find the files that an app reads
+    # (logic/build_loader.py).
     with suppress(OSError), FileIO(path) as file:
-        checksum, kept = file.read(8), file.readall()
-        # It differs after a power cut, or while another process writes.
-        if checksum == source_hash(kept):
-            return marshal.loads(kept)
+        checksum, cached = file.read(8), file.readall()
+        # The checksum does not match after a power failure, or while another process is writing.
+        if checksum == source_hash(cached):
+            return marshal.loads(cached)
     code = compile(source, filename, mode)
     if not sys.dont_write_bytecode:
         with suppress(OSError), open(path, "wb") as file:
-            kept = marshal.dumps(code)
-            file.write(source_hash(kept) + kept)
+            cached = marshal.dumps(code)
+            file.write(source_hash(cached) + cached)
     return code

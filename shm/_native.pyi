@@ -1,11 +1,12 @@
-"""Types of the compiled module: what ring.h, doorbell.h, histogram.h and function_table.h declare."""
+"""Type stubs for the compiled module: what ring.h, doorbell.h, histogram.h and function_table.h
+declare."""
 
 from collections.abc import Callable, Sequence
 from types import TracebackType
 from typing import Final, Self
 
 class CData:
-    """A pointer or an array of C."""
+    """A C pointer or array."""
 
     # The fields of struct doorbell_counts, the only struct that Python reads.
     waits: int
@@ -15,7 +16,7 @@ class CData:
     spurious: int
     rings: int
     spun: int
-    # Fields of struct ring_figures.
+    # Fields of struct ring_metrics.
     trail: CData
     trail_rows: int
     number_of: CData
@@ -82,7 +83,7 @@ class Lib:
     def ring_commit(self, end: CData, size: int) -> int: ...
     def ring_peek(self, end: CData) -> int: ...
     def ring_peek_upto(self, end: CData, maximum: int) -> int: ...
-    def ring_record(self, end: CData, figures: CData) -> None: ...
+    def ring_record(self, end: CData, metrics: CData) -> None: ...
     def ring_release(self, end: CData, size: int) -> int: ...
     def ring_want(self, end: CData, size: int) -> None: ...
     def ring_ready_of(self, ends: CData, count: int) -> int: ...

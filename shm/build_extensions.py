@@ -18,7 +18,7 @@ from setuptools import Extension
 from setuptools.command import bdist_wheel as setuptools_bdist_wheel
 from setuptools.command import build_ext as setuptools_build_ext
 
-ONLY_FOR_GCC = re.compile(r"^#ifndef CFFI_CDEF\n.*?^#endif[^\n]*\n", re.MULTILINE | re.DOTALL)
+HIDDEN_FROM_CFFI = re.compile(r"^#ifndef CFFI_CDEF\n.*?^#endif[^\n]*\n", re.MULTILINE | re.DOTALL)
 GLIBC_MIN = (2, 26)  # The first with pwritev2.
 HEADERS = b"#include <Python.h>\n#include <stdatomic.h>\n#include <sys/random.h>\n"
 
@@ -76,7 +76,7 @@ class build_ext(setuptools_build_ext.build_ext):
 
     def build_extension(self, ext: Extension) -> None:
         """Compile one extension module, with a cffi binding if it needs one."""
-        if not makes_itself(ext):
+        if not defines_module(ext):
             ext.sources.append(str(self.write_glue(ext)))
         super().build_extension(ext)
 
@@ -85,7 +85,7 @@ class build_ext(setuptools_build_ext.build_ext):
         headers = [Path(header) for header in ext.depends]
         ffi = FFI()
         for header in headers:
-            ffi.cdef(ONLY_FOR_GCC.sub("", header.read_text()))
+            ffi.cdef(HIDDEN_FROM_CFFI.sub("", header.read_text()))
         ffi.set_source(ext.name, "\n".join(f'#include "{header.name}"' for header in headers))
         glue = Path(self.build_temp, ext.name.replace(".", "_") + "_glue.c")
         glue.parent.mkdir(parents=True, exist_ok=True)
@@ -93,7 +93,7 @@ class build_ext(setuptools_build_ext.build_ext):
         return glue
 
 
-def makes_itself(ext: Extension) -> bool:
+def defines_module(ext: Extension) -> bool:
     """Return whether the extension's own C defines the module, so that it needs no binding."""
     start = "PyInit_" + ext.name.rpartition(".")[2]
     return any(start in Path(source).read_text() for source in ext.sources)

@@ -87,8 +87,8 @@ class HistogramSnapshot:
         if min(buckets, default=0) < 0:  # The replica has restarted since.
             return self
         last = max((at for at, count in enumerate(buckets) if count), default=None)
-        greatest = 0 if last is None else min(self.max, lib.histogram_bucket_last(last))
-        return type(self)(sum(buckets), max(0, self.sum - before.sum), greatest, buckets)
+        maximum = 0 if last is None else min(self.max, lib.histogram_bucket_last(last))
+        return type(self)(sum(buckets), max(0, self.sum - before.sum), maximum, buckets)
 
     def counted(self) -> Iterator[tuple[int, int]]:
         """Yield (largest value of the bucket, count) for each bucket that is not empty."""
@@ -199,11 +199,11 @@ class Counters:
         if protected:
             base = ffi.cast("void *", address - first_byte)
             lib.keep_mapped(base, len(mapping), os.fsencode(path))
-        place = layout["roles"][role]
+        offsets = layout["roles"][role]
         return cls(
-            {name: Counter(view[word : word + 1]) for name, word in place["counters"].items()},
-            {name: Histogram(start + word, pinned) for name, word in place["histograms"].items()},
-            {name: view[word : word + n] for name, (word, n) in place["words"].items()},
+            {name: Counter(view[word : word + 1]) for name, word in offsets["counters"].items()},
+            {name: Histogram(start + word, pinned) for name, word in offsets["histograms"].items()},
+            {name: view[word : word + n] for name, (word, n) in offsets["words"].items()},
         )
 
     @staticmethod
@@ -217,7 +217,9 @@ class Counters:
         try:
             layout, first_byte = _read_layout(path, mapping)
             with ffi.from_buffer("uint64_t[]", memoryview(mapping)[first_byte:]) as words:
-                return {role: _read_role(words, place) for role, place in layout["roles"].items()}
+                return {
+                    role: _read_role(words, offsets) for role, offsets in layout["roles"].items()
+                }
         finally:
             with contextlib.suppress(BufferError):
                 mapping.close()
@@ -249,14 +251,14 @@ def _lay_out(schema: Mapping[str, Schema]) -> tuple[dict[str, Any], int]:
     words = 0
     for role, declared in schema.items():
         words = -(-words // PAGE_WORDS) * PAGE_WORDS
-        place: dict[str, Any] = {"counters": {}, "histograms": {}, "words": {}}
+        offsets: dict[str, Any] = {"counters": {}, "histograms": {}, "words": {}}
         for name in declared.counters:
-            place["counters"][name], words = words, words + 1
+            offsets["counters"][name], words = words, words + 1
         for name, count in declared.words.items():
-            place["words"][name], words = [words, count], words + count
+            offsets["words"][name], words = [words, count], words + count
         for name in declared.histograms:
-            place["histograms"][name], words = words, words + HISTOGRAM_WORDS
-        roles[role] = place
+            offsets["histograms"][name], words = words, words + HISTOGRAM_WORDS
+        roles[role] = offsets
     layout = {
         "roles": roles,
         "size_words": -(-words // PAGE_WORDS) * PAGE_WORDS,
@@ -294,14 +296,14 @@ def _read_words(words: CData, count: int) -> tuple[int, ...]:
 
 
 def _read_histogram(words: CData) -> HistogramSnapshot:
-    found = _read_words(words, HISTOGRAM_WORDS)
-    buckets = found[lib.HISTOGRAM_HEADER_WORDS :]
-    return HistogramSnapshot(sum(buckets), found[1], found[0], buckets)
+    values = _read_words(words, HISTOGRAM_WORDS)
+    buckets = values[lib.HISTOGRAM_HEADER_WORDS :]
+    return HistogramSnapshot(sum(buckets), values[1], values[0], buckets)
 
 
-def _read_role(words: CData, place: dict[str, Any]) -> Snapshot:
+def _read_role(words: CData, offsets: dict[str, Any]) -> Snapshot:
     return Snapshot(
-        {name: _read_words(words + word, 1)[0] for name, word in place["counters"].items()},
-        {name: _read_histogram(words + word) for name, word in place["histograms"].items()},
-        {name: _read_words(words + word, n) for name, (word, n) in place["words"].items()},
+        {name: _read_words(words + word, 1)[0] for name, word in offsets["counters"].items()},
+        {name: _read_histogram(words + word) for name, word in offsets["histograms"].items()},
+        {name: _read_words(words + word, n) for name, (word, n) in offsets["words"].items()},
     )

@@ -48,19 +48,19 @@ struct scheduling {
 };
 
 int request_slice(int pid, uint64_t slice_ns) {
-    struct scheduling asked = {0};
-    if (syscall(SYS_sched_getattr, pid, &asked, sizeof asked, 0)) return errno;
-    if (asked.policy != SCHED_OTHER) return EINVAL; /* The operator chose another policy. */
-    asked.runtime_ns = slice_ns;
-    return syscall(SYS_sched_setattr, pid, &asked, 0) ? errno : 0;
+    struct scheduling attributes = {0};
+    if (syscall(SYS_sched_getattr, pid, &attributes, sizeof attributes, 0)) return errno;
+    if (attributes.policy != SCHED_OTHER) return EINVAL; /* The operator chose another policy. */
+    attributes.runtime_ns = slice_ns;
+    return syscall(SYS_sched_setattr, pid, &attributes, 0) ? errno : 0;
 }
 
 int open_memory(const char *name) {
     /* MFD_CLOEXEC | MFD_NOEXEC_SEAL. Linux before 6.3 does not know the second flag, and some
      * machines allow no file without it. */
-    long found = syscall(SYS_memfd_create, name, 1 | 8);
-    if (found < 0 && errno == EINVAL) found = syscall(SYS_memfd_create, name, 1);
-    return (int)found;
+    long descriptor = syscall(SYS_memfd_create, name, 1 | 8);
+    if (descriptor < 0 && errno == EINVAL) descriptor = syscall(SYS_memfd_create, name, 1);
+    return (int)descriptor;
 }
 
 struct doorbell *doorbell_open(void *cell, int event_fd) {
@@ -88,7 +88,7 @@ void doorbell_free(struct doorbell *bell) {
 
 static void post(struct doorbell *bell) {
     if (bell->event_fd < 0) {
-        syscall(SYS_futex, bell->flag, FUTEX_WAKES, 1, NULL, NULL, 0); /* Cannot fail. */
+        syscall(SYS_futex, bell->flag, FUTEX_OP_WAKE, 1, NULL, NULL, 0); /* Cannot fail. */
     } else {
         const uint64_t one = 1;
         /* EAGAIN only at 2^64 - 2 posts; then the sleeper wakes anyway. */

@@ -90,7 +90,7 @@ int open_memory(const char *name);
 /* Only C code uses what follows. */
 
 /* futex(2). <linux/futex.h> is missing where only the C library's own headers are installed. */
-enum { FUTEX_WAKES = 1, FUTEX_WAITS_UNTIL = 9 };
+enum { FUTEX_OP_WAKE = 1, FUTEX_OP_WAIT_BITSET = 9 };
 struct ring_end;
 
 /* The sleeper's state; only waiting.c reads and writes it. */

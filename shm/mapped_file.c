@@ -26,7 +26,7 @@ struct file {
     int descriptor;
 };
 struct page {
-    atomic_int away; /* whether private memory has replaced it */
+    atomic_int is_detached; /* whether private memory has replaced it */
     uint8_t *start;
     const struct file *file;
 };
@@ -35,15 +35,15 @@ static struct file files[FILES_MAX];
 static int files_count;
 static struct page pages[PAGES_MAX];
 static atomic_int returning; /* whether the thread runs */
-static struct sigaction before;
+static struct sigaction previous_action;
 
 static int return_page(struct page *page) {
     off_t at = page->start - page->file->start;
     int fd = page->file->descriptor;
     if (pwrite(fd, page->start, PAGE, at) != PAGE) return 0;
     /* Anything that the process records between these two calls is lost. */
-    void *found = mmap(page->start, PAGE, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_FIXED, fd, at);
-    return found != MAP_FAILED;
+    void *mapped = mmap(page->start, PAGE, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_FIXED, fd, at);
+    return mapped != MAP_FAILED;
 }
 
 static void *return_pages(void *none) {
@@ -52,13 +52,13 @@ static void *return_pages(void *none) {
         sleep(1);
         left = 0;
         for (int i = 0; i < PAGES_MAX; i++) {
-            if (!atomic_load(&pages[i].away)) continue;
-            if (return_page(&pages[i])) atomic_store(&pages[i].away, 0);
+            if (!atomic_load(&pages[i].is_detached)) continue;
+            if (return_page(&pages[i])) atomic_store(&pages[i].is_detached, 0);
             else left = 1;
         }
         if (left) continue;
         atomic_store(&returning, 0);
-        for (int i = 0; i < PAGES_MAX; i++) left |= atomic_load(&pages[i].away);
+        for (int i = 0; i < PAGES_MAX; i++) left |= atomic_load(&pages[i].is_detached);
         if (left && atomic_exchange(&returning, 1)) break; /* another thread has begun */
     }
     return none;
@@ -67,7 +67,7 @@ static void *return_pages(void *none) {
 static int replace(uint8_t *start, const struct file *file) {
     uint8_t content[PAGE] = {0};
     struct page *page = pages;
-    while (page < pages + PAGES_MAX && atomic_load(&page->away)) page++;
+    while (page < pages + PAGES_MAX && atomic_load(&page->is_detached)) page++;
     if (page == pages + PAGES_MAX) return 0;
     if (pread(file->descriptor, content, PAGE, start - file->start) < 0) memset(content, 0, PAGE);
     if (mmap(start, PAGE, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS | MAP_FIXED, -1, 0) ==
@@ -76,15 +76,15 @@ static int replace(uint8_t *start, const struct file *file) {
     memcpy(start, content, PAGE);
     page->start = start;
     page->file = file;
-    atomic_store(&page->away, 1);
+    atomic_store(&page->is_detached, 1);
     pthread_t thread;
     if (!atomic_exchange(&returning, 1)) {
-        sigset_t all, own;
+        sigset_t all, previous;
         sigfillset(&all);
-        pthread_sigmask(SIG_SETMASK, &all, &own); /* Leave signals to the main thread. */
+        pthread_sigmask(SIG_SETMASK, &all, &previous); /* Leave signals to the main thread. */
         if (pthread_create(&thread, NULL, return_pages, NULL)) atomic_store(&returning, 0);
         else pthread_detach(thread);
-        pthread_sigmask(SIG_SETMASK, &own, NULL);
+        pthread_sigmask(SIG_SETMASK, &previous, NULL);
     }
     return 1;
 }
@@ -100,7 +100,7 @@ static void on_bus_error(int number, siginfo_t *info, void *context) {
             return;
         }
     /* The instruction is retried, and faults as usual. A signal sent by a process is re-raised. */
-    sigaction(number, &before, NULL);
+    sigaction(number, &previous_action, NULL);
     if (info->si_code <= 0) raise(number);
 }
 
@@ -111,7 +111,7 @@ int keep_mapped(void *start, uint64_t bytes, const char *path) {
     if (descriptor < 0) return errno;
     if (!files_count) {
         struct sigaction action = {.sa_sigaction = on_bus_error, .sa_flags = SA_SIGINFO};
-        if (sigaction(SIGBUS, &action, &before)) return errno;
+        if (sigaction(SIGBUS, &action, &previous_action)) return errno;
     }
     files[files_count++] = (struct file){start, (uint8_t *)start + bytes, descriptor};
     return 0;

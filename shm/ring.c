@@ -75,7 +75,7 @@ struct ring_end {
     atomic_int inside;
     struct doorbell *peer_bell;
     int records;
-    struct ring_figures figures;
+    struct ring_metrics metrics;
     uint64_t stamp;    /* producer: the last stamp written; consumer: the last one taken */
     uint64_t since_ns; /* producer: start of the open claim; consumer: time of the last peek */
     uint64_t fill;     /* consumer: bytes in the ring at the last peek */
@@ -83,7 +83,7 @@ struct ring_end {
 };
 
 uint64_t ring_layout(void) {
-    const uint64_t facts[] = {
+    const uint64_t parameters[] = {
         MAGIC,
         offsetof(struct ring_shared, capacity),
         offsetof(struct ring_shared, tail),
@@ -98,8 +98,8 @@ uint64_t ring_layout(void) {
         DOORBELL_BYTES,
     };
     uint64_t hash = 0xcbf29ce484222325ULL; /* FNV-1a, a word at a time */
-    for (size_t i = 0; i < sizeof facts / sizeof *facts; i++)
-        hash = (hash ^ facts[i]) * 0x100000001b3ULL;
+    for (size_t i = 0; i < sizeof parameters / sizeof *parameters; i++)
+        hash = (hash ^ parameters[i]) * 0x100000001b3ULL;
     return hash;
 }
 
@@ -212,8 +212,8 @@ static int run_is_valid(const struct ring_end *end, const void *run, uint64_t si
     return 1;
 }
 
-void ring_record(struct ring_end *end, const struct ring_figures *figures) {
-    end->figures = *figures;
+void ring_record(struct ring_end *end, const struct ring_metrics *metrics) {
+    end->metrics = *metrics;
     end->records = 1;
 }
 
@@ -237,10 +237,10 @@ static void stamp(struct ring_end *end) {
 
 /* Consumer: write a row of the trail. Its number is 0 meanwhile. */
 static void add_to_trail(struct ring_end *end, uint64_t size, const uint64_t times_ns[3]) {
-    if (!end->figures.trail) return;
-    uint64_t number = end->figures.number_of(at(end, end->position), size, end->trail_number);
+    if (!end->metrics.trail) return;
+    uint64_t number = end->metrics.number_of(at(end, end->position), size, end->trail_number);
     if (number <= end->trail_number) return;
-    uint64_t *row = end->figures.trail + 4 * (end->trail_at++ % end->figures.trail_rows);
+    uint64_t *row = end->metrics.trail + 4 * (end->trail_at++ % end->metrics.trail_rows);
     /* Release: a reader sees the stores in this order. */
     __atomic_store_n(row, 0, __ATOMIC_RELEASE);
     for (int i = 0; i < 3; i++) __atomic_store_n(row + 1 + i, times_ns[i], __ATOMIC_RELEASE);
@@ -250,9 +250,9 @@ static void add_to_trail(struct ring_end *end, uint64_t size, const uint64_t tim
 /* Consumer: record a release. The bytes were taken at the last peek and processed since then. */
 static void record_release(struct ring_end *end, uint64_t size) {
     uint64_t now_ns = now(), since_ns = end->since_ns;
-    count(end->figures.service_ns, now_ns - since_ns);
-    count(end->figures.batch_bytes, size);
-    count(end->figures.fill_bytes, end->fill);
+    count(end->metrics.service_ns, now_ns - since_ns);
+    count(end->metrics.batch_bytes, size);
+    count(end->metrics.fill_bytes, end->fill);
     end->since_ns = now_ns;
     end->fill -= size < end->fill ? size : end->fill;
     /* Acquire: pairs with stamp(). The producer leaves stamped_ns alone until `taken` is stored. */
@@ -261,7 +261,7 @@ static void record_release(struct ring_end *end, uint64_t size) {
     uint64_t at_ns = atomic_load_explicit(&end->shared->stamped_ns, memory_order_relaxed);
     add_to_trail(end, size, (uint64_t[]){stamped ? at_ns : 0, since_ns, now_ns});
     if (!stamped) return;
-    count(end->figures.wait_ns, since_ns > at_ns ? since_ns - at_ns : 0);
+    count(end->metrics.wait_ns, since_ns > at_ns ? since_ns - at_ns : 0);
     end->stamp = stamp;
     /* Release: pairs with the acquire in stamp(). */
     atomic_store_explicit(&end->shared->taken, stamp, memory_order_release);
@@ -272,7 +272,7 @@ static int reaches(uint64_t tail, uint64_t wanted) { return (int64_t)(tail - wan
 static void publish_tail(struct ring_end *end, uint64_t tail) {
     end->position = tail;
     CRASH_POINT("before tail");
-    /* Seq_cst: as a release it pairs with the acquire in bytes_there(). It also comes before the
+    /* Seq_cst: as a release it pairs with the acquire in bytes_available(). It also comes before the
      * load of the flag in doorbell_ring(), while the sleeper stores that flag and then loads tail
      * in ring_ready(). */
     atomic_store_explicit(&end->shared->tail, tail, memory_order_seq_cst);
@@ -407,7 +407,7 @@ int ring_commit(struct ring_end *end, uint64_t size) {
         error = -RING_INVALID;
     else if (size) {
         if (end->records) {
-            count(end->figures.claim_ns, now() - end->since_ns);
+            count(end->metrics.claim_ns, now() - end->since_ns);
             stamp(end);
         }
         publish_tail(end, start + size);
@@ -417,7 +417,7 @@ int ring_commit(struct ring_end *end, uint64_t size) {
     return error;
 }
 
-static uint64_t bytes_there(struct ring_end *end, uint64_t maximum) {
+static uint64_t bytes_available(struct ring_end *end, uint64_t maximum) {
     if (end->other - end->position < maximum)
         /* Acquire: pairs with publish_tail(), before which the producer wrote the bytes. */
         end->other = atomic_load_explicit(&end->shared->tail, memory_order_acquire);
@@ -453,7 +453,7 @@ uint64_t ring_peek_upto(struct ring_end *end, uint64_t maximum) {
     int error = enter(end, RING_CONSUMER, FREE);
     if (error) return peek_error(error);
     uint64_t answer = 0, available;
-    while ((available = bytes_there(end, maximum)) != 0) {
+    while ((available = bytes_available(end, maximum)) != 0) {
         uint64_t offset = end->position & (end->capacity - 1);
         uint64_t rest = end->capacity - offset;
         uint64_t padding, run = UINT64_MAX;

@@ -9,9 +9,8 @@
  *      384  producer_waits u32 | 0 u32 | stamp u64 | stamped_ns u64    written by the producer only
  *      512  data[capacity]                                 capacity is a power of two
  *
- * tail and head are positions in the stream of all bytes ever written, so they only grow. The
- * offset in the data is `position & (capacity - 1)`, and `tail - head` bytes are in use, also after
- * a position has wrapped past 2^64.
+ * tail and head are positions in the stream of all bytes ever written, so they only grow. The offset in the data is
+ * `position & (capacity - 1)`, and `tail - head` bytes are in use, even after a position has wrapped past 2^64.
  *
  * A message is a slot. It begins at a multiple of 8 and has a header of 8 bytes:
  *
@@ -121,7 +120,7 @@ void ring_want(struct ring_end *end, uint64_t bytes);
 /* The histograms (histogram.h) that an end fills from now on; NULL leaves one out. The cost is one
  * reading of the clock for each peek and release of a consumer, and for each stamp and claim of a
  * producer. */
-struct ring_figures {
+struct ring_metrics {
     uint64_t *claim_ns;    /* producer: from a claim to its commit */
     uint64_t *wait_ns;     /* consumer: from the publication of the oldest run to its peek */
     uint64_t *service_ns;  /* consumer: from a peek to the release of those bytes */
@@ -134,7 +133,7 @@ struct ring_figures {
     uint64_t trail_rows;
     uint64_t (*number_of)(const uint8_t *run, uint64_t size, uint64_t before);
 };
-void ring_record(struct ring_end *end, const struct ring_figures *figures);
+void ring_record(struct ring_end *end, const struct ring_metrics *metrics);
 
 /* Check up to 64 ends in one call: bit i of the result is set if ends[i] is ready (see ring_ready).
  * Only the thread that owns all of the ends may call this. */

@@ -30,7 +30,7 @@ ERRORS_END = 16  # ring_claim returns an address or, below this, an error code
 LENGTH_MASK = 0xFFFF_FFFF
 EMPTY = memoryview(b"")
 CONSUMER_FIGURES = ("wait_ns", "service_ns", "batch_bytes", "fill_bytes")
-"""The histograms that a consumer can fill: see `struct ring_figures` in ring.h."""
+"""The histograms that a consumer can fill: see `struct ring_metrics` in ring.h."""
 
 
 def padded(slot: bytes) -> bytes:
@@ -47,8 +47,8 @@ def format_ring(memory: Memory, capacity: int, position: int = 0) -> None:
     """Make an empty ring in the memory. The capacity is a power of two, at least 64."""
     pinned, address, size = pin(memory)
     with pinned:
-        answer = lib.ring_format(ffi.cast("void *", address), size, capacity, position)
-    if answer < 0:
+        result = lib.ring_format(ffi.cast("void *", address), size, capacity, position)
+    if result < 0:
         raise ValueError(f"no ring of {capacity} bytes from {position} fits this memory")
 
 
@@ -119,18 +119,18 @@ class _End:
 
     def _record(
         self,
-        figures: Mapping[str, Histogram | None],
+        metrics: Mapping[str, Histogram | None],
         trail: memoryview | None = None,
         number_of: int = 0,
     ) -> None:
-        struct = ffi.new("struct ring_figures *")
+        struct = ffi.new("struct ring_metrics *")
         if trail is not None:
             self._trail, address, _ = pin(trail)
             struct.trail, struct.trail_rows = ffi.cast("uint64_t *", address), len(trail) // 4
             struct.number_of = ffi.cast("void *", number_of)
-        for name, histogram in figures.items():
+        for name, histogram in metrics.items():
             setattr(struct, name, ffi.NULL if histogram is None else histogram.words)
-        self._recorded = figures
+        self._recorded = metrics
         lib.ring_record(self.handle, struct)
 
     def close(self) -> None:
@@ -158,14 +158,14 @@ class Producer(_End):
     def write(self, run: bytes | bytearray | memoryview) -> bool:
         """Write and publish a run. False if the ring is too full; then nothing was written."""
         if type(run) is bytes:
-            answer = lib.ring_write(self.handle, run, len(run))
+            result = lib.ring_write(self.handle, run, len(run))
         else:
             pointer = ffi.from_buffer(run)
-            answer = lib.ring_write(self.handle, pointer, len(pointer))
+            result = lib.ring_write(self.handle, pointer, len(pointer))
             ffi.release(pointer)
-        if answer < 0:
-            _fail(-answer)
-        return answer == 1
+        if result < 0:
+            _fail(-result)
+        return result == 1
 
     def claim(self, size: int) -> int:
         """Reserve `size` contiguous bytes for a run. Return their address, or 0 if there are
@@ -205,9 +205,9 @@ class Producer(_End):
 
     def commit(self, size: int) -> None:
         """End the claim and publish its first `size` bytes as a run; 0 publishes nothing."""
-        answer = lib.ring_commit(self.handle, size)
-        if answer < 0:
-            _fail(-answer)
+        result = lib.ring_commit(self.handle, size)
+        if result < 0:
+            _fail(-result)
 
 
 @define(eq=False)
@@ -217,14 +217,14 @@ class Consumer(_End):
     _run: int = field(init=False, default=0, repr=False)  # as ring_peek returned it
 
     def record(
-        self, figures: Mapping[str, Histogram], trail: memoryview | None = None, number_of: int = 0
+        self, metrics: Mapping[str, Histogram], trail: memoryview | None = None, number_of: int = 0
     ) -> None:
-        """Fill these histograms from now on; the keys are fields of `struct ring_figures`.
+        """Fill these histograms from now on; the keys are fields of `struct ring_metrics`.
 
         So are `trail`, an array of words, and `number_of`, the address of a C function.
         """
-        assert figures.keys() <= set(CONSUMER_FIGURES)
-        self._record(figures, trail, number_of)
+        assert metrics.keys() <= set(CONSUMER_FIGURES)
+        self._record(metrics, trail, number_of)
 
     def __attrs_post_init__(self) -> None:
         self._open(lib.RING_CONSUMER)
@@ -273,9 +273,9 @@ class Consumer(_End):
 
     def release(self, size: int) -> None:
         """Free the first `size` bytes of the last peek, which must be whole slots."""
-        answer = lib.ring_release(self.handle, size)
-        if answer < 0:
-            _fail(-answer)
+        result = lib.ring_release(self.handle, size)
+        if result < 0:
+            _fail(-result)
 
 
 @define(eq=False)

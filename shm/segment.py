@@ -102,17 +102,17 @@ class Segment:
         mapping = mmap.mmap(descriptor, file_size)
         view = memoryview(mapping)
         with view[:HEADER_BYTES].cast("Q") as header:
-            found = header[:5].tolist()
-        wanted = (MAGIC, layout(), file_size - HEADER_BYTES)
-        if found[4] == READY and tuple(found[:3]) == wanted and generation in (None, found[3]):
-            return cls(name, found[2], found[3], view[HEADER_BYTES:], mapping)
+            fields = header[:5].tolist()
+        expected = (MAGIC, layout(), file_size - HEADER_BYTES)
+        if fields[4] == READY and tuple(fields[:3]) == expected and generation in (None, fields[3]):
+            return cls(name, fields[2], fields[3], view[HEADER_BYTES:], mapping)
         view.release()
         mapping.close()
-        if found[4] != READY:
+        if fields[4] != READY:
             raise SegmentMissing(f"shared memory {name} was never finished")
-        if tuple(found[:3]) != wanted:
+        if tuple(fields[:3]) != expected:
             raise LayoutMismatch(f"shared memory {name} was laid out by another build of leftfold")
-        raise LayoutMismatch(f"{name} is of generation {found[3]}, not {generation}")
+        raise LayoutMismatch(f"{name} belongs to generation {fields[3]}, not {generation}")
 
     @property
     def is_memory_file(self) -> bool:
@@ -177,7 +177,7 @@ def memory_file(name: str) -> int:
     """Return a descriptor of an empty anonymous file in memory (a memfd)."""
     descriptor = lib.open_memory(name.encode())
     if descriptor < 0:
-        raise ShmError(f"the kernel gives no shared memory: {os.strerror(ffi.errno)}")
+        raise ShmError(f"cannot allocate shared memory: {os.strerror(ffi.errno)}")
     return descriptor
 
 

@@ -24,8 +24,8 @@
  * post. */
 #define GRACE_NS 10000000LL
 #define LOOKS_PER_YIELD 16
-/* A yield to another process of the replica takes less than this. A program that computes may keep
- * the core until the next tick of the scheduler. */
+/* A yield to another process of the replica takes less than this. A CPU-bound program may keep the core until the next
+ * tick of the scheduler. */
 #define CROWDED_NS 1000000LL
 #define CROWDED_FOR_NS 50000000LL
 
@@ -71,7 +71,7 @@ int doorbell_watch(struct doorbell *bell, struct ring_end **ends, uint32_t count
     return 0;
 }
 
-static int look(struct doorbell *bell) {
+static int any_ready(struct doorbell *bell) {
     int ready = 0;
     for (uint32_t i = 0; i < bell->waiting.count; i++) ready |= ring_ready(bell->waiting.ends[i]);
     return ready;
@@ -117,7 +117,7 @@ static int park(struct doorbell *bell, int64_t deadline_ns) {
     bell->waiting.counts.parks++;
     if (bell->event_fd < 0) {
         /* This form takes an absolute CLOCK_MONOTONIC time. EAGAIN: a waker has taken the flag. */
-        long failed = syscall(SYS_futex, bell->flag, FUTEX_WAITS_UNTIL, 1,
+        long failed = syscall(SYS_futex, bell->flag, FUTEX_OP_WAIT_BITSET, 1,
                               deadline_ns < 0 ? NULL : &time, NULL, UINT32_MAX);
         return failed && errno != EAGAIN ? errno : 0;
     }
@@ -132,7 +132,7 @@ static int park(struct doorbell *bell, int64_t deadline_ns) {
     return 0;
 }
 
-int doorbell_give_way(struct doorbell *bell) {
+int doorbell_yield(struct doorbell *bell) {
     int64_t began_ns = monotonic_ns();
     if (began_ns < bell->waiting.crowded_until_ns) return 0;
     sched_yield();
@@ -145,15 +145,15 @@ int doorbell_give_way(struct doorbell *bell) {
 static int spin(struct doorbell *bell, int64_t until_ns) {
     do {
         for (int i = 0; i < LOOKS_PER_YIELD; i++) {
-            if (look(bell)) return 1;
+            if (any_ready(bell)) return 1;
 #if defined(__x86_64__)
             __builtin_ia32_pause();
 #elif defined(__aarch64__)
             __asm__ volatile("yield");
 #endif
         }
-    } while (doorbell_give_way(bell) && monotonic_ns() < until_ns);
-    return look(bell);
+    } while (doorbell_yield(bell) && monotonic_ns() < until_ns);
+    return any_ready(bell);
 }
 
 /* The wait timed out, and yet a ring end is ready. A waker may be between its store and its post;
@@ -170,7 +170,7 @@ static int sleep_until(struct doorbell *bell, int64_t deadline_ns) {
     for (;;) {
         drain(bell);
         set_flag(bell);
-        if (look(bell)) {
+        if (any_ready(bell)) {
             clear_flag(bell);
             return serve(bell);
         }
@@ -178,7 +178,7 @@ static int sleep_until(struct doorbell *bell, int64_t deadline_ns) {
         int error = park(bell, deadline_ns);
         record_woken(bell);
         CRASH_POINT("woken");
-        if (error == ETIMEDOUT && look(bell)) return after_timeout(bell);
+        if (error == ETIMEDOUT && any_ready(bell)) return after_timeout(bell);
         clear_flag(bell);
         if (error == EINTR) return DOORBELL_INTERRUPTED;
         if (error == ETIMEDOUT) {
@@ -189,7 +189,7 @@ static int sleep_until(struct doorbell *bell, int64_t deadline_ns) {
             errno = error;
             return DOORBELL_FAILED;
         }
-        if (look(bell)) return serve(bell);
+        if (any_ready(bell)) return serve(bell);
         bell->waiting.counts.spurious++;
     }
 }
@@ -214,7 +214,7 @@ int doorbell_wait(struct doorbell *bell, int64_t spin_ns, int64_t timeout_ns) {
     int answer = enter(bell);
     if (answer) return answer;
     bell->waiting.counts.waits++;
-    if (look(bell)) {
+    if (any_ready(bell)) {
         answer = serve(bell);
     } else if (timeout_ns == 0 && spin_ns <= 0) {
         answer = DOORBELL_TIMED_OUT;
@@ -236,7 +236,7 @@ int doorbell_arm(struct doorbell *bell) {
     int answer = enter(bell);
     if (answer) return answer;
     set_flag(bell);
-    answer = !look(bell);
+    answer = !any_ready(bell);
     if (!answer) {
         clear_flag(bell);
         serve(bell);

@@ -11,12 +11,11 @@
  * A waker may post after the sleeper has found the data by itself. The sleeper removes such posts
  * before it blocks again; one that comes later causes one check too many.
  *
- * A process may spin before it blocks. Between checks it yields the core to any process that can
- * run there. Waking a virtual core takes 31 us, and a command needs five wakeups; a process that
- * spins keeps its core awake and takes almost no time from the others. So gateway and consensus
- * spin for 500 us while they process commands, which makes a single command 1.8 times faster. If a
- * yield takes a millisecond, another program is computing on that core, and the process stops
- * spinning for 50 ms. runtime/replica/placement.py sets which processes spin, and for how long.
+ * A process may spin before it blocks. Between checks it yields the core to any process that can run there. Waking a
+ * virtual core takes 31 us, and a command needs five wakeups; a process that spins keeps its core awake and takes
+ * almost no time from the others. So gateway and consensus spin for 500 us while they process commands, which makes a
+ * single command 1.8 times faster. If a yield takes a millisecond, a CPU-bound program is using that core, and the
+ * process stops spinning for 50 ms. runtime/replica/placement.py sets which processes spin, and for how long.
  */
 #ifndef CFFI_CDEF
 #pragma once
@@ -41,9 +40,9 @@ int doorbell_watch(struct doorbell *bell, struct ring_end **ends, uint32_t count
  * ends the wait as well; timeout_ns < 0 means no timeout. */
 int doorbell_wait(struct doorbell *bell, int64_t spin_ns, int64_t timeout_ns);
 
-/* Yield the core, as doorbell_wait does between checks. Returns 1, or 0 if the caller should block
- * rather than spin, because another program is computing on this core. */
-int doorbell_give_way(struct doorbell *bell);
+/* Yield the core, as doorbell_wait does between checks. Returns 1, or 0 if the caller should block rather than spin,
+ * because a CPU-bound program is using this core. */
+int doorbell_yield(struct doorbell *bell);
 
 /* For an event loop that waits for the eventfd in epoll. Call doorbell_arm before blocking: 1 means
  * that the loop may block, 0 that a ring end is ready. Call doorbell_disarm after blocking; `rung`

@@ -74,27 +74,27 @@ class Waiter(Doorbell):
         timeout.
         """
         self.watch(ends)
-        answer = lib.doorbell_wait(self.handle, spin_ns, timeout_ns)
-        if answer < 0:
-            _fail(answer)
-        return REASONS[answer]
+        result = lib.doorbell_wait(self.handle, spin_ns, timeout_ns)
+        if result < 0:
+            _fail(result)
+        return REASONS[result]
 
     def arm(self, ends: Ends) -> bool:
         """Call this before blocking on fileno(). False: do not block, since an end is ready."""
         self.watch(ends)
-        answer = lib.doorbell_arm(self.handle)
-        if answer < 0:
-            _fail(answer)
-        return answer == 1
+        result = lib.doorbell_arm(self.handle)
+        if result < 0:
+            _fail(result)
+        return result == 1
 
     def disarm(self, *, rung: bool) -> None:
         """Call this after blocking on fileno(), and then check the ring ends.
 
         `rung` says whether the eventfd was readable; only then is it read.
         """
-        answer = lib.doorbell_disarm(self.handle, rung)
-        if answer < 0:
-            _fail(answer)
+        result = lib.doorbell_disarm(self.handle, rung)
+        if result < 0:
+            _fail(result)
 
     def record(self, words: memoryview, parked_ns: Histogram, awake_ns: Histogram) -> None:
         """Record metrics from now on.
@@ -116,13 +116,13 @@ class Waiter(Doorbell):
             self._recorded = None
 
 
-def _fail(answer: int) -> None:
-    if answer == lib.DOORBELL_BUSY:
+def _fail(result: int) -> None:
+    if result == lib.DOORBELL_BUSY:
         raise RingBusy("another thread sleeps on this doorbell")
-    if answer == lib.DOORBELL_FORKED:
+    if result == lib.DOORBELL_FORKED:
         raise UsedAfterFork("this doorbell was opened before fork")
-    if answer == lib.DOORBELL_CLOSED:
+    if result == lib.DOORBELL_CLOSED:
         raise UsedAfterClose("this doorbell is closed")
-    if answer == lib.DOORBELL_FAILED:
+    if result == lib.DOORBELL_FAILED:
         raise DoorbellFailed(os.strerror(ffi.errno))
     raise ShmError("only a doorbell with an eventfd can be armed")

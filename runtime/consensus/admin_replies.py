@@ -32,13 +32,13 @@ class AdminReplies:
         """Whether more requests may be taken."""
         return len(self.waiting) < ANSWERS_WAITING_MAX
 
-    def answer(self, control: slots.Control, index: int, facts: dict[str, Any]) -> None:
+    def answer(self, control: slots.Control, index: int, fields: dict[str, Any]) -> None:
         """Answer with JSON."""
-        self._put(control, index, Status.OK, json.dumps(facts, ensure_ascii=False).encode())
+        self._put(control, index, Status.OK, json.dumps(fields, ensure_ascii=False).encode())
 
-    def refuse(self, control: slots.Control, index: int, why: str) -> None:
+    def refuse(self, control: slots.Control, index: int, reason: str) -> None:
         """Refuse, with the reason."""
-        self._put(control, index, Status.REJECTED, why.encode())
+        self._put(control, index, Status.REJECTED, reason.encode())
 
     def flush(self) -> int:
         """Send the answers that there is room for. Returns how many."""

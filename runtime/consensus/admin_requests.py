@@ -55,7 +55,7 @@ class AdminRequests:
     added: Addition | None = field(default=None, init=False)
     """The addition that is not committed yet. Until it is, Raft rejects other changes."""
 
-    def carry_out(self, control: slots.Control, digest: int) -> bytes | None:
+    def execute(self, control: slots.Control, digest: int) -> bytes | None:
         """Execute a request and answer it, or refuse it with the reason.
 
         Returns the body of an UPGRADE entry that the leader must propose, or None.
@@ -74,15 +74,15 @@ class AdminRequests:
             case slots.CONTROL_STATUS:
                 refusal = self.compaction.refusal
                 refusing = "" if refusal is None else refusal.text.decode()
-                facts = status(self.raft, self.snapshots, refusing)
-                facts |= {"id": self.identity.replica_id, "leader": self.raft.leader_id}
-                in_force = self.upgrades.in_force
+                fields = status(self.raft, self.snapshots, refusing)
+                fields |= {"id": self.identity.replica_id, "leader": self.raft.leader_id}
+                active = self.upgrades.active
                 offered = Build.read(self.upgrades.offered.names)
-                facts |= {"build": str(Build.read(in_force.names) or offered), "digest": digest}
-                facts |= {"offers": str(offered), "rules": in_force.rules}
-                facts |= {"needs_earlier_build": in_force.since > self.snapshots.taken}
-                facts |= {"clock": self.log_clock.facts()}
-                self.admin_replies.answer(control, self.feed.fed, facts)
+                fields |= {"build": str(Build.read(active.names) or offered), "digest": digest}
+                fields |= {"offers": str(offered), "rules": active.rules}
+                fields |= {"needs_earlier_build": active.since > self.snapshots.taken}
+                fields |= {"clock": self.log_clock.status()}
+                self.admin_replies.answer(control, self.feed.fed, fields)
             case _:
                 self._refuse(control, f"This replica does not support control {control.operation}.")
         return None
@@ -99,12 +99,12 @@ class AdminRequests:
         back = operation == "back"
         body = b"" if back else self.upgrades.now()
         refused = self.raft.refusal(len(body))
-        why = refused.sentence if refused else self.upgrades.refusal(back=back)
-        if why:
-            self._refuse(control, why)
+        reason = refused.sentence if refused else self.upgrades.refusal(back=back)
+        if reason:
+            self._refuse(control, reason)
             return None
-        facts = {"index": self.raft.log.last + 1}
-        self.admin_replies.answer(control, self.feed.fed, facts)
+        fields = {"index": self.raft.log.last + 1}
+        self.admin_replies.answer(control, self.feed.fed, fields)
         return body
 
     def snapshot(self, control: slots.Control) -> None:
@@ -116,7 +116,7 @@ class AdminRequests:
             self.admin_replies.answer(control, fed, {"index": snapshots.taken, "new": False})
         else:
             snapshots.want(slots.BY_COMMAND)
-            self.compaction.asker = control
+            self.compaction.requester = control
 
     def transfer(self, control: slots.Control) -> None:
         """Transfer leadership to the named replica, or to the one that has most of the log."""
@@ -130,11 +130,11 @@ class AdminRequests:
         elif not target:
             self._refuse(control, "There is no other voter that could take over now.")
         elif not self.raft.transfer(target):
-            why = "it is not a voter, or is being repaired"
-            self._refuse(control, f"Replica {target} cannot take over now: {why}.")
+            reason = "it is not a voter, or is being repaired"
+            self._refuse(control, f"Replica {target} cannot take over now: {reason}.")
         else:
-            facts = {"from": self.raft.id, "to": target, "term": self.raft.term}
-            self.admin_replies.answer(control, self.feed.fed, facts)
+            fields = {"from": self.raft.id, "to": target, "term": self.raft.term}
+            self.admin_replies.answer(control, self.feed.fed, fields)
 
     def members(self, control: slots.Control) -> None:
         """List the members, or begin a change."""
@@ -149,8 +149,8 @@ class AdminRequests:
         try:
             change = self._change(operation, request)
         except (OperatorError, ValueError, TypeError, KeyError) as error:
-            why = str(error).removesuffix(".")
-            self._refuse(control, f"Invalid membership change: {why}.")
+            reason = str(error).removesuffix(".")
+            self._refuse(control, f"Invalid membership change: {reason}.")
             return
         self.answer_added()
         index = self.raft.change(change)
@@ -160,8 +160,8 @@ class AdminRequests:
             [(id, address)] = change.add
             self.added = Addition(control, id, address, index)
         else:
-            facts = {"index": index, "id": request.get("id", 0)}
-            self.admin_replies.answer(control, self.feed.fed, facts)
+            fields = {"index": index, "id": request.get("id", 0)}
+            self.admin_replies.answer(control, self.feed.fed, fields)
 
     def answer_added(self) -> None:
         """Report a new member's id once it is committed, or report that the addition was lost."""
@@ -171,12 +171,12 @@ class AdminRequests:
         if raft.membership.address(added.id) != added.address:
             self._refuse(
                 added.control,
-                f"Replica {added.id} was not added: another replica became the leader before that was committed. "
-                "Ask again.",
+                f"Replica {added.id} was not added: another replica became the leader before that "
+                "was committed. Try again.",
             )
         elif raft.commit >= raft.membership_index:
-            facts = {"index": added.index, "id": added.id}
-            self.admin_replies.answer(added.control, self.feed.fed, facts)
+            fields = {"index": added.index, "id": added.id}
+            self.admin_replies.answer(added.control, self.feed.fed, fields)
         else:
             return
         self.added = None
@@ -185,12 +185,12 @@ class AdminRequests:
         """The members of the cluster, as far as this replica knows them."""
         raft, membership = self.raft, self.raft.membership
         addresses = self.peers.addresses()
-        offers, in_force = self.upgrades.offers_of_voters(), self.upgrades.in_force
+        offers, active = self.upgrades.offers_of_voters(), self.upgrades.active
         listed: list[dict[str, Any]] = []
         for id in sorted(membership.members):
             progress = raft.progress.get(id)
             match = raft.log.last if id == raft.id else progress.match if progress else None
-            heard = id == raft.id or (
+            is_responsive = id == raft.id or (
                 progress is not None and progress.is_heard(raft.config.election_ticks)
             )
             listed.append(
@@ -200,7 +200,7 @@ class AdminRequests:
                     "address": addresses.get(id, ""),
                     "serves": self.peers.serves.get(id, ""),
                     "linked": id == raft.id or id in self.peers.serves,
-                    "heard": heard,
+                    "heard": is_responsive,
                     "match": match,
                     "state": self._state(progress),
                     "offers": str(offers[id].build) if id in offers else "",
@@ -222,8 +222,8 @@ class AdminRequests:
             "limits": dict(self.identity.limits),
             "app": self.identity.app,
             "next_id": membership.last_id + 1,
-            "build": str(Build.read(in_force.names)),
-            "rules": in_force.rules,
+            "build": str(Build.read(active.names)),
+            "rules": active.rules,
         }
 
     @staticmethod
@@ -244,7 +244,7 @@ class AdminRequests:
     def _change(self, operation: str, request: dict[str, Any]) -> Change:
         membership, known = self.raft.membership, self.peers.addresses()
         # The first change records the initial members' addresses in the log, for joining replicas.
-        unnamed = {
+        unrecorded = {
             id: known[id].encode()
             for id in membership.members
             if id in known and not membership.address(id)
@@ -258,21 +258,23 @@ class AdminRequests:
                     "a member runs a leftfold without host name support: upgrade it, or use an IP address"
                 )
             promote = {id} if request.get("promote", True) else set[int]()
-            return Change(add={id: address.encode()}, promote=promote, move=unnamed)
+            return Change(add={id: address.encode()}, promote=promote, move=unrecorded)
         id = int(request["id"])
-        unnamed.pop(id, None)
+        unrecorded.pop(id, None)
         if operation == "promote":
-            return Change(promote={id}, move=unnamed)
+            return Change(promote={id}, move=unrecorded)
         if operation == "remove":
-            return Change(remove={id}, move=unnamed)
+            return Change(remove={id}, move=unrecorded)
         raise ValueError(f"{operation!r} is neither add, promote nor remove")
 
     def _not_leader(self) -> str:
         leader, serves = self.raft.leader_id, self.peers.leader_serves
         if not leader:
-            return f"Replica {self.raft.id} does not lead, and knows of no leader now: ask again."
+            return (
+                f"Replica {self.raft.id} is not the leader, and no leader is known yet: try again."
+            )
         where = f" at {serves}" if serves else ""
-        return f"Replica {self.raft.id} does not lead: ask replica {leader}{where}."
+        return f"Replica {self.raft.id} is not the leader: ask replica {leader}{where}."
 
     def _body(self, control: slots.Control) -> dict[str, Any]:
         try:
@@ -282,8 +284,8 @@ class AdminRequests:
         return request if isinstance(request, dict) else {}  # pyright: ignore[reportUnknownVariableType]
 
     def _number(self, control: slots.Control, name: str) -> int:
-        found = self._body(control).get(name)
-        return found if isinstance(found, int) and not isinstance(found, bool) else 0
+        value = self._body(control).get(name)
+        return value if isinstance(value, int) and not isinstance(value, bool) else 0
 
-    def _refuse(self, control: slots.Control, why: str) -> None:
-        self.admin_replies.refuse(control, self.feed.fed, why)
+    def _refuse(self, control: slots.Control, reason: str) -> None:
+        self.admin_replies.refuse(control, self.feed.fed, reason)

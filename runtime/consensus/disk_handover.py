@@ -2,7 +2,7 @@
 
 Logic applies an entry only once it is on the local disk, so every client waits for the leader's
 disk, however fast the others are. Each replica measures its journal's sync latency and reports it
-to its peers (member_clocks.py). A disk is slow if its syncs take SLOWER_TIMES as long as another's,
+to its peers (member_clocks.py). A disk is slow if its syncs take SLOWER_FACTOR as long as another's,
 and SLOWER_NS longer, for SLOW_WINDOWS in a row. Raft itself handles a disk that hangs
 (OWN_DISK_TIMEOUTS).
 
@@ -21,15 +21,15 @@ from .member_clocks import MemberClocks, duration
 
 WINDOW_NS = 1_000_000_000
 SLOW_WINDOWS = 3
-SLOWER_TIMES = 4
+SLOWER_FACTOR = 4
 SLOWER_NS = 50_000_000
-AGAIN_NS = 10_000_000_000
+RETRY_NS = 10_000_000_000
 """The delay before another attempt, if the transfer failed or leadership came back."""
 
 
 @define(eq=False)
 class DiskHandover:
-    """See the module docstring. `look` is called several times a second."""
+    """See the module docstring. `poll` is called several times a second."""
 
     raft: Raft
     members: MemberClocks
@@ -37,43 +37,43 @@ class DiskHandover:
     syncs: Histogram
     """How long the journal's syncs took; the journal writes it."""
     report: Callable[[dict[str, Any]], None]
-    _before: HistogramSnapshot | None = field(default=None, init=False)
-    _look_ns: int = field(default=0, init=False)
+    _previous: HistogramSnapshot | None = field(default=None, init=False)
+    _next_poll_ns: int = field(default=0, init=False)
     _slow_windows: int = field(default=0, init=False)
-    _again_ns: int = field(default=0, init=False)
+    _retry_ns: int = field(default=0, init=False)
 
-    def look(self, now_ns: int) -> None:
+    def poll(self, now_ns: int) -> None:
         """Measure this disk, and hand over if it is full or slow."""
         self.members.full = self.compaction.refusal is not None
-        if now_ns < self._look_ns:
+        if now_ns < self._next_poll_ns:
             return
-        self._look_ns = now_ns + WINDOW_NS
+        self._next_poll_ns = now_ns + WINDOW_NS
         synced = self._measure()
         if self.raft.role is not Role.LEADER:
             self._slow_windows = 0
             return
         faster = self._faster()
         self._slow_windows = self._slow_windows + synced if faster else 0
-        if now_ns < self._again_ns:
+        if now_ns < self._retry_ns:
             return
         if self.members.full:
             others = {
                 id: condition for id, condition in self.members.known.items() if not condition.full
             }
-            self._hand_over(frozenset(others), "The disk of this replica is full", now_ns)
+            self._hand_over(frozenset(others), "This replica's disk is full", now_ns)
         elif self._slow_windows >= SLOW_WINDOWS:
             best_ns = min(self.members.known[id].sync_ns for id in faster)
-            why = (
-                f"The disk of this replica takes {duration(self.members.sync_ns)} for a sync, and another one "
-                f"{duration(best_ns)}"
+            reason = (
+                f"This replica's disk takes {duration(self.members.sync_ns)} per sync, while "
+                f"another takes {duration(best_ns)}"
             )
-            self._hand_over(faster, why, now_ns)
+            self._hand_over(faster, reason, now_ns)
 
     def _measure(self) -> bool:
         """Update the mean sync latency. Returns whether there were any new syncs."""
-        found = self.syncs.snapshot()
-        since = found if self._before is None else found.since(self._before)
-        self._before = found
+        current = self.syncs.snapshot()
+        since = current if self._previous is None else current.since(self._previous)
+        self._previous = current
         if since.count:
             self.members.sync_ns = since.sum // since.count
         return since.count > 0
@@ -86,12 +86,12 @@ class DiskHandover:
             for id, condition in self.members.known.items()
             if condition.sync_ns
             and not condition.full
-            and own_ns > SLOWER_TIMES * condition.sync_ns
+            and own_ns > SLOWER_FACTOR * condition.sync_ns
             and own_ns > condition.sync_ns + SLOWER_NS
         )
 
-    def _hand_over(self, to: frozenset[int], why: str, now_ns: int) -> None:
-        self._again_ns, self._slow_windows = now_ns + AGAIN_NS, 0
-        target = self.raft.best_transfer_target(self.raft.membership.voters - to)
+    def _hand_over(self, candidates: frozenset[int], reason: str, now_ns: int) -> None:
+        self._retry_ns, self._slow_windows = now_ns + RETRY_NS, 0
+        target = self.raft.best_transfer_target(self.raft.membership.voters - candidates)
         if target and self.raft.transfer(target):
-            self.report({"warning": f"{why}: replica {target} takes over as the leader."})
+            self.report({"warning": f"{reason}: replica {target} takes over as the leader."})

@@ -19,7 +19,7 @@ class IdleDigest:
 
     raft: Raft
     delay_ns: int
-    """How long the log must stand still; 0: never add an entry."""
+    """How long the log must be idle; 0: never add an entry."""
     _last: int = field(default=0, init=False)
     _due_ns: int | None = field(default=None, init=False)
     """None once the log has been examined up to `_last`."""

@@ -64,10 +64,10 @@ class Ingress:
     def wanted_bytes(self, now_ns: int, *, takes_all: bool) -> int:
         """How many bytes the ring must hold before anything is taken from it."""
         raft = self.raft
-        behind = raft.log.last - raft.applied_index
+        unapplied = raft.log.last - raft.applied_index
         if takes_all or not self.queries.leads:
             wanted = 0
-        elif behind >= BEHIND_ENTRIES_MAX or raft.unapplied_bytes >= self.behind_bytes_max:
+        elif unapplied >= BEHIND_ENTRIES_MAX or raft.unapplied_bytes >= self.behind_bytes_max:
             wanted = self.ring.capacity + 1
         elif self.journal.writes:
             wanted = self.gathered_bytes

@@ -92,7 +92,7 @@ class IngressSplitter:
         malformed = lib.wire_split_ingress(call)
         assert malformed == 0, "gateway put a malformed run into ingress"
         queries, control = call.queries_bytes, call.controls_bytes
-        separated = IngressSplit(
+        split = IngressSplit(
             bytes(ffi.buffer(self._body, call.body_bytes)),
             call.body_count,
             bytes(ffi.buffer(self._queries, queries)) if queries else b"",
@@ -100,9 +100,9 @@ class IngressSplitter:
             call.consumed_bytes,
             bool(call.drain),
         )
-        if separated.consumed:
-            ingress.release(separated.consumed)
-        return separated
+        if split.consumed:
+            ingress.release(split.consumed)
+        return split
 
     @property
     def request_bytes(self) -> int:
@@ -119,10 +119,10 @@ class Refusal:
     text: bytes
 
     @classmethod
-    def of(cls, reason: int, sentence: str, slot_bytes_max: int) -> "Refusal":
+    def of(cls, reason: int, message: str, slot_bytes_max: int) -> "Refusal":
         """A refusal with as much of the message as fits one slot."""
         room = min(slot_bytes_max - REFUSED_BYTES - 8, TEXT_BYTES_MAX)
-        return cls(reason, sentence.encode()[:room].decode(errors="ignore").encode())
+        return cls(reason, message.encode()[:room].decode(errors="ignore").encode())
 
     @property
     def slot_bytes(self) -> int:
@@ -134,8 +134,8 @@ class Refusal:
         call = ffi.new("struct wire_refusal *")
         room = count * self.slot_bytes
         refused = ffi.new("uint8_t[]", room)
-        with ffi.from_buffer(run) as given, ffi.from_buffer(self.text) as text:
-            call.run, call.run_bytes = ffi.cast("uint8_t *", given), len(run)
+        with ffi.from_buffer(run) as source, ffi.from_buffer(self.text) as text:
+            call.run, call.run_bytes = ffi.cast("uint8_t *", source), len(run)
             call.refused, call.refused_bytes_max = refused, room
             call.text, call.text_bytes = ffi.cast("uint8_t *", text), len(self.text)
             call.reason = self.reason

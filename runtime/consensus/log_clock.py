@@ -25,8 +25,8 @@ class LogClock:
     report: Callable[[dict[str, Any]], None]
     time: LogTime | None = field(default=None, init=False)
     """None while this replica does not lead."""
-    _told: bool = field(default=False, init=False)
-    """Whether the operator knows that log time is ahead."""
+    _is_reported: bool = field(default=False, init=False)
+    """Whether the operator has been warned that log time is ahead."""
 
     def start_term(self, last_ns: int) -> None:
         """Start the log time of a new term; the log ends at `last_ns`, or is empty (0)."""
@@ -36,11 +36,13 @@ class LogClock:
         if last_ns and gap_ns > LONG_GAP_NS:
             self.report(
                 {
-                    "notice": f"The log's last entry is {duration(gap_ns)} old, by the clock. If that is not so, the clock is "
-                    "wrong: set it right."
+                    "notice": (
+                        f"The log's last entry is {duration(gap_ns)} old according to the clock. "
+                        "If it is not really that old, correct the clock."
+                    )
                 }
             )
-        self._tell()
+        self._report_skew()
 
     def stop(self) -> None:
         """The term of this leader has ended."""
@@ -57,9 +59,9 @@ class LogClock:
         leap_ns = self.leap_ns()
         self.time.follow(self.clocks.clock.monotonic_ns(), self.clocks.wall())
         if leap_ns:
-            why = "the clock was set, or this machine has slept"
-            self.report({"notice": f"Log time went forward by {duration(leap_ns)}: {why}."})
-        self._tell()
+            cause = "the clock was set, or this machine was suspended"
+            self.report({"notice": f"Log time went forward by {duration(leap_ns)}: {cause}."})
+        self._report_skew()
 
     def ahead_ns(self) -> int:
         """How far log time is ahead of the wall clock; negative if it is behind."""
@@ -68,31 +70,32 @@ class LogClock:
         now_ns = self.clocks.clock.monotonic_ns()
         return self.clocks.wall().ahead_ns(self.time.at(now_ns))
 
-    def sentence(self) -> str:
+    def warning(self) -> str:
         """A message saying that log time is ahead, and for how long; empty if it is not."""
         ahead_ns = self.ahead_ns()
         if ahead_ns <= LEAP_NS:
             return ""
         return (
-            f"Log time is {duration(ahead_ns)} ahead of the clock, which was ahead before. It goes at half speed until the "
-            f"clock has caught up, in {duration(2 * ahead_ns)}; timers for a time of day fire early until then."
+            f"Log time is {duration(ahead_ns)} ahead of the clock, which used to be ahead. It "
+            f"runs at half speed until the clock has caught up, in {duration(2 * ahead_ns)}; "
+            "timers for a time of day fire early until then."
         )
 
-    def facts(self) -> dict[str, Any]:
+    def status(self) -> dict[str, Any]:
         """The clock and log time, for `leftfold status`."""
         wrong = self.clocks.wrong()
         return {
             "log_ahead_s": round(self.ahead_ns() / 1e9, 1),
             "ahead_s": {str(id): round(ns / 1e9, 1) for id, ns in sorted(wrong.items())},
-            "notes": [text for text in (self.clocks.sentence(), self.sentence()) if text],
+            "notes": [text for text in (self.clocks.warning(), self.warning()) if text],
         }
 
-    def _tell(self) -> None:
+    def _report_skew(self) -> None:
         """Report once when log time gets ahead, and once when it is back in step."""
-        sentence = self.sentence()
-        if sentence and not self._told:
-            self._told = True
-            self.report({"warning": sentence})
-        elif self._told and self.ahead_ns() <= 0:
-            self._told = False
-            self.report({"notice": "Log time is at the clock again."})
+        message = self.warning()
+        if message and not self._is_reported:
+            self._is_reported = True
+            self.report({"warning": message})
+        elif self._is_reported and self.ahead_ns() <= 0:
+            self._is_reported = False
+            self.report({"notice": "Log time matches the clock again."})

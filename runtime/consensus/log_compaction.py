@@ -31,7 +31,7 @@ from .logic_feed import LogicFeed
 from .peer_messages import PeerMessages
 from .snapshot_schedule import SnapshotSchedule
 
-MAKE_ROOM_AGAIN_NS = 5_000_000_000
+MAKE_ROOM_RETRY_NS = 5_000_000_000
 
 
 @define(eq=False)
@@ -49,7 +49,7 @@ class LogCompaction:
     report: Callable[[dict[str, Any]], None]
     sizes: dict[int, int] = field(factory=dict[int, int], init=False)
     """The content sizes of received snapshots, by index, until Raft asks to restore them."""
-    asker: slots.Control | None = field(default=None, init=False)
+    requester: slots.Control | None = field(default=None, init=False)
     """The operator's request for a snapshot that is not answered yet."""
     refusal: Refusal | None = field(default=None, init=False)
     """The rejection that commands get while the disk is nearly full."""
@@ -70,9 +70,9 @@ class LogCompaction:
         if not self.feed.ring.write(slots.pack_take_snapshot(requested)):
             return 0
         self.snapshots.begun(requested, now_ns)
-        if self.asker is not None:
-            self.admin_replies.answer(self.asker, fed, {"index": fed, "new": True})
-            self.asker = None
+        if self.requester is not None:
+            self.admin_replies.answer(self.requester, fed, {"index": fed, "new": True})
+            self.requester = None
         self.report({"snapshotting": fed})
         return 1
 
@@ -96,8 +96,8 @@ class LogCompaction:
         known = self.peers.addresses()
         if not known and membership.members == frozenset({self.raft.id}):
             return b""
-        where = {id: known[id].encode() for id in membership.members if id in known}
-        return evolve(membership, addresses=where).encode()
+        addresses = {id: known[id].encode() for id in membership.members if id in known}
+        return evolve(membership, addresses=addresses).encode()
 
     def snapshot_ended(self, state: slots.SnapshotState) -> None:
         """Handle the outcome of a snapshot that logic was told to write."""
@@ -117,27 +117,35 @@ class LogCompaction:
         seconds = (self.clock.monotonic_ns() - self.snapshots.began_ns) / NS_PER_S
         self.report({"snapshot": state.index, "bytes": state.file_bytes, "seconds": seconds})
 
-    def received(self, found: ReceivedSnapshot) -> None:
+    def received(self, snapshot: ReceivedSnapshot) -> None:
         """Handle the outcome of receiving a snapshot from the leader."""
-        if found.why:
-            self.report({"warning": f"The leader's snapshot of entry {found.index}: {found.why}."})
-            self.raft.snapshot_refused(found.index)
+        if snapshot.why:
+            self.report(
+                {"warning": f"The leader's snapshot of entry {snapshot.index}: {snapshot.why}."}
+            )
+            self.raft.snapshot_refused(snapshot.index)
             return
         # A restored backup begins a new cluster, so its snapshot names no members: the members that
         # this replica knows stay.
         membership = (
-            Membership.decode(found.membership) if found.membership else self.raft.membership
+            Membership.decode(snapshot.membership) if snapshot.membership else self.raft.membership
         )
-        self.sizes[found.index] = found.content_bytes
-        taken = self.raft.snapshot_received(
-            Received(found.index, found.term, found.time_ns, found.file_bytes, membership)
+        self.sizes[snapshot.index] = snapshot.content_bytes
+        installed = self.raft.snapshot_received(
+            Received(
+                snapshot.index, snapshot.term, snapshot.time_ns, snapshot.file_bytes, membership
+            )
         )
-        if not taken:
-            self.sizes.pop(found.index)
+        if not installed:
+            self.sizes.pop(snapshot.index)
             return
-        self.snapshots.restored(found.index, found.file_bytes, found.keep_from)
-        self.counters.counters["snapshot_index"].set(found.index)
-        self.report({"notice": f"The leader's snapshot of entry {found.index} is here and whole."})
+        self.snapshots.restored(snapshot.index, snapshot.file_bytes, snapshot.keep_from)
+        self.counters.counters["snapshot_index"].set(snapshot.index)
+        self.report(
+            {
+                "notice": f"The leader's snapshot of entry {snapshot.index} has been received and verified."
+            }
+        )
 
     def discard(self) -> int:
         """Discard the entries, in memory and on disk, that neither a snapshot nor a reachable
@@ -154,12 +162,12 @@ class LogCompaction:
 
     # Disk space
 
-    def take_room(self, tag: int, sentence: str, slot_bytes_max: int) -> None:
+    def take_room(self, tag: int, message: str, slot_bytes_max: int) -> None:
         """The journal reports whether the disk has room."""
         if tag == slots.DISK_LOW:
             if self.refusal is None:
-                self.report({"warning": sentence})
-            self.refusal = Refusal.of(slots.REFUSED_DISK_FULL, sentence, slot_bytes_max)
+                self.report({"warning": message})
+            self.refusal = Refusal.of(slots.REFUSED_DISK_FULL, message, slot_bytes_max)
         elif self.refusal is not None:
             self.refusal = None
             self.report({"warning": "There is room on disk again; commands are accepted."})
@@ -176,7 +184,7 @@ class LogCompaction:
         if self.refusal is None or snapshots.busy or now_ns < self.make_room_ns:
             return 0
         if fed > snapshots.taken:
-            self.make_room_ns = now_ns + MAKE_ROOM_AGAIN_NS
+            self.make_room_ns = now_ns + MAKE_ROOM_RETRY_NS
             snapshots.want(slots.BY_SCHEDULE)
         elif self.raft.log.first < snapshots.taken and propose_time is not None:
             propose_time()
@@ -186,9 +194,9 @@ class LogCompaction:
         return 1
 
 
-def share_of(leads: bool, id: int, followers: list[int]) -> float:
+def share_of(is_leader: bool, id: int, followers: list[int]) -> float:
     """The factor by which a replica lets its log exceed the limit before a snapshot. It differs
     between replicas."""
-    if leads or id not in followers:
+    if is_leader or id not in followers:
         return 1.5
     return 1.0 + 0.4 * followers.index(id) / len(followers)

@@ -126,28 +126,28 @@ class LogicFeed:
                 break
             if not self.ring.write(self.journal.slot_of(entry, tag | replay)):
                 break
-            self._gave(entry.index, size)
+            self._record_fed(entry.index, size)
             self.unfed_bytes = self.unfed_bytes - size if self.unfed_bytes > size else 0
             done += 1
         self.asked_through = self.fed
         return done
 
-    def _gave(self, index: int, entry_bytes: int) -> None:
+    def _record_fed(self, index: int, entry_bytes: int) -> None:
         self.fed = index
         self.snapshots.log_given(entry_bytes)
 
     def _ask_journal(self, tag: int) -> int:
-        behind = max(self.asked_through, self.fed)
-        last = min(self.feedable, behind + READ_AHEAD_ENTRIES, self.raft.log.recent_first - 1)
-        if behind < self.replay_through:
+        requested = max(self.asked_through, self.fed)
+        last = min(self.feedable, requested + READ_AHEAD_ENTRIES, self.raft.log.recent_first - 1)
+        if requested < self.replay_through:
             last = min(last, self.replay_through)
             tag |= slots.REPLAY
-        if behind - self.fed >= READ_AHEAD_ENTRIES or behind >= last:
+        if requested - self.fed >= READ_AHEAD_ENTRIES or requested >= last:
             return 0
         if self.journal.room() < 4 * slots.ENTRY_OVERHEAD_BYTES:
             return 0
         piece_bytes = self.journal.ring.capacity // 4
-        self.journal.write(slots.pack_read(behind + 1, last, piece_bytes, tag))
+        self.journal.write(slots.pack_read(requested + 1, last, piece_bytes, tag))
         self.asked_through = last
         return 1
 
@@ -175,13 +175,13 @@ class LogicFeed:
         self.feedable, self.unfed_bytes = feedable, unfed_bytes
         self.snapshots.log_given(given_bytes)
 
-    def pass_on(self, run: memoryview) -> int:
+    def forward(self, run: memoryview) -> int:
         """Pass on entries that the journal has read, unchanged. Returns how many bytes of the run
         are done."""
         start = done = 0
         index = self.fed
         for kind, tag, slot in slots.slots_of(run):
-            if kind != slots.ENTRY or tag >= slots.ASKED_ONCE:
+            if kind != slots.ENTRY or tag >= slots.SINGLE_BATCH_TAG_MIN:
                 break
             length = slots.padded(len(slot))
             if done > start and done - start + length > self.ring.capacity // 4:
@@ -193,10 +193,10 @@ class LogicFeed:
                 start = done = done + length  # Requested before logic was given a snapshot.
                 continue
             index += 1
-            assert entry.index == index, f"entry {entry.index} was read where {index} was due"
+            assert entry.index == index, f"entry {entry.index} was read where {index} was expected"
             done += length
         if done > start:
             if not self.ring.write(run[start:done]):
                 return start
-            self._gave(index, done - start)
+            self._record_fed(index, done - start)
         return done

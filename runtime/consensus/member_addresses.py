@@ -22,7 +22,7 @@ LOST_NS = 3_000_000_000
 
 @define(eq=False)
 class MemberAddresses:
-    """See the module docstring. `look` is called several times a second."""
+    """See the module docstring. `poll` is called several times a second."""
 
     raft: Raft
     peers: PeerMessages
@@ -30,24 +30,24 @@ class MemberAddresses:
     """Where this replica listens for others."""
     report: Callable[[dict[str, Any]], None]
     _lost_since_ns: int | None = field(default=None, init=False)
-    _told: bool = field(default=False, init=False)
+    _is_reported: bool = field(default=False, init=False)
 
-    def look(self, now_ns: int) -> None:
+    def poll(self, now_ns: int) -> None:
         """On the leader, update the addresses. Elsewhere, report when the peers are unreachable."""
         raft = self.raft
         if raft.role is Role.LEADER:
-            self._correct()
+            self._update_addresses()
         if raft.leader_id or not raft.is_member:
             self._lost_since_ns = None
         elif self._lost_since_ns is None:
             self._lost_since_ns = now_ns
-        elif not self._told and now_ns - self._lost_since_ns >= LOST_NS:
-            self._told = True
+        elif not self._is_reported and now_ns - self._lost_since_ns >= LOST_NS:
+            self._is_reported = True
             listed = self.peers.addresses().get(raft.id, self.own)
             if listed != self.own:
                 self.report({"notice": _advice(raft.id, listed, self.own)})
 
-    def _correct(self) -> None:
+    def _update_addresses(self) -> None:
         raft, known = self.raft, self.peers.addresses()
         reported = {**self.peers.listens, raft.id: self.own}
         moved = {
@@ -58,18 +58,21 @@ class MemberAddresses:
         if not moved or not all(map(self.peers.may_list, moved.values())):
             return
         # The first change records the initial members' addresses in the log.
-        named = {id: where.encode() for id, where in (known | moved).items()}
-        change = Change(move={id: named[id] for id in raft.membership.members & named.keys()})
+        addresses = {id: address.encode() for id, address in (known | moved).items()}
+        change = Change(
+            move={id: addresses[id] for id in raft.membership.members & addresses.keys()}
+        )
         if isinstance(raft.change(change), Refused):
             return  # Another change is in progress; retry at the next poll.
-        for id, where in moved.items():
+        for id, address in moved.items():
             before = f", and no longer at {known[id]}" if id in known else ""
-            self.report({"notice": f"Replica {id} is at {where}{before}."})
+            self.report({"notice": f"Replica {id} is at {address}{before}."})
 
 
 def _advice(id: int, listed: str, own: str) -> str:
     return (
-        f"Replica {id} was at {listed} and is now at {own}, and has found no leader yet. The others take it back as soon "
-        "as it reaches one of them. If they have other addresses too, start each with --member ID=HOST:PORT for every "
-        "member, as at the cluster's first start."
+        f"Replica {id} was at {listed} and is now at {own}, and has found no leader yet. The "
+        "others take it back as soon as it reaches one of them. If their addresses have changed "
+        "too, start each with --member ID=HOST:PORT for every member, as at the cluster's first "
+        "start."
     )

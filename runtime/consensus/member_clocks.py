@@ -26,15 +26,15 @@ SLOW_ANSWER_NS = 500_000_000
 """An answer that took longer says too little about the other clock."""
 WRONG_NS = 1_000_000_000
 """Two clocks that are further apart than this are not both right."""
-SET_NS = 100_000_000
-"""A wall clock that moved by more than this against the monotonic clock was set, or the machine has
-slept."""
-SETTLES_NS = 1_000_000_000
+CLOCK_STEP_NS = 100_000_000
+"""A wall clock that moved by more than this against the monotonic clock was set, or the machine was
+suspended."""
+SETTLE_NS = 1_000_000_000
 """How long to wait for replies after that."""
 FOREVER_NS = 1 << 62
 UNANSWERED_MAX = 30
 """A replica's clock is ignored after this many unanswered requests."""
-REMEDY = "set the clock right, and let a time service such as chrony keep it."
+REMEDY = "correct the clock, and keep it in sync with a time service such as chrony."
 
 
 @define(eq=False)
@@ -59,26 +59,26 @@ class MemberClocks:
     _settled_ns: int = field(default=0, init=False)
     """Until when the local clock is distrusted, after being stepped."""
     _base_ns: int | None = field(default=None, init=False)
-    _told: str = field(default="", init=False)
+    _reported: str = field(default="", init=False)
 
-    # Questions and answers
+    # Requests and replies
 
-    def look(self) -> None:
+    def poll(self) -> None:
         """Ask the others when it is time to, and tell the operator which clock is wrong. To be
         called several times a second."""
         now_ns = self.clock.monotonic_ns()
         base_ns = self.clock.wall_ns() - now_ns
-        if self._base_ns is not None and abs(base_ns - self._base_ns) > SET_NS:
+        if self._base_ns is not None and abs(base_ns - self._base_ns) > CLOCK_STEP_NS:
             self._ask_again_ns = 0
             if self.ahead_ns:
-                self._settled_ns = now_ns + SETTLES_NS
+                self._settled_ns = now_ns + SETTLE_NS
             self.ahead_ns.clear()
         self._base_ns = base_ns
         if now_ns >= self._ask_again_ns:
             self._ask_again_ns = now_ns + ASK_NS
             for replica in self.raft.membership.members - {self.raft.id}:
                 self.ask(replica)
-        self._tell()
+        self._report_wrong_clocks()
 
     def ask(self, replica: int) -> None:
         """Ask one replica, if it can answer."""
@@ -91,7 +91,7 @@ class MemberClocks:
             self.send(self._condition(replica, self.clock.monotonic_ns(), answers=False))
 
     def received(self, condition: Condition) -> None:
-        """Answer a question, or note an answer."""
+        """Answer a request, or record a reply."""
         if not condition.answers:
             self.send(self._condition(condition.source, condition.asked_ns, answers=True))
             return
@@ -136,7 +136,7 @@ class MemberClocks:
         ahead_ns = {id: ns + own_ns - wall.earliest_ns for id, ns in clocks.items()}
         return {id: ns for id, ns in ahead_ns.items() if abs(ns) > WRONG_NS}
 
-    def sentence(self) -> str:
+    def warning(self) -> str:
         """Which clock is wrong, and what to do; empty if none is known to be."""
         wall, wrong = self.wall(), self.wrong()
         if WRONG_NS < wall.latest_ns - wall.earliest_ns < FOREVER_NS:
@@ -152,21 +152,24 @@ class MemberClocks:
             f"that of replica {id} is {duration(abs(ns))} {'ahead' if ns > 0 else 'behind'}"
             for id, ns in sorted(wrong.items())
         )
-        return f"A clock is wrong, by those of the other replicas: {listed}. There {REMEDY}"
+        return (
+            f"A clock disagrees with those of the other replicas: {listed}. On that machine, "
+            f"{REMEDY}"
+        )
 
     def _others(self) -> frozenset[int]:
         return frozenset(self.raft.membership.electors - {self.raft.id})
 
-    def _tell(self) -> None:
+    def _report_wrong_clocks(self) -> None:
         """The leader reports every wrong clock; other replicas report only their own."""
-        sentence = self.sentence()
-        subject = ",".join(map(str, sorted(self.wrong()))) or sentence[:1]
-        if sentence and self.raft.role is not Role.LEADER and self.raft.id not in self.wrong():
+        message = self.warning()
+        subject = ",".join(map(str, sorted(self.wrong()))) or message[:1]
+        if message and self.raft.role is not Role.LEADER and self.raft.id not in self.wrong():
             return
-        if subject != self._told:
-            self._told = subject
+        if subject != self._reported:
+            self._reported = subject
             agree = "The clocks of all replicas agree again."
-            self.report({"warning": sentence} if sentence else {"notice": agree})
+            self.report({"warning": message} if message else {"notice": agree})
 
 
 def duration(ns: int) -> str:

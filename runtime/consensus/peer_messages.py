@@ -28,7 +28,7 @@ from ...shm import Consumer, Producer
 from ..protocol import raft_messages, slots
 from ..protocol.build_offer import BuildOffer
 from ..protocol.condition import Condition
-from ..protocol.digests import AskOrdinals, Digests, Odd, OrdinalDigests, StateDigest
+from ..protocol.digests import AskOrdinals, Digests, Diverged, OrdinalDigests, StateDigest
 from ..protocol.replay_verdict import AskSnapshot, SnapshotPart
 from ..protocol.transfer_slots import ReadChunk, pack_read_chunk, unpack_chunk
 from ..replica.host_address import host_of, is_numeric
@@ -41,7 +41,7 @@ from .member_clocks import MemberClocks
 if TYPE_CHECKING:
     from .state_repair import StateRepair
 
-LENT = 1 << 63
+FOR_REPAIR = 1 << 63
 """Added to a peer's id in a request to the journal: the chunk is for a repair, not for Raft."""
 MESSAGE_FIXED_BYTES = 128
 TAKE_BYTES = 1024 * 1024
@@ -63,10 +63,10 @@ class PeerMessages:
     state_checks: StateChecks
     first_difference: FirstDifference
     clocks: MemberClocks = field(init=False)
-    """Startup sets it: it sends its questions through this object."""
+    """Startup sets it: it sends its requests through this object."""
     repair: "StateRepair" = field(init=False)
     """Also set by Startup."""
-    odd_notice: Odd | None = field(default=None, init=False)
+    divergence_notice: Diverged | None = field(default=None, init=False)
     """The leader's message that this replica differs from the others."""
     ordinals_wanted: int = field(default=0, init=False)
     """The entry for which the leader asks for the digest after each ordinal, or 0."""
@@ -88,7 +88,7 @@ class PeerMessages:
     """What this replica offers."""
     _fetches: dict[int, Fetch] = field(factory=dict[int, Fetch], init=False)
     _fetched: list[Entry] = field(factory=list[Entry], init=False)
-    _next_tag: int = field(default=slots.ASKED_ONCE, init=False)
+    _next_tag: int = field(default=slots.SINGLE_BATCH_TAG_MIN, init=False)
     _report_again_ns: int = field(default=0, init=False)
 
     # Members
@@ -96,13 +96,13 @@ class PeerMessages:
     def addresses(self) -> dict[int, str]:
         """The addresses at which the members listen for replicas."""
         membership = self.raft.membership
-        named = {id: where.decode() for id, where in membership.addresses}
+        recorded = {id: address.decode() for id, address in membership.addresses}
         founders = {
-            id: where
-            for id, where in self.founders.items()
+            id: address
+            for id, address in self.founders.items()
             if id in membership.members or not self.raft.is_member
         }
-        return founders | {id: where for id, where in named.items() if where}
+        return founders | {id: address for id, address in recorded.items() if address}
 
     def may_list(self, address: str) -> bool:
         """Whether all linked replicas support this address; the first release needs an IP."""
@@ -149,7 +149,7 @@ class PeerMessages:
     @property
     def is_asked(self) -> bool:
         """Whether the leader has found a difference, and waits for this replica."""
-        return self.odd_notice is not None or self.ordinals_wanted != 0
+        return self.divergence_notice is not None or self.ordinals_wanted != 0
 
     @property
     def leader_serves(self) -> str:
@@ -195,20 +195,20 @@ class PeerMessages:
         for fetch in fetches:
             tag, self._next_tag = self._next_tag, self._next_tag + 1
             if self._next_tag > 0xFFFF:
-                self._next_tag = slots.ASKED_ONCE
+                self._next_tag = slots.SINGLE_BATCH_TAG_MIN
             self._fetches[tag] = fetch
             request = slots.pack_read(fetch.first, fetch.last, fetch.bytes_max, tag)
             self.journal.write(request)
         for chunk in chunks:
-            asked_chunk = ReadChunk(chunk.peer, chunk.index, chunk.offset, chunk.bytes_max)
-            self.journal.write(pack_read_chunk(asked_chunk))
+            read = ReadChunk(chunk.peer, chunk.index, chunk.offset, chunk.bytes_max)
+            self.journal.write(pack_read_chunk(read))
 
     def take_read(self, run: memoryview) -> int:
         """Take what the journal has read for peers. Returns how many bytes of the run are done."""
         done = 0
         for kind, tag, slot in slots.slots_of(run):
             if kind == slots.ENTRY:
-                if tag < slots.ASKED_ONCE:
+                if tag < slots.SINGLE_BATCH_TAG_MIN:
                     break
                 self._fetched.append(entry_in(slot))
             elif kind == slots.READ_DONE:
@@ -218,8 +218,8 @@ class PeerMessages:
             else:
                 assert kind == slots.CHUNK, f"read carried a slot of type {kind}"
                 peer, index, offset, chunk = unpack_chunk(slot)
-                if peer & LENT:
-                    self.repair.part_read(peer - LENT, index, offset, chunk)
+                if peer & FOR_REPAIR:
+                    self.repair.part_read(peer - FOR_REPAIR, index, offset, chunk)
                 else:
                     self.raft.fetched_chunk(peer, index, offset, chunk)
             done += slots.padded(len(slot))
@@ -262,9 +262,9 @@ class PeerMessages:
                 self.output_checks.received(message)
             case StateDigest():
                 self.state_checks.received(message)
-            case Odd():
+            case Diverged():
                 if self._is_from_leader(message):
-                    self.odd_notice = message
+                    self.divergence_notice = message
             case AskOrdinals():
                 if self._is_from_leader(message):
                     self.ordinals_wanted = message.index
@@ -274,7 +274,7 @@ class PeerMessages:
             case _:
                 self._step(message, now_ns)
 
-    def _is_from_leader(self, message: Odd | AskOrdinals) -> bool:
+    def _is_from_leader(self, message: Diverged | AskOrdinals) -> bool:
         return message.source == self.raft.leader_id and message.term == self.raft.term
 
     def _lose_link(self, replica: int) -> None:
@@ -312,7 +312,7 @@ class PeerMessages:
         except ProtocolViolation as violation:
             if now_ns >= self._report_again_ns:
                 self._report_again_ns = now_ns + REPORT_NS
-                self.report({"warning": f"{violation} The message was not heeded."})
+                self.report({"warning": f"{violation} The message was ignored."})
 
 
 def _append(message: AppendEntries, previous: tuple[int, int], run: list[bytes]) -> bytes:

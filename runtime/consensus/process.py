@@ -27,7 +27,7 @@ from ..errors import OperatorError
 from ..metrics.definitions import publish_fill
 from ..protocol import slots
 from ..protocol.build_names import Build
-from ..protocol.build_slots import unpack_build_in_force
+from ..protocol.build_slots import unpack_active_build
 from ..protocol.digests import unpack_digests, unpack_state_digest
 from ..protocol.replay_verdict import Finding, ReplayVerdict
 from ..protocol.transfer_slots import unpack_received
@@ -69,16 +69,17 @@ READ_RUN_BYTES = 1024 * 1024
 INPUTS = ("read", "persisted", "applied", "receive", "bulk_receive", "ingress")
 READ, PERSISTED, APPLIED, RECEIVE, BULK_RECEIVE, INGRESS = (1 << at for at in range(len(INPUTS)))
 """The rings that consensus reads, and each one's bit in the readiness mask."""
-ORDINARY = PERSISTED | APPLIED | INGRESS
+FAST_INPUTS = PERSISTED | APPLIED | INGRESS
 """After an iteration with only these inputs, there is no work until a ring signals some."""
 NEVER_NS = 1 << 63
 QUIET_HEARTBEATS = 3
 TERM_BYTES_MAX = 4096
 """The names of a build take less than this."""
-FOUNDING_NS = 3_000_000_000
-FOUNDING_NOTICE = (
-    "This cluster is new, as far as this replica knows: it begins once all of its founders ({}) are there together. "
-    "If it is not new, start those that have its log; where too few have it, `leftfold restore` makes a new cluster of one."
+BOOTSTRAP_NOTICE_NS = 3_000_000_000
+BOOTSTRAP_NOTICE = (
+    "This cluster is new, as far as this replica knows: it starts once all of its initial "
+    "members ({}) are up. If it is not new, start those that have its log; if too few have it, "
+    "`leftfold restore` creates a new cluster from one of them."
 )
 ROLES = (Role.FOLLOWER, Role.PRE_CANDIDATE, Role.CANDIDATE, Role.LEADER)
 """The counter `role` shows the position of the role in this tuple."""
@@ -220,8 +221,8 @@ class Consensus:
         pending = self.feed.pending
         if pending or self.draining or not self.skips_given:
             done += self._feed(now_ns)
-        rare = housekeeping or self.snapshots.wanted is not None
-        if rare and self.serving:
+        needs_python = housekeeping or self.snapshots.wanted is not None
+        if needs_python and self.serving:
             done += self._make_room(now_ns) + self._take_snapshot(now_ns)
             done += self.compaction.discard()
         if self.peers.unsent_peers:
@@ -229,9 +230,9 @@ class Consensus:
         if self.admin_replies.waiting:
             done += self.admin_replies.flush()
         if self.draining or not self.serving:
-            rare = True
+            needs_python = True
             self._announce(now_ns)
-        self.more = rare or bool(ready & ~ORDINARY) or (pending and self.feed.pending)
+        self.more = needs_python or bool(ready & ~FAST_INPUTS) or (pending and self.feed.pending)
         return done
 
     def _housekeeping(self, now_ns: int) -> None:
@@ -240,8 +241,8 @@ class Consensus:
             if self.serving:  # Before that, a difference is this replica's to repair.
                 self.divergence.compare(now_ns)
             self.repair.poll(now_ns)
-            self.standstill.look(now_ns)
-            self.disk_handover.look(now_ns)
+            self.standstill.poll(now_ns)
+            self.disk_handover.poll(now_ns)
         self._settle_difference(now_ns)
         self.skips.poll(now_ns, lambda body: self._propose_skip(body, now_ns))
         interval_ns = self.tick_ns if self.divergence.urgent else HOUSEKEEPING_NS
@@ -250,7 +251,7 @@ class Consensus:
         self._record_last_digest(now_ns)
         if self.config.peer_address:
             self.peers.announce_members()
-            self.member_addresses.look(now_ns)
+            self.member_addresses.poll(now_ns)
         self._leave_if_removed()
         self.admin_requests.answer_added()
         publish_fill(self.counters, self.consumers)
@@ -289,7 +290,7 @@ class Consensus:
         replicas of the first release refuse such entries."""
         has_peers = bool(self.journal.repeated)
         return self.serving and (
-            not has_peers or Rules(self.upgrades.in_force.rules).outputs_recorded
+            not has_peers or Rules(self.upgrades.active.rules).outputs_recorded
         )
 
     @property
@@ -355,12 +356,12 @@ class Consensus:
                 self.repair.take_verdict(ReplayVerdict.unpack(tag, slot))
                 self.queries.leads = self.leader
             elif kind == slots.BUILD:
-                self.upgrades.in_force = unpack_build_in_force(slot)
-                self.divergence.rules = self.upgrades.in_force.rules
-                self._tell_whom_to_link()
-                in_force = self.upgrades.in_force
+                self.upgrades.active = unpack_active_build(slot)
+                self.divergence.rules = self.upgrades.active.rules
+                self._update_link_policy()
+                active = self.upgrades.active
                 # A snapshot ends the dependence on the code that applied the entries before.
-                if in_force.is_first or in_force.since > self.snapshots.last_requested:
+                if active.is_first or active.since > self.snapshots.last_requested:
                     self.snapshots.want(slots.BY_SCHEDULE)
             else:
                 assert kind == slots.SNAPSHOT_STATE, f"applied carried a slot of type {kind}"
@@ -386,7 +387,7 @@ class Consensus:
         run = ring.peek(READ_RUN_BYTES)
         if not run:
             return 0
-        done = self.feed.pass_on(run)
+        done = self.feed.forward(run)
         done += self.peers.take_read(run[done:])
         if not done:
             self.no_room = True
@@ -396,26 +397,26 @@ class Consensus:
 
     def _take_ingress(self, now_ns: int) -> int:
         """Propose the commands as one entry, and pass on queries and operators' requests."""
-        taken = self.ingress.take(is_stalled=self.skips.is_stalled)
-        if taken is None:
+        split = self.ingress.take(is_stalled=self.skips.is_stalled)
+        if split is None:
             self.no_room = True
             return 0
-        if taken.count:
-            index = self.propose(EntryKind.COMMANDS, taken.body, now_ns)
-            self.proposals.add(index, now_ns, taken.body, taken.count)
-            self.counters.counters["commands"].add(taken.count)
-            self.counters.histograms["entry_bytes"].record(len(taken.body))
-        if taken.queries:
-            self.queries.take(taken.queries)
-        if taken.controls:
-            for _, _, slot in slots.slots_of(memoryview(taken.controls)):
+        if split.count:
+            index = self.propose(EntryKind.COMMANDS, split.body, now_ns)
+            self.proposals.add(index, now_ns, split.body, split.count)
+            self.counters.counters["commands"].add(split.count)
+            self.counters.histograms["entry_bytes"].record(len(split.body))
+        if split.queries:
+            self.queries.take(split.queries)
+        if split.controls:
+            for _, _, slot in slots.slots_of(memoryview(split.controls)):
                 control = slots.unpack_control(slot)
-                body = self.admin_requests.carry_out(control, self.digest)
+                body = self.admin_requests.execute(control, self.digest)
                 if body is not None:
                     self.upgrades.proposed = self.propose(EntryKind.UPGRADE, body, now_ns)
                     self._propose_entropy(now_ns)
-        self.draining = taken.drain
-        return taken.consumed
+        self.draining = split.drain
+        return split.consumed
 
     # Proposals
 
@@ -436,8 +437,8 @@ class Consensus:
         return index
 
     def _may_propose_time(self) -> bool:
-        held = self.draining or self.compaction.refusal is not None  # Then timers wait too.
-        return self.leader and self.serving and not held
+        paused = self.draining or self.compaction.refusal is not None  # Then timers wait too.
+        return self.leader and self.serving and not paused
 
     def _propose_time(self, now_ns: int) -> int:
         """Propose a TIME entry, because logic's deadline has arrived."""
@@ -466,8 +467,8 @@ class Consensus:
                 settlement.proposed(self.propose(kind, body, now_ns))
 
     def _propose_skip(self, body: bytes, now_ns: int) -> int | None:
-        can = self.leader and self._has_room_for(len(body))
-        return self.propose(EntryKind.SKIP, body, now_ns) if can else None
+        may_propose = self.leader and self._has_room_for(len(body))
+        return self.propose(EntryKind.SKIP, body, now_ns) if may_propose else None
 
     def _upgrade(self, now_ns: int) -> None:
         """Activate the build that all voters offer, if it is not the active one."""
@@ -478,12 +479,12 @@ class Consensus:
             self.upgrades.proposed = self.propose(EntryKind.UPGRADE, body, now_ns)
             self._propose_entropy(now_ns)
 
-    def _tell_whom_to_link(self) -> None:
+    def _update_link_policy(self) -> None:
         """Allow links to replicas with different code only while the log has the active build's
         sources. A starting replica does not know that yet, and defers to its peers."""
         upgrades, offer = self.upgrades, self.peers.offer
         presumed = not self.serving and bool(upgrades.offered.sources)
-        has_sources = upgrades.in_force.has_sources or presumed
+        has_sources = upgrades.active.has_sources or presumed
         if offer.has_sources != has_sources:
             self.peers.announce_members(evolve(offer, has_sources=has_sources))
 
@@ -496,8 +497,8 @@ class Consensus:
 
     def _has_room_for(self, body_bytes: int) -> bool:
         """Whether an entry that no client has sent may be proposed now."""
-        roomy = self.journal.room() >= body_bytes + 4 * slots.ENTRY_OVERHEAD_BYTES
-        return roomy and self.raft.refusal(body_bytes) is None
+        has_room = self.journal.room() >= body_bytes + 4 * slots.ENTRY_OVERHEAD_BYTES
+        return has_room and self.raft.refusal(body_bytes) is None
 
     # Raft's decisions
 
@@ -520,12 +521,17 @@ class Consensus:
                 self.peers.send_all(ready.send_after_persist)
             if ready.fetch or ready.fetch_chunks:
                 self.peers.ask_journal(ready.fetch, ready.fetch_chunks)
-            self._give(ready)
+            self._pass_to_logic(ready)
             if ready.repaired:
                 self.journal.write(slots.pack_repaired())
                 if self.recovered.damage != (0, 0):
                     self.report(
-                        {"notice": "What the journal had lost is there again: this replica counts."}
+                        {
+                            "notice": (
+                                "The entries that the journal lost have been recovered: this replica "
+                                "counts toward the quorum again."
+                            )
+                        }
                     )
             if ready.term_to_start:
                 self._start_term()
@@ -533,7 +539,7 @@ class Consensus:
             self.counters.counters["commit_index"].set(self.raft.commit)
         return done
 
-    def _give(self, ready: Ready) -> None:
+    def _pass_to_logic(self, ready: Ready) -> None:
         if ready.restore is not None:
             self.feed.restart(ready.restore, self.compaction.sizes.pop(ready.restore, 0), "")
         if ready.apply is not None:
@@ -550,8 +556,8 @@ class Consensus:
         if raft.role is not Role.LEADER and self.leader:
             self._step_down()
         if self.config.peer_address and raft.role in (Role.LEADER, Role.FOLLOWER):
-            facts = {"role": raft.role.value, "term": raft.term, "leader": raft.leader_id}
-            self.report({"role": facts})
+            fields = {"role": raft.role.value, "term": raft.term, "leader": raft.leader_id}
+            self.report({"role": fields})
 
     def _step_down(self) -> None:
         """Refuse the proposed commands that logic has not applied, and the queries that wait:
@@ -584,8 +590,8 @@ class Consensus:
         for body in bodies:
             self.feed.proposed(len(body))
         self.serve_from = self._propose_entropy(now_ns) or self.serve_from
-        for place in self.config.skip:
-            self.serve_from = self.propose(EntryKind.SKIP, slots.pack_skip_body(*place), now_ns)
+        for position in self.config.skip:
+            self.serve_from = self.propose(EntryKind.SKIP, slots.pack_skip_body(*position), now_ns)
         self.upgrades.proposed = self.serve_from  # An earlier leader may have changed the build.
         self.leader = self.queries.leads = True
         self.time_entry = 0
@@ -609,15 +615,15 @@ class Consensus:
 
     def _keep_time(self, now_ns: int) -> None:
         """Compare the clocks, and keep a leader's log time in step with the wall clock."""
-        self.log_clock.clocks.look()
+        self.log_clock.clocks.poll()
         if self.log_time is None or not self.leader:
             return
-        leaps = self.log_clock.leap_ns() > 0
-        if leaps and not (self._may_propose_time() and self._has_room_for(TERM_BYTES_MAX)):
+        must_jump = self.log_clock.leap_ns() > 0
+        if must_jump and not (self._may_propose_time() and self._has_room_for(TERM_BYTES_MAX)):
             return
         self.log_clock.follow()
         self._set_timer()
-        if leaps:
+        if must_jump:
             for body in self._names_of_build():
                 self.upgrades.proposed = self.propose(EntryKind.TERM_START, body, now_ns)
 
@@ -639,8 +645,8 @@ class Consensus:
                 return 0
             self.skips_given = True
             self.skips.tell()
-        held = self.drained or self.skips.is_restart_due
-        done = 0 if held else self.feed.give(leads=self.leader)
+        paused = self.drained or self.skips.is_restart_due
+        done = 0 if paused else self.feed.give(leads=self.leader)
         if (
             self.draining
             and not self.drained
@@ -683,8 +689,8 @@ class Consensus:
 
     def _take_snapshot(self, now_ns: int) -> int:
         if not self._is_alone and self.compaction.due() is not None:
-            can = self._may_propose_time() and self._has_room_for(0)
-            check = (lambda: self.propose(EntryKind.CHECK, b"", now_ns)) if can else None
+            may_propose = self._may_propose_time() and self._has_room_for(0)
+            check = (lambda: self.propose(EntryKind.CHECK, b"", now_ns)) if may_propose else None
             last = self.raft.log.last
             if not self.divergence.checked(check, self.feed.fed):
                 return self.raft.log.last - last  # The next iteration sends any CHECK.
@@ -693,9 +699,9 @@ class Consensus:
     def _make_room(self, now_ns: int) -> int:
         if self.draining or not self._is_quiet() or self.applied_index < self.feed.fed:
             return 0
-        can = self.leader and self.raft.refusal() is None
+        may_propose = self.leader and self.raft.refusal() is None
         return self.compaction.make_room(
-            now_ns, (lambda: self.propose(EntryKind.TIME, b"", now_ns)) if can else None
+            now_ns, (lambda: self.propose(EntryKind.TIME, b"", now_ns)) if may_propose else None
         )
 
     # Reports to the supervisor
@@ -713,11 +719,11 @@ class Consensus:
         elif is_up_to_date:
             self.serving = self.repair.is_verified = True
             self.feed.is_catching_up = False
-            self._tell_whom_to_link()
-            facts = {"index": self.applied_index, "term": self.raft.term, "digest": self.digest}
+            self._update_link_policy()
+            fields = {"index": self.applied_index, "term": self.raft.term, "digest": self.digest}
             if not self._is_alone:
-                facts |= {"replica": self.raft.id, "leader": self.raft.leader_id}
-            self.report({"ready": facts})
+                fields |= {"replica": self.raft.id, "leader": self.raft.leader_id}
+            self.report({"ready": fields})
         elif now_ns >= self.next_report_ns and self.applied_index < min(
             self.recovered.last, self.raft.commit
         ):
@@ -726,8 +732,8 @@ class Consensus:
         elif self.raft.is_founding and now_ns >= self.next_notice_ns:
             if self.next_notice_ns:
                 founders = ", ".join(map(str, sorted(self.raft.membership.electors)))
-                self.report({"notice": FOUNDING_NOTICE.format(founders)})
-            self.next_notice_ns = NEVER_NS if self.next_notice_ns else now_ns + FOUNDING_NS
+                self.report({"notice": BOOTSTRAP_NOTICE.format(founders)})
+            self.next_notice_ns = NEVER_NS if self.next_notice_ns else now_ns + BOOTSTRAP_NOTICE_NS
 
     def _is_up_to_date(self, now_ns: int) -> bool:
         """Whether logic has applied all that it can of the log as it was at the start, and of what
@@ -746,8 +752,8 @@ class Consensus:
         return knows_commit and reached >= max(raft.commit, self.feed.replay_through)
 
     def _knows_commit(self, now_ns: int) -> bool:
-        """Whether this follower's commit index is about the leader's. A heartbeat does not say how
-        many entries are missing, so without new ones it waits for a few."""
+        """Whether this follower's commit index is close to the leader's. A heartbeat does not say
+        how many entries are missing, so without new ones it waits for a few."""
         raft = self.raft
         if self.log_seen[0] != raft.log.last:
             self.log_seen = raft.log.last, now_ns

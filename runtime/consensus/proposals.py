@@ -52,7 +52,7 @@ class Proposals:
         histogram = self.counters.histograms["sequenced_to_applied_ns"]
         record_reached(self._unapplied, through, now_ns, histogram)
 
-    def is_behind(self, applied: int) -> bool:
+    def all_after(self, applied: int) -> bool:
         """Whether all of these entries come after the last one that logic has applied."""
         undurable, unapplied = self._undurable, self._unapplied
         first = min(undurable[0][0] if undurable else applied + 1, applied + 1)
@@ -73,7 +73,9 @@ class Proposals:
     ) -> None:
         """Take over from the fast path."""
         self._unapplied = deque(in_flight)
-        self._undurable = deque(known[:2] for known in self._unapplied if known[0] >= undurable)
+        self._undurable = deque(
+            proposal[:2] for proposal in self._unapplied if proposal[0] >= undurable
+        )
         self._reached = deque(reached)
 
     def take_back(self) -> Iterator[tuple[bytes, int]]:

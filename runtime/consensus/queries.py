@@ -39,8 +39,8 @@ class Queries:
     def waiting_bytes(self) -> int:
         """The size of all queries that logic has not been given."""
         readable, waiting = self.feed.readable, self.waiting
-        held = sum(len(run) for _, run in readable) if readable else 0
-        return held + sum(len(run) for run in waiting.values()) if waiting else held
+        size = sum(len(run) for _, run in readable) if readable else 0
+        return size + sum(len(run) for run in waiting.values()) if waiting else size
 
     def take(self, run: bytes) -> None:
         """Take a run of queries and subscriptions from `ingress`."""

@@ -45,14 +45,14 @@ class RaftTrace:
 
     def started(self, id: int, recovered: slots.Recovered, membership: Membership) -> None:
         """Write the start: the log on disk, and the members that it names."""
-        facts: dict[str, Any] = {"id": id, "term": recovered.term, "vote": recovered.voted_for}
-        facts |= {"commit": recovered.commit, "first": recovered.first, "last": recovered.last}
+        fields: dict[str, Any] = {"id": id, "term": recovered.term, "vote": recovered.voted_for}
+        fields |= {"commit": recovered.commit, "first": recovered.first, "last": recovered.last}
         terms = [(recovered.first - 1, recovered.origin_term), *recovered.boundaries]
-        self._write({"what": "start", **facts, **_members(membership), "terms": terms})
+        self._write({"what": "start", **fields, **_members(membership), "terms": terms})
 
     def observed(self, observation: Observation) -> None:
         """Write one step."""
-        facts: dict[str, Any] = {
+        fields: dict[str, Any] = {
             "what": observation.what.value,
             "id": observation.id,
             "term": observation.term,
@@ -63,15 +63,15 @@ class RaftTrace:
             "durable": observation.durable,
         }
         if observation.first:
-            facts["first"] = observation.first
+            fields["first"] = observation.first
         if observation.what is EventKind.MEMBERSHIP:
-            facts |= _members(observation.membership)
+            fields |= _members(observation.membership)
         if observation.message is not None:
-            facts["message"] = _fields(observation.message)
-        self._write(facts)
+            fields["message"] = _fields(observation.message)
+        self._write(fields)
 
-    def _write(self, facts: dict[str, Any]) -> None:
-        line = json.dumps({"t_ns": self.clock.monotonic_ns(), **facts}, separators=(",", ":"))
+    def _write(self, fields: dict[str, Any]) -> None:
+        line = json.dumps({"t_ns": self.clock.monotonic_ns(), **fields}, separators=(",", ":"))
         os.write(self.file, line.encode() + b"\n")
 
 
@@ -84,13 +84,13 @@ def _members(membership: Membership) -> dict[str, list[int]]:
 
 
 def _fields(message: Message) -> dict[str, Any]:
-    found: dict[str, Any] = {"type": type(message).__name__}
+    fields: dict[str, Any] = {"type": type(message).__name__}
     for field in attrs.fields(type(message)):
         value: Any = getattr(message, field.name)
         if field.name == "entries":
             value = [_entry(entry) for entry in value]
-        found[field.name] = len(value) if isinstance(value, bytes) else value
-    return found
+        fields[field.name] = len(value) if isinstance(value, bytes) else value
+    return fields
 
 
 def _entry(entry: Entry) -> tuple[int, int, int, int]:

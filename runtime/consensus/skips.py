@@ -25,17 +25,19 @@ from ..replica.running_command import PID, RunningCommand
 from .admin_replies import AdminReplies
 from .logic_feed import LogicFeed
 
-Place = tuple[int, int]
+Position = tuple[int, int]
 STALLED_NS = 1_000_000_000
 STOPPED_NS = 50_000_000
 """A process has stopped long before this time after its SIGSTOP."""
 
 
-def skips_to_write(given: tuple[Place, ...], recovered: slots.Recovered) -> tuple[Place, ...]:
+def skips_to_write(
+    requested: tuple[Position, ...], recovered: slots.Recovered
+) -> tuple[Position, ...]:
     """Those of `--skip` that can take effect. Raises OperatorError for a command that the snapshot
     holds. One that the log has discarded is ignored: its SKIP entry may be gone as well."""
     snapshot = recovered.snapshot_index
-    for index, ordinal in given:
+    for index, ordinal in requested:
         if recovered.first <= index <= snapshot and (index, ordinal) not in recovered.skips:
             raise OperatorError(
                 f"--skip {index}.{ordinal} comes too late: the snapshot of entry {snapshot} holds "
@@ -43,7 +45,7 @@ def skips_to_write(given: tuple[Place, ...], recovered: slots.Recovered) -> tupl
                 "another one; or go back to the time before it with `leftfold backup` and "
                 f"`leftfold restore --to {index - 1}`."
             )
-    return tuple(place for place in given if place[0] > snapshot)
+    return tuple(position for position in requested if position[0] > snapshot)
 
 
 @define(eq=False)
@@ -51,7 +53,7 @@ class Request:
     """An operator's request for which logic was stopped."""
 
     control: slots.Control
-    place: Place
+    position: Position
     term: int
     stopped_ns: int = 0
     index: int = 0
@@ -70,11 +72,11 @@ class Skips:
     """None where no logic process runs, as in tests."""
     acknowledged: Acknowledged
     """As it was at the start."""
-    known: dict[Place, int]
+    known: dict[Position, int]
     """The skipped commands, each with an index that its SKIP entry does not exceed."""
     is_stalled: bool = field(default=False, init=False)
     """Whether logic has been in one command for STALLED_NS."""
-    _seen: Place | None = field(default=None, init=False)
+    _seen: Position | None = field(default=None, init=False)
     _seen_ns: int = field(default=0, init=False)
     _request: Request | None = field(default=None, init=False)
     _restart: tuple[int, str] | None = field(default=None, init=False)
@@ -83,7 +85,9 @@ class Skips:
     def tell(self) -> None:
         """Tell logic the skips, before it is given any entry."""
         if self.known:
-            written = self.feed.ring.write(b"".join(slots.pack_skip(*one) for one in self.known))
+            written = self.feed.ring.write(
+                b"".join(slots.pack_skip(*position) for position in self.known)
+            )
             assert written, "logic has not been given any entry yet"
 
     def persisting(self, persist: Persist) -> None:
@@ -98,12 +102,15 @@ class Skips:
                 index, ordinal, _ = SKIP_BODY.unpack_from(entry.body)
                 self._add((index, ordinal), entry.index)
 
-    def _add(self, place: Place, at: int) -> None:
-        if place in self.known or place[0] <= self.feed.snapshots.taken:
+    def _add(self, position: Position, at: int) -> None:
+        if position in self.known or position[0] <= self.feed.snapshots.taken:
             return
-        self.known[place] = at
-        if place[0] <= self.feed.fed or not self.feed.ring.write(slots.pack_skip(*place)):
-            self._restart = at, f"Command {place[0]}.{place[1]} is skipped: replaying without it."
+        self.known[position] = at
+        if position[0] <= self.feed.fed or not self.feed.ring.write(slots.pack_skip(*position)):
+            self._restart = (
+                at,
+                f"Command {position[0]}.{position[1]} is skipped: replaying without it.",
+            )
 
     @property
     def is_restart_due(self) -> bool:
@@ -112,16 +119,16 @@ class Skips:
 
     def poll(self, now_ns: int, propose: Callable[[bytes], int | None]) -> None:
         """Take the next step. `propose` appends a SKIP entry if that is possible now."""
-        place = self._running_place()
-        if place is None or place != self._seen:
-            self._seen, self._seen_ns = place, now_ns
+        position = self._running_position()
+        if position is None or position != self._seen:
+            self._seen, self._seen_ns = position, now_ns
         self.is_stalled = now_ns - self._seen_ns >= STALLED_NS
         if self._request is not None:
             self._continue(self._request, now_ns, propose)  # Its answer leaves before the restart.
         elif self._restart is not None and self.is_restart_due:
             self.report({"restart": self._restart[1]})
 
-    def _running_place(self) -> Place | None:
+    def _running_position(self) -> Position | None:
         running = self.running
         return running.running() if running is not None and running.applying() else None
 
@@ -132,35 +139,35 @@ class Skips:
         skip it, and lists the replicas that have passed the check as `checked`."""
         index, ordinal, checked = (request.get(name) for name in ("index", "ordinal", "checked"))
         if not isinstance(index, int) or not isinstance(ordinal, int):
-            why = "Name a command by its index and ordinal."
+            reason = "Name a command by its index and ordinal."
         elif self.raft.applied_index >= index or self.acknowledged.reaches(index):
-            why = (
+            reason = (
                 f"Replica {self.raft.id} has finished entry {index}, so a client may have been "
                 "answered: its commands cannot be skipped."
             )
         elif request.get("operation") != "skip":
             self.admin_replies.answer(control, self.feed.fed, {"id": self.raft.id})
             return
-        elif not (why := self._refusal((index, ordinal), checked)):
+        elif not (reason := self._refusal((index, ordinal), checked)):
             self._signal(signal.SIGSTOP)
             self._request = Request(control, (index, ordinal), self.raft.term)
             return
-        self.admin_replies.refuse(control, self.feed.fed, why)
+        self.admin_replies.refuse(control, self.feed.fed, reason)
 
-    def _refusal(self, place: Place, checked: Any) -> str:
-        raft, running = self.raft, self._running_place()
+    def _refusal(self, position: Position, checked: Any) -> str:
+        raft, running = self.raft, self._running_position()
         if raft.role is not Role.LEADER:
-            return f"Replica {raft.id} does not lead: try again."
+            return f"Replica {raft.id} is not the leader: try again."
         if self._request is not None or self._restart is not None:
             return "Another skip is in progress: try again in a moment."
-        if running != place:
+        if running != position:
             what = "no command" if running is None else f"command {running[0]}.{running[1]}"
             return f"The leader is running {what}: only the command that it is stuck in can be skipped."
         others = sorted(raft.membership.electors - {raft.id})
-        away = [id for id in others if not isinstance(checked, list) or id not in checked]
-        if away and raft.log.term_at(place[0]) != raft.term:
+        unreachable = [id for id in others if not isinstance(checked, list) or id not in checked]
+        if unreachable and raft.log.term_at(position[0]) != raft.term:
             return (
-                f"The command is from an earlier term, and replica {away[0]}, which cannot be "
+                f"The command is from an earlier term, and replica {unreachable[0]}, which cannot be "
                 "reached, may have answered it: start that replica, and try again."
             )
         return ""
@@ -168,28 +175,28 @@ class Skips:
     def _continue(
         self, request: Request, now_ns: int, propose: Callable[[bytes], int | None]
     ) -> None:
-        raft, why = self.raft, ""
+        raft, reason = self.raft, ""
         request.stopped_ns = request.stopped_ns or now_ns
         if raft.role is not Role.LEADER or raft.term != request.term:
-            why = "The leader has changed, and the command may or may not be skipped: try again."
+            reason = "The leader has changed, and the command may or may not be skipped: try again."
         elif request.index:
             if self.feed.feedable < request.index:
                 return
             self.admin_replies.answer(request.control, self.feed.fed, {"index": request.index})
         elif now_ns - request.stopped_ns < STOPPED_NS:
             return
-        elif self._running_place() != request.place:
-            why = "The command has just finished, and was not skipped."
+        elif self._running_position() != request.position:
+            reason = "The command has just finished, and was not skipped."
         else:
-            request.index = propose(slots.pack_skip_body(*request.place)) or 0
+            request.index = propose(slots.pack_skip_body(*request.position)) or 0
             if request.index:
                 return
-            why = "The leader cannot append to its log now: try again."
-        if why:
-            self.admin_replies.refuse(request.control, self.feed.fed, why)
+            reason = "The leader cannot append to its log now: try again."
+        if reason:
+            self.admin_replies.refuse(request.control, self.feed.fed, reason)
         if not request.index:
             self._signal(signal.SIGCONT)
-        elif why:  # Logic stays stopped: only the replay knows what has become of the entry.
+        elif reason:  # Logic stays stopped: only the replay knows what has become of the entry.
             self._restart = 0, "The leader changed during a skip: replaying the log again."
         self._request = None
 

@@ -16,56 +16,56 @@ from ...raft import Raft, Role
 STANDSTILL_NS = 10_000_000_000
 """This is far longer than an election, or a restart of all replicas, takes."""
 REMEDY = (
-    "A majority of the voters ({}) must be there with their logs: start those that have theirs. "
-    "Where too few have it, `leftfold restore` makes a new cluster of one."
+    "A majority of the voters ({}) must be up with their logs: start those that have theirs. "
+    "If too few do, `leftfold restore` creates a new cluster from one of them."
 )
 
 
 @define(eq=False)
 class Standstill:
-    """See the module docstring. `look` is called several times a second."""
+    """See the module docstring. `poll` is called several times a second."""
 
     raft: Raft
     report: Callable[[dict[str, Any]], None]
     _seen: tuple[int, int] | None = field(default=None, init=False)
     """The commit index and the leader, unchanged since `_since_ns`."""
     _since_ns: int = field(default=0, init=False)
-    _told: bool = field(default=False, init=False)
+    _is_reported: bool = field(default=False, init=False)
 
-    def look(self, now_ns: int) -> None:
+    def poll(self, now_ns: int) -> None:
         """Warn once if there has been no progress for STANDSTILL_NS, though there should be."""
         raft = self.raft
         seen = raft.commit, raft.leader_id
-        why = self._why()
-        if seen != self._seen or not why:
-            self._seen, self._since_ns, self._told = seen, now_ns, False
-        elif not self._told and now_ns - self._since_ns >= STANDSTILL_NS:
-            self._told = True
+        cause = self._cause()
+        if seen != self._seen or not cause:
+            self._seen, self._since_ns, self._is_reported = seen, now_ns, False
+        elif not self._is_reported and now_ns - self._since_ns >= STANDSTILL_NS:
+            self._is_reported = True
             voters = ", ".join(map(str, sorted(raft.membership.electors)))
-            self.report({"warning": f"{why} {REMEDY.format(voters)}"})
+            self.report({"warning": f"{cause} {REMEDY.format(voters)}"})
 
-    def _why(self) -> str:
+    def _cause(self) -> str:
         """Why progress is blocked, as far as this replica knows; empty if it is not."""
         raft = self.raft
         if raft.role is Role.LEADER:
-            lacking = self._lacking() if raft.commit < raft.log.last else []
-            return f"Nothing can be committed: {', '.join(lacking)}." if lacking else ""
+            unavailable = self._unavailable_voters() if raft.commit < raft.log.last else []
+            return f"Nothing can be committed: {', '.join(unavailable)}." if unavailable else ""
         if raft.waits_to_count:
             return (
-                "The disk of this replica was empty when it started, and it does not count before its leader, "
-                f"replica {raft.leader_id}, can commit without it."
+                "This replica started with an empty disk, and does not count toward the quorum "
+                f"until its leader, replica {raft.leader_id}, can commit without it."
             )
         leaderless = not raft.leader_id and raft.membership.electors and not raft.is_founding
         return "No leader is known here." if leaderless else ""
 
-    def _lacking(self) -> list[str]:
+    def _unavailable_voters(self) -> list[str]:
         """The voters that cannot help the leader to commit, each with the reason."""
         raft = self.raft
-        found: list[str] = []
+        voters: list[str] = []
         for id in sorted(raft.membership.electors - {raft.id}):
             progress = raft.progress[id]
             if not progress.is_heard(raft.config.election_ticks):
-                found.append(f"replica {id} is not heard")
+                voters.append(f"replica {id} is not responding")
             elif progress.repairing:
-                found.append(f"replica {id} has lost what was on its disk")
-        return found
+                voters.append(f"replica {id} has lost its data")
+        return voters

@@ -1,12 +1,12 @@
 """Replaces state that failed the replay check with a peer's snapshot, or stops the replica.
 
 Logic reports that its outputs are not the acknowledged ones (runtime/logic/replay_digests.py). The
-log is intact, so the replica still votes and acknowledges entries, but it serves nobody. Once it
+log is intact, so the replica still votes and acknowledges entries, but serves no clients. Once it
 has caught up, it asks all peers for a snapshot of its commit index or a later entry. A peer whose own
 replay is wrong stays silent. Any other one answers, takes such a snapshot, and sends it part by
 part. The journal checks and stores it, and the supervisor restarts the replica from it.
 
-If no peer answers for PATIENCE_NS, or there is none, the replica stops and says what to do. Any
+If no peer answers for PEER_TIMEOUT_NS, or there is none, the replica stops and says what to do. Any
 message may be lost: the request is repeated at each housekeeping.
 """
 
@@ -28,18 +28,18 @@ from ..protocol.transfer_slots import (
     pack_store_chunk,
 )
 from .journal_writes import JournalWrites
-from .peer_messages import LENT, PeerMessages
+from .peer_messages import FOR_REPAIR, PeerMessages
 from .snapshot_schedule import SnapshotSchedule
 
-PATIENCE_NS = 10_000_000_000
+PEER_TIMEOUT_NS = 10_000_000_000
 SOURCE_SILENT_NS = 2_000_000_000
 """After this time without a part, the transfer starts again with any peer."""
-TRANSFER_AGAIN_NS = 1_000_000_000
+TRANSFER_RETRY_NS = 1_000_000_000
 
 
 @define(eq=False)
 class StateRepair:
-    """Both sides: the replica that needs a snapshot, and the one that lends it."""
+    """Both sides: the replica that needs a snapshot, and the one that provides it."""
 
     raft: Raft
     peers: PeerMessages
@@ -74,14 +74,14 @@ class StateRepair:
         if self.raft.membership.members <= {self.raft.id}:
             raise OperatorError(self._remedy())
         self.through, self._answered_ns = self.raft.commit, now_ns
-        waits = "This replica serves nobody, and asks its peers for a snapshot."
-        self.report({"warning": f"{self.verdict.sentence} {waits}"})
+        action = "This replica is not serving clients, and is asking its peers for a snapshot."
+        self.report({"warning": f"{self.verdict.sentence} {action}"})
 
     def poll(self, now_ns: int) -> None:
         """Ask again. Raises OperatorError if no peer can help."""
         if not self.through or self._is_complete:
             return
-        if now_ns - self._answered_ns >= PATIENCE_NS:
+        if now_ns - self._answered_ns >= PEER_TIMEOUT_NS:
             raise OperatorError(self._remedy())
         if now_ns - self._stored_ns >= SOURCE_SILENT_NS:
             self._part = None
@@ -110,11 +110,11 @@ class StateRepair:
         raft, part = self.raft, self._part
         if self.journal.full:
             return
-        able = [
+        capable = [
             id for id, offer in self.peers.offers.items() if Rules(offer.rules).outputs_recorded
         ]
         offset = 0 if part is None else part.offset + len(part.chunk)
-        for peer in able:
+        for peer in capable:
             if part is None or part.source == peer:
                 self.peers.send_own(AskSnapshot(raft.id, peer, raft.term, self.through, offset))
 
@@ -123,7 +123,7 @@ class StateRepair:
             return
         self._answered_ns = now_ns
         if now_ns >= self._transfer_ns and self.raft.transfer(part.source):
-            self._transfer_ns = now_ns + TRANSFER_AGAIN_NS
+            self._transfer_ns = now_ns + TRANSFER_RETRY_NS
         last = self._part
         if last is None:
             is_next = part.offset == 0 and part.index >= self.through
@@ -144,36 +144,36 @@ class StateRepair:
             return verdict.sentence
         has_peers = len(self.raft.membership.members) > 1
         return (
-            f"{verdict.sentence} The replica has stopped rather than serve another state"
-            f"{', and no peer could repair it' * has_peers}. Nothing is lost: put back the "
+            f"{verdict.sentence} The replica has stopped rather than serve a different "
+            f"state{', and no peer could repair it' * has_peers}. Nothing is lost: put back the "
             "libraries, files and version of Python that the app ran with, and start it again; a "
             "clean stop then takes a snapshot, after which they may change. To continue with the "
             f"new results instead, start {'one replica' if has_peers else 'it'} with "
             f"--accept-difference {verdict.index}{', and the others as usual' * has_peers}."
         )
 
-    # The replica that lends its snapshot
+    # The replica that provides its snapshot
 
     def received(self, message: AskSnapshot | SnapshotPart, now_ns: int) -> None:
         """Take a peer's message."""
         if isinstance(message, SnapshotPart):
             self._take(message, now_ns)
         elif not self.verdict.is_wrong and message.source not in self._reading:
-            self._lend(message)
+            self._provide_snapshot(message)
 
-    def _lend(self, asked: AskSnapshot) -> None:
+    def _provide_snapshot(self, request: AskSnapshot) -> None:
         raft, snapshots = self.raft, self.snapshots
-        if self.is_verified and snapshots.taken >= asked.through:
-            self._reading.add(asked.source)
+        if self.is_verified and snapshots.taken >= request.through:
+            self._reading.add(request.source)
             size = raft.config.chunk_bytes_max
-            read = ReadChunk(asked.source | LENT, snapshots.taken, asked.offset, size)
+            read = ReadChunk(request.source | FOR_REPAIR, snapshots.taken, request.offset, size)
             self.journal.write(pack_read_chunk(read))
             return
-        if self.is_verified and raft.applied_index >= asked.through and not snapshots.busy:
-            if snapshots.last_requested >= asked.through:
+        if self.is_verified and raft.applied_index >= request.through and not snapshots.busy:
+            if snapshots.last_requested >= request.through:
                 return  # That snapshot has failed.
             snapshots.want(slots.BY_SCHEDULE)
-        self.peers.send_own(SnapshotPart(raft.id, asked.source, raft.term))
+        self.peers.send_own(SnapshotPart(raft.id, request.source, raft.term))
 
     def part_read(self, peer: int, index: int, offset: int, chunk: bytes) -> None:
         """The journal has read a part for a peer."""

@@ -18,7 +18,7 @@ from ...actors.protocol.build_record import BuildRecord
 from ...raft import Raft
 from ..protocol.build_names import Build
 from ..protocol.build_offer import BuildOffer
-from ..protocol.build_slots import BuildInForce
+from ..protocol.build_slots import ActiveBuild
 
 DIFFERENT_NS = 10_000_000_000
 """How long the voters may offer different builds before the leader reports it; enough for a rolling
@@ -35,13 +35,13 @@ class Upgrades:
     offers: Mapping[int, BuildOffer]
     """What the linked replicas offer (peer_messages.py)."""
     report: Callable[[dict[str, Any]], None]
-    in_force: BuildInForce = field(factory=BuildInForce, init=False)
+    active: ActiveBuild = field(factory=ActiveBuild, init=False)
     """The active build, as last reported by logic."""
     proposed: int = field(default=0, init=False)
     """The last entry of this leader that may change the build: an UPGRADE, or the start of its term.
-    Until logic has applied it, `in_force` may be out of date."""
+    Until logic has applied it, `active` may be out of date."""
     _different_since_ns: int = field(default=0, init=False)
-    _told: bool = field(default=False, init=False)
+    _is_reported: bool = field(default=False, init=False)
 
     def record(self, rules: int) -> bytes:
         """The record of the offered build, with these rules."""
@@ -56,77 +56,87 @@ class Upgrades:
 
     def at_term_start(self, *, is_alone: bool) -> bytes | None:
         """The body of the entry that starts a term, if that activates the offered build."""
-        rules = self._rules_of_all()
+        rules = self._common_version()
         if rules is None:
             return None
         return self.record(rules) if is_alone or self._is_wanted(rules) else None
 
     def _is_wanted(self, rules: int) -> bool:
         """Whether the offered build, its data files or a newer cluster version needs activating."""
-        in_force = self.in_force
-        if any(map(self.offered.is_called, (in_force.withdrawn, in_force.refused))):
+        current = self.active
+        if any(map(self.offered.is_called, (current.withdrawn, current.refused))):
             return False
-        active, offered = Build.read(in_force.names), Build.read(self.offered.names)
+        active, offered = Build.read(current.names), Build.read(self.offered.names)
         data = {offer.build.data for offer in self.offers_of_voters().values()}
         has_new_data = data == {offered.data} and offered.data != active.data
-        return not active.is_surely(offered) or has_new_data or rules > in_force.rules
+        return not active.strictly_matches(offered) or has_new_data or rules > current.rules
 
     def due(self, now_ns: int) -> bytes | None:
         """The body of the UPGRADE entry that the leader has to propose now, or None."""
         if self.proposed > self.raft.applied_index:
             return None
-        rules = self._rules_of_all()
+        rules = self._common_version()
         if rules is None:
-            self._tell_differences(now_ns)
+            self._report_differences(now_ns)
             return None
-        self._different_since_ns, self._told = 0, False
+        self._different_since_ns, self._is_reported = 0, False
         return self.record(rules) if self._is_wanted(rules) else None
 
     def refusal(self, *, back: bool) -> str:
         """Why an operator cannot change the build now; empty if the change is allowed."""
         if self.proposed > self.raft.applied_index:
             return "Another build may be taking effect just now: try again in a moment."
-        if back and not self.in_force.has_previous:
-            return "The log has no build before this one whose sources it keeps: start all replicas with the old code."
+        if back and not self.active.has_previous:
+            return (
+                "The log does not have the sources of an earlier build: start all replicas with "
+                "the old code."
+            )
         if back:
-            return self.in_force.no_way_back
-        if self._rules_of_all() is None:
+            return self.active.no_way_back
+        if self._common_version() is None:
             return f"The voters do not offer the same build: {self._differences()}."
         return ""
 
     def now(self) -> bytes:
         """The body of an UPGRADE entry with the offered build, which all voters offer."""
-        return self.record(self._rules_of_all() or self.offered.rules)
+        return self.record(self._common_version() or self.offered.rules)
 
-    def _rules_of_all(self) -> int | None:
+    def _common_version(self) -> int | None:
         """The newest cluster version that all voters support, if they offer the same build."""
         offers = self.offers_of_voters()
         own = offers[self.raft.id]
-        if any(not one.rules or not one.build.is_surely(own.build) for one in offers.values()):
+        if any(
+            not offer.rules or not offer.build.strictly_matches(own.build)
+            for offer in offers.values()
+        ):
             return None
-        return min(one.rules for one in offers.values())
+        return min(offer.rules for offer in offers.values())
 
-    def _tell_differences(self, now_ns: int) -> None:
+    def _report_differences(self, now_ns: int) -> None:
         """Report once if voters keep offering a build other than the active one."""
         offers = self.offers_of_voters().values()
-        builds = [one.build for one in offers if one.build]
-        in_force = Build.read(self.in_force.names) or builds[0]
-        if all(build.is_surely(in_force) for build in builds):
-            self._different_since_ns = 0  # One is away, or older than the builds in the log.
+        builds = [offer.build for offer in offers if offer.build]
+        current = Build.read(self.active.names) or builds[0]
+        if all(build.strictly_matches(current) for build in builds):
+            self._different_since_ns = (
+                0  # A voter is unreachable, or older than the builds in the log.
+            )
         elif not self._different_since_ns:
             self._different_since_ns = now_ns
-        elif not self._told and now_ns - self._different_since_ns >= DIFFERENT_NS:
-            self._told = True
+        elif not self._is_reported and now_ns - self._different_since_ns >= DIFFERENT_NS:
+            self._is_reported = True
             self.report(
                 {
-                    "notice": f"Build {in_force} of the app stays active until all voters are started with the same "
-                    f"other one: {self._differences()}."
+                    "notice": (
+                        f"Build {current} of the app stays active until all voters are started "
+                        f"with the same new one: {self._differences()}."
+                    )
                 }
             )
 
     def _differences(self) -> str:
         offers = self.offers_of_voters()
         return ", ".join(
-            f"replica {id} {f'has build {one.build}' if one.build else 'is away'}"
-            for id, one in offers.items()
+            f"replica {id} {f'has build {offer.build}' if offer.build else 'is unreachable'}"
+            for id, offer in offers.items()
         )

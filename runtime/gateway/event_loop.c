@@ -30,7 +30,7 @@ static int park_ms(const struct loop *loop)
 static void note_busy(struct loop *loop, uint64_t bytes)
 {
     if (bytes)
-        loop->busy_ns = bytes <= loop->little_bytes ? loop->now_ns : 0;
+        loop->busy_ns = bytes <= loop->spin_bytes_max ? loop->now_ns : 0;
 }
 
 /* Whether to poll again instead of sleeping. */

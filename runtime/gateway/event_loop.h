@@ -34,7 +34,7 @@ struct loop {
     uint64_t frame_bytes;            /* the longest frame, padded: the least room to read clients */
     uint64_t claim_bytes_max, deliver_bytes_max;
     uint64_t spin_ns;                   /* how long to poll after the last work before sleeping, */
-    uint64_t little_bytes;              /* if that work was at most this many bytes */
+    uint64_t spin_bytes_max;              /* if that work was at most this many bytes */
     /* Set when a link gets a forwarder. Its socket is watched as WATCH_LINK plus its index here. */
     struct forwarder *forwarders[LOOP_LINKS_MAX];
     /* Set by the caller before each call. */
@@ -46,7 +46,7 @@ struct loop {
     /* Set by the loop. */
     uint32_t paused;         /* `ingress` is full, so clients are not read */
     uint64_t now_ns;         /* the time of the last iteration */
-    uint64_t busy_ns;        /* the time of the last work of at most `little_bytes` */
+    uint64_t busy_ns;        /* the time of the last work of at most `spin_bytes_max` */
     uint64_t turns, pauses;  /* totals */
 };
 

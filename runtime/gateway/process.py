@@ -31,11 +31,11 @@ from attrs import Factory, define, field, frozen
 
 from ...shm import Consumer, Counters, Histogram, Producer, Waiter
 from .._native import ffi, lib
-from ..metrics.definitions import COUNTED
+from ..metrics.definitions import GATEWAY_COUNTERS
 from ..protocol import slots
 from ..replica.clock import Clock
 from ..replica.config import GatewayLimits, require_tokens
-from ..replica.placement import LITTLE_BYTES
+from ..replica.placement import SPIN_BATCH_BYTES_MAX
 from ..replica.shm_functions import SHM_TABLE
 from ..replica.token_file import unnamed
 from .python_sockets import PythonSockets
@@ -188,7 +188,7 @@ class Gateway:
         loop.frame_bytes = frame_bytes
         loop.claim_bytes_max = min(CLAIM_BYTES_MAX, self.ingress.run_bytes_max)
         loop.deliver_bytes_max = DELIVER_BYTES_MAX
-        loop.spin_ns, loop.little_bytes = self.spin_ns, LITTLE_BYTES
+        loop.spin_ns, loop.spin_bytes_max = self.spin_ns, SPIN_BATCH_BYTES_MAX
         return loop
 
     def drain(self) -> None:
@@ -343,7 +343,7 @@ class Gateway:
             self.peers.contexts = certificates.peers
 
     def _publish(self, counters: Counters) -> None:
-        for name in COUNTED:
+        for name in GATEWAY_COUNTERS:
             counters.counters[name].set(getattr(self._report, name))
         if self.peers is not None:
             for name, count in self.peers.counts().items():

@@ -15,7 +15,7 @@
 enum { BLOCK_BYTES = 4096 }; /* as in records.py */
 
 /* Write all parts, usually in one system call, as Python does. Returns 0 or an errno. */
-static int write_whole(int file, struct iovec *parts, int count, uint64_t offset)
+static int write_all(int file, struct iovec *parts, int count, uint64_t offset)
 {
     while (count) {
         ssize_t written = pwritev2(file, parts, count, (off_t)offset, 0);
@@ -42,14 +42,14 @@ static int write_record(struct batch *b, struct record_header *header, const uin
 {
     if (!b->blocks) {
         struct iovec parts[] = {{header, sizeof *header}, {(void *)run, header->body_bytes}};
-        return write_whole(b->file, parts, 2, b->offset);
+        return write_all(b->file, parts, 2, b->offset);
     }
     size_t before = b->offset % BLOCK_BYTES, used = before + sizeof *header + header->body_bytes;
     struct iovec blocks = {b->blocks, used + -used % BLOCK_BYTES};
     memcpy(b->blocks + before, header, sizeof *header);
     memcpy(b->blocks + before + sizeof *header, run, header->body_bytes);
     memset(b->blocks + used, 0, blocks.iov_len - used);
-    int error = write_whole(b->file, &blocks, 1, b->offset - before);
+    int error = write_all(b->file, &blocks, 1, b->offset - before);
     if (!error && used > BLOCK_BYTES)
         memcpy(b->blocks, b->blocks + used - used % BLOCK_BYTES, used % BLOCK_BYTES);
     return error;
@@ -85,12 +85,12 @@ static void count(const struct batch *b, uint64_t bytes, uint64_t write_ns, uint
 
 int64_t batch_take(struct batch *b)
 {
-    uint64_t found = b->calls->peek_upto(b->persist, UINT64_MAX);
-    uint64_t bytes = (uint32_t)found; /* UINT32_MAX after an error */
-    if (!found || bytes > b->bytes_max || b->place_count == BATCH_PLACES ||
+    uint64_t peeked = b->calls->peek_upto(b->persist, UINT64_MAX);
+    uint64_t bytes = (uint32_t)peeked; /* UINT32_MAX after an error */
+    if (!peeked || bytes > b->bytes_max || b->place_count == BATCH_PLACES ||
         RECORD_HEADER_BYTES + bytes > b->end - b->offset)
         return 0;
-    const uint8_t *run = b->calls->data(b->persist) + (found >> 32);
+    const uint8_t *run = b->calls->data(b->persist) + (peeked >> 32);
     struct wire_fold fold = {
         .run = run, .run_bytes = bytes, .last = b->last, .last_term = b->last_term};
     if (!wire_fold(&fold) || (fold.hard_states ? fold.commit : b->commit) > fold.last) /* I6 */

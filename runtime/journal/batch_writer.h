@@ -1,9 +1,8 @@
 /* batch_writer: the journal's main loop in C, for the common case.
  *
- * It takes a batch of entries from the ring `persist`, writes it to disk, syncs it, reports it on
- * the ring `persisted`, and sleeps until the next. A batch is ordinary if it is short, continues
- * the log in its last term (wire_fold) and fits into the segment. Any other batch stays in the
- * ring, and the function returns, so that Python handles it.
+ * It takes a batch of entries from the ring `persist`, writes it to disk, syncs it, reports it on the ring `persisted`,
+ * and sleeps until the next. A batch qualifies if it is short, continues the log in its last term (wire_fold) and fits
+ * into the segment. Any other batch stays in the ring, and the function returns, so that Python handles it.
  *
  * A batch becomes one record (records.h). Header and body are written by one system call, and then
  * synced. Only then are the bytes in `persist` released and PERSISTED sent (I4). A failed write or
@@ -25,7 +24,7 @@ struct batch {
     const struct shm_calls *calls;
     struct ring_end *persist, *persisted;
     struct doorbell *bell;                             /* the journal's own doorbell */
-    uint64_t bytes_max;                                /* a longer batch is not ordinary */
+    uint64_t bytes_max;                                /* a longer batch does not qualify */
     uint64_t *write_ns, *fsync_ns, *batch_bytes;       /* histograms, or NULL for no metrics */
     uint64_t *batches, *bytes, *syncs, *durable_index; /* counters, updated with the histograms */
     /* The segment: its file and crc seed, the offset of the next record, and the file's size. */
@@ -48,8 +47,8 @@ struct batch {
     uint32_t failed_sync;             /* 1 if the sync failed and not the write */
 };
 
-/* Write one batch. Returns the bytes taken from `persist`, 0 if there is no ordinary batch, a
- * negative errno, or BATCH_BROKEN if a ring returned an error. */
+/* Write one batch. Returns the bytes taken from `persist`, 0 if there is no batch that qualifies, a negative errno, or
+ * BATCH_BROKEN if a ring returned an error. */
 int64_t batch_take(struct batch *batch);
 
 /* batch_run returns after the batch that reaches one of the first three. */

@@ -34,7 +34,7 @@ COUNTERS = ("batches", "bytes", "syncs", "durable_index")
 
 @define(eq=False)
 class BatchWriter:
-    """Writes ordinary batches from `persist` to the journal, and sends PERSISTED."""
+    """Writes common-case batches from `persist` to the journal, and sends PERSISTED."""
 
     journal: Journal
     persist: Consumer
@@ -75,19 +75,20 @@ class BatchWriter:
         self._batch.bell = ffi.cast("struct doorbell *", bell.handle)
 
     def take(self, persist_bytes: int) -> int:
-        """Write one ordinary batch. Return its size, or 0 if there is none. Raises JournalFailed.
+        """Write one common-case batch. Return its size, or 0 if there is none. Raises
+        JournalFailed.
 
         `persist_bytes` is the number of bytes taken from `persist` before.
         """
         if not self._copy_in(persist_bytes):
             return 0
-        answer: int = lib.batch_take(self._batch)
-        return self._copy_back(persist_bytes, answer)
+        result: int = lib.batch_take(self._batch)
+        return self._copy_back(persist_bytes, result)
 
     def wait(
         self, persist_bytes: int, bytes_max: int, until_ns: int, spin_ns: int, timeout_ns: int
     ) -> int:
-        """Sleep, and write ordinary batches as they come, until there is other work.
+        """Sleep, and write common-case batches as they come, until there is other work.
 
         It also returns after a batch that ends at `until_ns` or later, after `bytes_max` bytes, or
         when more of the files must be prepared. Return the bytes written, or -1 if C could not even
@@ -99,13 +100,13 @@ class BatchWriter:
         limits.offset = self.journal.ahead_at
         limits.persist_bytes = persist_bytes + bytes_max
         limits.until_ns = until_ns
-        answer: int = lib.batch_run(self._batch, limits, spin_ns, timeout_ns)
-        if answer == lib.BATCH_BELL:  # The next wait in Python raises the error.
+        result: int = lib.batch_run(self._batch, limits, spin_ns, timeout_ns)
+        if result == lib.BATCH_BELL:  # The next wait in Python raises the error.
             return self._copy_back(persist_bytes, 0) or -1
-        return self._copy_back(persist_bytes, answer)
+        return self._copy_back(persist_bytes, result)
 
     def _copy_in(self, persist_bytes: int) -> bool:
-        """Copy the journal's state to C. Return False if no batch can be ordinary now."""
+        """Copy the journal's state to C. Return False if no batch can take the fast path now."""
         journal = self.journal
         log_index, current, batch = journal.log_index, journal.current, self._batch
         place_at = log_index.place_at(current.header.segment_id)
@@ -122,7 +123,7 @@ class BatchWriter:
         batch.commit, batch.persist_bytes = log_index.commit, persist_bytes
         return True
 
-    def _copy_back(self, persist_bytes: int, answer: int) -> int:
+    def _copy_back(self, persist_bytes: int, result: int) -> int:
         """Copy the state from C to the journal. Return the number of bytes that C wrote."""
         batch, log_index = self._batch, self.journal.log_index
         taken: int = batch.persist_bytes - persist_bytes
@@ -136,13 +137,13 @@ class BatchWriter:
                 log_index.place(batch.place_indexes[at], segment, batch.place_offsets[at])
             self.journal.was_written(batch.offset)
             self.synced_at_ns, self.sent = batch.synced_at_ns, bool(batch.sent)
-        if answer < 0:
-            self._fail(-answer)
+        if result < 0:
+            self._fail(-result)
         return taken
 
     def _fail(self, error: int) -> None:
         assert error != -lib.BATCH_BROKEN, "a ring refused"
-        path, wrong = self.journal.current.path, OSError(error, os.strerror(error))
+        path, cause = self.journal.current.path, OSError(error, os.strerror(error))
         if self._batch.failed_sync:
-            raise failed(path, FSYNC_FAILED, "sync", wrong)
-        raise failed(path, OTHER_FAILURE, "write to", wrong)
+            raise failed(path, FSYNC_FAILED, "sync", cause)
+        raise failed(path, OTHER_FAILURE, "write to", cause)

@@ -84,21 +84,21 @@ __attribute__((target("pclmul"))) static uint32_t divide_folded(uint32_t crc, co
     return divide(0, left, sizeof left);
 }
 
-static int folds(void) { return __builtin_cpu_supports("pclmul"); }
+static int can_fold(void) { return __builtin_cpu_supports("pclmul"); }
 #else
 enum { FOLDED_BYTES = 64 };
 static uint32_t divide_folded(uint32_t crc, const uint8_t *bytes, uint64_t size)
 {
     return divide(crc, bytes, size);
 }
-static int folds(void) { return 0; }
+static int can_fold(void) { return 0; }
 #endif
 
 uint32_t crc32_of(uint32_t crc, const uint8_t *bytes, uint64_t size)
 {
     crc = ~crc;
     uint64_t folded = size - size % FOLDED_BYTES;
-    if (folded && folds()) {
+    if (folded && can_fold()) {
         crc = divide_folded(crc, bytes, folded);
         bytes += folded;
         size -= folded;

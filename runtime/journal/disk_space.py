@@ -25,7 +25,7 @@ MIB = 1024 * 1024
 RESERVE_BYTES_MAX = 256 * MIB
 RESERVE_SHARE = 20
 """By default a twentieth of the file system stays free, or 256 MiB if that is less."""
-AGAIN_SHARE = 4
+HYSTERESIS_SHARE = 4
 SEGMENTS_MIN = 4
 
 
@@ -34,17 +34,17 @@ class DiskLimits:
     """The operator's limits. By default the replica may use all of the disk but the reserve."""
 
     disk_bytes_max: int = 0
-    """The most space for journal and snapshots together; 0: no limit."""
+    """The maximum space for journal and snapshots together; 0: no limit."""
     disk_reserve_bytes: int | None = None
     """The space that must stay free on their file system; None: see RESERVE_SHARE."""
 
     def check(self, segment_bytes: int) -> None:
         """Raise OperatorError if the limit is too small for a log with such segments."""
-        least = SEGMENTS_MIN * segment_bytes
-        if 0 < self.disk_bytes_max < least:
+        minimum = SEGMENTS_MIN * segment_bytes
+        if 0 < self.disk_bytes_max < minimum:
             raise OperatorError(
                 f"A limit of {self.disk_bytes_max} bytes on disk is too small for segments of "
-                f"{segment_bytes} bytes: allow at least {least} bytes."
+                f"{segment_bytes} bytes: allow at least {minimum} bytes."
             )
 
 
@@ -59,39 +59,39 @@ class DiskUse:
 
 @define
 class DiskSpace:
-    """The state of the disk space. The journal calls `look()` about once a second."""
+    """The state of the disk space. The journal calls `poll()` about once a second."""
 
     directory: Path
     limits: DiskLimits
     use: Callable[[], DiskUse]
     statvfs: Callable[[Path], os.statvfs_result] = os.statvfs
     low: bool = field(default=False, init=False)
-    sentence: str = field(default="", init=False)
+    message: str = field(default="", init=False)
     """Why space is low, for the clients whose commands are refused."""
 
-    def look(self) -> bool:
+    def poll(self) -> bool:
         """Check the disk. Return whether `low` has changed."""
-        found, use = self.statvfs(self.directory), self.use()
-        free = found.f_bavail * found.f_frsize
+        stats, use = self.statvfs(self.directory), self.use()
+        free = stats.f_bavail * stats.f_frsize
         reserve = self.limits.disk_reserve_bytes
         if reserve is None:
-            reserve = min(RESERVE_BYTES_MAX, found.f_blocks * found.f_frsize // RESERVE_SHARE)
-        most = self.limits.disk_bytes_max
-        margin = reserve // AGAIN_SHARE if self.low else 0
-        wanted = reserve + margin + use.next_bytes
-        sentence = ""
-        if free < wanted:
-            sentence = (
-                f"The disk is nearly full: {free // MIB} MiB are free in {self.directory}, and "
-                f"{-(-wanted // MIB)} MiB must be. Free some space there; commands are taken again "
-                "as soon as there is room."
+            reserve = min(RESERVE_BYTES_MAX, stats.f_blocks * stats.f_frsize // RESERVE_SHARE)
+        limit = self.limits.disk_bytes_max
+        margin = reserve // HYSTERESIS_SHARE if self.low else 0
+        required = reserve + margin + use.next_bytes
+        message = ""
+        if free < required:
+            message = (
+                f"The disk is nearly full: {free // MIB} MiB are free in {self.directory}, but "
+                f"{-(-required // MIB)} MiB are required. Free some space there; commands are "
+                "accepted again as soon as there is room."
             )
-        elif most and use.used_bytes + use.next_bytes > most - (most // 16 if self.low else 0):
-            sentence = (
-                f"Journal and snapshots in {self.directory} take {use.used_bytes // MIB} MiB of "
-                f"the {most // MIB} MiB that they may. Commands are taken again when snapshots "
+        elif limit and use.used_bytes + use.next_bytes > limit - (limit // 16 if self.low else 0):
+            message = (
+                f"Journal and snapshots in {self.directory} use {use.used_bytes // MIB} MiB of "
+                f"their limit of {limit // MIB} MiB. Commands are accepted again when snapshots "
                 "have shortened the log, or with a higher limit."
             )
-        changed = bool(sentence) != self.low
-        self.low, self.sentence = bool(sentence), sentence
+        changed = bool(message) != self.low
+        self.low, self.message = bool(message), message
         return changed

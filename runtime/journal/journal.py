@@ -87,7 +87,7 @@ class Owner(Protocol):
 
 
 @frozen
-class Closed:
+class ClosedSegment:
     """A segment that is complete."""
 
     header: SegmentHeader
@@ -104,7 +104,7 @@ class Journal:
     segment_bytes: int
     disk: Disk
     log_index: LogIndex = field(factory=LogIndex, init=False)
-    closed: dict[int, Closed] = field(factory=dict[int, Closed], init=False)
+    closed: dict[int, ClosedSegment] = field(factory=dict[int, ClosedSegment], init=False)
     current: Segment = field(init=False)
     spare: Spare = field(init=False)
     reader: Reader = field(init=False)
@@ -151,7 +151,7 @@ class Journal:
         cls,
         directory: Path,
         owner: Owner,
-        behind: SnapshotHeader,
+        snapshot: SnapshotHeader,
         *,
         segment_bytes: int = SEGMENT_BYTES,
         disk: Disk | None = None,
@@ -161,7 +161,7 @@ class Journal:
         Raises the same errors as `open`.
         """
         journal = cls(directory, owner, segment_bytes, disk or Disk())
-        return journal._opening(lambda: journal._create(behind))
+        return journal._opening(lambda: journal._create(snapshot))
 
     def _opening(self, step: Callable[[], None]) -> "Journal":
         directory = self.directory
@@ -185,10 +185,10 @@ class Journal:
     def recovered(self) -> slots.Recovered:
         """A summary of the journal, for consensus."""
         self._settle_time()
-        found = self.log_index.recovered()
+        summary = self.log_index.recovered()
         if self.note is None:
-            return found
-        return evolve(found, damage=(self.note.last, self.note.last_term))
+            return summary
+        return evolve(summary, damage=(self.note.last, self.note.last_term))
 
     @property
     def segments(self) -> int:
@@ -198,7 +198,7 @@ class Journal:
     @property
     def file_bytes(self) -> int:
         """The size of the segments on disk, without the spare."""
-        closed = sum(one.extent.end for one in self.closed.values())
+        closed = sum(segment.extent.end for segment in self.closed.values())
         return closed + self.current.size
 
     # Writing
@@ -342,7 +342,7 @@ class Journal:
         self._remove(released)
         return len(released)
 
-    def restart_behind(self, snapshot: SnapshotHeader) -> None:
+    def restart_after(self, snapshot: SnapshotHeader) -> None:
         """Drop all entries, and continue the log after a snapshot that was received.
 
         Term and vote stay. The new segment is durable before the old ones are removed.
@@ -350,11 +350,11 @@ class Journal:
         self.reader.close()
         old = self.current
         self.log_index.restart(snapshot.index, snapshot.term, snapshot.time_ns)
-        self._start_segment(old.header.segment_id + 1, old.offset, [], anew=1)
+        self._start_segment(old.header.segment_id + 1, old.offset, [], restarts_log=1)
         self._close_segment(old)
-        remains = [closed.extent.path for _, closed in sorted(self.closed.items())]
+        obsolete = [closed.extent.path for _, closed in sorted(self.closed.items())]
         self.closed.clear()
-        self._remove(remains)
+        self._remove(obsolete)
 
     def _remove(self, paths: Sequence[Path]) -> None:
         for path in paths:
@@ -366,8 +366,8 @@ class Journal:
     def __attrs_post_init__(self) -> None:
         self.spare = Spare(self.directory / SPARE_NAME, self.segment_bytes, self.disk)
         self.reader = Reader(self.log_index, self._extent_of)
-        nobody = SegmentHeader(bytes(16), 0, 0, 0, 0, 0, 0, bytes(SALT_BYTES))
-        self.current = Segment(self.directory, -1, nobody, 0, self.disk)
+        placeholder = SegmentHeader(bytes(16), 0, 0, 0, 0, 0, 0, bytes(SALT_BYTES))
+        self.current = Segment(self.directory, -1, placeholder, 0, self.disk)
 
     def _index(self, run: Sequence[Buffer], header: SegmentHeader, seed: int, offset: int) -> bytes:
         """Add a batch at `offset` to the index, and return its record header."""
@@ -387,14 +387,14 @@ class Journal:
         self._close_segment(old)
 
     def _close_segment(self, old: Segment) -> None:
-        self.closed[old.header.segment_id] = Closed(
+        self.closed[old.header.segment_id] = ClosedSegment(
             old.header, Extent(old.path, old.seed, old.offset)
         )
         old.cut()
         old.close()
 
     def _start_segment(
-        self, segment_id: int, sealed: int, run: Sequence[Buffer], anew: int = 0
+        self, segment_id: int, sealed: int, run: Sequence[Buffer], restarts_log: int = 0
     ) -> None:
         """Begin a new segment. It repeats term, vote and commit, so that older segments can be
         removed."""
@@ -409,7 +409,7 @@ class Journal:
             log_index.last_time_ns or 0,
             sealed,
             os.urandom(SALT_BYTES),
-            anew,
+            restarts_log,
         )
         body = [log_index.hard_state_slot(), *run]
         record = self._index(body, header, header.seed, BLOCK_BYTES)
@@ -436,15 +436,15 @@ class Journal:
 
     # Recovery
 
-    def _create(self, behind: SnapshotHeader) -> None:
+    def _create(self, snapshot: SnapshotHeader) -> None:
         assert not list_segments(self.directory), "there is a log already"
-        self.log_index.term = behind.term
-        self.log_index.restart(behind.index, behind.term, behind.time_ns)
+        self.log_index.term = snapshot.term
+        self.log_index.restart(snapshot.index, snapshot.term, snapshot.time_ns)
         self._start_segment(1, 0, [])
 
     def _open(self, covered: SnapshotHeader | None, *, founding: bool) -> None:
-        found = list_segments(self.directory)
-        if not found:
+        segments = list_segments(self.directory)
+        if not segments:
             if covered is not None:
                 raise LostJournal(
                     f"{self.directory} holds no journal, but there is a snapshot of entry "
@@ -460,23 +460,23 @@ class Journal:
         self.disk.sync_directory(
             self.directory
         )  # An earlier process may have died between a rename and the sync of the directory.
-        headers = [self._header_of(segment_id, path) for segment_id, path in found]
-        start = max((at for at, header in enumerate(headers) if header.anew), default=0)
-        remains, found, headers = found[:start], found[start:], headers[start:]
+        headers = [self._header_of(segment_id, path) for segment_id, path in segments]
+        start = max((at for at, header in enumerate(headers) if header.restarts_log), default=0)
+        obsolete, segments, headers = segments[:start], segments[start:], headers[start:]
         self._refuse_gap(headers[0], covered)
         self.log_index.begin(headers[0].first, headers[0].last_term, headers[0].last_time_ns)
         self.note = Note.read(self.directory)
         try:
-            for (_, path), header, following in zip(found, headers, headers[1:], strict=False):
+            for (_, path), header, following in zip(segments, headers, headers[1:], strict=False):
                 self._recover_segment(path, header, following.sealed)
-            self._recover_end(found[-1][1], headers[-1], covered)
+            self._recover_end(segments[-1][1], headers[-1], covered)
         except CorruptJournal as damage:
             self._salvage(
                 damage,
-                [(path, header) for (_, path), header in zip(found, headers, strict=True)],
+                [(path, header) for (_, path), header in zip(segments, headers, strict=True)],
                 covered,
             )
-        self._remove([path for _, path in remains])
+        self._remove([path for _, path in obsolete])
         if covered is not None:
             self._continue_from(covered)
         if self.note is not None:
@@ -492,26 +492,26 @@ class Journal:
         log_index = LogIndex()
         first = segments[0][1]
         log_index.begin(first.first, first.last_term, first.last_time_ns)
-        found = salvage(segments, log_index)
+        salvaged = salvage(segments, log_index)
         configured = [body for _, body in log_index.configurations]
         members = (configured or [covered.membership if covered else b""])[-1]
-        note = self.note if found.note is None else found.note.with_older(self.note)
+        note = self.note if salvaged.note is None else salvaged.note.with_older(self.note)
         if note is None or not self._has_peers(members):
             raise damage
         self.note = note
         self.note.write(self.directory)
-        self._remove([path for path, _ in reversed(segments[found.at + 1 :])])
+        self._remove([path for path, _ in reversed(segments[salvaged.at + 1 :])])
         log_index.term, log_index.voted_for = self.note.term, self.note.voted_for
         self.log_index = log_index
         self.reader = Reader(log_index, self._extent_of)
         self.closed = {
-            header.segment_id: Closed(header, Extent(path, header.seed, following.sealed))
-            for (path, header), (_, following) in pairwise(segments[: found.at + 1])
+            header.segment_id: ClosedSegment(header, Extent(path, header.seed, following.sealed))
+            for (path, header), (_, following) in pairwise(segments[: salvaged.at + 1])
         }
-        path, header = segments[found.at]
+        path, header = segments[salvaged.at]
         file = os.open(path, os.O_RDWR | os.O_CLOEXEC)
         size = os.fstat(file).st_size
-        self.current = Segment(path, file, header, size, self.disk, offset=found.end)
+        self.current = Segment(path, file, header, size, self.disk, offset=salvaged.end)
         self.current.sync()
         self._roll([])
         self.mark()
@@ -540,7 +540,7 @@ class Journal:
         through = covered.index if covered else 0
         if oldest.first <= through + 1:
             return
-        serves = (
+        coverage = (
             f"the usable snapshot ends with entry {through}"
             if covered
             else ("there is no usable snapshot")
@@ -549,7 +549,7 @@ class Journal:
             self.directory / segment_name(oldest.segment_id - 1),
             0,
             f"entries {through + 1} to {oldest.first - 1} are missing: the log begins with entry "
-            f"{oldest.first}, and {serves}",
+            f"{oldest.first}, and {coverage}",
         )
 
     def _continue_from(self, covered: SnapshotHeader) -> None:
@@ -564,7 +564,7 @@ class Journal:
                     f"entry {covered.index} has term {term} in the log, and term {covered.term} in "
                     "the snapshot that this replica took of it",
                 )
-            self.restart_behind(covered)
+            self.restart_after(covered)
         log_index.commit = max(log_index.commit, covered.index)
 
     def _header_of(self, segment_id: int, path: Path) -> SegmentHeader:
@@ -577,7 +577,7 @@ class Journal:
         _, rest = self._scan(path, header, sealed)
         for record in rest:
             self._fold(path, header, record)
-        self.closed[header.segment_id] = Closed(header, Extent(path, header.seed, sealed))
+        self.closed[header.segment_id] = ClosedSegment(header, Extent(path, header.seed, sealed))
 
     def _recover_end(
         self, path: Path, header: SegmentHeader, covered: SnapshotHeader | None
@@ -602,7 +602,7 @@ class Journal:
             missing = path.with_name(segment_name(header.segment_id + 1))
             raise CorruptJournal(missing, 0, "it is missing, and with it the newest term and vote")
         if scan.verdict == TORN:
-            self.torn = f"{path} at offset {scan.bad_offset}: {scan.why}; the batch was cut"
+            self.torn = f"{path} at offset {scan.bad_offset}: {scan.why}; the batch was dropped"
         file = os.open(path, os.O_RDWR | os.O_CLOEXEC)
         size = os.fstat(file).st_size
         end = scan.synced
@@ -647,8 +647,8 @@ class Journal:
         try:
             self.log_index.fold(record.body, header.segment_id, record.offset)
             self.log_index.check()
-        except Inconsistent as wrong:
-            raise CorruptJournal(path, record.offset, str(wrong)) from None
+        except Inconsistent as error:
+            raise CorruptJournal(path, record.offset, str(error)) from None
         if (self.log_index.last, self.log_index.last_term) != (record.last, record.last_term):
             why = f"the log should end with entry {record.last} of term {record.last_term} here"
             raise CorruptJournal(path, record.offset, why)

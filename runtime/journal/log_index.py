@@ -102,7 +102,7 @@ class LogIndex:
 
         Return the index of its first ENTRY, or 0 if it has none. Raises Inconsistent.
         """
-        first_index = self.fold_ordinary(run, segment, offset)
+        first_index = self.fold_common_case(run, segment, offset)
         if first_index is not None:
             return first_index
         first_index, at, end = 0, 0, len(run)
@@ -141,7 +141,7 @@ class LogIndex:
             at += (length + 7) & ~7
         return first_index
 
-    def fold_ordinary(self, run: memoryview, segment: int, offset: int) -> int | None:
+    def fold_common_case(self, run: memoryview, segment: int, offset: int) -> int | None:
         """Like `fold`, but in a single C call, for the common case.
 
         That is a run of hard states and of entries that continue the log in its last term. Return
@@ -174,7 +174,7 @@ class LogIndex:
     def check(self) -> None:
         """Check the index after a batch. Raises Inconsistent."""
         if self.commit > self.last:
-            raise Inconsistent(f"commit {self.commit} passes the last index {self.last}")  # I6
+            raise Inconsistent(f"commit {self.commit} exceeds the last index {self.last}")  # I6
 
     def _append(self, index: int, term: int, time_ns: int) -> None:
         last_term = self.last_term
@@ -231,24 +231,26 @@ class LogIndex:
         begin = self.place_indexes[at]
         return begin, limit, self.place_segments[at], self.place_offsets[at]
 
-    def first_in(self, segment: int, otherwise: int) -> int:
-        """Return the first entry in this segment or a later one, or `otherwise` if there is
+    def first_in(self, segment: int, default: int) -> int:
+        """Return the first entry in this segment or a later one, or `default` if there is
         none."""
         at = bisect_left(self.place_segments, segment)
-        return self.place_indexes[at] if at < len(self.place_indexes) else otherwise
+        return self.place_indexes[at] if at < len(self.place_indexes) else default
 
     def forget_segments_before(self, segment: int, first: int, last_term: int) -> None:
         """Forget the segments before `segment`. The log then begins with entry `first`."""
-        gone = bisect_right(self.place_segments, segment - 1)
+        count = bisect_right(self.place_segments, segment - 1)
         for column in (self.place_indexes, self.place_segments, self.place_offsets):
-            del column[:gone]
-        kept = [pair for pair in self.boundaries if pair[0] > first]
+            del column[:count]
+        boundaries = [pair for pair in self.boundaries if pair[0] > first]
         if self.last >= first:
-            kept.insert(0, (first, self.term_at(first)))
-        self.boundaries[:] = kept
+            boundaries.insert(0, (first, self.term_at(first)))
+        self.boundaries[:] = boundaries
         self.first, self.origin_term = first, last_term
         self.skips[:] = [skip for skip in self.skips if skip[0] >= first]
-        self.configurations[:] = [known for known in self.configurations if known[0] >= first]
+        self.configurations[:] = [
+            configuration for configuration in self.configurations if configuration[0] >= first
+        ]
 
     def term_at(self, index: int) -> int:
         """Return the term of an entry, which may also be `first - 1`."""

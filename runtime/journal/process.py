@@ -56,8 +56,8 @@ READ_PIECE_BYTES = 256 * 1024
 PARK_NS = 100_000_000
 WRITING_PARK_NS = 5_000_000
 """The sleep while the snapshot writer works, since it does not wake the loop when it is done."""
-LOOK_EVERY_NS = 1_000_000_000
-LOOK_EVERY_BYTES = 1024 * 1024
+SPACE_CHECK_NS = 1_000_000_000
+SPACE_CHECK_BYTES = 1024 * 1024
 _ENTRY_HEAD = struct.Struct("<IHHQ")
 _TAG = struct.Struct("<H")
 _REQUESTS = (slots.READ, slots.READ_CHUNK, slots.RESTORE, slots.DISCARD, slots.REPAIRED)
@@ -153,8 +153,8 @@ class JournalProcess:
     _discard: int = field(default=0, init=False)
     """Consensus no longer needs the entries before this index."""
     _wrote_ns: int = field(default=0, init=False)
-    _look_due_ns: int = field(default=0, init=False)
-    _unlooked_bytes: int = field(default=0, init=False)
+    _space_check_ns: int = field(default=0, init=False)
+    _unchecked_bytes: int = field(default=0, init=False)
 
     def __attrs_post_init__(self) -> None:
         self.disk_limits.check(self.journal.segment_bytes)
@@ -175,8 +175,8 @@ class JournalProcess:
                 membership=newest.header.membership,
                 snapshot_file_bytes=newest.file_bytes,
             )
-        whole = slots.pack_recovered(recovered)
-        self._answer, *rest = slots.recovered_parts(whole, self.read.capacity // 8)
+        slot = slots.pack_recovered(recovered)
+        self._answer, *rest = slots.recovered_parts(slot, self.read.capacity // 8)
         self._requests.extend(rest)
         self.snapshot_writer = SnapshotWriter(
             self.store, self.packets, self.journal.disk, self.clock
@@ -209,7 +209,7 @@ class JournalProcess:
                 return done
             self.more = True
             now_ns = self.clock.monotonic_ns()
-            self._look(now_ns)
+            self._check_space(now_ns)
             quiet = now_ns - self._wrote_ns >= QUIET_NS
             done = int(quiet and self.journal.prepare()) or self._settle_snapshot()
             return done or self._send_reports()
@@ -221,21 +221,23 @@ class JournalProcess:
             raise
 
     def run_fast_path(self, spin_ns: int) -> bool:
-        """Sleep, and write ordinary batches in C as they come.
+        """Sleep, and write common-case batches in C as they come.
 
         Return False if it could not even wait. Raises the same errors as `work`.
         """
         unsent = self._durable or self._reports or self._answer or self._requests or self._restores
         if unsent or self._undecided:
             return False
-        timeout_ns, bytes_max = self.sleep_ns(), LOOK_EVERY_BYTES - self._unlooked_bytes
-        until_ns = min(self._look_due_ns, self.clock.monotonic_ns() + PARK_NS_MAX)
+        timeout_ns, bytes_max = self.sleep_ns(), SPACE_CHECK_BYTES - self._unchecked_bytes
+        until_ns = min(self._space_check_ns, self.clock.monotonic_ns() + PARK_NS_MAX)
         try:
             taken = self._batch_writer.wait(
                 self._persist_bytes, bytes_max, until_ns, spin_ns, timeout_ns
             )
             if taken > 0:
-                self._took(taken, self._batch_writer.synced_at_ns, sent=self._batch_writer.sent)
+                self._on_durable(
+                    taken, self._batch_writer.synced_at_ns, sent=self._batch_writer.sent
+                )
                 self.journal.keep_ahead()
         except JournalFailed as failure:
             self._fail(failure.tag, failure.sentence)
@@ -264,17 +266,17 @@ class JournalProcess:
         else:
             size = self._batch_writer.take(self._persist_bytes)
         if size:
-            self._took(size, self._batch_writer.synced_at_ns, sent=self._batch_writer.sent)
+            self._on_durable(size, self._batch_writer.synced_at_ns, sent=self._batch_writer.sent)
             return 1
         run = self.persist.peek()
         size = len(run)
         if not size:
             return 0
-        written = self._carry_out(run)
+        written = self._execute(run)
         run.release()
         self.persist.release(size)
         if written:
-            self._took(size, self.clock.monotonic_ns(), sent=False)
+            self._on_durable(size, self.clock.monotonic_ns(), sent=False)
         else:
             self._persist_bytes, self._wrote_ns = (
                 self._persist_bytes + size,
@@ -282,7 +284,7 @@ class JournalProcess:
             )
         return 1
 
-    def _took(self, size: int, wrote_ns: int, *, sent: bool) -> None:
+    def _on_durable(self, size: int, wrote_ns: int, *, sent: bool) -> None:
         """Report and count `size` bytes of `persist` that are now durable."""
         self._persist_bytes, self._wrote_ns = self._persist_bytes + size, wrote_ns
         if not sent:
@@ -290,11 +292,11 @@ class JournalProcess:
             self._durable = slots.pack_persisted(log.last_term, log.last, self._persist_bytes)
             self._send_reports()  # Sent at once, since clients wait for it.
             self._count()
-        self._unlooked_bytes += size
-        if self._wrote_ns >= self._look_due_ns or self._unlooked_bytes >= LOOK_EVERY_BYTES:
-            self._look(self._wrote_ns)
+        self._unchecked_bytes += size
+        if self._wrote_ns >= self._space_check_ns or self._unchecked_bytes >= SPACE_CHECK_BYTES:
+            self._check_space(self._wrote_ns)
 
-    def _carry_out(self, run: memoryview) -> bool:
+    def _execute(self, run: memoryview) -> bool:
         """Write the run's entries to disk, in order, and add its requests to the queue.
 
         Return whether anything was written.
@@ -310,7 +312,7 @@ class JournalProcess:
                     parts.append(run[start:at])
                 start = following
                 if kind in _REQUESTS:
-                    self._note(kind, tag, slot)
+                    self._take_request(kind, tag, slot)
                 elif kind == slots.STORE_CHUNK:
                     chunks.append(self._store(slot))
                 else:
@@ -346,35 +348,37 @@ class JournalProcess:
     def _store(self, slot: memoryview) -> StoreChunk:
         chunk = unpack_store_chunk(slot)
         assert isinstance(chunk.data, memoryview)
-        why = self.snapshot_receiver.take(chunk)
+        reason = self.snapshot_receiver.take(chunk)
         chunk.data.release()
-        if why:
-            self._report(pack_received(ReceivedSnapshot(chunk.index, why=self._fitting(why))))
+        if reason:
+            self._report(pack_received(ReceivedSnapshot(chunk.index, why=self._truncated(reason))))
         return evolve(chunk, data=b"")
 
     def _settle_chunks(self, chunks: list[StoreChunk]) -> None:
         """Make the chunks durable. After the last one, let the snapshot writer check the file."""
-        why = self.snapshot_receiver.sync()
-        if why:
-            self._report(pack_received(ReceivedSnapshot(chunks[-1].index, why=self._fitting(why))))
+        reason = self.snapshot_receiver.sync()
+        if reason:
+            self._report(
+                pack_received(ReceivedSnapshot(chunks[-1].index, why=self._truncated(reason)))
+            )
         path = self.snapshot_receiver.finished(chunks[-1]) if chunks[-1].last else None
         if path is not None:
             self._undecided += 1
             self.snapshot_writer.adopt(chunks[-1].index, path)
 
     def _adopted(self, outcome: Outcome) -> None:
-        kept = outcome.kept
-        if kept is None:
-            received = ReceivedSnapshot(outcome.index, why=self._fitting(outcome.why))
+        snapshot = outcome.kept
+        if snapshot is None:
+            received = ReceivedSnapshot(outcome.index, why=self._truncated(outcome.why))
         else:
             received = ReceivedSnapshot(
                 outcome.index,
-                kept.header.term,
-                kept.header.time_ns,
-                kept.file_bytes,
-                kept.content_bytes,
+                snapshot.header.term,
+                snapshot.header.time_ns,
+                snapshot.file_bytes,
+                snapshot.content_bytes,
                 self.store.keep_from,
-                kept.header.membership,
+                snapshot.header.membership,
             )
         self._report(pack_received(received))
 
@@ -384,11 +388,11 @@ class JournalProcess:
         log = self.journal.log_index
         if keep_suffix and log.last >= index:
             return
-        (header,) = (one.header for one in self.store.kept if one.index == index)
+        (header,) = (snapshot.header for snapshot in self.store.kept if snapshot.index == index)
         assert header.term == term
-        self.journal.restart_behind(header)
+        self.journal.restart_after(header)
 
-    def _note(self, kind: int, tag: int, slot: memoryview) -> None:
+    def _take_request(self, kind: int, tag: int, slot: memoryview) -> None:
         """Handle a request that came between the entries, or add it to the queue."""
         if kind == slots.READ:
             first, last, piece_bytes = slots.unpack_read(slot)
@@ -446,19 +450,19 @@ class JournalProcess:
             self._requests.popleft()
             return pack_chunk(request, self._snapshot_bytes(request))
         piece = self._next_piece(request)
-        if request.tag >= slots.ASKED_ONCE:
+        if request.tag >= slots.SINGLE_BATCH_TAG_MIN:
             self._requests.popleft()
             return piece + pack_read_done(request.tag)
         if not piece:
             self._requests.popleft()
         return piece
 
-    def _snapshot_bytes(self, asked: ReadChunk) -> bytes:
+    def _snapshot_bytes(self, request: ReadChunk) -> bytes:
         """Return the requested bytes of a snapshot file, or none if it no longer exists."""
-        for one in self.store.kept:
-            if one.index == asked.index:
-                with contextlib.suppress(OSError), one.path.open("rb", buffering=0) as file:
-                    return os.pread(file.fileno(), asked.bytes_max, asked.offset)
+        for snapshot in self.store.kept:
+            if snapshot.index == request.index:
+                with contextlib.suppress(OSError), snapshot.path.open("rb", buffering=0) as file:
+                    return os.pread(file.fileno(), request.bytes_max, request.offset)
         return b""
 
     def _next_piece(self, request: Request) -> bytearray:
@@ -506,7 +510,7 @@ class JournalProcess:
                     self._writing = 0
                     self.snapshot_writer.ended(index, status)
                 elif status:
-                    self._not_taken(index, "no process could be made that writes it")
+                    self._not_taken(index, "the process that writes it could not be started")
         self.snapshot.release(len(run))
         return 1
 
@@ -532,12 +536,12 @@ class JournalProcess:
         self._report(slots.pack_snapshot_state(state))
         self._release()
 
-    def _not_taken(self, index: int, why: str) -> None:
-        why = self._fitting(why)
-        state = slots.SnapshotState(index, 0, self.store.keep_from, why, slots.NOT_TAKEN)
+    def _not_taken(self, index: int, reason: str) -> None:
+        reason = self._truncated(reason)
+        state = slots.SnapshotState(index, 0, self.store.keep_from, reason, slots.NOT_TAKEN)
         self._report(slots.pack_snapshot_state(state))
 
-    def _fitting(self, text: str) -> str:
+    def _truncated(self, text: str) -> str:
         """Truncate a string so that it fits into a slot of `persisted`."""
         return text.encode()[: self.persisted.capacity // 8 - 64].decode(errors="ignore")
 
@@ -551,14 +555,14 @@ class JournalProcess:
         if released:
             self.snapshot_writer.remove(released)
 
-    def _look(self, now_ns: int) -> None:
+    def _check_space(self, now_ns: int) -> None:
         """Check the free space on disk, about once a second or after each MiB."""
-        if now_ns < self._look_due_ns and self._unlooked_bytes < LOOK_EVERY_BYTES:
+        if now_ns < self._space_check_ns and self._unchecked_bytes < SPACE_CHECK_BYTES:
             return
-        self._look_due_ns, self._unlooked_bytes = now_ns + LOOK_EVERY_NS, 0
-        if self.disk_space.look():
+        self._space_check_ns, self._unchecked_bytes = now_ns + SPACE_CHECK_NS, 0
+        if self.disk_space.poll():
             tag = slots.DISK_LOW if self.disk_space.low else slots.DISK_FREE
-            self._report(slots.pack_disk_space(tag, self._fitting(self.disk_space.sentence)))
+            self._report(slots.pack_disk_space(tag, self._truncated(self.disk_space.message)))
             self.journal.spare.refused = (
                 self.disk_space.low
             )  # The space that is left is reserved for snapshots.
@@ -573,10 +577,10 @@ class JournalProcess:
             return DiskUse(used + spare.size, 0)
         return DiskUse(used, spare.size)
 
-    def _fail(self, tag: int, sentence: str) -> None:
+    def _fail(self, tag: int, message: str) -> None:
         """Send the earlier reports, and then FAILED with the reason, before the process ends."""
         self._send_reports()
-        text = self._fitting(sentence).encode()
+        text = self._truncated(message).encode()
         slot = slots.HEADER.pack(slots.HEADER_BYTES + len(text), slots.FAILED, tag) + text
         self.persisted.write(slot + bytes(-len(slot) % 8))
 

@@ -79,13 +79,13 @@ class Reader:
         """
         while index < stop:
             body, following = self._record(segment, offset)
-            for found, start, end in _entries(body):
-                if found < index:
+            for actual, start, end in _entries(body):
+                if actual < index:
                     continue
-                if found >= stop:
+                if actual >= stop:
                     break
-                if found != index:
-                    raise self._damaged(offset, f"entry {found} lies where {index} should")
+                if actual != index:
+                    raise self._damaged(offset, f"entry {actual} is where {index} was expected")
                 if run and len(run) + end - start > bytes_max:
                     self._next = (index, segment, offset, self.log_index.truncations)
                     return index, True
@@ -159,7 +159,7 @@ def _entries(body: memoryview) -> list[tuple[int, int, int]]:
 
     Entries that a later slot of the same body replaces are left out.
     """
-    found: list[tuple[int, int, int]] = []
+    entries: list[tuple[int, int, int]] = []
     at, end = 0, len(body)
     unpack, index_of = slots.HEADER.unpack_from, _INDEX.unpack_from
     while at < end:
@@ -167,9 +167,9 @@ def _entries(body: memoryview) -> list[tuple[int, int, int]]:
         following = at + ((length + 7) & ~7)
         if kind in (slots.ENTRY, slots.TRUNCATE):
             (index,) = index_of(body, at + slots.HEADER_BYTES)
-            while found and found[-1][0] >= index:
-                found.pop()
+            while entries and entries[-1][0] >= index:
+                entries.pop()
             if kind == slots.ENTRY:
-                found.append((index, at, following))
+                entries.append((index, at, following))
         at = following
-    return found
+    return entries

@@ -7,7 +7,7 @@
 #include <string.h>
 
 _Static_assert(sizeof(struct record_header) == RECORD_HEADER_BYTES,
-               "it is written as it lies in memory");
+               "it is written exactly as it is in memory");
 _Static_assert(__BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__, "numbers on disk are little-endian");
 
 static const char MAGIC[8] = {'L', 'F', 'r', 'e', 'c', 'o', 'r', 'd'};

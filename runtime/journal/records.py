@@ -54,7 +54,7 @@ _U32 = struct.Struct("<I")
 RECORD_HEADER_BYTES = lib.RECORD_HEADER_BYTES
 SALT_BYTES = 16
 
-WHOLE, TORN, CORRUPT = "whole", "torn", "corrupt"
+INTACT, TORN, CORRUPT = "whole", "torn", "corrupt"
 
 Buffer = bytes | bytearray | memoryview
 
@@ -79,7 +79,7 @@ class SegmentHeader:
     last_time_ns: int
     sealed: int
     salt: bytes
-    anew: int = 0
+    restarts_log: int = 0
 
     def encode(self) -> bytes:
         """Encode as the segment's first block."""
@@ -99,7 +99,7 @@ class SegmentHeader:
             self.last_time_ns,
             self.sealed,
             self.salt,
-            self.anew,
+            self.restarts_log,
         )
         _U32.pack_into(block, 8, zlib.crc32(block[_SEGMENT_CRC]))
         return bytes(block)
@@ -219,14 +219,16 @@ class Scan:
     """The end of the valid records, without a mark at the end, which the next batch overwrites."""
     synced: int = field(default=BLOCK_BYTES, init=False)
     """Everything before this offset is known to be durable."""
-    verdict: str = field(default=WHOLE, init=False)
+    verdict: str = field(default=INTACT, init=False)
     bad_offset: int = field(default=0, init=False)
     why: str = field(default="", init=False)
 
     def __iter__(self) -> Iterator[Record]:
         end = len(self.content) if self.sealed is None else self.sealed
         if end > len(self.content):
-            self._condemn(len(self.content), f"the file ends here, but it was durable up to {end}")
+            self._mark_corrupt(
+                len(self.content), f"the file ends here, but it was durable up to {end}"
+            )
             return
         content = self.content[:end]
         offset = BLOCK_BYTES
@@ -243,19 +245,21 @@ class Scan:
         if self.sealed is not None:
             self.synced = self.length = self.sealed
 
-    def _judge(self, content: memoryview, offset: int, why: str) -> None:
-        """Decide between torn and corrupt, by the rules at the module docstring."""
+    def _judge(self, content: memoryview, offset: int, reason: str) -> None:
+        """Decide between torn and corrupt, by the rules in the module docstring."""
         if self.sealed is not None:
-            self._condemn(offset, f"{why}, and the records up to {self.sealed} were durable")
+            self._mark_corrupt(
+                offset, f"{reason}, and the records up to {self.sealed} were durable"
+            )
             return
         later = _later_record(content, self.seed, offset)
         if later is not None:
-            self._condemn(offset, f"{why}, and the record after it at {later} is valid")
+            self._mark_corrupt(offset, f"{reason}, and the record after it at {later} is valid")
         elif any(content[offset : offset + RECORD_HEADER_BYTES]):
-            self.verdict, self.bad_offset, self.why = TORN, offset, why
+            self.verdict, self.bad_offset, self.why = TORN, offset, reason
 
-    def _condemn(self, offset: int, why: str) -> None:
-        self.verdict, self.bad_offset, self.why = CORRUPT, offset, why
+    def _mark_corrupt(self, offset: int, reason: str) -> None:
+        self.verdict, self.bad_offset, self.why = CORRUPT, offset, reason
 
 
 def crc_of(body: memoryview) -> int:
@@ -276,13 +280,13 @@ def _record_at(content: memoryview, seed: int, offset: int) -> Record | str:
     return Record(offset, body, header.first, header.last, header.last_term, header.synced)
 
 
-def records_behind(content: memoryview, seed: int, offset: int) -> Iterator[Record]:
+def records_after(content: memoryview, seed: int, offset: int) -> Iterator[Record]:
     """Yield the valid records after `offset`, and skip invalid bytes between them."""
     data, at = bytes(content), offset
-    while (found := data.find(RECORD_MAGIC, at)) >= 0:
-        record = _record_at(content, seed, found) if found % 8 == 0 else ""
+    while (position := data.find(RECORD_MAGIC, at)) >= 0:
+        record = _record_at(content, seed, position) if position % 8 == 0 else ""
         if isinstance(record, str):
-            at = found + 1
+            at = position + 1
         else:
             yield record
             at = record.end

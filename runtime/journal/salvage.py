@@ -30,7 +30,7 @@ from attrs import asdict, define, evolve, frozen
 from ..protocol import slots
 from ..replica.durable_files import replace
 from .log_index import Inconsistent, LogIndex
-from .records import BLOCK_BYTES, Record, Scan, SegmentHeader, records_behind
+from .records import BLOCK_BYTES, Record, Scan, SegmentHeader, records_after
 
 NOTE_NAME = "damaged.json"
 
@@ -92,7 +92,7 @@ class Salvage:
 def salvage(segments: Sequence[tuple[Path, SegmentHeader]], log_index: LogIndex) -> Salvage:
     """Index the records before the damage, and read term, vote and last entry from those after
     it."""
-    found = Salvage(log_index)
+    result = Salvage(log_index)
     rest: list[Record] = []
     gap = False
     for at, (path, header) in enumerate(segments):
@@ -100,7 +100,7 @@ def salvage(segments: Sequence[tuple[Path, SegmentHeader]], log_index: LogIndex)
         content = memoryview(path.read_bytes())
         if not gap:
             fits = (header.first, header.last_term) == (log_index.last + 1, log_index.last_term)
-            found.at, found.end = at, BLOCK_BYTES
+            result.at, result.end = at, BLOCK_BYTES
             scan = Scan(content, header.seed, sealed)
             for record in scan if fits else ():
                 try:
@@ -108,17 +108,17 @@ def salvage(segments: Sequence[tuple[Path, SegmentHeader]], log_index: LogIndex)
                     log_index.check()
                 except Inconsistent:
                     break
-                found.end = record.end
-            gap = found.end != sealed
+                result.end = record.end
+            gap = result.end != sealed
         if gap:
-            start = found.end if found.at == at else BLOCK_BYTES
-            rest.extend(records_behind(content[:sealed], header.seed, start))
-    found.note = _note(found, segments, rest)
-    return found
+            start = result.end if result.at == at else BLOCK_BYTES
+            rest.extend(records_after(content[:sealed], header.seed, start))
+    result.note = _note(result, segments, rest)
+    return result
 
 
 def _note(
-    found: Salvage, segments: Sequence[tuple[Path, SegmentHeader]], rest: Sequence[Record]
+    result: Salvage, segments: Sequence[tuple[Path, SegmentHeader]], rest: Sequence[Record]
 ) -> Note | None:
     """Make the note from the records after the last gap, which must include a HARD_STATE."""
     state: tuple[int, int] | None = None
@@ -133,5 +133,5 @@ def _note(
                 state = term, voted_for
     if state is None:
         return None
-    path = segments[found.at][0]
-    return Note(str(path), found.end, rest[-1].last, rest[-1].last_term, *state)
+    path = segments[result.at][0]
+    return Note(str(path), result.end, rest[-1].last, rest[-1].last_term, *state)

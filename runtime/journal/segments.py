@@ -59,7 +59,7 @@ class Disk:
     unlink: Callable[[Path], None] = os.unlink
     rename_file: Callable[[Path, Path], None] = os.rename
 
-    def write_whole(self, file: int, path: Path, parts: Sequence[Buffer], offset: int) -> None:
+    def write_all(self, file: int, path: Path, parts: Sequence[Buffer], offset: int) -> None:
         """Write all parts at `offset`, usually in one system call."""
         try:
             written = self.write(file, parts, offset)
@@ -91,18 +91,18 @@ class Disk:
 
     def sync_directory(self, directory: Path) -> None:
         """Make the directory's names durable."""
-        opened = _guard(
+        descriptor = _guard(
             directory, OTHER_FAILURE, "open", lambda: os.open(directory, os.O_RDONLY | os.O_CLOEXEC)
         )
         try:
-            _guard(directory, FSYNC_FAILED, "sync", lambda: self.sync_all(opened))
+            _guard(directory, FSYNC_FAILED, "sync", lambda: self.sync_all(descriptor))
         finally:
-            os.close(opened)
+            os.close(descriptor)
 
     def open_sized(self, path: Path, size: int) -> int:
         """Open or create a file of `size` allocated bytes."""
 
-        def opened() -> int:
+        def create() -> int:
             file = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)
             try:
                 self.allocate(file, 0, size)
@@ -112,7 +112,7 @@ class Disk:
                 raise
             return file
 
-        return _guard(path, OTHER_FAILURE, "create", opened)
+        return _guard(path, OTHER_FAILURE, "create", create)
 
     def allocate_file(self, file: int, path: Path, size: int) -> None:
         """Allocate `size` bytes for the file."""
@@ -139,18 +139,18 @@ def _guard(path: Path, tag: int, verb: str, call: Callable[[], _Result]) -> _Res
 def failed(path: Path, tag: int, verb: str, error: OSError) -> JournalFailed:
     """Return the exception for a failed system call, with a message and the tag of the cause."""
     if error.errno in _FULL:
-        sentence = (
+        message = (
             f"The disk is full: cannot {verb} {path} ({error.strerror}). "
             "Everything acknowledged is safe. Free space on that file system, "
             "then start the replica again."
         )
-        return JournalFailed(DISK_FULL, sentence)
-    sentence = (
+        return JournalFailed(DISK_FULL, message)
+    message = (
         f"Cannot {verb} {path}: {error.strerror}. "
         "The replica stops without trying again, because what the disk holds now is unknown. "
         "Check the disk, then start the replica again."
     )
-    return JournalFailed(tag, sentence)
+    return JournalFailed(tag, message)
 
 
 @define
@@ -197,10 +197,10 @@ class Segment:
     def write_mark(self, parts: Sequence[Buffer], size: int) -> None:
         """Write a record that the next one overwrites."""
         if self.buffer is None:
-            self.disk.write_whole(self.file, self.path, parts, self.offset)
+            self.disk.write_all(self.file, self.path, parts, self.offset)
         else:
             for blocks, offset in self.buffer.blocks(parts, self.offset):
-                self.disk.write_whole(self.file, self.path, [blocks], offset)
+                self.disk.write_all(self.file, self.path, [blocks], offset)
         self.filled = max(self.filled, self.offset + size)
 
     def sync(self) -> None:
@@ -229,7 +229,7 @@ class Segment:
 
 def _fill(disk: Disk, file: int, path: Path, filled: int, size: int) -> int:
     piece = min(FILL_BYTES - filled % FILL_BYTES, size - filled)
-    disk.write_whole(file, path, [ZEROS[:piece]], filled)
+    disk.write_all(file, path, [ZEROS[:piece]], filled)
     disk.sync_file(file, path)
     os.posix_fadvise(file, filled, piece, os.POSIX_FADV_DONTNEED)  # Nobody reads the zeros.
     return filled + piece
@@ -293,7 +293,7 @@ class Spare:
         if size > self.size:  # The batch is from an earlier start with larger limits.
             self.disk.allocate_file(self.file, self.path, size)
         file, filled = self.file, max(self.filled, end)
-        self.disk.write_whole(file, self.path, [header.encode(), *record], 0)
+        self.disk.write_all(file, self.path, [header.encode(), *record], 0)
         self.disk.sync_file(file, self.path)
         self.disk.rename(self.path, name)
         self.file, self.filled, self.refused = -1, 0, False
@@ -319,14 +319,14 @@ def segment_name(segment_id: int) -> str:
 
 def list_segments(directory: Path) -> list[tuple[int, Path]]:
     """Return (id, path) of the segments, in order. Raises CorruptJournal if one is missing."""
-    found = sorted(
+    segments = sorted(
         (int(path.stem), path) for path in directory.glob("*.log") if path.stem.isdecimal()
     )
-    for (before, _), (segment_id, path) in pairwise(found):
+    for (before, _), (segment_id, path) in pairwise(segments):
         if segment_id != before + 1:
             missing = directory / segment_name(before + 1)
             raise CorruptJournal(missing, 0, f"the segment is missing, but {path.name} follows it")
-    return found
+    return segments
 
 
 def read_header(

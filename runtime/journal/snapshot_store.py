@@ -36,7 +36,7 @@ from ..protocol.snapshot_file import (
 from ..replica.durable_files import create_directory
 from .segments import Disk
 
-KEPT = 2
+SNAPSHOTS_KEPT = 2
 """The number of snapshots to keep. If the newest is damaged, the one before it is used."""
 
 _NAME = re.compile(r"snapshot-(\d{20})\.lfs")
@@ -56,7 +56,7 @@ def list_snapshots(directory: Path) -> list[tuple[int, Path]]:
 
 
 @frozen
-class Kept:
+class StoredSnapshot:
     """A valid snapshot."""
 
     header: SnapshotHeader
@@ -77,7 +77,7 @@ class SnapshotStore:
     directory: Path
     owner: Owner
     disk: Disk
-    kept: tuple[Kept, ...] = ()
+    kept: tuple[StoredSnapshot, ...] = ()
     """The valid snapshots, oldest first."""
     warnings: list[str] = field(factory=list[str])
     """Warnings about damaged snapshots found at startup."""
@@ -109,17 +109,17 @@ class SnapshotStore:
     def keep_from(self) -> int:
         """The first entry after the older of the two newest snapshots, or 0 if there are not
         two."""
-        return self.kept[-KEPT].index + 1 if len(self.kept) >= KEPT else 0
+        return self.kept[-SNAPSHOTS_KEPT].index + 1 if len(self.kept) >= SNAPSHOTS_KEPT else 0
 
     @property
     def file_bytes(self) -> int:
         """The size of the snapshots on disk."""
-        return sum(one.file_bytes for one in self.kept)
+        return sum(snapshot.file_bytes for snapshot in self.kept)
 
     def path_of(self, index: int) -> Path:
         """Return the file of the valid snapshot of `index`."""
-        (found,) = (one.path for one in self.kept if one.index == index)
-        return found
+        (path,) = (snapshot.path for snapshot in self.kept if snapshot.index == index)
+        return path
 
     def temporary_path(self, index: int) -> Path:
         """Return the temporary file of this replica's own snapshot of `index`."""
@@ -129,7 +129,7 @@ class SnapshotStore:
         """Return the temporary file for the chunks of another replica's snapshot."""
         return self.directory / (snapshot_name(index) + _INCOMING)
 
-    def adopt(self, path: Path, index: int) -> Kept:
+    def adopt(self, path: Path, index: int) -> StoredSnapshot:
         """Add another replica's snapshot, which is complete in the file `path`, to the store.
 
         It is written again with this replica's header, and then `admit` checks it. `path` is
@@ -139,8 +139,8 @@ class SnapshotStore:
         try:
             header = read_header(path)
             if (header.cluster_id, header.index) != (self.owner.cluster_id, index):
-                raise SnapshotFailed(f"{path} is another cluster's, or of another index")
-            with refusing("write", temporary), temporary.open("wb") as file:
+                raise SnapshotFailed(f"{path} belongs to another cluster or another index")
+            with as_snapshot_failure("write", temporary), temporary.open("wb") as file:
                 for piece in resealed(path, self.owner, header.replica_id):
                     file.write(piece)
                 file.flush()
@@ -148,16 +148,16 @@ class SnapshotStore:
             return self.admit(index, temporary)
         except CorruptSnapshot as damage:
             raise SnapshotFailed(
-                f"what came is damaged at offset {damage.offset}: {damage.why}"
+                f"the received file is damaged at offset {damage.offset}: {damage.why}"
             ) from None
         except OperatorError as error:
-            raise SnapshotFailed(f"what came cannot be read ({error})") from None
+            raise SnapshotFailed(f"the received file cannot be read ({error})") from None
         finally:
             for name in (path, temporary):
                 with contextlib.suppress(OSError):
                     self.disk.unlink(name)
 
-    def admit(self, index: int, temporary: Path | None = None) -> Kept:
+    def admit(self, index: int, temporary: Path | None = None) -> StoredSnapshot:
         """Check the snapshot of `index` and add it to the store.
 
         It must be complete and synced under its temporary name. Raises SnapshotFailed if it is not
@@ -171,16 +171,16 @@ class SnapshotStore:
             kept = self._examine(temporary, index, path)
         except CorruptSnapshot as damage:
             raise SnapshotFailed(
-                f"what was read back of {damage.file} is damaged at offset {damage.offset}: "
+                f"{damage.file} was read back and is damaged at offset {damage.offset}: "
                 f"{damage.why}"
             ) from None
         except OperatorError as error:
             raise SnapshotFailed(f"it cannot be read back ({error})") from None
-        with refusing("name", path):
+        with as_snapshot_failure("name", path):
             self.disk.rename_file(temporary, path)
             self._sync_directory()
-        others = [one for one in self.kept if one.index != index]
-        self.kept = tuple(sorted([*others, kept], key=lambda one: one.index))
+        others = [snapshot for snapshot in self.kept if snapshot.index != index]
+        self.kept = tuple(sorted([*others, kept], key=lambda snapshot: snapshot.index))
         self._remove_old()
         return kept
 
@@ -198,25 +198,27 @@ class SnapshotStore:
         self._sync_directory()  # An earlier process may have died between a rename and its sync.
         return list_snapshots(self.directory)[::-1]
 
-    def _find(self, found: list[tuple[int, Path]]) -> None:
+    def _find(self, candidates: list[tuple[int, Path]]) -> None:
         """Find the valid snapshots.
 
         The two newest are checked completely, because the log before them may be removed. Of older
         ones, only header and trailer are read.
         """
-        kept: list[Kept] = []
+        kept: list[StoredSnapshot] = []
         damaged: list[CorruptSnapshot] = []
-        for index, path in found:
+        for index, path in candidates:
             try:
-                kept.insert(0, self._examine(path, index, path, whole=len(kept) < KEPT))
+                kept.insert(0, self._examine(path, index, path, fully=len(kept) < SNAPSHOTS_KEPT))
             except CorruptSnapshot as damage:
                 damaged.append(damage)
                 self.disk.rename_file(path, path.with_name(path.name + _DAMAGED))
                 self._sync_directory()
         self.kept = tuple(kept)
-        serves = f"the snapshot of entry {kept[-1].index}" if kept else "the log from its beginning"
+        fallback = (
+            f"the snapshot of entry {kept[-1].index}" if kept else "the log from its beginning"
+        )
         for damage in damaged:
-            instead = f"; {serves} is used" if damage.file.name > self._newest_name() else ""
+            instead = f"; {fallback} is used" if damage.file.name > self._newest_name() else ""
             self.warnings.append(
                 f"A snapshot is damaged: {damage.file} at offset {damage.offset}: {damage.why}. "
                 f"It was renamed to {damage.file.name}{_DAMAGED}{instead}."
@@ -225,42 +227,42 @@ class SnapshotStore:
     def _newest_name(self) -> str:
         return self.kept[-1].path.name if self.kept else ""
 
-    def _examine(self, path: Path, index: int, name: Path, *, whole: bool = True) -> Kept:
+    def _examine(self, path: Path, index: int, name: Path, *, fully: bool = True) -> StoredSnapshot:
         """Check the file at `path`, and return its description with the path `name`."""
         header = read_header(path)
         header.refuse_foreign(path, self.owner)
         if header.index != index:
             raise CorruptSnapshot(path, 48, f"it is the snapshot of entry {header.index}")
-        if whole:
+        if fully:
             check(path)
         trailer = read_trailer(path)
-        return Kept(header, name, path.stat().st_size, trailer.content_bytes)
+        return StoredSnapshot(header, name, path.stat().st_size, trailer.content_bytes)
 
     def _remove_old(self) -> None:
         """Remove all snapshots but the two newest. If that fails, the next call tries again."""
-        old, self.kept = self.kept[:-KEPT], self.kept[-KEPT:]
-        doomed = [one.path for one in old]
-        if len(self.kept) == KEPT:
+        old, self.kept = self.kept[:-SNAPSHOTS_KEPT], self.kept[-SNAPSHOTS_KEPT:]
+        obsolete = [snapshot.path for snapshot in old]
+        if len(self.kept) == SNAPSHOTS_KEPT:
             oldest = self.kept[0].path.name
-            doomed += [
+            obsolete += [
                 path
                 for path in self.directory.glob(f"*{_DAMAGED}")
                 if path.name.removesuffix(_DAMAGED) < oldest
             ]
-        for path in doomed:
+        for path in obsolete:
             with contextlib.suppress(OSError):
                 self.disk.unlink(path)
 
     def _sync_directory(self) -> None:
-        opened = os.open(self.directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+        descriptor = os.open(self.directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         try:
-            self.disk.sync_all(opened)
+            self.disk.sync_all(descriptor)
         finally:
-            os.close(opened)
+            os.close(descriptor)
 
 
 @contextlib.contextmanager
-def refusing(verb: str, path: Path) -> Generator[None]:
+def as_snapshot_failure(verb: str, path: Path) -> Generator[None]:
     """Turn an OSError into SnapshotFailed, after which the replica continues."""
     try:
         yield

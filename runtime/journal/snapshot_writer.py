@@ -41,7 +41,7 @@ from ..protocol.snapshot_file import HEADER_BLOCK_BYTES, MAGIC
 from ..replica.clock import Clock
 from ..replica.config import NS_PER_S
 from .segments import Disk
-from .snapshot_store import Kept, SnapshotStore, refusing
+from .snapshot_store import SnapshotStore, StoredSnapshot, as_snapshot_failure
 
 SYNC_EVERY_BYTES = 1024 * 1024
 PAUSE_SHARE = 2
@@ -53,7 +53,7 @@ class Outcome:
     """The result for the snapshot of `index`: `kept` if it is valid, else `why` it failed."""
 
     index: int
-    kept: Kept | None = None
+    kept: StoredSnapshot | None = None
     why: str = ""
     adopted: bool = False
     """Whether it came from another replica."""
@@ -72,7 +72,7 @@ class TemporaryFile:
 
     def open(self) -> None:
         """Create the file, or truncate it."""
-        with refusing("create", self.path):
+        with as_snapshot_failure("create", self.path):
             self.close()
             flags = os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC
             self.file = os.open(self.path, flags, 0o644)
@@ -81,20 +81,20 @@ class TemporaryFile:
     def write(self, data: memoryview) -> None:
         """Append data, without a sync."""
         while data:
-            with refusing("write", self.path):
+            with as_snapshot_failure("write", self.path):
                 count = self.disk.write(self.file, [data], self.written)
             self.written += count
             data = data[count:]
 
     def sync(self) -> None:
         """Make the data written so far durable."""
-        with refusing("sync", self.path):
+        with as_snapshot_failure("sync", self.path):
             self.disk.sync(self.file)
         self.synced = self.written
 
     def forget_cached(self) -> None:
         """Drop the file from the page cache, so that the check reads it from the disk."""
-        with refusing("reread", self.path):
+        with as_snapshot_failure("reread", self.path):
             os.posix_fadvise(self.file, 0, 0, os.POSIX_FADV_DONTNEED)
 
     def close(self) -> None:
@@ -201,8 +201,8 @@ class SnapshotWriter:
         self.packets.close()
         os.close(self._wake)
 
-    def _request(self, asked: _Request) -> None:
-        self._requests.put(asked)
+    def _request(self, request: _Request) -> None:
+        self._requests.put(request)
         os.eventfd_write(self._wake, 1)
 
     # The thread's side
@@ -224,23 +224,23 @@ class SnapshotWriter:
                     self._ahead = False
                 elif not ready:
                     continue
-                elif self._sent_by(self._child, already=self._receiving is None):
+                elif self._sent_by(self._child, has_begun=self._receiving is None):
                     self._take_packet()
                 else:
                     self._ahead = True
-            self._drop("the replica stops")
+            self._drop("the replica is stopping")
         except BaseException as failure:  # noqa: BLE001 - the main loop raises it
             self._failure = failure
 
     def _take_requests(self) -> None:
         while True:
             try:
-                asked = self._requests.get_nowait()
+                request = self._requests.get_nowait()
             except queue.Empty:
                 return
-            match asked:
+            match request:
                 case _Begin(index):
-                    self._drop("another was begun")
+                    self._drop("another snapshot was started")
                     self._child = index
                     self._receiving = TemporaryFile(
                         index, self.store.temporary_path(index), self.disk
@@ -261,20 +261,24 @@ class SnapshotWriter:
         They are all in the socket, and those of the next child may follow them.
         """
         receiving = self._receiving
-        while self._sent_by(index, already=receiving is None or receiving.file >= 0):
+        while self._sent_by(index, has_begun=receiving is None or receiving.file >= 0):
             if not self._take_packet():
                 break
             receiving = self._receiving
         self._child = 0
         if receiving is not None and receiving.index == index:
-            ending = "by a signal" if status == slots.ENDED_BY_SIGNAL else f"with status {status}"
-            self._drop(f"the process that writes it ended {ending} before it was whole")
+            ending = (
+                "was killed by a signal"
+                if status == slots.ENDED_BY_SIGNAL
+                else f"exited with status {status}"
+            )
+            self._drop(f"the process that writes it {ending} before it was complete")
 
-    def _sent_by(self, index: int, *, already: bool) -> bool:
+    def _sent_by(self, index: int, *, has_begun: bool) -> bool:
         """Return whether the next packet is from the child of `index` or an earlier one.
 
         The end of the stream counts as well. Indexes only grow. But there can be a second child
-        with the same index: if the file has `already` begun, a packet with a header is from that
+        with the same index: if the file has `has_begun` begun, a packet with a header is from that
         one.
         """
         try:
@@ -284,7 +288,7 @@ class SnapshotWriter:
         if not seen:
             return True
         sender = int.from_bytes(seen[:8], "little")
-        return sender < index or (sender == index and not (already and seen.endswith(MAGIC)))
+        return sender < index or (sender == index and not (has_begun and seen.endswith(MAGIC)))
 
     def _take_packet(self) -> bool:
         """Read and handle one packet. False if there is none."""
@@ -345,12 +349,12 @@ class SnapshotWriter:
             outcome = Outcome(index, None, str(failed), adopted=True)
         self._outcomes.put(outcome)
 
-    def _drop(self, why: str) -> None:
+    def _drop(self, reason: str) -> None:
         receiving = self._receiving
         if receiving is not None:
             receiving.close()
             self.store.discard(receiving.index)
-            self._report(Outcome(receiving.index, None, why))
+            self._report(Outcome(receiving.index, None, reason))
 
     def _report(self, outcome: Outcome) -> None:
         self._receiving = None
@@ -362,10 +366,10 @@ class SnapshotWriter:
         for path in paths:
             try:
                 self.disk.unlink(path)
-                opened = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+                descriptor = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
                 try:
-                    self.disk.sync_all(opened)
+                    self.disk.sync_all(descriptor)
                 finally:
-                    os.close(opened)
+                    os.close(descriptor)
             except OSError:
                 return  # The files stay, and the next start finds them.

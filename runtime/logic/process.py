@@ -38,7 +38,7 @@ from ...shm import Consumer, Counters, Producer, Waiter, monotonic_ns
 from ..errors import BuildUnavailable, OperatorError
 from ..protocol import slots
 from ..protocol.build_names import Build
-from ..protocol.build_slots import BuildInForce, pack_build_in_force, pack_offered_build
+from ..protocol.build_slots import ActiveBuild, pack_active_build, pack_offered_build
 from ..protocol.digests import (
     PART,
     AskCulprit,
@@ -348,7 +348,7 @@ class Logic:
         if former is not None and former.names != build.names:
             self.build_since = entry.index
         active = evolve(self._active_build(), is_first=not before and entry.index > 1)
-        self._write(self.applied, pack_build_in_force(active))
+        self._write(self.applied, pack_active_build(active))
         if replayed:
             return
         if refused:
@@ -372,7 +372,7 @@ class Logic:
                 {"notice": f"From entry {entry.index} on, the app reads its new data files."}
             )
 
-    def _active_build(self) -> BuildInForce:
+    def _active_build(self) -> ActiveBuild:
         return evolve(active_build_of(self.machine), since=self.build_since)
 
     def _send_digests(self) -> None:
@@ -490,7 +490,7 @@ class Logic:
         self.machine, self.build_since = machine, 0
         self.on_build(machine)
         if machine.state.build:
-            self._write(self.applied, pack_build_in_force(active_build_of(machine)))
+            self._write(self.applied, pack_active_build(active_build_of(machine)))
         self.recent.restart(index)
         self.replay_digests.restart(index)
         self._report_verdict()
@@ -552,7 +552,7 @@ class Logic:
 
         if self.machine.state.previous_build and (why := in_child(trial)):
             self._write(
-                self.applied, pack_build_in_force(evolve(self._active_build(), no_way_back=why))
+                self.applied, pack_active_build(evolve(self._active_build(), no_way_back=why))
             )
 
     def _collect(self, applied_bytes: int) -> None:
@@ -573,13 +573,13 @@ class Logic:
                 self.doorbell.wait((producer,), 0, PARK_NS)
 
 
-def active_build_of(machine: Machine) -> BuildInForce:
+def active_build_of(machine: Machine) -> ActiveBuild:
     """Which build applies the entries, for consensus."""
     build, state = machine.build, machine.state
     if build is None:
-        return BuildInForce()
+        return ActiveBuild()
     previous = BuildRecord.read(state.previous_build)
-    return BuildInForce(
+    return ActiveBuild(
         build.names,
         build.rules,
         previous is not None and bool(previous.sources),

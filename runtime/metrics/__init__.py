@@ -5,7 +5,7 @@ recording.py    metrics of every process: its rings, its waits, its garbage coll
 entry_times.py  when each of the last entries was sequenced, durable and applied
 hop_times.[ch], .py  when each of them passed each ring
 
-The processes map the file and write to it. Tools can read it at any time, also after the replica
+The processes map the file and write to it. Tools can read it at any time, even after the replica
 has died: `leftfold stat`, `top`, `profile`, `trace` and `metrics`.
 
     <ring>_wait_ns                how long the oldest data in the ring had waited for the consumer

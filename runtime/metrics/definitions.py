@@ -12,7 +12,7 @@ from .entry_times import EntryTimes
 HANDLERS_MAX = 512
 """The number of rows for handlers in logic's metrics. Further handlers share the last row."""
 
-COUNTED = (
+GATEWAY_COUNTERS = (
     "connections",
     "sessions",
     "subscriptions",
@@ -31,7 +31,7 @@ COUNTED = (
 )
 """The gateway's counters that have the same names in runtime/gateway/connections.h."""
 
-COUNTED_OF_PEERS = (
+PEER_COUNTERS = (
     "peers_linked",
     "peer_messages_in",
     "peer_messages_out",
@@ -47,8 +47,8 @@ _SCHEMAS = {
     # connection at a time.
     GATEWAY: Schema(
         counters=(
-            *COUNTED,
-            *COUNTED_OF_PEERS,
+            *GATEWAY_COUNTERS,
+            *PEER_COUNTERS,
             "tls_failed",
             "certificate_end_s",
             "pauses",
@@ -66,7 +66,8 @@ _SCHEMAS = {
     JOURNAL: Schema(
         counters=(
             *("batches", "bytes", "syncs", "durable_index", "segments"),
-            # The size of journal and snapshots on disk, and what is written of the next snapshot.
+            # The size of journal and snapshots on disk, and the bytes of the next snapshot written
+            # so far.
             *("disk_bytes", "snapshot_written_bytes"),
         ),
         histograms=("write_ns", "fsync_ns", "batch_bytes"),
@@ -87,9 +88,10 @@ _SCHEMAS = {
 
 
 def schema() -> dict[str, Schema]:
-    """Return the metrics of the four processes, with the fill of the rings that each reads."""
+    """Return the metrics of the four processes, including the fill level of the rings that each
+    reads."""
     return {
-        process: recording.together(
+        process: recording.merge_schemas(
             (
                 _SCHEMAS[process],
                 Schema(tuple(f"{ring.name}_used_bytes" for ring in rings_of(process)[0])),

@@ -18,11 +18,11 @@ from ...shm import Counters, Histogram
 
 ROWS = 2048
 WORDS = 3 * ROWS
-FOLLOWED = ("sequenced_to_durable_ns", "sequenced_to_applied_ns")
-"""The histograms of consensus that have such a table. `words_name_of` returns the table's name."""
+TRACED_HISTOGRAMS = ("sequenced_to_durable_ns", "sequenced_to_applied_ns")
+"""The histograms of consensus that have such a table. `table_name_of` returns the table's name."""
 
 
-def words_name_of(histogram: str) -> str:
+def table_name_of(histogram: str) -> str:
     """Return the name of a histogram's table."""
     return f"{histogram.removesuffix('_ns')}_trail"
 
@@ -45,20 +45,20 @@ class EntryTimes(Histogram):
 def follow(counters: Counters) -> None:
     """Make the histograms in FOLLOWED write their tables from now on."""
     histograms = cast("dict[str, Histogram]", counters.histograms)
-    for name in FOLLOWED:
+    for name in TRACED_HISTOGRAMS:
         plain = histograms[name]
         histograms[name] = EntryTimes(
-            plain.words, plain.pinned, counters.words[words_name_of(name)]
+            plain.words, plain.pinned, counters.words[table_name_of(name)]
         )
 
 
 def took_ns(words: tuple[int, ...], index: int) -> int | None:
     """Return how long an entry took, or None if the table no longer has it."""
-    found, since_ns, at_ns = words[index % ROWS * 3 : index % ROWS * 3 + 3]
-    return at_ns - since_ns if found == index else None
+    stored_index, since_ns, at_ns = words[index % ROWS * 3 : index % ROWS * 3 + 3]
+    return at_ns - since_ns if stored_index == index else None
 
 
 def sequenced_ns(words: Mapping[str, tuple[int, ...]]) -> dict[int, int]:
     """Return when each of the last applied entries was sequenced, given the tables of consensus."""
-    rows = words[words_name_of(FOLLOWED[-1])]
+    rows = words[table_name_of(TRACED_HISTOGRAMS[-1])]
     return {index: at_ns for index, at_ns in zip(rows[::3], rows[1::3], strict=True) if index}

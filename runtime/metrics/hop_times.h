@@ -1,4 +1,4 @@
-/* hop_times: which entry a run of slots is about, for the trail of the ring that has carried it. See hop_times.py. */
+/* hop_times: which entry a run of slots belongs to, for the trail of the ring that carried it. See hop_times.py. */
 #ifndef CFFI_CDEF
 #pragma once
 #include <stdint.h>

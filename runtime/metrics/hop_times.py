@@ -1,8 +1,9 @@
 """When each of the last entries passed each ring, for `leftfold trace`.
 
-The consumer of a ring writes a row into the metrics file whenever it has handled a run that is about a
-new entry (`trail` in shm/ring.h; hop_times.h says which entry). So C and Python record alike, and
-heartbeats record nothing. The times are of the monotonic clock, which replicas on one machine share.
+The consumer of a ring writes a row into the metrics file whenever it has handled a run that belongs
+to a new entry (`trail` in shm/ring.h; hop_times.h says which entry). C and Python therefore record
+the same way, and heartbeats record nothing. Times come from the monotonic clock, which replicas on
+one machine share.
 """
 
 from typing import NamedTuple
@@ -27,7 +28,7 @@ WORDS = ROWS * len(Row._fields)
 NUMBER_OF = int(ffi.cast("uintptr_t", ffi.addressof(lib, "hop_number")))
 
 
-def words_name_of(ring: str) -> str:
+def table_name_of(ring: str) -> str:
     """Return the name of a ring's table."""
     return f"{ring}_trail"
 

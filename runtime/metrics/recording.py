@@ -18,7 +18,7 @@ from ...shm import CONSUMER_FIGURES, DOORBELL_COUNTS, Counters, Histogram, Schem
 from ..replica.shared_memory import Attachment
 from ..replica.topology import CONSENSUS, GATEWAY, PROCESSES, rings_of
 from . import hop_times
-from .entry_times import FOLLOWED, WORDS, follow, words_name_of
+from .entry_times import TRACED_HISTOGRAMS, WORDS, follow, table_name_of
 
 VARIABLE = "LEFTFOLD_RECORDING"
 OFF = "off"
@@ -36,9 +36,11 @@ time to make a batch."""
 def schema_of(process: str) -> Schema:
     """Return the metrics that this module records for a process."""
     consumed, _ = rings_of(process)
-    trails = {words_name_of(name): WORDS for name in FOLLOWED} if process == CONSENSUS else {}
+    trails = (
+        {table_name_of(name): WORDS for name in TRACED_HISTOGRAMS} if process == CONSENSUS else {}
+    )
     names = (ring.name for ring in consumed if ring.name in hop_times.RINGS)
-    trails |= dict.fromkeys(map(hop_times.words_name_of, names), hop_times.WORDS)
+    trails |= dict.fromkeys(map(hop_times.table_name_of, names), hop_times.WORDS)
     claimed = [f"{CLAIMED[process]}_claim_ns"] if process in CLAIMED else []
     return Schema(
         histograms=(
@@ -50,7 +52,7 @@ def schema_of(process: str) -> Schema:
     )
 
 
-def together(schemas: Iterable[Schema]) -> Schema:
+def merge_schemas(schemas: Iterable[Schema]) -> Schema:
     """Join several schemas into one."""
     counters: tuple[str, ...] = ()
     histograms: tuple[str, ...] = ()
@@ -63,7 +65,7 @@ def together(schemas: Iterable[Schema]) -> Schema:
 
 
 def is_recording() -> bool:
-    """Return whether metrics are recorded; see the head of this file."""
+    """Return whether metrics are recorded; see the module docstring."""
     return os.environ.get(VARIABLE) != OFF
 
 
@@ -75,24 +77,24 @@ def record(process: str, attachment: Attachment, counters: Counters) -> None:
     histograms = counters.histograms
     for name, ring in attachment.consumers.items():
         metrics = {metric: histograms[f"{name}_{metric}"] for metric in CONSUMER_FIGURES}
-        ring.record(metrics, counters.words.get(hop_times.words_name_of(name)), hop_times.NUMBER_OF)
+        ring.record(metrics, counters.words.get(hop_times.table_name_of(name)), hop_times.NUMBER_OF)
     for name, ring in attachment.producers.items():
         ring.record(histograms[f"{name}_claim_ns"] if CLAIMED.get(process) == name else None)
     bell = counters.words["doorbell"]
     attachment.bell.record(bell, histograms["parked_ns"], histograms["awake_ns"])
     if process == CONSENSUS:
         follow(counters)
-    gc.callbacks.append(Collections(histograms["gc_ns"]))
+    gc.callbacks.append(GcTimer(histograms["gc_ns"]))
 
 
 @define(eq=False)
-class Collections:
+class GcTimer:
     """A callback for the garbage collector, which calls it before and after each collection."""
 
     took_ns: Histogram
     began_ns: int = field(default=0, init=False)
 
-    def __call__(self, phase: str, facts: dict[str, int]) -> None:
+    def __call__(self, phase: str, info: dict[str, int]) -> None:
         if phase == "start":
             self.began_ns = time.monotonic_ns()
         else:

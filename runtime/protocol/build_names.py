@@ -40,10 +40,10 @@ class Build:
     def first_text(self, python: tuple[int, int] | None = None) -> str:
         """The name that the first release expects, with this Python version in it if given."""
         name = self.names[-1] if self.names else ""
-        found = FIRST.fullmatch(name)
-        if found is None or python is None:
+        match = FIRST.fullmatch(name)
+        if match is None or python is None:
             return name
-        return f"{name[: found.start(2)]}{python[0]}.{python[1]}"
+        return f"{name[: match.start(2)]}{python[0]}.{python[1]}"
 
     def __str__(self) -> str:
         return self.names[0] if self.names else "unknown"
@@ -79,31 +79,31 @@ class Build:
         """The name that covers its data files; empty if it has none."""
         return next((name for name in self.names if name.startswith(f"{self.names[0]}+")), "")
 
-    def can_run(self, named: "Build") -> bool:
+    def can_run(self, logged: "Build") -> bool:
         """Whether this is the code that a log has named, with its data files if it names any."""
-        return self.is_surely(named) and named.data in ("", self.data)
+        return self.strictly_matches(logged) and logged.data in ("", self.data)
 
     def is_same_as(self, other: "Build") -> bool:
         """Return whether the two have a name in common."""
         return not self._hashes().isdisjoint(other._hashes())
 
-    def is_surely(self, other: "Build") -> bool:
-        """As `is_same_as`, but a name of the form FIRST counts only if one of the two has no other.
-        It misses modules that are imported by computed names, such as Django's settings."""
+    def strictly_matches(self, other: "Build") -> bool:
+        """Like `is_same_as`, but a name of the form FIRST counts only if one of the two has no
+        other. It misses modules that are imported by computed names, such as Django's settings."""
         if self.is_first or other.is_first:
             return self.is_same_as(other)
         return any(name in other.names for name in self.names if not FIRST.fullmatch(name))
 
-    def followed_by(self, said: "Build") -> "Build":
-        """Return the active build after a TERM_START entry that names `said`.
+    def followed_by(self, named: "Build") -> "Build":
+        """Return the active build after a TERM_START entry that names `named`.
 
         `self` is the build that was active before it. A leader may name one build in two entries,
         for replicas that read only one name. If both are the same build, the result therefore has
         the names of both.
         """
-        if not self.is_same_as(said):
-            return said
-        return Build(tuple(dict.fromkeys((*self.names[:-1], *said.names[:-1], said.names[-1]))))
+        if not self.is_same_as(named):
+            return named
+        return Build(tuple(dict.fromkeys((*self.names[:-1], *named.names[:-1], named.names[-1]))))
 
     def _hashes(self) -> set[str]:
-        return {found[1] if (found := FIRST.fullmatch(name)) else name for name in self.names}
+        return {match[1] if (match := FIRST.fullmatch(name)) else name for name in self.names}

@@ -27,10 +27,10 @@ class BuildOffer:
     @classmethod
     def read(cls, text: str) -> "BuildOffer":
         """Parse an offer. Accepts any text."""
-        found = FIRST_LINE.match(text)
-        if found is None:
+        match = FIRST_LINE.match(text)
+        if match is None:
             return cls(Build.read(text))
-        return cls(Build.read(text[found.end() :]), int(found[1]), found[2] is not None)
+        return cls(Build.read(text[match.end() :]), int(match[1]), match[2] is not None)
 
     @property
     def text(self) -> str:

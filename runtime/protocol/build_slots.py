@@ -8,9 +8,9 @@ from attrs import asdict, evolve, frozen
 
 from .slots import BUILD, HEADER_BYTES, pack_text
 
-BUILD_OFFERED, BUILD_PART, BUILD_IN_FORCE = range(3)
+BUILD_OFFERED, BUILD_PART, BUILD_ACTIVE = range(3)
 """The tags of BUILD. BUILD_OFFERED carries the record of the build that this replica was started
-with (build_record.py), after any BUILD_PARTs of a long one. BUILD_IN_FORCE names the active
+with (build_record.py), after any BUILD_PARTs of a long one. BUILD_ACTIVE names the active
 build."""
 
 TEXT_MAX = 1_000
@@ -30,7 +30,7 @@ def pack_offered_build(record: bytes, bytes_max: int) -> list[bytes]:
 
 
 @frozen
-class BuildInForce:
+class ActiveBuild:
     """Which build applies the entries now, and what became of others."""
 
     names: str = ""
@@ -43,7 +43,7 @@ class BuildInForce:
     refused: str = ""
     """The first name of the build that failed to load the state."""
     no_way_back: str = ""
-    """Why the build before it cannot be imported here any more; empty if it can."""
+    """Why the previous build can no longer be imported here; empty if it can."""
     is_first: bool = False
     """Whether this is the first build that the log names, after entries whose build it does not
     keep. A snapshot must cover those before other code can start here."""
@@ -53,12 +53,12 @@ class BuildInForce:
     """The entry at which it replaced other code; 0 if it did not, or it came with a snapshot."""
 
 
-def pack_build_in_force(build: BuildInForce) -> bytes:
+def pack_active_build(build: ActiveBuild) -> bytes:
     """Logic tells consensus which build is active, whenever that changes."""
     short = evolve(build, no_way_back=build.no_way_back[:TEXT_MAX])
-    return pack_build(json.dumps(asdict(short)), BUILD_IN_FORCE)
+    return pack_build(json.dumps(asdict(short)), BUILD_ACTIVE)
 
 
-def unpack_build_in_force(slot: memoryview) -> BuildInForce:
-    """Read a BUILD slot with the tag BUILD_IN_FORCE."""
-    return BuildInForce(**json.loads(bytes(slot[HEADER_BYTES:])))
+def unpack_active_build(slot: memoryview) -> ActiveBuild:
+    """Read a BUILD slot with the tag BUILD_ACTIVE."""
+    return ActiveBuild(**json.loads(bytes(slot[HEADER_BYTES:])))

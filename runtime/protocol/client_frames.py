@@ -208,7 +208,7 @@ class Decoder:
     """Turns a stream of bytes into frames. It keeps the bytes of an incomplete frame."""
 
     frame_bytes_max: int = FRAME_BYTES_MAX
-    _kept: bytearray = field(factory=bytearray, init=False)
+    _buffer: bytearray = field(factory=bytearray, init=False)
 
     def receive(self, data: bytes) -> list[Frame]:
         """Add bytes from the socket and return the frames that are now complete.
@@ -219,27 +219,27 @@ class Decoder:
 
     def remaining(self, data: bytes | memoryview, take: Take) -> Iterator[Frame]:
         """Like `receive`, but let `take` consume frames first, and yield only those that it leaves."""
-        kept = self._kept
-        kept += data
-        at, end = take(kept, 0), len(kept)
+        buffer = self._buffer
+        buffer += data
+        at, end = take(buffer, 0), len(buffer)
         while end - at >= HEADER.size:
-            length, kind, _ = HEADER.unpack_from(kept, at)
+            length, kind, _ = HEADER.unpack_from(buffer, at)
             if not HEADER.size <= length <= self.frame_bytes_max:
                 raise ProtocolError(f"a frame of {length} bytes")
             if end - at < length:
                 break
             try:
-                frame = decode(bytes(kept[at : at + length]))
+                frame = decode(bytes(buffer[at : at + length]))
             except (ValueError, ArithmeticError) as error:
-                raise ProtocolError(f"a frame of type {kind} that does not decode") from error
+                raise ProtocolError(f"a frame of type {kind} that cannot be decoded") from error
             yield frame
-            at = take(kept, at + length)
-        del kept[:at]
+            at = take(buffer, at + length)
+        del buffer[:at]
 
     @property
     def waiting(self) -> int:
         """The number of bytes received of an incomplete frame."""
-        return len(self._kept)
+        return len(self._buffer)
 
 
 def decode(frame: bytes) -> Frame:
@@ -324,11 +324,11 @@ def query(
     version: int = 0,
     caller: bytes = b"",
 ) -> bytes:
-    """A query. Queries have their own sequence of numbers, apart from commands. `caller`: who asks;
-    no session needs to be open for it."""
+    """A query. Queries are numbered separately from commands. `caller` identifies the sender, and
+    needs no open session."""
     length = COMMAND.size + len(key) + len(body) + len(caller)
-    asks = CALLER_FOLLOWS + len(caller) if caller else 0
-    fields = (message_id, session, number, asks, len(key), version)
+    caller_field = CALLER_FOLLOWS + len(caller) if caller else 0
+    fields = (message_id, session, number, caller_field, len(key), version)
     return COMMAND.pack(length, SlotType.QUERY, *fields) + key + body + caller
 
 
@@ -344,8 +344,8 @@ def subscribe(
 ) -> bytes:
     """Subscribe to events after a position, or to new ones only (None).
 
-    Actor type 0 stands for all types, and an empty key for all keys. Private events come if they
-    are addressed to `caller`, or all of them with `all_private`.
+    Actor type 0 stands for all types, and an empty key for all keys. Private events are delivered
+    if they are addressed to `caller`, or always with `all_private`.
     """
     flags = SUBSCRIBE_FROM_NOW if after is None else 0
     flags |= SUBSCRIBE_ALL_PRIVATE if all_private else 0

@@ -1,6 +1,6 @@
 """The message by which replicas compare their clocks and disks.
 
-    links    Condition    each → each    the source's clock and disk; a question, and its answer
+    links    Condition    each → each    the source's clock and disk; a request or its reply
 
 A request carries the sender's monotonic clock, and the reply echoes it. The sender thus knows the
 round-trip time, which bounds how precisely the clocks can be compared. First-release replicas close
@@ -13,7 +13,7 @@ from attrs import frozen
 
 @frozen
 class Condition:
-    """What a replica says about its machine."""
+    """A replica's report on its clock and disk."""
 
     source: int
     target: int
@@ -27,4 +27,4 @@ class Condition:
     full: bool = False
     """Whether the source's disk has no room for commands."""
     answers: bool = False
-    """Whether this is the answer to a question."""
+    """Whether this is the reply to a request."""

@@ -9,7 +9,7 @@ between two replicas:
     links    Digests         follower → leader   the same, as a RAFT_MESSAGE (raft_messages.py)
     applied  STATE_DIGEST    logic → consensus   u64 index, u64 digest of the state
     links    StateDigest     follower → leader   the same
-    links    Odd             leader → follower   your digest at this index is not the majority's
+    links    Diverged        leader → follower   your digest at this index is not the majority's
     links    AskOrdinals     leader → follower   send the digest after each command of this entry
     apply    ASK_ORDINALS    consensus → logic   the same: u64 index
     applied  ORDINALS        logic → consensus   the tag has LAST and GONE; u64 index, u64 first
@@ -22,8 +22,9 @@ between two replicas:
     applied  SETTLED         logic → consensus   u64 index of an entry from which the digests
                                                  of all replicas are equal again
 
-The digest after each command says in its last byte whose output it is: a `Source`. And for a CHECK
-entry that asks for a table (actors/snapshot/comparison.py), the "digests" are the table's numbers.
+The last byte of each command's digest says where the output came from: a `Source`. For a CHECK
+entry that asks for a table (actors/snapshot/comparison.py), the "digests" are the table's
+checksums. The comparison itself is in runtime/consensus/divergence/.
 
 The comparison itself is in runtime/consensus/divergence/.
 """
@@ -38,19 +39,20 @@ from attrs import frozen
 from . import slots
 
 DIGESTS_MAX = 960
-"""The most digests in one slot, so that it fits into the smallest rings."""
+"""The maximum number of digests in one slot, so that it fits into the smallest rings."""
 
 PART = DIGESTS_MAX // 8
-"""The most digests in one ORDINALS slot."""
+"""The maximum number of digests in one ORDINALS slot."""
 
-UNPLACED = 0xFFFFFFFF
+UNKNOWN_ORDINAL = 0xFFFFFFFF
 """Stands for an ordinal that is not known."""
 
 _LAST, _GONE = 1, 2
 """Flags in the tag of ORDINALS: this is the last slot; logic no longer has these digests."""
 
 STATE_DIGEST_BYTES = 7
-"""The length to which the state's BLAKE2b is cut, because numbers in messages are below 2**62."""
+"""The length to which the state's BLAKE2b is truncated, because numbers in messages are below
+2**62."""
 
 _DIGESTS = struct.Struct("<IHHQ")
 _STATE_DIGEST = struct.Struct("<IHHQQ")
@@ -106,7 +108,7 @@ class StateDigest:
 
 
 @frozen
-class Odd:
+class Diverged:
     """Tells the target that its digest differs from the majority's after entry `index`.
 
     `found` is the target's digest and `expected` the majority's: of the state if `state` is set,
@@ -153,14 +155,14 @@ class Difference(IntEnum):
     OF_OUTPUT = 0
     OF_STATE = 1
     UNKNOWN = 2
-    """Logic does not know any more, or only replies that were sent again differ."""
+    """Logic no longer knows, or only resent replies differ."""
 
 
 class Source(IntEnum):
-    """Whose output a digest is about."""
+    """Where the output behind a digest came from."""
 
     NO_ACTOR = 0
-    """The answer did not depend on an actor: it is about sessions, for example."""
+    """The reply did not depend on an actor: it concerns sessions, for example."""
     COMMAND = 1
     SENT_AGAIN = 2
     TIMER = 3
@@ -178,13 +180,13 @@ class AskCulprit:
     """The COMMAND slot at this position, if there is one."""
 
 
-def pack_ask_culprit(asked: AskCulprit) -> bytes:
+def pack_ask_culprit(request: AskCulprit) -> bytes:
     """An ASK_CULPRIT slot."""
-    length = _ASK_CULPRIT.size + len(asked.command)
+    length = _ASK_CULPRIT.size + len(request.command)
     head = _ASK_CULPRIT.pack(
-        length, slots.ASK_CULPRIT, asked.difference, asked.index, asked.ordinal
+        length, slots.ASK_CULPRIT, request.difference, request.index, request.ordinal
     )
-    return head + asked.command + bytes(-length % 8)
+    return head + request.command + bytes(-length % 8)
 
 
 def unpack_ask_culprit(slot: memoryview) -> AskCulprit:

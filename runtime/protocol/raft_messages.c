@@ -8,7 +8,7 @@ enum { TARGET, SOURCE, TERM, PREV_INDEX };
 static const uint64_t NUMBER_MAX = (UINT64_C(1) << 62) - 1;
 
 /* Check that the entries' indexes follow `index` without a gap, and that all unused bytes are 0. */
-static int entries_pass(const uint8_t *run, uint64_t bytes, uint64_t index)
+static int entries_are_valid(const uint8_t *run, uint64_t bytes, uint64_t index)
 {
     for (uint64_t at = 0, end; at < bytes; at = end) {
         const uint8_t *entry = run + at;
@@ -29,7 +29,7 @@ static int entries_pass(const uint8_t *run, uint64_t bytes, uint64_t index)
     return 1;
 }
 
-int raft_message_passes(const struct message_layout *layouts, const uint8_t *slot, uint64_t bytes,
+int raft_message_is_valid(const struct message_layout *layouts, const uint8_t *slot, uint64_t bytes,
                         uint64_t source, uint64_t target)
 {
     if (bytes < WIRE_HEADER_BYTES || wire_length(slot) != bytes ||
@@ -51,5 +51,5 @@ int raft_message_passes(const struct message_layout *layouts, const uint8_t *slo
     if (wire_u64(numbers + 8 * SOURCE) != source || wire_u64(numbers + 8 * TARGET) != target)
         return 0;
     return layout->tail != MESSAGE_ENTRIES ||
-           entries_pass(slot + fixed, bytes - fixed, wire_u64(numbers + 8 * PREV_INDEX));
+           entries_are_valid(slot + fixed, bytes - fixed, wire_u64(numbers + 8 * PREV_INDEX));
 }

@@ -42,7 +42,7 @@ from .._native import lib
 from ..errors import LeftfoldError
 from . import slots
 from .condition import Condition
-from .digests import AskOrdinals, Digests, Odd, OrdinalDigests, StateDigest
+from .digests import AskOrdinals, Digests, Diverged, OrdinalDigests, StateDigest
 from .replay_verdict import AskSnapshot, SnapshotPart
 
 if TYPE_CHECKING:
@@ -92,7 +92,7 @@ LAYOUTS = (
     _layout(8, InstallSnapshotReply, "last_index offset", "done refused"),
     _layout(9, TimeoutNow, ""),
     _layout(10, Digests, "first", tail="digests"),
-    _layout(11, Odd, "index ordinal found expected", "state"),
+    _layout(11, Diverged, "index ordinal found expected", "state"),
     _layout(12, StateDigest, "index digest"),
     _layout(13, AskOrdinals, "index"),
     _layout(14, OrdinalDigests, "index first", "last knows", tail="digests"),
@@ -108,7 +108,7 @@ PeerMessage = (
     Message
     | Digests
     | StateDigest
-    | Odd
+    | Diverged
     | AskOrdinals
     | OrdinalDigests
     | Condition
@@ -212,10 +212,10 @@ def _numbers(slot: bytes | memoryview) -> tuple[Layout, tuple[int, ...]]:
     length, kind, tag = slots.HEADER.unpack_from(slot)
     layout = _BY_TAG.get(tag)
     if kind != slots.RAFT_MESSAGE or layout is None:
-        raise Malformed(f"a slot of type {kind} and tag {tag} where a message was due")
+        raise Malformed(f"a slot of type {kind} and tag {tag} where a message was expected")
     fixed = layout.struct.size
     if length != len(slot) or length < fixed or (length > fixed and not layout.tail):
-        raise Malformed(f"{layout.kind.__name__} of {length} bytes, {len(slot)} of them there")
+        raise Malformed(f"{layout.kind.__name__} of {length} bytes, of which {len(slot)} arrived")
     numbers: tuple[int, ...] = layout.struct.unpack_from(slot)[3:]
     if max(numbers) > NUMBER_MAX or (layout.flags and max(numbers[-layout.flags :]) > _FLAG_MAX):
         raise Malformed(f"{layout.kind.__name__} with {_too_large(layout, numbers)}")
@@ -238,16 +238,18 @@ def _entries(run: memoryview, index: int) -> Iterator[tuple[int, int, int, int, 
         index += 1
         if len(run) - at < slots.ENTRY_HEADER_BYTES:
             raise Malformed(f"an entry {index} of {len(run) - at} bytes")
-        length, kind, tag, found, term, time_ns, entry_kind, distance, digest = (
+        length, kind, tag, actual, term, time_ns, entry_kind, distance, digest = (
             slots.ENTRY_FIELDS.unpack_from(run, at)
         )
         end = at + slots.padded(length)
         if kind != slots.ENTRY or length < slots.ENTRY_HEADER_BYTES or end > len(run):
-            raise Malformed(f"a slot of type {kind} and {length} bytes where entry {index} was due")
-        if found != index or term > NUMBER_MAX:
-            raise Malformed(f"entry {found} of term {term} where entry {index} was due")
+            raise Malformed(
+                f"a slot of type {kind} and {length} bytes where entry {index} was expected"
+            )
+        if actual != index or term > NUMBER_MAX:
+            raise Malformed(f"entry {actual} of term {term} where entry {index} was expected")
         if tag or any(run[at + length : end]):
-            raise Malformed(f"entry {index} with bytes set that must be zero")
+            raise Malformed(f"entry {index} with nonzero reserved bytes")
         body = run[at + slots.ENTRY_HEADER_BYTES : at + length]
         yield index, term, time_ns, entry_kind, body, distance | digest << 16
         at = end

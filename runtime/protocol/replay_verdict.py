@@ -2,7 +2,7 @@
 
     applied  REPLAY_VERDICT  logic → consensus   the tag is a `Finding`; u64 index, then a message
     links    AskSnapshot     each → each         send a part of a snapshot that includes this entry
-    links    SnapshotPart    each → each         the part, or that there will be such a snapshot
+    links    SnapshotPart    each → each         the part, or notice that a snapshot will follow
 
 Replicas that do not know cluster version 6 close a connection that carries one of the last two.
 """
@@ -58,7 +58,7 @@ class ReplayVerdict:
 
 @frozen
 class AskSnapshot:
-    """Asks for the bytes from `offset` on of a snapshot of entry `through` or a later one."""
+    """Requests the bytes, starting at `offset`, of a snapshot that includes entry `through`."""
 
     source: int
     target: int
@@ -69,8 +69,8 @@ class AskSnapshot:
 
 @frozen
 class SnapshotPart:
-    """Bytes of the snapshot of entry `index`, whose file has `size` bytes. Without a chunk it says
-    that the source has found nothing wrong with its own state, and has no such snapshot yet."""
+    """Bytes of the snapshot of entry `index`, whose file has `size` bytes. An empty chunk means
+    that the source has found nothing wrong with its own state, but has no such snapshot yet."""
 
     source: int
     target: int

@@ -111,8 +111,8 @@ enum raft_message_tag {
 /* The size of a slot's fixed part, before its key, body, text or entries. */
 enum {
     WIRE_HEADER_BYTES = 8,
-    WIRE_COMMAND_BYTES = 40,   /* of QUERY and CONTROL too; all of OPEN and CLOSE */
-    WIRE_REPLY_BYTES = 48,     /* of ANSWER too */
+    WIRE_COMMAND_BYTES = 40,   /* also QUERY and CONTROL; the full size of OPEN and CLOSE */
+    WIRE_REPLY_BYTES = 48,     /* also ANSWER */
     WIRE_EVENT_BYTES = 40,
     WIRE_SUBSCRIBE_BYTES = 56,
     WIRE_SUBSCRIBED_BYTES = 48,

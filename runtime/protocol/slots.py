@@ -77,8 +77,8 @@ entry records, as it does for REPLAY."""
 RECOVERED_PART, RECOVERED_LAST = 2, 3
 """The tags of the RECOVERED slots that carry the bytes of one that is too long for its ring."""
 
-ASKED_ONCE = 16
-"""The journal answers a READ with this tag or a higher one by one batch of entries and READ_DONE,
+SINGLE_BATCH_TAG_MIN = 16
+"""The journal answers a READ with this tag or a higher one with one batch of entries and READ_DONE,
 both with the same tag."""
 
 LAST_CHUNK = 1
@@ -94,7 +94,7 @@ DISK_FREE, DISK_LOW = range(2)
 """The tags of DISK_SPACE: whether the disk has enough space for more entries."""
 
 ENDED_BY_SIGNAL = 255
-"""The tag of SNAPSHOT_ENDED if a signal ended the child, so that it has no exit status."""
+"""The tag of SNAPSHOT_ENDED if the child was killed by a signal, so that it has no exit status."""
 
 CONTROL_SNAPSHOT, CONTROL_TRANSFER, CONTROL_MEMBERS, CONTROL_STATUS, CONTROL_UPGRADE = range(1, 6)
 """The tags of CONTROL: the operator's request."""
@@ -123,7 +123,7 @@ _SNAPSHOT_STATE = struct.Struct("<IHHQQQ")
 _SNAPSHOT_BEGUN = struct.Struct("<IHHQQ")
 _CONTROL = struct.Struct("<IHH16sQIHH")
 _PAIR = struct.Struct("<QQ")
-_PLACE = struct.Struct("<QII")
+_POSITION = struct.Struct("<QII")
 
 assert HEADER_BYTES == lib.WIRE_HEADER_BYTES and ENTRY_FIELDS.size == lib.WIRE_ENTRY_BYTES
 assert _APPLIED.size == lib.WIRE_APPLIED_BYTES and _PERSISTED.size == lib.WIRE_PERSISTED_BYTES
@@ -167,23 +167,23 @@ def pieces(run: memoryview, bytes_max: int) -> list[memoryview]:
     """
     if len(run) <= bytes_max:
         return [run]
-    cut: list[memoryview] = []
+    result: list[memoryview] = []
     start = offset = 0
     while offset < len(run):
         length, _, _ = HEADER.unpack_from(run, offset)
-        following = offset + padded(length)
-        if following - start > bytes_max and offset > start:
-            cut.append(run[start:offset])
+        next_offset = offset + padded(length)
+        if next_offset - start > bytes_max and offset > start:
+            result.append(run[start:offset])
             start = offset
-        offset = following
-    cut.append(run[start:])
-    return cut
+        offset = next_offset
+    result.append(run[start:])
+    return result
 
 
 @define
 class EntryHeader:
-    """The header of an ENTRY slot. It is not frozen, because one is made for each batch, and a
-    frozen one costs 0.5 µs more."""
+    """The header of an ENTRY slot. It is not frozen, because one is created per batch, and freezing
+    costs 0.5 µs more."""
 
     index: int
     term: int
@@ -300,7 +300,7 @@ def unpack_skip(slot: memoryview) -> tuple[int, int]:
 
 def pack_skip_body(index: int, ordinal: int) -> bytes:
     """The body of a SKIP entry."""
-    return _PLACE.pack(index, ordinal, 0)
+    return _POSITION.pack(index, ordinal, 0)
 
 
 def pack_drain() -> bytes:
@@ -347,7 +347,7 @@ def pack_recovered(recovered: Recovered) -> bytes:
     rest = b"".join(
         (
             *(_PAIR.pack(*pair) for pair in recovered.boundaries),
-            *(_PLACE.pack(index, ordinal, 0) for index, ordinal in recovered.skips),
+            *(_POSITION.pack(index, ordinal, 0) for index, ordinal in recovered.skips),
             build,
             recovered.membership,
             *(_PAIR.pack(index, len(body)) + body for index, body in recovered.configurations),
@@ -379,13 +379,13 @@ def pack_recovered(recovered: Recovered) -> bytes:
     return _fill(head + rest)
 
 
-def recovered_parts(whole: bytes, bytes_max: int) -> list[bytes]:
+def recovered_parts(slot: bytes, bytes_max: int) -> list[bytes]:
     """A RECOVERED slot as slots of at most `bytes_max` bytes. It grows with the number of terms and
     membership changes in the log, which has no limit."""
-    if len(whole) <= bytes_max:
-        return [whole]
+    if len(slot) <= bytes_max:
+        return [slot]
     size = bytes_max - HEADER_BYTES
-    *first, last = (whole[at : at + size] for at in range(0, len(whole), size))
+    *first, last = (slot[at : at + size] for at in range(0, len(slot), size))
     parts = [pack_text(RECOVERED, RECOVERED_PART, part) for part in first]
     return [*parts, pack_text(RECOVERED, RECOVERED_LAST, last)]
 
@@ -397,8 +397,8 @@ def unpack_recovered(slot: memoryview) -> Recovered:
     offset = _RECOVERED.size
     boundaries = [_PAIR.unpack_from(slot, offset + at * _PAIR.size) for at in range(boundary_count)]
     offset += boundary_count * _PAIR.size
-    places = [_PLACE.unpack_from(slot, offset + at * _PLACE.size) for at in range(skip_count)]
-    offset += skip_count * _PLACE.size
+    skips = [_POSITION.unpack_from(slot, offset + at * _POSITION.size) for at in range(skip_count)]
+    offset += skip_count * _POSITION.size
     build = bytes(slot[offset : offset + build_bytes]).decode()
     offset += build_bytes
     membership = bytes(slot[offset : offset + membership_bytes])
@@ -419,8 +419,8 @@ def unpack_recovered(slot: memoryview) -> Recovered:
         last,
         last_time_ns,
         last_term,
-        tuple((int(index), int(of)) for index, of in boundaries),
-        tuple((int(index), int(ordinal)) for index, ordinal, _ in places),
+        tuple((int(index), int(first_term)) for index, first_term in boundaries),
+        tuple((int(index), int(ordinal)) for index, ordinal, _ in skips),
         snapshot_index,
         snapshot_term,
         snapshot_bytes,
@@ -476,11 +476,11 @@ class TakeSnapshot:
     membership: bytes = b""
 
 
-def pack_take_snapshot(asked: TakeSnapshot) -> bytes:
+def pack_take_snapshot(request: TakeSnapshot) -> bytes:
     """The TAKE_SNAPSHOT slot, padded."""
-    length = _TAKE_SNAPSHOT.size + len(asked.membership)
-    head = _TAKE_SNAPSHOT.pack(length, TAKE_SNAPSHOT, asked.reason, asked.index, asked.term)
-    return _fill(head + asked.membership)
+    length = _TAKE_SNAPSHOT.size + len(request.membership)
+    head = _TAKE_SNAPSHOT.pack(length, TAKE_SNAPSHOT, request.reason, request.index, request.term)
+    return _fill(head + request.membership)
 
 
 def unpack_take_snapshot(slot: memoryview) -> TakeSnapshot:
@@ -561,12 +561,12 @@ def unpack_discard(slot: memoryview) -> int:
 # Strings and requests
 
 
-def pack_disk_space(tag: int, sentence: str = "") -> bytes:
+def pack_disk_space(tag: int, message: str = "") -> bytes:
     """The journal tells consensus whether the disk has space for more entries.
 
     `tag` is DISK_FREE, or DISK_LOW with the message that clients get.
     """
-    return pack_text(DISK_SPACE, tag, sentence)
+    return pack_text(DISK_SPACE, tag, message)
 
 
 def text_of(slot: memoryview) -> str:
@@ -673,7 +673,7 @@ def pack_link(replica: int, serves: str, *, up: bool, offers: str = "", address:
     """The gateway tells consensus that the connection to a replica came up or went down.
 
     `serves` is the address at which that replica serves clients, `address` the one at which it
-    listens for other replicas, and `offers` what it said of its build
+    listens for other replicas, and `offers` what it reported about its build
     (runtime/gateway/peers/handshake.py).
     """
     text = f"{serves}\n{address}\n{offers}".encode()

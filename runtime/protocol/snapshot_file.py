@@ -17,8 +17,8 @@ also covers its number and lengths, and the trailer's the number of chunks. So a
 at another position or in another file. (The seed omits the third string, the build's additional
 names, which the first release does not know.) The file ends with the trailer.
 
-The content is the output of `Machine.snapshot()`, which is the same on every replica at the same
-index. Header and compression may differ.
+The content is the output of `Machine.snapshot()`, which is deterministic for a given index. Header
+and compression may differ.
 
 `replica id` is the replica to whose directory the file belongs. `origin` is the replica that took
 the snapshot and sent it, or 0 if this replica took it itself. It matters during recovery: a log can
@@ -66,7 +66,7 @@ VERSION = 1
 MAGIC = b"LFSNAPSH"
 HEADER_BLOCK_BYTES = 4096
 CONTENT_BYTES_MAX = 256 * 1024
-"""The most content in one chunk, which a reader must have in memory at once."""
+"""The maximum content size of one chunk, which a reader must hold in memory."""
 COMPRESSED_BYTES_MAX = CONTENT_BYTES_MAX + CONTENT_BYTES_MAX // 128
 """An upper bound on zstd's output for a chunk. A reader treats a greater length as corruption
 instead of allocating it."""
@@ -75,7 +75,7 @@ LEVEL = 1
 
 _FIXED = struct.Struct("<8sII16sQQQQq")
 _LENGTH = struct.Struct("<I")
-_TEXTS_BYTES_MAX = HEADER_BLOCK_BYTES - _FIXED.size - 2 * _LENGTH.size
+_STRINGS_BYTES_MAX = HEADER_BLOCK_BYTES - _FIXED.size - 2 * _LENGTH.size
 _CHUNK = struct.Struct("<III")
 _CHUNK_CRC = struct.Struct("<QII")
 _TRAILER = struct.Struct("<IQQ32sI")
@@ -116,7 +116,9 @@ class SnapshotHeader:
     def _block(self, names: bytes = b"") -> bytes:
         build = Build.read(self.build).first_text().encode()
         assert len(self.cluster_id) == 16 and self.index > 0
-        assert len(build) + len(self.membership) <= _TEXTS_BYTES_MAX, "the texts fit the block"
+        assert len(build) + len(self.membership) <= _STRINGS_BYTES_MAX, (
+            "the strings fit in the block"
+        )
         head = _FIXED.pack(
             MAGIC,
             0,
@@ -128,10 +130,10 @@ class SnapshotHeader:
             self.term,
             self.time_ns,
         )
-        texts = b"".join(_LENGTH.pack(len(text)) + text for text in (build, self.membership))
-        if len(head) + len(texts) + len(names) <= HEADER_BLOCK_BYTES:
-            texts += names
-        block = bytearray((head + texts).ljust(HEADER_BLOCK_BYTES, b"\0"))
+        strings = b"".join(_LENGTH.pack(len(text)) + text for text in (build, self.membership))
+        if len(head) + len(strings) + len(names) <= HEADER_BLOCK_BYTES:
+            strings += names
+        block = bytearray((head + strings).ljust(HEADER_BLOCK_BYTES, b"\0"))
         _LENGTH.pack_into(block, len(MAGIC), zlib.crc32(block[12:]))
         return bytes(block)
 
@@ -143,7 +145,7 @@ class SnapshotHeader:
         fields = _FIXED.unpack_from(block)
         magic, crc, version, cluster_id, replica_id, origin, index, term, time_ns = fields
         if magic != MAGIC:
-            raise CorruptSnapshot(path, 0, "this is not a snapshot of leftfold")
+            raise CorruptSnapshot(path, 0, "this is not a leftfold snapshot")
         if crc != zlib.crc32(block[12:]):
             raise CorruptSnapshot(path, 0, "the checksum of the header does not match")
         if version > VERSION:
@@ -153,24 +155,24 @@ class SnapshotHeader:
             )
         if not index:
             raise CorruptSnapshot(path, 48, "no snapshot has the index 0")
-        texts: list[bytes] = []
+        strings: list[bytes] = []
         at = _FIXED.size
         for _ in range(2):
             (length,) = _LENGTH.unpack_from(block, at)
             at += _LENGTH.size
-            if at + length > HEADER_BLOCK_BYTES - (0 if texts else _LENGTH.size):
+            if at + length > HEADER_BLOCK_BYTES - (0 if strings else _LENGTH.size):
                 raise CorruptSnapshot(path, at, "a string in the header is longer than the header")
-            texts.append(block[at : at + length])
+            strings.append(block[at : at + length])
             at += length
         (length,) = _LENGTH.unpack_from(block.ljust(at + _LENGTH.size, b"\0"), at)
         names = block[at + _LENGTH.size : at + _LENGTH.size + length]
         if len(names) < length:
             raise CorruptSnapshot(path, at, "a string in the header is longer than the header")
         try:
-            build = (names or texts[0]).decode()
+            build = (names or strings[0]).decode()
         except UnicodeDecodeError:
             raise CorruptSnapshot(path, _FIXED.size, "the build is not valid text") from None
-        return cls(cluster_id, replica_id, index, term, time_ns, build, texts[1], origin)
+        return cls(cluster_id, replica_id, index, term, time_ns, build, strings[1], origin)
 
     @property
     def seed(self) -> int:
@@ -253,7 +255,7 @@ class Encoder:
 
 
 @define
-class _Reading:
+class _Reader:
     """Reads one file from the beginning to the end. Every failure is raised as an OperatorError."""
 
     path: Path
@@ -261,7 +263,7 @@ class _Reading:
     offset: int = 0
 
     @classmethod
-    def open(cls, path: Path) -> "_Reading":
+    def open(cls, path: Path) -> "_Reader":
         try:
             return cls(path, path.open("rb", buffering=0))
         except OSError as error:
@@ -278,8 +280,8 @@ class _Reading:
     ) -> None:
         self.file.close()
 
-    def take(self, size: int, what: str) -> bytes:
-        """Read the next `size` bytes. `what` names them in the error."""
+    def take(self, size: int, part: str) -> bytes:
+        """Read the next `size` bytes. `part` names them in the error."""
         start, missing = self.offset, size
         pieces: list[bytes] = []
         while missing:
@@ -288,7 +290,7 @@ class _Reading:
             except OSError as error:
                 raise _unreadable(self.path, self.offset, error) from error
             if not piece:
-                raise CorruptSnapshot(self.path, start, f"the file ends within {what}")
+                raise CorruptSnapshot(self.path, start, f"the file ends within {part}")
             pieces.append(piece)
             missing -= len(piece)
             self.offset += len(piece)
@@ -312,7 +314,7 @@ class _Reading:
                 return
             content_bytes, crc = struct.unpack("<II", self.take(8, "a chunk"))
             if packed_bytes > COMPRESSED_BYTES_MAX or not 0 < content_bytes <= CONTENT_BYTES_MAX:
-                raise CorruptSnapshot(self.path, start, "no chunk has such a length")
+                raise CorruptSnapshot(self.path, start, "the chunk's length is invalid")
             packed = self.take(packed_bytes, "a chunk")
             if crc != _chunk_crc(seed, number, packed, content_bytes):
                 raise CorruptSnapshot(self.path, start, "the checksum of the chunk does not match")
@@ -324,7 +326,7 @@ class _Reading:
         start = self.offset - _LENGTH.size
         rest = self.take(_TRAILER.size - _LENGTH.size, "the trailer")
         if self.file.read(1):
-            raise CorruptSnapshot(self.path, self.offset, "something follows the trailer")
+            raise CorruptSnapshot(self.path, self.offset, "there is data after the trailer")
         return _decode_trailer(self.path, start, bytes(_LENGTH.size) + rest, seed)
 
 
@@ -366,23 +368,23 @@ def read_header(path: Path) -> SnapshotHeader:
 
     Raises CorruptSnapshot, NewerFormat, or OperatorError for a file that cannot be read.
     """
-    with _Reading.open(path) as reading:
-        return reading.header()
+    with _Reader.open(path) as reader:
+        return reader.header()
 
 
 def read_trailer(path: Path) -> Trailer:
     """Read the trailer at the end of a file. Raises the same errors as `read_header`."""
-    with _Reading.open(path) as reading:
-        header = reading.header()
+    with _Reader.open(path) as reader:
+        header = reader.header()
         try:
-            size = reading.file.seek(0, os.SEEK_END)
+            size = reader.file.seek(0, os.SEEK_END)
             start = size - _TRAILER.size
             if start < HEADER_BLOCK_BYTES:
                 raise CorruptSnapshot(path, size, "the file ends before the trailer")
-            reading.offset = reading.file.seek(start)
+            reader.offset = reader.file.seek(start)
         except OSError as error:
             raise _unreadable(path, 0, error) from error
-        encoded = reading.take(_TRAILER.size, "the trailer")
+        encoded = reader.take(_TRAILER.size, "the trailer")
         return _decode_trailer(path, start, encoded, header.seed)
 
 
@@ -392,18 +394,18 @@ def contents(path: Path) -> Iterator[bytes]:
     The digest of the whole content is checked before the iterator ends, so the caller must not rely
     on the data before that. Raises the same errors as `read_header`.
     """
-    with _Reading.open(path) as reading:
-        seed = reading.header().seed
+    with _Reader.open(path) as reader:
+        seed = reader.header().seed
         digest = blake2b(digest_size=_DIGEST_BYTES)
         content_bytes = chunks = 0
-        for offset, size, packed in reading.frames(seed):
+        for offset, size, packed in reader.frames(seed):
             content = _unpack(path, offset, size, packed)
             digest.update(content)
             content_bytes, chunks = content_bytes + size, chunks + 1
             yield content
-        start = reading.offset - _LENGTH.size
-        if reading.trailer(seed) != Trailer(content_bytes, chunks, digest.digest()):
-            raise CorruptSnapshot(path, start, "the trailer does not fit the content")
+        start = reader.offset - _LENGTH.size
+        if reader.trailer(seed) != Trailer(content_bytes, chunks, digest.digest()):
+            raise CorruptSnapshot(path, start, "the trailer does not match the content")
 
 
 def check(path: Path) -> SnapshotHeader:
@@ -420,13 +422,13 @@ def resealed(path: Path, owner: Owner, origin: int = 0) -> Iterator[bytes]:
     iterator ends. The content is not decompressed, so a caller that must know whether it is intact
     runs `check` on the new file. Raises the same errors as `read_header`.
     """
-    with _Reading.open(path) as reading:
-        found = reading.header()
+    with _Reader.open(path) as reader:
+        original = reader.header()
         header = evolve(
-            found, cluster_id=owner.cluster_id, replica_id=owner.replica_id, origin=origin
+            original, cluster_id=owner.cluster_id, replica_id=owner.replica_id, origin=origin
         )
         yield header.encode()
         seed = header.seed
-        for number, (_, content_bytes, packed) in enumerate(reading.frames(found.seed)):
+        for number, (_, content_bytes, packed) in enumerate(reader.frames(original.seed)):
             yield _chunk(seed, number, packed, content_bytes)
-        yield _trailer(seed, reading.trailer(found.seed))
+        yield _trailer(seed, reader.trailer(original.seed))

@@ -24,7 +24,7 @@ from . import slots
 LAST, KEEP_SUFFIX = 1, 1
 """The tag of a file's last STORE_CHUNK, and that of a RESTART that keeps the later entries."""
 
-WHOLE, DAMAGED = range(2)
+INTACT, DAMAGED = range(2)
 """The tags of RECEIVED: whether the file is complete or damaged."""
 
 _READ_CHUNK = struct.Struct("<IHHQQQQ")
@@ -51,9 +51,9 @@ class ReadChunk:
     bytes_max: int
 
 
-def pack_read_chunk(asked: ReadChunk) -> bytes:
+def pack_read_chunk(request: ReadChunk) -> bytes:
     """The READ_CHUNK slot."""
-    fields = (asked.peer, asked.index, asked.offset, asked.bytes_max)
+    fields = (request.peer, request.index, request.offset, request.bytes_max)
     return _READ_CHUNK.pack(_READ_CHUNK.size, slots.READ_CHUNK, 0, *fields)
 
 
@@ -62,10 +62,10 @@ def unpack_read_chunk(slot: memoryview) -> ReadChunk:
     return ReadChunk(*_READ_CHUNK.unpack_from(slot)[3:])
 
 
-def pack_chunk(asked: ReadChunk, data: bytes) -> bytes:
-    """The CHUNK slot that answers `asked`; the data begins at its offset."""
+def pack_chunk(request: ReadChunk, data: bytes) -> bytes:
+    """The CHUNK slot that answers `request`; the data begins at its offset."""
     length = _CHUNK.size + len(data)
-    head = _CHUNK.pack(length, slots.CHUNK, 0, asked.peer, asked.index, asked.offset)
+    head = _CHUNK.pack(length, slots.CHUNK, 0, request.peer, request.index, request.offset)
     return head + data + bytes(-length % 8)
 
 
@@ -129,12 +129,12 @@ class ReceivedSnapshot:
 
 def pack_received(received: ReceivedSnapshot) -> bytes:
     """The RECEIVED slot, padded."""
-    why = received.why.encode()
-    length = _RECEIVED.size + len(received.membership) + len(why)
+    reason = received.why.encode()
+    length = _RECEIVED.size + len(received.membership) + len(reason)
     head = _RECEIVED.pack(
         length,
         slots.RECEIVED,
-        DAMAGED if why else WHOLE,
+        DAMAGED if reason else INTACT,
         received.index,
         received.term,
         received.time_ns,
@@ -143,7 +143,7 @@ def pack_received(received: ReceivedSnapshot) -> bytes:
         received.keep_from,
         len(received.membership),
     )
-    return head + received.membership + why + bytes(-length % 8)
+    return head + received.membership + reason + bytes(-length % 8)
 
 
 def unpack_received(slot: memoryview) -> ReceivedSnapshot:
@@ -152,7 +152,7 @@ def unpack_received(slot: memoryview) -> ReceivedSnapshot:
     index, term, time_ns, file_bytes, content_bytes, keep_from, membership_bytes = fields[3:]
     middle = _RECEIVED.size + membership_bytes
     membership = bytes(slot[_RECEIVED.size : middle])
-    why = bytes(slot[middle:]).decode(errors="replace")
+    reason = bytes(slot[middle:]).decode(errors="replace")
     return ReceivedSnapshot(
-        index, term, time_ns, file_bytes, content_bytes, keep_from, membership, why
+        index, term, time_ns, file_bytes, content_bytes, keep_from, membership, reason
     )

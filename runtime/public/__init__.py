@@ -160,16 +160,16 @@ __all__ = [
 
 sys.meta_path.append(FormerPaths())
 
-_HOMES = ("leftfold.actors", "leftfold.runtime.client", "leftfold.actors.testing")
-"""Where the names are, in the order in which to look. An application needs the first one alone."""
+_SOURCE_MODULES = ("leftfold.actors", "leftfold.runtime.client", "leftfold.actors.testing")
+"""The modules that define the names, in search order. An application needs only the first."""
 
 
 def __getattr__(name: str) -> object:
     if name in __all__:
-        for home in map(import_module, _HOMES):
-            if hasattr(home, name):
-                globals()[name] = found = getattr(home, name)
-                return found
+        for module in map(import_module, _SOURCE_MODULES):
+            if hasattr(module, name):
+                globals()[name] = value = getattr(module, name)
+                return value
     raise AttributeError(f"module 'leftfold' has no attribute {name!r}", name=name)
 
 

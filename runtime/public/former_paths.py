@@ -18,7 +18,7 @@ ACTORS_FOLDERS = {
 BENCHMARKS = (
     "cluster connections exchange idle machine placement recovery redis replica ring snapshot"
 )
-PRESENT = {
+CURRENT_NAMES = {
     **{
         f"{ACTORS}.{name}": f"{ACTORS}.{folder}.{name}"
         for folder, names in ACTORS_FOLDERS.items()
@@ -52,15 +52,15 @@ class FormerPaths:
 
     def find_spec(self, name: str, path: object, target: object = None, /) -> ModuleSpec | None:
         """Python asks this last, for a module that has no file."""
-        return ModuleSpec(name, self) if name in PRESENT else None  # pyright: ignore[reportArgumentType]
+        return ModuleSpec(name, self) if name in CURRENT_NAMES else None  # pyright: ignore[reportArgumentType]
 
     def create_module(self, spec: ModuleSpec) -> None:
-        """An ordinary module will do."""
+        """Use the default module creation."""
 
     def get_code(self, name: str) -> CodeType:
         """The code that `python -m` runs."""
-        return compile(SOURCE.format(PRESENT[name]), f"<{name}>", "exec")
+        return compile(SOURCE.format(CURRENT_NAMES[name]), f"<{name}>", "exec")
 
     def exec_module(self, module: ModuleType) -> None:
-        """Fill a module that is imported."""
+        """Populate the imported module."""
         exec(self.get_code(module.__name__), vars(module))  # noqa: S102 - the code above

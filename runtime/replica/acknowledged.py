@@ -4,8 +4,8 @@ Each log entry records the digest of an earlier one, so the newest entries have 
 one, which an idle leader adds only after a delay. This file covers that interval. Logic stores one
 word in it before an entry's replies leave, and the next replay checks that word
 (runtime/logic/replay_digests.py). The file is mapped, so the word survives `kill -9` at once. It
-survives a power failure once the supervisor has synced it, about a second after the last command.
-An outdated word is still true, and a missing file only means that less is checked.
+survives a power failure once the supervisor has synced it, about a second after the last command. A
+stale word is still correct, and a missing file only means that less is checked.
 """
 
 import contextlib
@@ -45,11 +45,11 @@ class Acknowledged:
             return cls()
 
     def contradicts(self, index: int, digest: int) -> bool:
-        """Whether the word is about this entry, and has another digest."""
+        """Whether the word is for this entry, but has a different digest."""
         return self.word >> 32 == index & _LOW and self.word & _LOW not in (0, digest)
 
     def reaches(self, index: int) -> bool:
-        """Whether the word is about this entry or a later one."""
+        """Whether the word is for this entry or a later one."""
         return self.word != 0 and ((self.word >> 32) - index) & _LOW <= _LOW // 2
 
 
@@ -87,9 +87,9 @@ class IdleSync:
             self._synced = self._seen
             self._thread.start()
 
-    def _sync(self, with_name: bool) -> None:
+    def _sync(self, sync_name: bool) -> None:
         with contextlib.suppress(OSError):  # The journal reports a failing disk.
             with (self.directory / NAME).open("rb") as file:
                 os.fdatasync(file.fileno())
-            if with_name:
+            if sync_name:
                 sync_directory(self.directory)

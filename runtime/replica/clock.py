@@ -18,7 +18,7 @@ import time
 from attrs import define, frozen
 
 NEAR_NS = 100_000_000
-"""Log time is left alone while it is nearer to the wall clock than this."""
+"""Log time is not adjusted while it is within this distance of the wall clock."""
 
 
 @define
@@ -43,7 +43,7 @@ class WallTime:
     latest_ns: int
 
     def ahead_ns(self, log_ns: int) -> int:
-        """How far a log time is ahead of it; less than 0 if it is behind."""
+        """How far a log time is ahead of this interval; negative if it is behind."""
         return log_ns - min(max(log_ns, self.earliest_ns), self.latest_ns)
 
 
@@ -54,7 +54,7 @@ class LogTime:
     base_log_ns: int
     base_monotonic_ns: int
     halvings: int = 0
-    """1 while log time goes at half speed, else 0. C computes log time from these three."""
+    """1 while log time runs at half speed, else 0. C computes log time from these three."""
 
     @classmethod
     def start_term(cls, now_ns: int, last_log_ns: int, wall: WallTime) -> "LogTime":
@@ -65,8 +65,8 @@ class LogTime:
 
     def at(self, monotonic_ns: int) -> int:
         """Return the log time at a reading of the monotonic clock."""
-        passed_ns = max(0, monotonic_ns - self.base_monotonic_ns)
-        return self.base_log_ns + (passed_ns >> self.halvings)
+        elapsed_ns = max(0, monotonic_ns - self.base_monotonic_ns)
+        return self.base_log_ns + (elapsed_ns >> self.halvings)
 
     def reached_at(self, log_ns: int) -> int:
         """Return the reading of the monotonic clock at which log time reaches `log_ns`."""

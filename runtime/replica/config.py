@@ -29,17 +29,17 @@ SNAPSHOT_LOG_BYTES = 256 * MIB
 """The replica takes a snapshot when the log after the last one has this size
 (runtime/consensus/snapshot_schedule.py).
 
-This limits the time of a recovery and the size of the log; the price is one encoding of the state
-for each snapshot. A start replays about 40 MB/s of the ledger's commands, so replay takes about
-seven seconds at most. The log after the older of two snapshots is kept, so it has about twice this
-size at most. Half the value would halve both, and double how often a second core is busy.
+This bounds the recovery time and the size of the log; the price is one encoding of the state for
+each snapshot. A start replays about 40 MB/s of the ledger's commands, so replay takes about seven
+seconds at most. The log after the older of two snapshots is kept, so it has about twice this size
+at most. Halving the value would halve both, and double how often a second core is busy.
 """
 
 MESSAGE_BYTES = 128
 """An upper limit for the size of a Raft message without its entries."""
 
 IN_FLIGHT_ENTRIES_MAX = 32_768
-"""The most entries that a leader may have proposed and not yet passed to logic."""
+"""The maximum number of entries that a leader may have proposed and not yet passed to logic."""
 
 SLOT_SHARE = 8
 """A ring must be at least this many times as large as its largest slot."""
@@ -90,7 +90,9 @@ class TransportLimits:
                 f"{ring}_bytes must be at least {SLOT_SHARE} x its largest slot ({slot_bytes})"
             )
         assert self.frame_bytes_max <= self.entry_bytes_max, "an entry must hold any frame"
-        assert self.receive_bytes == self.bulk_receive_bytes, "a link takes what either ring takes"
+        assert self.receive_bytes == self.bulk_receive_bytes, (
+            "a link's messages must fit either ring"
+        )
         assert self.frame_bytes_max * 2 <= self.connection_output_bytes_max
         assert self.segment_bytes >= 4 * self.persist_bytes // 2
 
@@ -134,7 +136,7 @@ class GatewayLimits:
 
     @classmethod
     def of(cls, limits: TransportLimits) -> "GatewayLimits":
-        """Take the limits that the two have in common from `limits`, and defaults for the rest."""
+        """Take the shared limits from `limits`, and use defaults for the rest."""
         return cls(
             connections_max=limits.connections_max,
             sessions_max=limits.sessions_routed_max,
@@ -157,7 +159,7 @@ class PeerLimits:
     retry_first_ns: int = 50 * NS_PER_MS
     retry_max_ns: int = 250 * NS_PER_MS
     call_back_ns: int = 1_000 * NS_PER_MS
-    """The longest pause before this replica calls one that should have called it."""
+    """The longest pause before this replica dials a peer that should have dialed it."""
     refused_ns: int = 3_000 * NS_PER_MS
     """The pause before the next attempt, if the other replica refused the last one with a
     reason."""
@@ -178,7 +180,7 @@ class ReplicaConfig:
     port: int = 7700
     resp_host: str = "127.0.0.1"
     resp_port: int | None = None
-    """The port for clients that use Redis's protocol (RESP), or None for no such port."""
+    """The port for Redis clients (RESP), or None to disable it."""
     limits: TransportLimits = field(factory=TransportLimits)
     placement: str = ""
     """A profile of placement.py. If empty, the number of cores decides."""
@@ -241,7 +243,7 @@ class ReplicaConfig:
                 "for example leftfold.actors.ledger:app."
             )
         if self.snapshot_log_bytes < 1:
-            raise OperatorError("A snapshot needs a log to shorten: choose more than 0 bytes.")
+            raise OperatorError("The log size that triggers a snapshot must be more than 0 bytes.")
         if not 0 <= self.port <= 65535:
             raise OperatorError(f"Port {self.port} is out of range: choose 0 to 65535.")
         if not 0 <= (self.resp_port or 0) <= 65535:
@@ -258,8 +260,8 @@ class ReplicaConfig:
             )
         if not 0 < 2 * self.heartbeat_ms <= self.election_ms:
             raise OperatorError(
-                f"An election timeout of {self.election_ms} ms must hold at least two heartbeats of "
-                f"{self.heartbeat_ms} ms: a single late one would depose the leader."
+                f"An election timeout of {self.election_ms} ms must span at least two heartbeats "
+                f"of {self.heartbeat_ms} ms: otherwise a single late one would depose the leader."
             )
 
     def token_for(self, role: str) -> str:

@@ -79,11 +79,11 @@ class Identity:
             app=str(fields["app"]),
             limits={str(name): int(value) for name, value in fields["limits"].items()},
             created_ns=int(fields["created_ns"]),
-            founders={int(id): str(where) for id, where in fields.get("founders", {}).items()},
+            founders={int(id): str(address) for id, address in fields.get("founders", {}).items()},
             joining=bool(fields.get("joining", False)),
             origin=str(fields.get("origin", "")),
             origin_members={
-                int(id): str(where) for id, where in fields.get("origin_members", {}).items()
+                int(id): str(address) for id, address in fields.get("origin_members", {}).items()
             },
         )
 
@@ -174,8 +174,10 @@ def load_identity(directory: Path) -> Identity:
     except OSError as error:
         raise _unusable(directory, error) from error
     if identity is None:
-        below = sorted(str(path.parent) for path in directory.glob(f"*/{IDENTITY_NAME}"))
-        remedy = f"one of {', '.join(below)}" if below else "the one that `leftfold run` was given"
+        nested = sorted(str(path.parent) for path in directory.glob(f"*/{IDENTITY_NAME}"))
+        remedy = (
+            f"one of {', '.join(nested)}" if nested else "the one that `leftfold run` was given"
+        )
         raise NotAReplica(
             f"{directory} is not the directory of a replica: it has no {IDENTITY_NAME}. "
             f"Name {remedy}."
@@ -201,9 +203,9 @@ def refuse_lost_journal(directory: Path, segments: int) -> None:
         (directory / BEGUN_NAME).exists() or not (directory / FRESH_NAME).exists()
     ):
         raise LostJournal(
-            f"{directory} holds no journal any more: the replica's term and vote are lost, and with them whatever it "
-            "acknowledged. Put the journal back, or remove this replica from the cluster and let one with an empty "
-            "directory join under a new id."
+            f"{directory} no longer has a journal: the replica's term and vote are lost, and with "
+            "them whatever it acknowledged. Put the journal back, or remove this replica from "
+            "the cluster and let one with an empty directory join under a new id."
         )
 
 
@@ -247,9 +249,9 @@ def _refuse_other_content(directory: Path) -> None:
     names = sorted(path.name for path in directory.iterdir())
     if "journal" in names:
         raise NotAReplica(
-            f"{directory} has a journal but no {IDENTITY_NAME}: the replica has lost its identity. "
-            f"Restore {IDENTITY_NAME} from a copy; "
-            "a new one would forget the votes given under the old."
+            f"{directory} has a journal but no {IDENTITY_NAME}: the replica has lost its "
+            f"identity. Restore {IDENTITY_NAME} from a copy; a new one would forget the votes "
+            "cast under the old one."
         )
     foreign = [name for name in names if name not in ours and not name.endswith(".tmp")]
     if foreign:
@@ -269,8 +271,8 @@ def _unusable(directory: Path, error: OSError) -> OperatorError:
 def lock_directory(directory: Path, wait_s: float = LOCK_WAIT_S) -> int:
     """Lock a replica's directory, and return the descriptor of the lock.
 
-    It waits up to `wait_s` for a previous replica that is about to end. Children inherit the
-    descriptor, and the lock lasts until every process has closed it or ended. Raises
+    It waits up to `wait_s` for a previous replica that is about to exit. Children inherit the
+    descriptor, and the lock lasts until every process has closed it or exited. Raises
     DirectoryInUse.
     """
     path = directory / LOCK_NAME

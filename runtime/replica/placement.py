@@ -7,7 +7,7 @@ There are three profiles:
                 may run on any core. Gateway and consensus spin while they process commands, and
                 yield the core between two checks.
     spread      The kernel chooses the cores. Each process spins briefly before it sleeps.
-    dedicated   Each process has its own core and spins for long. This gives the lowest latency, on
+    dedicated   Each process has its own core and spins for a long time. This gives the lowest latency, on
                 machines with many cores.
 
 The processes handle a single command one after another, so a second core does not make it faster,
@@ -15,21 +15,22 @@ and waking a sleeping core takes longer than processing the command (docs/benchm
 the processes work in parallel and need the cores. `Placement` reads the replica's metrics, and
 tells the two cases apart by the size of the batches.
 
-A replica that listens on loopback alone has its clients on the same cores, and a command costs its
-client as much as the gateway. So with `shared` its gateway joins the other three, and leaves the rest
-to the clients. Otherwise gateway and clients would take turns on one core while the other one idles:
-50 clients get 1.4 to 1.6 times as many answers this way. Only the gateway spins then, and briefly.
-Its processes also stay together with large batches, if most of their time goes to sockets. And while
-its logic keeps a core busy, the other three leave that core, or they would take a tenth of its time.
+A replica that listens only on loopback has its clients on the same cores, and a command costs its
+client as much as the gateway. So with `shared` its gateway joins the other three, and leaves the
+rest to the clients. Otherwise gateway and clients would take turns on one core while the other one
+idles: 50 clients get 1.4 to 1.6 times as many answers this way. Only the gateway spins then, and
+briefly. Its processes also stay together with large batches, if most of their time goes to sockets.
+And while its logic keeps a core busy, the other three leave that core, or they would take a tenth
+of its time.
 
 With `shared`, no process spins if the other replicas run on the same machine: there twelve
 processes keep two cores awake, and spinning would take time from the others. Without it a single
 command takes 0.84 times as long, and its p99 is half.
 
-All four processes get the shortest time slices. With the default ones, another program that
-computes keeps its core until the scheduler's next tick, and each process that a command passes has
-to wait for that. Next to a program that uses both cores fully, the median of one command is 0.2 ms
-with short slices and 3.9 ms without.
+All four processes get the shortest time slices. With the default ones, another CPU-bound program
+keeps its core until the scheduler's next tick, and each process that a command passes has to wait
+for that. Next to a program that uses both cores fully, the median of one command is 0.2 ms with
+short slices and 3.9 ms without.
 
 Placement affects speed only. If the kernel refuses to move a process, it stays where it is.
 """
@@ -51,23 +52,23 @@ from .topology import CONSENSUS, GATEWAY, JOURNAL, LOGIC, PROCESSES
 
 SHARED, SPREAD, DEDICATED = PROFILES = ("shared", "spread", "dedicated")
 SPIN_NS = {SHARED: 500_000, SPREAD: 20_000, DEDICATED: 1_000_000}
-"""The longest time to spin. That of `shared` is longer than most disks need for a sync."""
+"""The longest time to spin. The value for `shared` is longer than most disks need for a sync."""
 LOCAL_SPIN_NS = 50_000
 """A client on the same machine sends its next command within this time."""
-LITTLE_BYTES = 16 * 1024
+SPIN_BATCH_BYTES_MAX = 16 * 1024
 """A process does not spin after a batch that was larger than this, since the other processes then
 need the core."""
 SLICE_NS = 100_000
 """The shortest time slice that the scheduler gives."""
-TURN_BYTES_MAX = 4096
+ITERATION_BYTES_MAX = 4096
 """Batches count as small up to this many client bytes per iteration of the gateway's loop."""
 BATCH_BYTES_MAX = 8192
 """Batches count as small up to this many bytes in one write of the journal."""
 BUSY_SHARE = 0.8
 """A process that runs for this share of the time keeps a core busy."""
 CGROUPS = Path("/sys/fs/cgroup")
-QUIET_LOOKS = 2
-"""The three processes share a core after batches were small at this many checks in a row."""
+QUIET_POLLS = 2
+"""The three processes share a core after batches were small for this many polls in a row."""
 
 
 def profile_for(name: str, cores: int) -> str:
@@ -107,7 +108,7 @@ def is_local(config: ReplicaConfig) -> bool:
 
 
 def spin_ns(profile: str, process: str, peer_address: str = "", *, local: bool = False) -> int:
-    """Return how long a process spins before it sleeps, by the rules at the head of this file."""
+    """Return how long a process spins before it sleeps, by the rules in the module docstring."""
     if profile == SHARED:
         if peer_address and is_loopback(peer_address):
             return 0
@@ -117,7 +118,7 @@ def spin_ns(profile: str, process: str, peer_address: str = "", *, local: bool =
     return 0 if process == GATEWAY and profile != DEDICATED else SPIN_NS[profile]
 
 
-def processor_ns(pid: int) -> int:
+def cpu_time_ns(pid: int) -> int:
     """Return a process's CPU time, or 0 if the kernel does not report it."""
     with contextlib.suppress(OSError):
         return int(Path(f"/proc/{pid}/schedstat").read_bytes().split()[0])
@@ -135,7 +136,7 @@ class Placement:
     local: bool = False
     """See `is_local`."""
     pids: dict[str, int] = field(factory=dict[str, int], init=False)
-    figures: dict[str, Counters] = field(factory=dict[str, Counters], init=False)
+    metrics: dict[str, Counters] = field(factory=dict[str, Counters], init=False)
     together: bool = field(default=False, init=False)
     logic_alone: bool = field(default=False, init=False)
     _times_ns: tuple[int, ...] = field(default=(), init=False)
@@ -150,7 +151,7 @@ class Placement:
         usable = min(len(cores), quota_cores(CGROUPS))
         return cls(profile_for(name, usable), cores, replica_id, local)
 
-    def begin(self, pids: Mapping[str, int], figures: Path) -> None:
+    def begin(self, pids: Mapping[str, int], metrics_file: Path) -> None:
         """Place the processes, once the replica is ready."""
         self.pids = dict(pids)
         self.together = self.logic_alone = False
@@ -163,41 +164,43 @@ class Placement:
             for process, core in zip(PROCESSES, self.cores, strict=False):
                 self._move(process, {core})
         elif self.profile == SHARED and len(self.cores) > 1:
-            self.figures = {role: Counters.attach(figures, role) for role in (GATEWAY, JOURNAL)}
+            self.metrics = {
+                role: Counters.attach(metrics_file, role) for role in (GATEWAY, JOURNAL)
+            }
 
-    def look(self) -> None:
+    def poll(self) -> None:
         """Check the size of the batches, and move the processes if it has changed.
 
         The supervisor calls this about ten times a second.
         """
-        if not self.figures:
+        if not self.metrics:
             return
         cores = tuple(sorted(os.sched_getaffinity(0)))
-        if cores != self.cores:  # A container can get other ones while it runs.
+        if cores != self.cores:  # A container can get different cores while it runs.
             self.cores = cores
             self._bring_together() if self.together else self._spread_out()
-        few = self._batches_are_small()
-        gateway_share, logic_share = self._shares(measures=self.local and few is not None)
-        if few is None:
+        small = self._batches_are_small()
+        gateway_share, logic_share = self._shares(enabled=self.local and small is not None)
+        if small is None:
             return
-        few = few or gateway_share > 2 * logic_share
-        self._quiet = self._quiet + 1 if few else 0
-        wanted = self._quiet >= QUIET_LOOKS or (few and self.together)
-        alone = not wanted and logic_share >= BUSY_SHARE
-        if (wanted, alone) != (self.together, self.logic_alone):
-            self.together, self.logic_alone = wanted, alone
-            self._bring_together() if wanted else self._spread_out()
+        small = small or gateway_share > 2 * logic_share
+        self._quiet = self._quiet + 1 if small else 0
+        together = self._quiet >= QUIET_POLLS or (small and self.together)
+        alone = not together and logic_share >= BUSY_SHARE
+        if (together, alone) != (self.together, self.logic_alone):
+            self.together, self.logic_alone = together, alone
+            self._bring_together() if together else self._spread_out()
 
     def end(self) -> None:
         """Forget the processes, which have ended."""
-        for counters in self.figures.values():
+        for counters in self.metrics.values():
             counters.close()
-        self.figures = {}
+        self.metrics = {}
         self.pids = {}
 
     def _batches_are_small(self) -> bool | None:
         """Return whether batches were small since the last check, or None if there were none."""
-        gateway, journal = self.figures[GATEWAY].counters, self.figures[JOURNAL].counters
+        gateway, journal = self.metrics[GATEWAY].counters, self.metrics[JOURNAL].counters
         now = {
             "bytes_in": gateway["bytes_in"].value,
             "turns": gateway["turns"].value,
@@ -209,22 +212,22 @@ class Placement:
         if not since["bytes_in"] and not since["batches"]:
             return None
         return (
-            since["bytes_in"] <= TURN_BYTES_MAX * since["turns"]
+            since["bytes_in"] <= ITERATION_BYTES_MAX * since["turns"]
             and since["bytes"] <= BATCH_BYTES_MAX * since["batches"]
         )
 
-    def _shares(self, *, measures: bool) -> tuple[float, float]:
+    def _shares(self, *, enabled: bool) -> tuple[float, float]:
         """Return the shares of the time since the last check in which gateway and logic ran."""
         before, self._times_ns = self._times_ns, ()
-        if measures:
+        if enabled:
             pids = self.pids[GATEWAY], self.pids[LOGIC]
-            self._times_ns = time.monotonic_ns(), *map(processor_ns, pids)
-        if not measures or not before:
+            self._times_ns = time.monotonic_ns(), *map(cpu_time_ns, pids)
+        if not enabled or not before:
             return 0, 0
-        passed, gateway, logic = (
-            now - then for now, then in zip(self._times_ns, before, strict=True)
+        elapsed, gateway, logic = (
+            now - previous for now, previous in zip(self._times_ns, before, strict=True)
         )
-        return gateway / passed, logic / passed
+        return gateway / elapsed, logic / elapsed
 
     def _bring_together(self) -> None:
         core = self.cores[self.replica_id % len(self.cores)]
@@ -234,9 +237,11 @@ class Placement:
 
     def _spread_out(self) -> None:
         cores = set(self.cores)
-        own = {self.cores[(self.replica_id + 1) % len(cores)]} if self.logic_alone else set[int]()
+        logic_cores = (
+            {self.cores[(self.replica_id + 1) % len(cores)]} if self.logic_alone else set[int]()
+        )
         for process in PROCESSES:
-            self._move(process, (own if process == LOGIC else cores - own) or cores)
+            self._move(process, (logic_cores if process == LOGIC else cores - logic_cores) or cores)
 
     def _move(self, process: str, cores: set[int]) -> None:
         with contextlib.suppress(OSError, KeyError):

@@ -66,12 +66,12 @@ class RunningCommand:
         return self.words[RUNNING] == APPLYING
 
     def query_number(self) -> int:
-        """A number that tells the running query from others; 0 if none is running."""
+        """A number that identifies the running query; 0 if none is running."""
         if self.words[RUNNING] != QUERYING:
             return 0
         return 1 + crc32(self.query[: COMMAND.size])
 
-    def facts(self) -> dict[str, Any]:
+    def details(self) -> dict[str, Any]:
         """Return the position as the tools show it."""
         is_query = self.words[RUNNING] == QUERYING
         return {
@@ -88,7 +88,9 @@ def fingerprint(query: memoryview) -> str:
     return f"{message} {key_bytes} {digest}"
 
 
-def failed_answer(query: memoryview, index: int, why: str) -> bytes:
+def failed_answer(query: memoryview, index: int, reason: str) -> bytes:
     """The ANSWER slot that says why a query has no result."""
     _, _, _, session, request, _, _, _ = COMMAND.unpack_from(query)
-    return reply_slot(SlotType.ANSWER, 0, session, request, (index, 0), Status.FAILED, why.encode())
+    return reply_slot(
+        SlotType.ANSWER, 0, session, request, (index, 0), Status.FAILED, reason.encode()
+    )

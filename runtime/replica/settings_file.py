@@ -35,9 +35,10 @@ class SettingsFile:
     tables: dict[str, Any] = field(factory=dict[str, Any])
 
     @classmethod
-    def find(cls, named: Path | None = None, directory: Path = Path(".")) -> "SettingsFile":
-        """Read the file that is named, or that of LEFTFOLD_CONFIG, or the one in the directory."""
-        explicit = named or os.environ.get(FILE_VARIABLE)
+    def find(cls, given_path: Path | None = None, directory: Path = Path(".")) -> "SettingsFile":
+        """Read the given file, or else the one in LEFTFOLD_CONFIG, or else the one in the
+        directory."""
+        explicit = given_path or os.environ.get(FILE_VARIABLE)
         path = Path(explicit or directory / FILE_NAME)
         if not explicit and not os.path.lexists(path):
             return cls()
@@ -53,7 +54,7 @@ class SettingsFile:
         for name, value in file.tables.items():
             if not isinstance(value, dict):
                 raise OperatorError(
-                    f"{file.place(name)}: {name} is outside of the tables. Put it under [run] or [app]."
+                    f"{file.place(name)}: {name} is not in a table. Put it under [run] or [app]."
                 )
             if name not in TABLES:
                 raise OperatorError(

@@ -2,8 +2,8 @@
 
 Each ring has its own segment, so that a process maps only its own rings and cannot damage others.
 One more segment has the doorbells of all processes. Each generation of the processes, that is, each
-start, gets new memory; nothing in it is needed after a crash (I11). The memory loses its name at once,
-and the four inherit the descriptors of what they need.
+start, gets new memory; nothing in it is needed after a crash (I11). The memory is unlinked
+immediately, and the four inherit the descriptors of what they need.
 
 The gateway sleeps in epoll, so its doorbell has an eventfd.
 """
@@ -74,7 +74,7 @@ class SharedMemory:
         return {name: self.segments[name].descriptor for name in names}
 
     def attach(self, process: str, generation: int) -> "Attachment":
-        """Take the place of a process that has ended."""
+        """Take the place of a process that has exited."""
         copies = {
             name: os.dup(descriptor) for name, descriptor in self.descriptors(process).items()
         }

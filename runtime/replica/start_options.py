@@ -40,15 +40,15 @@ class StartOptions:
             fields = json.loads((directory / START_NAME).read_text())
         except (OSError, ValueError):
             return cls()
-        known = {each.name for each in attrs.fields(cls)}
-        given = fields if isinstance(fields, dict) else {}  # pyright: ignore[reportUnknownVariableType]
-        return cls(**{name: value for name, value in given.items() if name in known})  # pyright: ignore[reportUnknownVariableType, reportUnknownArgumentType]
+        known = {field.name for field in attrs.fields(cls)}
+        stored = fields if isinstance(fields, dict) else {}  # pyright: ignore[reportUnknownVariableType]
+        return cls(**{name: value for name, value in stored.items() if name in known})  # pyright: ignore[reportUnknownVariableType, reportUnknownArgumentType]
 
-    def or_else(self, before: "StartOptions") -> "StartOptions":
-        """These options, and those of `before` where there is none here."""
-        here, there = attrs.asdict(self), attrs.asdict(before)
+    def or_else(self, previous: "StartOptions") -> "StartOptions":
+        """These options, falling back to `previous` for those that are not set."""
+        current, fallback = attrs.asdict(self), attrs.asdict(previous)
         return StartOptions(
-            **{name: there[name] if value is None else value for name, value in here.items()}
+            **{name: fallback[name] if value is None else value for name, value in current.items()}
         )
 
 

@@ -48,8 +48,8 @@ def read_token_file(path: Path) -> tuple[Token, ...]:
         is_utf_16 = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
         lines = data.decode("utf-16" if is_utf_16 else "utf-8-sig").splitlines()
     except (OSError, UnicodeDecodeError) as error:
-        why = error.strerror if isinstance(error, OSError) else "it is not UTF-8"
-        raise OperatorError(f"Cannot read the tokens in {path}: {why}.") from None
+        reason = error.strerror if isinstance(error, OSError) else "it is not UTF-8"
+        raise OperatorError(f"Cannot read the tokens in {path}: {reason}.") from None
     tokens: dict[str, Token] = {}
     for number, line in enumerate(lines, 1):
         if not (line := COMMENT.sub("", line).strip()):
@@ -72,9 +72,9 @@ def read_token_file(path: Path) -> tuple[Token, ...]:
 def _parse(line: str, number: int) -> Token:
     token = Token(line, f"line-{number}")
     if HAS_FIELDS.search(line):
-        words = line.split()
-        fields = {name: value for name, _, value in (word.partition("=") for word in words)}
-        if len(words) != 3 or fields.keys() != {"name", "role", "token"}:
+        parts = line.split()
+        fields = {name: value for name, _, value in (part.partition("=") for part in parts)}
+        if len(parts) != 3 or fields.keys() != {"name", "role", "token"}:
             raise ValueError("write name=NAME role=ROLE token=SECRET")
         if fields["role"] not in ROLES:
             raise ValueError(f"the role must be one of {', '.join(ROLES)}")
@@ -93,6 +93,6 @@ def unnamed(secrets: Iterable[str]) -> tuple[Token, ...]:
 
 def secret_for(role: str, tokens: Iterable[Token]) -> str:
     """The secret with which a replica's own helpers act in this role; empty if there are no tokens.
-    Without a sufficient token it is any other, so that the refusal names the role."""
+    If no token has enough rights, another one is returned, so that the refusal names the role."""
     ranked = sorted(tokens, key=lambda token: (token.role != role, token.role != "operator"))
     return ranked[0].secret if ranked else ""

@@ -74,9 +74,9 @@ class ProcessContext:
         """Map the position."""
         return RunningCommand.open(Path(f"/proc/self/fd/{self.position}"))
 
-    def report(self, facts: dict[str, Any]) -> None:
+    def report(self, fields: dict[str, Any]) -> None:
         """Send the supervisor a report: one line of JSON."""
-        os.write(self.reports, json.dumps(facts).encode() + b"\n")
+        os.write(self.reports, json.dumps(fields).encode() + b"\n")
 
 
 def main(role: str, spec: dict[str, Any]) -> int:
@@ -84,7 +84,7 @@ def main(role: str, spec: dict[str, Any]) -> int:
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     signal.signal(signal.SIGTERM, signal.SIG_IGN)
     config = ReplicaConfig.from_json(json.dumps(spec["config"]))
-    setproctitle(f"leftfold: {role} {_shown(config.directory)}")
+    setproctitle(f"leftfold: {role} {_printable(config.directory)}")
     context = ProcessContext(
         config,
         load_identity(config.directory),
@@ -118,7 +118,7 @@ def _attach(context: ProcessContext, role: str) -> tuple[shared_memory.Attachmen
     return attachment, counters
 
 
-def _shown(path: Path) -> str:
+def _printable(path: Path) -> str:
     """A path as UTF-8, even if the file name is not valid UTF-8."""
     return os.fsencode(path).decode(errors="replace")
 
@@ -127,7 +127,7 @@ def _never() -> bool:
     return False
 
 
-def _stop_when_told() -> Callable[[], bool]:
+def _stop_on_signal() -> Callable[[], bool]:
     """Return a function that says whether the supervisor has sent SIGUSR2.
 
     It sends it at the end of a drain, when the rings are empty.
@@ -154,7 +154,7 @@ def _run_gateway(context: ProcessContext) -> int:
     if files is not None:
         from ..gateway.tls_renewal import Certificates
 
-        certificates = Certificates(files, lambda sentence: context.report({"notice": sentence}))
+        certificates = Certificates(files, lambda message: context.report({"notice": message}))
     if identity.origin_members:
         from ..gateway.peers.origin import require_origin_ended
 
@@ -265,7 +265,7 @@ def _peers(
         attachment.producers["bulk_receive"],
         attachment.consumers["bulk_send"],
         descriptors,
-        lambda sentence: context.report({"notice": sentence}),
+        lambda message: context.report({"notice": message}),
         random.Random(),
         dict(identity.founders),
         certificates and certificates.peers,
@@ -336,8 +336,9 @@ def _run_journal(context: ProcessContext) -> int:
         context.report(
             {
                 "warning": (
-                    f"The journal was damaged at {note.file}, offset {note.offset}. What it had up to entry {note.last} is fetched from "
-                    "the other replicas; until then this one neither votes nor acknowledges."
+                    f"The journal was damaged at {note.file}, offset {note.offset}. Its entries "
+                    f"up to {note.last} are being fetched from the other replicas; until then "
+                    "this one neither votes nor acknowledges."
                 )
             }
         )
@@ -358,7 +359,7 @@ def _run_journal(context: ProcessContext) -> int:
     )
     spin = spin_ns(config.placement, JOURNAL)
     duty_cycle.run(
-        process, attachment.bell, spin, _stop_when_told(), lambda: process.run_fast_path(spin)
+        process, attachment.bell, spin, _stop_on_signal(), lambda: process.run_fast_path(spin)
     )
     process.close()
     attachment.close()
@@ -395,8 +396,8 @@ def _run_logic(context: ProcessContext) -> int:
     query_guard.install()
     limits, seed = Limits(**context.identity.limits), context.identity.hash_seed
 
-    def warn(sentence: str) -> None:
-        context.report({"warning": f"Taking up a snapshot: {sentence}"})
+    def warn(warning: str) -> None:
+        context.report({"warning": f"Loading a snapshot: {warning}"})
 
     def on_build(machine: Machine) -> None:
         names = {id: message.__qualname__ for id, message in machine.app.messages.items()}
@@ -436,8 +437,11 @@ def _run_logic(context: ProcessContext) -> int:
             }
         )
     elif loader.omitted:
-        named = ", ".join(loader.omitted[:3]) + ", …" * (len(loader.omitted) > 3)
-        notice = f"The log has no room for the app's data files {named}: a replay reads those that are there then."
+        omitted = ", ".join(loader.omitted[:3]) + ", …" * (len(loader.omitted) > 3)
+        notice = (
+            f"The log has no room for the app's data files {omitted}: a replay reads whichever "
+            "files are present at that time."
+        )
         context.report({"notice": notice})
     gc.disable()  # Logic collects between entries, never inside a handler.
     attachment, counters = _attach(context, LOGIC)
@@ -454,9 +458,9 @@ def _run_logic(context: ProcessContext) -> int:
             socket.socket(fileno=context.snapshot_socket),
             context.identity,
             build.text,
-            ForkedChild(f"leftfold: snapshot {_shown(directory)}"),
+            ForkedChild(f"leftfold: snapshot {_printable(directory)}"),
         ),
-        DigestChild(ForkedChild(f"leftfold: state digest {_shown(directory)}")),
+        DigestChild(ForkedChild(f"leftfold: state digest {_printable(directory)}")),
         position,
         attachment.consumers["apply"],
         attachment.consumers["restore"],

@@ -24,14 +24,14 @@ def count(directory: Path, position: dict[str, Any]) -> str | None:
     )
     times = int(record["times"]) + 1 if record is not None and same else 1
     _path(directory).write_text(json.dumps(position | {"times": times}))
-    return _sentence(position) if times >= CRASHES_MAX else None
+    return _parked_message(position) if times >= CRASHES_MAX else None
 
 
 def refuse_if_parked(directory: Path) -> None:
     """Raise OperatorError if the replica is parked and the operator has not decided yet."""
     record = _read(directory)
     if record is not None and record["times"] >= CRASHES_MAX:
-        raise OperatorError(_sentence(record))
+        raise OperatorError(_parked_message(record))
 
 
 def forget(directory: Path) -> None:
@@ -46,7 +46,7 @@ def note_ready(directory: Path, applied: int) -> None:
         forget(directory)
 
 
-def _sentence(position: dict[str, Any]) -> str:
+def _parked_message(position: dict[str, Any]) -> str:
     where = f"{position['index']}.{position['ordinal']}"
     if not position["message"]:
         return (

@@ -31,8 +31,8 @@ def pidfd_open(pid: int) -> int:
         return os.pidfd_open(pid)
     import ctypes
 
-    words = map(ctypes.c_long, (SYS_PIDFD_OPEN, pid, 0))
-    descriptor = ctypes.CDLL(None, use_errno=True).syscall(*words)
+    arguments = map(ctypes.c_long, (SYS_PIDFD_OPEN, pid, 0))
+    descriptor = ctypes.CDLL(None, use_errno=True).syscall(*arguments)
     if descriptor < 0:
         raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
     return descriptor
@@ -85,7 +85,7 @@ def fork_processes(
 
     Raises OperatorError if Python itself cannot start.
     """
-    descriptors = {each for spec in processes.values() for each in spec["descriptors"]}
+    descriptors = {descriptor for spec in processes.values() for descriptor in spec["descriptors"]}
     adopt_orphans(True)
     try:
         template = subprocess.Popen(

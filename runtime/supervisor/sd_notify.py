@@ -44,9 +44,9 @@ class Notifier:
             self._unsent["READY"] = "1"
         elif state == "draining":
             self._unsent["STOPPING"] = "1"
-        self.turn()
+        self.poll()
 
-    def turn(self) -> None:
+    def poll(self) -> None:
         """Send what is due. The supervisor calls this in each iteration of its loop."""
         if not self.address:
             return

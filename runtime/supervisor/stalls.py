@@ -79,38 +79,38 @@ class Stalls:
         elif not query and running_ms >= STUCK_BUDGETS * config.handler_budget_ms:
             self.stuck = self.stuck or self._stuck(served=served)
 
-    def facts(self) -> dict[str, Any]:
+    def details(self) -> dict[str, Any]:
         """What is running, with the name of its message."""
-        facts = self.running.facts()
-        return facts | {"name": self.names.get(str(facts["message"]))}
+        details = self.running.details()
+        return details | {"name": self.names.get(str(details["message"]))}
 
     def _report_stack(self, send_signal: Callable[[int], None], *, replaying: bool) -> None:
         """On SIGUSR1 faulthandler writes the stack of logic, while the handler continues."""
-        facts = self.facts() | {"query": bool(self.running.query_number())}
+        details = self.details() | {"query": bool(self.running.query_number())}
         stack = self.config.directory / "overrun.txt"
         size = stack.stat().st_size if stack.exists() else 0
         send_signal(signal.SIGUSR1)
         deadline = time.monotonic() + STACK_S
         while time.monotonic() < deadline and not (stack.exists() and stack.stat().st_size > size):
             time.sleep(0.01)
-        facts |= {"budget_ms": self.config.handler_budget_ms, "replaying": replaying}
+        details |= {"budget_ms": self.config.handler_budget_ms, "replaying": replaying}
         self.observer(
-            "overrun", facts | {"stack": stack.read_text()[size:] if stack.exists() else ""}
+            "overrun", details | {"stack": stack.read_text()[size:] if stack.exists() else ""}
         )
 
     def _stuck(self, *, served: bool) -> dict[str, Any]:
-        facts = self.facts()
-        where = f"{facts['index']}.{facts['ordinal']}"
+        details = self.details()
+        where = f"{details['index']}.{details['ordinal']}"
         if served or self.config.peer_address:
             remedy = f"`leftfold skip {where} --dir {self.config.directory}` leaves it out"
         else:  # A replica without peers takes no requests before it is ready.
             remedy = f"stop the replica, and start it with --skip {where} to leave it out"
-        sentence = (
-            f"Stuck in the command at {where} ({message_name(facts)}): no client is served until it "
+        message = (
+            f"Stuck in the command at {where} ({message_name(details)}): no client is served until it "
             f"ends. If it never will, {remedy}."
         )
-        self.observer("warning", {"sentence": sentence})
-        return facts | {"sentence": sentence}
+        self.observer("warning", {"sentence": message})
+        return details | {"sentence": message}
 
     def _interrupt(self, query: int, running_ms: float, send_signal: Callable[[int], None]) -> None:
         budget_ms = self.config.query_budget_ms
@@ -128,7 +128,7 @@ class Stalls:
         key = bytes(query[COMMAND.size : COMMAND.size + key_bytes])
         text = key.decode(errors="replace")
         shown = repr(text) if text.isprintable() and "\ufffd" not in text else key.hex()
-        return f"The query for key {shown} ({message_name(self.facts())})"
+        return f"The query for key {shown} ({message_name(self.details())})"
 
     def logic_died(self, status: int, memory: shared_memory.SharedMemory, generation: int) -> None:
         """If a query has crashed logic, report it, answer it, and remember it."""
@@ -145,9 +145,9 @@ class Stalls:
         self.observer("warning", {"sentence": warning})
         # Logic is gone, so `egress` still has only one producer (I2).
         attachment = memory.attach(LOGIC, generation)
-        why = "the query has crashed the replica's logic process"
+        reason = "the query has crashed the replica's logic process"
         egress = attachment.producers["egress"]
-        egress.write(failed_answer(running.query, running.words[INDEX], why))
+        egress.write(failed_answer(running.query, running.words[INDEX], reason))
         deadline = time.monotonic() + TAKEN_S
         while egress.free() < egress.capacity and time.monotonic() < deadline:
             time.sleep(0.01)
@@ -160,7 +160,7 @@ class Stalls:
         self._seen, self.stuck = (None, 0), None
 
 
-def message_name(facts: dict[str, Any]) -> str:
+def message_name(details: dict[str, Any]) -> str:
     """The message of a command or query, in human-readable form."""
-    name = facts.get("name")
-    return f"{name + ', ' if name else ''}message {facts['message']}"
+    name = details.get("name")
+    return f"{name + ', ' if name else ''}message {details['message']}"

@@ -87,7 +87,7 @@ class ProgressRate:
     began_s: float = field(default=0.0, init=False)
     began_at: int | None = field(default=None, init=False)
 
-    def facts(self, done: int, of: int) -> dict[str, Any]:
+    def details(self, done: int, of: int) -> dict[str, Any]:
         """Return the rate per second and the seconds left, which are None while unknown."""
         now_s = time.monotonic()
         if self.began_at is None or done < self.began_at:
@@ -124,13 +124,13 @@ class Supervisor:
     """Runs one replica in the foreground. `run()` returns the exit code."""
 
     config: ReplicaConfig
-    observer: Observer = field(default=lambda event, facts: None)
+    observer: Observer = field(default=lambda event, fields: None)
     notifier: Notifier = field(factory=Notifier)
     generation: int = field(default=0, init=False)
     children: dict[str, Child] = field(factory=dict[str, Child], init=False)
     selector: selectors.BaseSelector = field(factory=selectors.DefaultSelector, init=False)
     stopping: bool = field(default=False, init=False)
-    hurry: bool = field(default=False, init=False)
+    skip_drain: bool = field(default=False, init=False)
     address: tuple[str, int] | None = field(default=None, init=False)
     state: str = field(default="starting", init=False)
     failure: str | None = field(default=None, init=False)
@@ -150,7 +150,7 @@ class Supervisor:
     """The last report on quarantined actors (runtime/logic/quarantine_reports.py)."""
     ids: dict[str, int] = field(factory=dict[str, int], init=False)
     """The ids that the log has assigned to the active build, by which the metrics count calls."""
-    facts: dict[str, Any] = field(factory=dict[str, Any], init=False)
+    details: dict[str, Any] = field(factory=dict[str, Any], init=False)
     """The details that were published with the state."""
     progress_rate: ProgressRate = field(factory=ProgressRate, init=False)
     lock: int = field(default=-1, init=False)
@@ -212,9 +212,9 @@ class Supervisor:
             start_options.save(self.config)
         except OSError as error:
             raise OperatorError(
-                f"Cannot begin in {directory}: {error.strerror}. Everything acknowledged is safe. "
-                "There must be some room there, and this user must be able to write; then start the "
-                "replica again."
+                f"Cannot start in {directory}: {error.strerror}. Everything acknowledged is safe. "
+                "Make sure that it has free space and that this user can write to it, then start "
+                "the replica again."
             ) from error
 
     def _run_generations(self, identity: Identity) -> int:
@@ -247,9 +247,9 @@ class Supervisor:
                 return EXIT_PARKED
             restarts = 0 if self.served else restarts + 1
             if restarts >= RESTARTS_IN_ROW_MAX:
-                sentence = f"{died} ended {restarts} times before the replica was ready; see its output above."
-                self._publish("failed", error=sentence)
-                raise OperatorError(sentence)
+                message = f"{died} ended {restarts} times before the replica was ready; see its output above."
+                self._publish("failed", error=message)
+                raise OperatorError(message)
 
     # Starting
 
@@ -273,23 +273,23 @@ class Supervisor:
         child_ends: list[int] = []
         try:
             for name in PROCESSES:
-                (reading, writing), (output, printing) = os.pipe(), os.pipe()
-                parent_ends[name] = reading, output
-                child_ends += (writing, printing)
-                specs[name] = self._process_spec(name, writing, printing, ends.get(name, -1))
+                (read_end, write_end), (output, printing) = os.pipe(), os.pipe()
+                parent_ends[name] = read_end, output
+                child_ends += (write_end, printing)
+                specs[name] = self._process_spec(name, write_end, printing, ends.get(name, -1))
             forked = fork_processes(specs, _clean_environment(identity.hash_seed))
         except BaseException:
-            for descriptor in (each for pair in parent_ends.values() for each in pair):
+            for descriptor in (end for pair in parent_ends.values() for end in pair):
                 os.close(descriptor)
             raise
         finally:
             for descriptor in child_ends:
                 os.close(descriptor)
         for name, process in forked.items():
-            reading, output = parent_ends[name]
-            os.set_blocking(reading, False)
+            read_end, output = parent_ends[name]
+            os.set_blocking(read_end, False)
             os.set_blocking(output, False)
-            child = Child(name, process, pidfd_open(process.pid), reading, output)
+            child = Child(name, process, pidfd_open(process.pid), read_end, output)
             self.children[name] = child
             for descriptor in (child.pidfd, child.reports, child.output):
                 self.selector.register(descriptor, selectors.EVENT_READ, child)
@@ -327,7 +327,7 @@ class Supervisor:
         deadline = float("inf")
         check_at = 0.0
         while True:
-            self.notifier.turn()
+            self.notifier.poll()
             for key, _ in self.selector.select(WATCH_S):
                 if key.data is None:
                     os.read(self.wake, 4096)
@@ -368,13 +368,13 @@ class Supervisor:
                 self._publish("draining")
                 self.observer("draining", {})
                 self.children[GATEWAY].process.send_signal(signal.SIGTERM)
-            if draining and (self.hurry or now > deadline):
+            if draining and (self.skip_drain or now > deadline):
                 return None
             if drained and self.snapshotting:
                 self._show_snapshot_progress()
             if now >= check_at:
                 check_at = now + WATCH_S
-                self.placement.look()
+                self.placement.poll()
                 idle_sync.poll(now)
             stuck = self.stalls.stuck
             self.stalls.poll(now, self.children[LOGIC].process.send_signal, served=self.served)
@@ -437,57 +437,57 @@ class Supervisor:
             case {"replayed": applied, "of": last}:
                 if self.state != "replaying":
                     self.state, self.progress_rate = "replaying", ProgressRate()
-                pace = self.progress_rate.facts(applied, last)
+                pace = self.progress_rate.details(applied, last)
                 self.observer("replaying", {"applied": applied, "last": last, **pace})
             case {"restored": done, "of": of, "index": index}:
                 self.state = "restoring"
-                pace = self.progress_rate.facts(done, of)
+                pace = self.progress_rate.details(done, of)
                 self.observer("restoring", {"index": index, "bytes": done, "of": of, **pace})
             case {"snapshotting": index}:
                 self.snapshotting = index
             case {"snapshot": index, "bytes": size, "seconds": seconds}:
                 self.snapshotting = 0
-                facts = {"index": index, "bytes": size, "seconds": round(seconds, 3)}
-                self.observer("snapshot", facts)
-            case {"role": facts}:
-                self.observer("role", facts)
-            case {"failures": facts}:
-                self.failures = facts
+                fields = {"index": index, "bytes": size, "seconds": round(seconds, 3)}
+                self.observer("snapshot", fields)
+            case {"role": fields}:
+                self.observer("role", fields)
+            case {"failures": fields}:
+                self.failures = fields
                 self._write_record()
-            case {"handler_failed": facts}:
-                self.observer("handler_failed", facts)
-            case {"quarantined": facts}:
-                self.quarantined = facts
+            case {"handler_failed": fields}:
+                self.observer("handler_failed", fields)
+            case {"quarantined": fields}:
+                self.quarantined = fields
                 self._write_record()
-                self.observer("quarantined", facts)
+                self.observer("quarantined", fields)
             case {"settled": _}:
                 self.settled = True
-            case {"ready": facts}:
+            case {"ready": fields}:
                 # Logic's reports on the replay were written earlier, but to another pipe.
                 self._read_reports(self.children[LOGIC])
-                self.recovered = facts
+                self.recovered = fields
                 self._serve()
             case {"messages": names}:
                 self.stalls.names = names
             case {"ids": ids}:
                 self.ids = ids
                 self._write_record()
-            case {"restart": sentence}:
-                self._restart(sentence, report.get("unless_repeated"))
-            case {"warning": sentence}:
-                self.observer("warning", {"sentence": sentence})
-            case {"notice": sentence}:
-                self.observer("notice", {"sentence": sentence})
+            case {"restart": message}:
+                self._restart(message, report.get("unless_repeated"))
+            case {"warning": message}:
+                self.observer("warning", {"sentence": message})
+            case {"notice": message}:
+                self.observer("notice", {"sentence": message})
             case {"audit": records}:
-                for level, sentence in write_audit(self.config.directory, records):
-                    self.observer(level, {"sentence": sentence})
-            case {"fatal": sentence}:
+                for level, message in write_audit(self.config.directory, records):
+                    self.observer(level, {"sentence": message})
+            case {"fatal": message}:
                 if self.failure is None:
-                    self.failure = sentence
+                    self.failure = message
             case _:
                 raise AssertionError(f"{child.name} reported {report}")
 
-    def _restart(self, sentence: str, failure: str | None) -> None:
+    def _restart(self, message: str, failure: str | None) -> None:
         """Start a new generation. A repair passes the `failure` to report if repairs do not
         help.
         """
@@ -498,19 +498,19 @@ class Supervisor:
         if self.repairs > REPAIRS_IN_ROW_MAX:
             self.failure = self.failure or failure
         else:
-            self.observer("notice", {"sentence": sentence})
+            self.observer("notice", {"sentence": message})
 
     def _serve(self) -> None:
         """Publish that the replica is ready, if it has recovered and the gateway listens."""
         if self.recovered is None or not self.listening:
             return
-        facts, self.recovered = self.recovered, None
+        fields, self.recovered = self.recovered, None
         self.served, self.repairs = True, 0
-        crash_counter.note_ready(self.config.directory, facts["index"])
+        crash_counter.note_ready(self.config.directory, fields["index"])
         pids = {name: child.process.pid for name, child in self.children.items()}
         self.placement.begin(pids, self.config.directory / "counters")
-        self._publish("ready", **facts)
-        self.observer("ready", {**facts, "address": self.address})
+        self._publish("ready", **fields)
+        self.observer("ready", {**fields, "address": self.address})
 
     # Stopping
 
@@ -542,12 +542,12 @@ class Supervisor:
         """Return the message that parks the replica, or None if it may restart."""
         if died != LOGIC or not self.running_command.applying():
             return None
-        return crash_counter.count(self.config.directory, self.stalls.facts())
+        return crash_counter.count(self.config.directory, self.stalls.details())
 
     # Publishing the status
 
-    def _publish(self, state: str, **facts: Any) -> None:
-        self.state, self.facts = state, facts
+    def _publish(self, state: str, **fields: Any) -> None:
+        self.state, self.details = state, fields
         self._write_record()
         self.notifier.publish(state)
 
@@ -565,7 +565,7 @@ class Supervisor:
             "quarantined": self.quarantined,
             "ids": self.ids,
             "stuck": self.stalls.stuck,
-            **self.facts,
+            **self.details,
         }
         path = self.config.directory / "replica.json"
         temporary = path.with_suffix(".new")
@@ -587,32 +587,32 @@ class Supervisor:
         """Handle SIGINT, SIGTERM and SIGHUP: the first drains the replica, a second stops it at
         once. SIGHUP stays ignored if it was, as under nohup."""
 
-        def ask(number: int, frame: object) -> None:
+        def request_stop(number: int, frame: object) -> None:
             del frame
             if number == signal.SIGHUP:
                 _leave_closed_terminal()
-            self.hurry = self.stopping
+            self.skip_drain = self.stopping
             self.stopping = True
 
-        reading, writing = os.pipe()
-        for descriptor in (reading, writing):
+        read_end, write_end = os.pipe()
+        for descriptor in (read_end, write_end):
             os.set_blocking(descriptor, False)
-        self.wake = reading
-        self.selector.register(reading, selectors.EVENT_READ, None)
+        self.wake = read_end
+        self.selector.register(read_end, selectors.EVENT_READ, None)
         numbers = [signal.SIGINT, signal.SIGTERM]
         if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:
             numbers.append(signal.SIGHUP)
-        previous = [(number, signal.signal(number, ask)) for number in numbers]
-        woken = signal.set_wakeup_fd(writing)
+        previous = [(number, signal.signal(number, request_stop)) for number in numbers]
+        previous_wakeup = signal.set_wakeup_fd(write_end)
         try:
             yield
         finally:
-            signal.set_wakeup_fd(woken)
+            signal.set_wakeup_fd(previous_wakeup)
             for number, disposition in previous:
                 signal.signal(number, disposition)
-            self.selector.unregister(reading)
-            os.close(reading)
-            os.close(writing)
+            self.selector.unregister(read_end)
+            os.close(read_end)
+            os.close(write_end)
 
 
 def _leave_closed_terminal() -> None:
@@ -622,18 +622,18 @@ def _leave_closed_terminal() -> None:
             termios.tcgetattr(descriptor)
         except termios.error as error:
             if error.args[0] == errno.EIO:
-                nowhere = os.open(os.devnull, os.O_RDWR)
-                os.dup2(nowhere, descriptor)
-                os.close(nowhere)
+                devnull = os.open(os.devnull, os.O_RDWR)
+                os.dup2(devnull, descriptor)
+                os.close(devnull)
 
 
 def _clean_environment(hash_seed: int) -> dict[str, str]:
     """Return an environment with nothing that could make replicas compute different results."""
-    kept = {
+    inherited = {
         name: os.environ[name] for name in (*INHERITED, recording.VARIABLE) if name in os.environ
     }
     return {
-        **kept,
+        **inherited,
         **ALLOCATION,
         "PYTHONHASHSEED": str(hash_seed),
         "TZ": "UTC",
@@ -647,10 +647,10 @@ def read_status(directory: Path) -> dict[str, Any]:
     try:
         record: dict[str, Any] = json.loads((directory / "replica.json").read_text())
     except FileNotFoundError:
-        below = sorted(str(path.parent) for path in directory.glob("*/replica.json"))
+        nested = sorted(str(path.parent) for path in directory.glob("*/replica.json"))
         where = (
-            f"name one of {', '.join(below)}"
-            if below
+            f"name one of {', '.join(nested)}"
+            if nested
             else "start one with `leftfold run module:app`, or name the directory of one"
         )
         raise OperatorError(f"{directory} holds no replica: {where}.") from None

@@ -37,7 +37,7 @@ def fork_all() -> None:
     for name in MODULES:
         importlib.import_module(f"leftfold.runtime.{name}")
     gc.freeze()  # So collections do not copy the pages that the processes share.
-    descriptors = {each for spec in processes.values() for each in spec["descriptors"]}
+    descriptors = {descriptor for spec in processes.values() for descriptor in spec["descriptors"]}
     template = os.getpid()
     pids: list[int] = []
     for role, spec in processes.items():

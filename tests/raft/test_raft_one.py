@@ -155,7 +155,7 @@ def test_logic_cannot_have_applied_what_it_was_not_given() -> None:
 def test_log_time_never_goes_back() -> None:
     raft = leading()
 
-    with pytest.raises(AssertionError, match="never goes back"):
+    with pytest.raises(AssertionError, match="never decreases"):
         raft.propose(0, b"x", 99)
 
 

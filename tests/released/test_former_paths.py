@@ -6,15 +6,15 @@ from importlib import import_module
 
 import pytest
 
-from leftfold.former_paths import PRESENT
+from leftfold.former_paths import CURRENT_NAMES
 from leftfold.runtime.clock import Clock, LogTime
 
 HOUR_NS = 3600 * 10**9
 
 
-@pytest.mark.parametrize("name", PRESENT)
+@pytest.mark.parametrize("name", CURRENT_NAMES)
 def test_a_former_name_gives_the_present_functions(name):
-    former, present = import_module(name), import_module(PRESENT[name])
+    former, present = import_module(name), import_module(CURRENT_NAMES[name])
     names = [one for one in vars(present) if not one.startswith("__")]
     assert names and all(getattr(former, one) is getattr(present, one) for one in names)
 

@@ -60,7 +60,7 @@ def test_threads_that_wake_one_another_report_nothing(tmp_path: Path, sanitizer:
         ("static void publish_tail", "memory_order_seq_cst"),
         ("static void publish_head", "memory_order_seq_cst"),
         ("static uint64_t find_space", "memory_order_acquire"),
-        ("static uint64_t bytes_there", "memory_order_acquire"),
+        ("static uint64_t bytes_available", "memory_order_acquire"),
     ],
 )
 def test_the_thread_sanitizer_sees_each_order_that_is_taken_away(

@@ -141,7 +141,7 @@ class ConsensusProcess:
         self.put("applied", pack_build("build"))
         assert self.startup.work() == 2
         self.shell = self.startup.consensus
-        self.fast_path = FastPath(self.shell, self.bell, 0, passed_max=0) if self.in_c else None
+        self.fast_path = FastPath(self.shell, self.bell, 0, skipped_max=0) if self.in_c else None
         if self.fast_path is not None:
             self._hold_the_clock(self.fast_path.leader_turns)
 
@@ -272,7 +272,7 @@ class ConsensusProcess:
             self.waited = False
             if self.fast_path is not None and self.fast_path.run():
                 self.runs += 1
-                self.turns += self.fast_path.leader_turns.turned
+                self.turns += self.fast_path.leader_turns.iterations
                 if not self.waited:
                     continue
             if not self.steps:

@@ -415,7 +415,7 @@ class Cluster:
     @staticmethod
     def _check_whole(raft: Raft, ready: Ready) -> None:
         """Assert that one `Ready` contains everything, so that a shell may skip the second call."""
-        raft._touched = True
+        raft._has_work = True
         assert raft.ready() == Ready(term_to_start=ready.term_to_start)
 
     def drain(self, id: int) -> None:

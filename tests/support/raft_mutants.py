@@ -52,7 +52,7 @@ MUTANTS = (
         "a vote is not persisted",
         "core.py",
         "HardState(self.term, self.voted_for, commit)",
-        "HardState(self.term, self._given_hard_state.voted_for, commit)",
+        "HardState(self.term, self._submitted_hard_state.voted_for, commit)",
     ),
     Mutant(
         "a vote leaves before it is durable",
@@ -63,8 +63,8 @@ MUTANTS = (
     Mutant(
         "two votes in a term",
         "core.py",
-        "free = self.voted_for in (0, message.source) and self.leader_id == 0",
-        "free = self.leader_id == 0",
+        "may_vote = self.voted_for in (0, message.source) and self.leader_id == 0",
+        "may_vote = self.leader_id == 0",
     ),
     Mutant(
         "a vote for a log that is behind",
@@ -105,14 +105,14 @@ MUTANTS = (
     Mutant(
         "a late append truncates what follows it",
         "core.py",
-        "            if known == entry.term:\n                continue",
-        "            if known == entry.term and position:\n                continue",
+        "            if local_term == entry.term:\n                continue",
+        "            if local_term == entry.term and position:\n                continue",
     ),
     Mutant(
         "a conflict is not removed",
         "core.py",
-        "            if known is not None:\n                self._truncate(entry.index)",
-        "            if known is not None:\n                continue",
+        "            if local_term is not None:\n                self._truncate(entry.index)",
+        "            if local_term is not None:\n                continue",
     ),
     Mutant(
         "a follower commits what was not compared",
@@ -201,8 +201,8 @@ MUTANTS = (
     Mutant(
         "a snapshot's membership is ignored",
         "core.py",
-        "self._configurations = [(index, received.membership), *behind]",
-        "self._configurations = [(index, self.membership), *behind]",
+        "self._configurations = [(index, received.membership), *later]",
+        "self._configurations = [(index, self.membership), *later]",
     ),
     Mutant(
         "a chunk is taken out of order",
@@ -243,8 +243,8 @@ MUTANTS = (
     Mutant(
         "a damaged replica votes",
         "core.py",
-        "free = free and (self._repair is None or self._may_bootstrap_with(message))",
-        "free = bool(free)",
+        "may_vote = may_vote and (self._repair is None or self._may_bootstrap_with(message))",
+        "may_vote = bool(may_vote)",
         in_episodes=True,
     ),
     Mutant(
@@ -270,8 +270,8 @@ MUTANTS = (
     Mutant(
         "a new cluster begins without all its founders",
         "core.py",
-        "founding = self.role is PRE_CANDIDATE and not self.log.last",
-        "founding = False",
+        "bootstrapping = self.role is PRE_CANDIDATE and not self.log.last",
+        "bootstrapping = False",
     ),
     Mutant(
         "an emptied replica votes for whom it cannot judge",
@@ -336,8 +336,8 @@ MUTANTS = (
     Mutant(
         "an emptied replica takes over",
         "core.py",
-        "if asked and self._repair is None and self._may_campaign():",
-        "if asked and self._may_campaign():",
+        "if is_from_leader and self._repair is None and self._may_campaign():",
+        "if is_from_leader and self._may_campaign():",
     ),
     Mutant(
         "who founds the cluster acknowledges what no leader has compared",
@@ -354,7 +354,7 @@ MUTANTS = (
     Mutant(
         "a silent replica is the transfer target",
         "core.py",
-        "            (self._is_heard(peer), self._peers[peer].match, -peer)\n",
+        "            (self._is_responsive(peer), self._peers[peer].match, -peer)\n",
         "            (True, self._peers[peer].match, -peer)\n",
     ),
     Mutant(
@@ -402,7 +402,7 @@ MUTANTS = (
     Mutant(
         "a replica that hears its leader listens to candidates",
         "core.py",
-        "case RequestVote(transfer=False) if self._hears_leader():",
+        "case RequestVote(transfer=False) if self._has_live_leader():",
         "case RequestVote(transfer=False) if False:",
     ),
 )

@@ -393,7 +393,7 @@ def test_a_replica_that_lost_its_journal_cannot_start_again_with_its_id(
         if lost != "journal":
             journal.mkdir()
         said = refused(running, gone)
-        assert "holds no journal" in said and "vote" in said, said
+        assert "no longer has a journal" in said and "vote" in said, said
         assert add(running, 2) == Total(value=3, commands=2)
 
 

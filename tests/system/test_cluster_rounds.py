@@ -35,7 +35,9 @@ def test_after_the_loss_of_two_of_three_disks_the_operator_is_told_what_to_do(
         for id in lost:
             running.found(id)
             running.start(id)
-        said = "No leader is known here. A majority of the voters (1, 2, 3) must be there with their logs"
+        said = (
+            "No leader is known here. A majority of the voters (1, 2, 3) must be up with their logs"
+        )
         wait_until(lambda: said in running.replicas[kept].output(), "the one with its log says so")
         for id in lost:
             wait_until(

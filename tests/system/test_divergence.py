@@ -34,14 +34,14 @@ from leftfold.runtime.client import Client, Quarantined
 from leftfold.runtime.consensus.divergence.first_difference import FirstDifference
 from leftfold.runtime.consensus.divergence.monitor import HAND_OVER_NS, DivergenceMonitor
 from leftfold.runtime.consensus.divergence.outputs import (
+    REPEAT_AFTER_POLLS,
     SILENT_TIMEOUTS,
-    TELL_AGAIN_LOOKS,
     WINDOW,
     OutputChecks,
+    divergence_message,
     notice_for,
-    sentence,
 )
-from leftfold.runtime.consensus.divergence.state import KEPT, StateChecks
+from leftfold.runtime.consensus.divergence.state import CHECKS_KEPT, StateChecks
 from leftfold.runtime.consensus.peer_messages import PeerMessages
 from leftfold.runtime.consensus.snapshot_schedule import SnapshotSchedule
 from leftfold.runtime.errors import OperatorError
@@ -50,7 +50,7 @@ from leftfold.runtime.protocol.digests import (
     PART,
     Difference,
     Digests,
-    Odd,
+    Diverged,
     OrdinalDigests,
     Source,
     StateDigest,
@@ -128,10 +128,10 @@ def test_equal_digests_cause_no_verdict_however_they_are_split() -> None:
     found = OutputChecks(leading(2, 3))
     found.received(Digests(2, 1, 1, 1, run(10, 20)))
     found.applied(1, run(10))
-    assert found.look() is None, "the second is not applied here yet"
+    assert found.poll() is None, "the second is not applied here yet"
     found.applied(2, run(20, 30))
     found.received(Digests(3, 1, 1, 2, run(20, 30)))
-    assert found.look() is None
+    assert found.poll() is None
     assert found.agreed == {2: 2, 3: 3}
 
 
@@ -139,15 +139,18 @@ def test_a_follower_that_differs_from_the_leader_and_the_other_follower_is_wrong
     found = OutputChecks(leading(2, 3))
     found.applied(1, run(10, 20, 30))
     found.received(Digests(2, 1, 1, 1, run(10, 21, 31)))
-    assert found.look() is None, "the third has not said anything"
+    assert found.poll() is None, "the third has not said anything"
     found.received(Digests(3, 1, 1, 1, run(10, 20, 30)))
-    verdict = found.look()
+    verdict = found.poll()
 
     assert verdict is not None
-    assert (verdict.index, verdict.expected, verdict.odd) == (2, 20, frozenset({2}))
+    assert (verdict.index, verdict.expected, verdict.divergent) == (2, 20, frozenset({2}))
     told = notice_for(found.raft, verdict, 2)
     assert (told.target, told.index, told.found, told.expected) == (2, 2, 21, 20)
-    assert "by the end of entry 2: its digest there is 00000015, theirs 00000014" in sentence(told)
+    assert (
+        "by the end of entry 2: its digest there is 00000015, theirs 00000014"
+        in divergence_message(told)
+    )
 
 
 def test_a_leader_that_differs_from_both_followers_is_wrong() -> None:
@@ -155,10 +158,10 @@ def test_a_leader_that_differs_from_both_followers_is_wrong() -> None:
     found.applied(1, run(10, 99))
     found.received(Digests(2, 1, 1, 1, run(10, 20)))
     found.received(Digests(3, 1, 1, 1, run(10, 20)))
-    verdict = found.look()
+    verdict = found.poll()
 
     assert verdict is not None
-    assert (verdict.index, verdict.expected, verdict.odd) == (2, 20, frozenset({1}))
+    assert (verdict.index, verdict.expected, verdict.divergent) == (2, 20, frozenset({1}))
 
 
 def test_without_a_majority_all_replicas_count_as_wrong() -> None:
@@ -166,10 +169,10 @@ def test_without_a_majority_all_replicas_count_as_wrong() -> None:
     found.applied(1, run(1))
     found.received(Digests(2, 1, 1, 1, run(2)))
     found.received(Digests(3, 1, 1, 1, run(3)))
-    verdict = found.look()
+    verdict = found.poll()
 
     assert verdict is not None
-    assert (verdict.expected, verdict.odd) == (None, frozenset({1, 2, 3}))
+    assert (verdict.expected, verdict.divergent) == (None, frozenset({1, 2, 3}))
 
 
 def test_a_new_leader_waits_for_the_digests_of_a_silent_replica_for_a_limited_time() -> None:
@@ -177,17 +180,17 @@ def test_a_new_leader_waits_for_the_digests_of_a_silent_replica_for_a_limited_ti
     found = OutputChecks(leading(2))
     found.applied(1, run(10, 20))
     found.received(Digests(2, 1, 1, 1, run(10, 21)))
-    assert found.look() is None, "the third has not spoken yet, and is the majority"
+    assert found.poll() is None, "the third has not spoken yet, and is the majority"
     for _ in range(SILENT_TIMEOUTS * found.raft.config.election_ticks):
-        assert found.look() is None
+        assert found.poll() is None
         found.raft.tick()
         found.raft.step(HeartbeatReply(2, 1, 1))
-    silent = found.look()
+    silent = found.poll()
     found.received(Digests(3, 1, 1, 1, run(10, 20)))
-    told = found.look()
+    told = found.poll()
 
-    assert silent is not None and (silent.expected, silent.odd) == (None, frozenset({1, 2}))
-    assert told is not None and (told.expected, told.odd) == (20, frozenset({2}))
+    assert silent is not None and (silent.expected, silent.divergent) == (None, frozenset({1, 2}))
+    assert told is not None and (told.expected, told.divergent) == (20, frozenset({2}))
 
 
 def test_a_replica_that_stopped_does_not_hide_a_later_difference() -> None:
@@ -204,16 +207,16 @@ def test_a_replica_that_stopped_does_not_hide_a_later_difference() -> None:
     outputs.received(Digests(2, 1, 1, 1, run(11)))
     outputs.received(Digests(3, 1, 1, 1, run(10, 20, 31)))
     for found in (outputs, state_checks):
-        first = found.look()
-        assert first is not None and (first.index, first.odd) == (1, {2})
+        first = found.poll()
+        assert first is not None and (first.index, first.divergent) == (1, {2})
     for _ in range(SILENT_TIMEOUTS * raft.config.election_ticks):
         raft.tick()
         raft.step(HeartbeatReply(3, 1, 1))
 
     for found in (outputs, state_checks):
-        second = found.look()
+        second = found.poll()
         assert second is not None and (second.index, second.expected) == (3, None)
-        assert {1, 3} <= second.odd
+        assert {1, 3} <= second.divergent
 
 
 def test_missing_digests_of_a_peer_are_not_taken_for_a_difference() -> None:
@@ -224,9 +227,9 @@ def test_missing_digests_of_a_peer_are_not_taken_for_a_difference() -> None:
     found.received(Digests(2, 1, 1, 1, run(*range(1, 13))))
     found.received(Digests(3, 1, 1, 11, run(11, 12)))
 
-    verdict = found.look()
+    verdict = found.poll()
 
-    assert verdict is not None and (verdict.index, verdict.odd) == (11, {1})
+    assert verdict is not None and (verdict.index, verdict.divergent) == (11, {1})
 
 
 def follower(id: int, leader: int) -> Raft:
@@ -252,9 +255,9 @@ def test_a_new_leader_that_is_wrong_finds_its_own_earlier_difference() -> None:
         assert told is not None
         found[1].received(told)
 
-    verdict = found[1].look()
+    verdict = found[1].poll()
 
-    assert verdict is not None and (verdict.index, verdict.odd) == (10, {1})
+    assert verdict is not None and (verdict.index, verdict.divergent) == (10, {1})
 
 
 def test_the_newest_digest_is_sent_again_when_there_are_no_new_entries() -> None:
@@ -266,15 +269,15 @@ def test_the_newest_digest_is_sent_again_when_there_are_no_new_entries() -> None
     found = OutputChecks(leading(2, 3))
     found.applied(1, run(10, 99))
     found.received(Digests(2, 1, 1, 1, run(10, 20)))
-    assert found.look() is None
-    again = [told for _ in range(TELL_AGAIN_LOOKS) if (told := third.next_unsent()) is not None]
+    assert found.poll() is None
+    again = [told for _ in range(REPEAT_AFTER_POLLS) if (told := third.next_unsent()) is not None]
     for told in again:
         found.received(told)
 
-    verdict = found.look()
+    verdict = found.poll()
 
     assert len(again) == 1
-    assert verdict is not None and (verdict.index, verdict.odd) == (2, {1})
+    assert verdict is not None and (verdict.index, verdict.divergent) == (2, {1})
 
 
 def test_a_difference_is_forgotten_when_it_is_older_than_the_window() -> None:
@@ -282,12 +285,12 @@ def test_a_difference_is_forgotten_when_it_is_older_than_the_window() -> None:
     found.applied(1, run(10))
     found.received(Digests(2, 1, 1, 1, run(11)))
     found.received(Digests(3, 1, 1, 1, run(10)))
-    verdict = found.look()
-    assert verdict is not None and verdict.odd == {2}
+    verdict = found.poll()
+    assert verdict is not None and verdict.divergent == {2}
     for first in range(2, WINDOW + 1024, DIGESTS_MAX):
         found.applied(first, bytes(4 * DIGESTS_MAX))
         found.received(Digests(2, 1, 1, first, bytes(4 * DIGESTS_MAX)))
-        last = found.look()
+        last = found.poll()
     assert found.base > 1 and last is None
     assert sum(len(kept) for _, kept in found.differs.values()) <= 4 * WINDOW
 
@@ -303,7 +306,7 @@ def agreeing(raft: Raft, said: list[object]) -> DivergenceMonitor:
     """The monitor of a leader whose term has begun; the messages that it sends are appended to
     `said`."""
     assert raft.start_term(0) == 1
-    peers = SimpleNamespace(odd_notice=None, send_own=said.append, ordinals_wanted=0)
+    peers = SimpleNamespace(divergence_notice=None, send_own=said.append, ordinals_wanted=0)
     return DivergenceMonitor(
         raft,
         OutputChecks(raft),
@@ -356,8 +359,8 @@ def test_without_a_majority_the_leader_stops_last(ends: str) -> None:
     for now_ns in (1, 2, HAND_OVER_NS):
         said.clear()
         divergence.compare(now_ns)
-        assert [told.target for told in said if isinstance(told, Odd)] == [2, 3]
-    with pytest.raises(OperatorError, match=r"at index 1, ordinal 0.*: all stop"):
+        assert [told.target for told in said if isinstance(told, Diverged)] == [2, 3]
+    with pytest.raises(OperatorError, match=r"at index 1, ordinal 0.*, so all of them stop"):
         if ends == "in time":
             divergence.compare(1 + HAND_OVER_NS)
         else:
@@ -407,13 +410,13 @@ def test_an_actors_difference_becomes_an_entry_and_stops_nobody() -> None:
     divergence.output_checks.applied(3, run(77))
     for peer in (2, 3):
         divergence.output_checks.received(Digests(peer, 1, 1, 3, run(77)))
-    assert divergence.output_checks.look() is None
+    assert divergence.output_checks.poll() is None
 
 
 def test_of_three_replicas_whose_sessions_differ_one_stops() -> None:
     divergence, said, asked = differing(Source.NO_ACTOR)
 
-    assert [told.target for told in said if isinstance(told, Odd)] == [3]
+    assert [told.target for told in said if isinstance(told, Diverged)] == [3]
     assert not asked and not divergence.suspect and not divergence.settlement.entries
 
 
@@ -425,7 +428,7 @@ def test_a_leader_continues_if_a_silent_replica_confirms_its_digest_in_time() ->
         raft.step(HeartbeatReply(2, 1, 1))
     parted(divergence, r2=20)
     divergence.compare(1)
-    assert divergence.odd is not None
+    assert divergence.divergent is not None
 
     divergence.output_checks.received(Digests(3, 1, 1, 1, run(10)))
     divergence.compare(2 + HAND_OVER_NS)
@@ -476,18 +479,18 @@ def checks(index: int, own: int, **told: int) -> StateChecks:
 
 
 def test_a_replica_whose_state_differs_from_the_majority_is_wrong() -> None:
-    assert checks(3, 10, r2=10, r3=10).look() is None
-    assert checks(3, 10, r2=11).look() is None, "the third has not said anything"
+    assert checks(3, 10, r2=10, r3=10).poll() is None
+    assert checks(3, 10, r2=11).poll() is None, "the third has not said anything"
     for found, odd, expected in (
         (checks(3, 10, r2=11, r3=10), {2}, 10),
         (checks(3, 99, r2=10, r3=10), {1}, 10),
         (checks(3, 1, r2=2, r3=3), {1, 2, 3}, None),
     ):
-        verdict = found.look()
+        verdict = found.poll()
         assert verdict is not None and verdict.of_state
-        assert (verdict.index, verdict.odd, verdict.expected) == (3, odd, expected)
+        assert (verdict.index, verdict.divergent, verdict.expected) == (3, odd, expected)
         told = notice_for(leading(), verdict, min(odd))
-        assert "at entry 3" in sentence(told) and "state" in sentence(told)
+        assert "at entry 3" in divergence_message(told) and "state" in divergence_message(told)
 
 
 def test_a_replica_without_a_digest_of_one_state_is_compared_at_the_next() -> None:
@@ -496,17 +499,17 @@ def test_a_replica_without_a_digest_of_one_state_is_compared_at_the_next() -> No
     found.digested(3, 20)
     found.received(StateDigest(2, 1, 1, 3, 21))
 
-    verdict = found.look()
+    verdict = found.poll()
 
-    assert verdict is not None and (verdict.index, verdict.odd) == (4, {2})
+    assert verdict is not None and (verdict.index, verdict.divergent) == (4, {2})
 
 
 def test_the_number_of_kept_state_digests_is_limited() -> None:
     found = checks(1, 10)
-    for index in range(1, 3 * KEPT):
+    for index in range(1, 3 * CHECKS_KEPT):
         found.received(StateDigest(2, 1, 1, index, 5))
         found.digested(index, 5)
-    assert set(found.peers) == {1} and len(found.own) == KEPT
+    assert set(found.peers) == {1} and len(found.own) == CHECKS_KEPT
 
 
 def keys_in(directory: Path, index: int) -> list[bytes]:

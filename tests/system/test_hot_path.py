@@ -23,7 +23,7 @@ from leftfold.tools.metrics.sample import take_reading
 pytestmark = pytest.mark.campaign
 
 LEDGER = "leftfold.actors.ledger:app"
-COUNTED = SUPPORT / "counted"
+GATEWAY_COUNTERS = SUPPORT / "counted"
 COMMANDS = 60_000
 
 INJECT = """
@@ -43,7 +43,7 @@ class CountedReplica(RunningReplica):
         self.calls = calls
         self.config = self.configured(directory, LEDGER)
         self.log = directory.with_suffix(".log")
-        added = {"PYTHONPATH": str(COUNTED), "LEFTFOLD_CALLS": str(calls)}
+        added = {"PYTHONPATH": str(GATEWAY_COUNTERS), "LEFTFOLD_CALLS": str(calls)}
         with self.log.open("ab") as log:
             self.process = subprocess.Popen(
                 [sys.executable, "-c", INJECT + RUNNER, self.config.to_json()],

@@ -381,7 +381,7 @@ def test_a_snapshot_that_fills_the_disk_is_given_up_and_the_log_continues(
             """Commands may be refused for a moment, until the log has its next segment."""
             return isinstance(keep(client, 121, 40_000), frames.Reply)
 
-        wait_until(is_kept, "commands are taken")
+        wait_until(is_kept, "commands are accepted")
         logic = running.pid("logic")
         # A child that has ended stays in this list until logic has waited for it.
         children = Path(f"/proc/{logic}/task/{logic}/children")

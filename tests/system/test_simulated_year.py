@@ -14,7 +14,7 @@ import pytest
 from raft_cluster import Cluster
 
 from leftfold.raft import Change, Refused
-from leftfold.runtime.consensus.disk_handover import AGAIN_NS, DiskHandover
+from leftfold.runtime.consensus.disk_handover import RETRY_NS, DiskHandover
 from leftfold.runtime.consensus.log_clock import LogClock
 from leftfold.runtime.consensus.member_clocks import MemberClocks
 from leftfold.runtime.protocol.build_offer import BuildOffer
@@ -89,8 +89,8 @@ class Year(Cluster):
         for _ in range(3):
             self.time_ns += 2 * SECOND_NS
             for machine in self.up():
-                machine.members.look()
-                machine.handover.look(machine.monotonic_ns())
+                machine.members.poll()
+                machine.handover.poll(machine.monotonic_ns())
                 self.drain(machine.id)
             while self.mail:
                 said = self.mail.popleft()
@@ -152,7 +152,7 @@ def test_a_year_passes_and_every_answered_command_is_there() -> None:
             case 8:  # Another program fills the leader's disk, and is stopped on the next day.
                 full = year.office
                 year.machines[full].disk.refusal = "full"
-                year.wait(AGAIN_NS)
+                year.wait(RETRY_NS)
                 assert year.office != full
                 year.machines[full].disk.refusal = None
             case 13:
@@ -184,5 +184,5 @@ def test_a_year_passes_and_every_answered_command_is_there() -> None:
         )
     assert max(year.machines) == 3 + 12 and len(year.machines) == 3
     said += [text for one in year.machines.values() for text in one.said]
-    for told in ("A clock is wrong", "The disk of this replica is full", "machine has slept"):
+    for told in ("A clock disagrees", "This replica's disk is full", "machine was suspended"):
         assert any(told in text for text in said), told

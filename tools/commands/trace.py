@@ -19,7 +19,7 @@ from rich.table import Table
 
 from ...actors.protocol.slot_layout import COMMAND, EntryKind, SlotType
 from ...runtime.errors import OperatorError
-from ...runtime.metrics.entry_times import FOLLOWED, took_ns, words_name_of
+from ...runtime.metrics.entry_times import TRACED_HISTOGRAMS, table_name_of, took_ns
 from ...runtime.protocol.slots import EntryHeader, slots_of
 from ..history.decoding import Line, decoders_of, lines_of
 from ..history.fold_worker import commands
@@ -168,9 +168,9 @@ def timings(directory: Path, index: int) -> dict[str, int]:
         return {}
     words = consensus.words
     latencies = {
-        name.removesuffix("_ns"): took_ns(words[words_name_of(name)], index)
-        for name in FOLLOWED
-        if words_name_of(name) in words
+        name.removesuffix("_ns"): took_ns(words[table_name_of(name)], index)
+        for name in TRACED_HISTOGRAMS
+        if table_name_of(name) in words
     }
     return {name: took for name, took in latencies.items() if took is not None}
 

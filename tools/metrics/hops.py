@@ -90,7 +90,7 @@ def read_trails(directories: Iterable[Path]) -> list[Trails]:
             processes = Counters.read(directory / "counters").values()
             words = {name: table for process in processes for name, table in process.words.items()}
             rows = {
-                ring: hop_times.rows_in(words[hop_times.words_name_of(ring)])
+                ring: hop_times.rows_in(words[hop_times.table_name_of(ring)])
                 for ring in hop_times.RINGS
             }
         except (OSError, ShmError, KeyError):

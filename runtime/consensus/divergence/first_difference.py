@@ -6,7 +6,7 @@ Once it is known which entry differs, the leader asks for the digests after each
     leader ◄── OrdinalDigests ── each, in parts, from the outputs that its logic has kept
                                  (runtime/logic/recent_outputs.py)
 
-The leader repeats lost requests. If a replica does not reply within PATIENCE_TICKS, the verdict
+The leader repeats lost requests. If a replica does not reply within TIMEOUT_TICKS, the verdict
 names no ordinal. Nor does it if the digests match at every ordinal, which means that the replicas
 diverged before this entry, for example under another leader.
 """
@@ -19,8 +19,8 @@ from ....raft import Raft
 from ...protocol.digests import OrdinalDigests
 from .outputs import Place, Verdict, may_answer
 
-PATIENCE_TICKS = 300
-ASK_AGAIN_TICKS = 50
+TIMEOUT_TICKS = 300
+RETRY_TICKS = 50
 """Logic answers only after it has applied everything that it was given before, which takes a while
 under full load."""
 ORDINALS_MAX = 65_536
@@ -40,8 +40,10 @@ class _Ordinals:
         """The digest after this ordinal; beyond the last ordinal with an output, the last
         digest."""
         last = len(self.digests) // _VALUE.size - 1
-        where = min(ordinal, last)
-        value: int = _VALUE.unpack_from(self.digests, _VALUE.size * where)[0] if where >= 0 else 0
+        position = min(ordinal, last)
+        value: int = (
+            _VALUE.unpack_from(self.digests, _VALUE.size * position)[0] if position >= 0 else 0
+        )
         return value
 
 
@@ -56,24 +58,24 @@ class FirstDifference:
     _received: dict[int, _Ordinals] = field(factory=dict[int, _Ordinals], init=False)
     _ticks: int = field(default=0, init=False)
 
-    def place(self, verdict: Verdict) -> Verdict | None:
+    def locate(self, verdict: Verdict) -> Verdict | None:
         """Return the verdict with the ordinals that are known, or None while answers are missing.
 
         It is called once a tick for as long as it returns None.
         """
-        fresh = verdict.index != self.index
-        if fresh:
+        is_new = verdict.index != self.index
+        if is_new:
             self.forget()
             self.index = verdict.index
-        needed = verdict.odd | self._right(verdict)
+        needed = verdict.divergent | self._reference(verdict)
         missing = frozenset(
             id for id in needed if id not in self._received or not self._received[id].ended
         )
         if not missing:
-            return self._placed(verdict)
-        if self._ticks >= PATIENCE_TICKS:
+            return self._located(verdict)
+        if self._ticks >= TIMEOUT_TICKS:
             return verdict
-        self.to_ask = missing if fresh or self._ticks % ASK_AGAIN_TICKS == 0 else frozenset()
+        self.to_ask = missing if is_new or self._ticks % RETRY_TICKS == 0 else frozenset()
         self._ticks += 1
         return None
 
@@ -93,30 +95,30 @@ class FirstDifference:
         self.index = self._ticks = 0
         self._received.clear()
 
-    def _right(self, verdict: Verdict) -> frozenset[int]:
+    def _reference(self, verdict: Verdict) -> frozenset[int]:
         """One replica of the majority, if there is a majority: this one if it belongs to it, or
         else one that answers."""
         raft = self.raft
-        able = sorted(
-            verdict.found.keys() - verdict.odd,
+        candidates = sorted(
+            verdict.digests.keys() - verdict.divergent,
             key=lambda id: (id != raft.id, not may_answer(raft, id), id),
         )
-        return frozenset(able[:1])
+        return frozenset(candidates[:1])
 
-    def _placed(self, verdict: Verdict) -> Verdict:
-        right = self._right(verdict)
+    def _located(self, verdict: Verdict) -> Verdict:
+        reference = self._reference(verdict)
         places: dict[int, Place] = {}
-        for id in verdict.odd:
+        for id in verdict.divergent:
             own, others = (
                 self._received[id],
-                [self._received[other] for other in right or verdict.odd],
+                [self._received[other] for other in reference or verdict.divergent],
             )
             if not all(ordinals.knows for ordinals in (own, *others)):
                 continue
             longest = max(len(ordinals.digests) for ordinals in (own, *others)) // _VALUE.size
             for ordinal in range(longest):
-                found, wanted = own.at(ordinal), {ordinals.at(ordinal) for ordinals in others}
-                if wanted != {found}:
-                    places[id] = Place(ordinal, found, wanted.pop() if right else found)
+                actual, expected = own.at(ordinal), {ordinals.at(ordinal) for ordinals in others}
+                if expected != {actual}:
+                    places[id] = Place(ordinal, actual, expected.pop() if reference else actual)
                     break
         return evolve(verdict, places=places)

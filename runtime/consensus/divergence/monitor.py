@@ -21,12 +21,18 @@ from ....actors.protocol.rules import Rules
 from ....raft import Raft, Role
 from ....shm import Producer
 from ...errors import OperatorError
-from ...protocol.digests import UNPLACED, AskOrdinals, Odd, pack_ask_ordinals, unpack_ordinals
+from ...protocol.digests import (
+    UNKNOWN_ORDINAL,
+    AskOrdinals,
+    Diverged,
+    pack_ask_ordinals,
+    unpack_ordinals,
+)
 from ...replica.config import NS_PER_S
 from ..peer_messages import PeerMessages
 from ..snapshot_schedule import SnapshotSchedule
 from .first_difference import FirstDifference
-from .outputs import OutputChecks, Verdict, command_at, may_answer, notice_for, sentence
+from .outputs import OutputChecks, Verdict, command_at, divergence_message, may_answer, notice_for
 from .settlement import Settlement
 from .state import StateChecks
 
@@ -47,7 +53,7 @@ class DivergenceMonitor:
     rules: int = field(default=0, init=False)
     """The active cluster version."""
     settlement: Settlement = field(init=False)
-    odd: Verdict | None = field(default=None, init=False)
+    divergent: Verdict | None = field(default=None, init=False)
     """The verdict that this leader differs from the majority. It stops once it has stepped down, or
     after HAND_OVER_NS."""
     hand_over_until_ns: int = field(default=0, init=False)
@@ -70,52 +76,52 @@ class DivergenceMonitor:
     def compare(self, now_ns: int) -> None:
         """Compare the replicas, and tell those that differ to stop. Raises OperatorError if this is
         one of them."""
-        told = self.peers.odd_notice
-        if told is not None:
-            raise self._why(told)
+        notice = self.peers.divergence_notice
+        if notice is not None:
+            raise self._divergence_error(notice)
         while (digests := self.output_checks.next_unsent()) is not None:
             self.peers.send_own(digests)
         state = self.state_checks.next_unsent()
         if state is not None:
             self.peers.send_own(state)
         if self.raft.role is not Role.LEADER:
-            self._pass_on_question()
+            self._forward_request()
             self.urgent = self.peers.ordinals_wanted != 0
             return
         if Rules(self.rules).differences_settled:
             verdict = self._settle()
         else:
-            verdict = self.output_checks.look() or self.state_checks.look()
+            verdict = self.output_checks.poll() or self.state_checks.poll()
         self.urgent = verdict is not None or self.settlement.is_busy
-        self.suspect = verdict is not None and self.raft.id in verdict.odd
+        self.suspect = verdict is not None and self.raft.id in verdict.divergent
         if not self.suspect:  # A replica that was silent may since have confirmed this one.
-            self.odd, self.hand_over_until_ns = None, 0
+            self.divergent, self.hand_over_until_ns = None, 0
         if verdict is None:
             return
         if not verdict.of_state:
-            verdict = self.first_difference.place(verdict)
+            verdict = self.first_difference.locate(verdict)
         if verdict is None:
             self._ask_for_ordinals()
             return
-        for peer in sorted(verdict.odd - {self.raft.id}):
+        for peer in sorted(verdict.divergent - {self.raft.id}):
             self.peers.send_own(notice_for(self.raft, verdict, peer))
-        if self.raft.id in verdict.odd:
+        if self.raft.id in verdict.divergent:
             self._stop(verdict, now_ns)
 
     def _settle(self) -> Verdict | None:
         """Resolve divergences caused by actors, and return any other. That stops one replica, but
         never at the cost of the quorum."""
-        verdict = self.settlement.look()
+        verdict = self.settlement.poll()
         if self.settlement.asks_ordinals:
             self._ask_for_ordinals()
         if verdict is None or verdict.expected is not None:
             return verdict
         raft = self.raft
-        own = verdict.found[raft.id]
-        others = sorted(id for id, found in verdict.found.items() if found != own)
+        own = verdict.digests[raft.id]
+        others = sorted(id for id, digest in verdict.digests.items() if digest != own)
         if not all(id == raft.id or may_answer(raft, id) for id in raft.membership.voters):
             return None
-        return evolve(verdict, expected=own, odd=frozenset(others[-1:]))
+        return evolve(verdict, expected=own, divergent=frozenset(others[-1:]))
 
     def forget(self) -> None:
         """Forget all comparisons, since the role of this replica has changed."""
@@ -129,16 +135,16 @@ class DivergenceMonitor:
     def take_ordinals(self, slot: memoryview) -> None:
         """Take the digests after each ordinal of an entry from this replica's logic."""
         raft = self.raft
-        found = unpack_ordinals(slot, raft.id, raft.leader_id, raft.term)
+        message = unpack_ordinals(slot, raft.id, raft.leader_id, raft.term)
         if raft.role is Role.LEADER:
-            self.first_difference.received(found)
+            self.first_difference.received(message)
         elif raft.leader_id:
-            self.peers.send_own(found)
+            self.peers.send_own(message)
 
     def stepped_down(self) -> None:
         """Stop after this leader has stepped down, if it differs: raises OperatorError."""
-        if self.odd is not None:
-            raise self._why(notice_for(self.raft, self.odd, self.raft.id))
+        if self.divergent is not None:
+            raise self._divergence_error(notice_for(self.raft, self.divergent, self.raft.id))
         self.hand_over_until_ns = 0
 
     def checked(self, propose_check: Callable[[], int] | None, fed: int) -> bool:
@@ -160,14 +166,16 @@ class DivergenceMonitor:
         """Stop this leader, which differs. It first transfers its leadership to a replica that is
         right, if there is one; otherwise it tells the others to stop until HAND_OVER_NS is over."""
         if not self.hand_over_until_ns:
-            self.odd, self.hand_over_until_ns = verdict, now_ns + HAND_OVER_NS
-            target = 0 if verdict.expected is None else self.raft.best_transfer_target(verdict.odd)
+            self.divergent, self.hand_over_until_ns = verdict, now_ns + HAND_OVER_NS
+            target = (
+                0 if verdict.expected is None else self.raft.best_transfer_target(verdict.divergent)
+            )
             if target:
                 self.raft.transfer(target)
         elif now_ns >= self.hand_over_until_ns:
-            raise self._why(notice_for(self.raft, verdict, self.raft.id))
+            raise self._divergence_error(notice_for(self.raft, verdict, self.raft.id))
 
-    def _pass_on_question(self) -> None:
+    def _forward_request(self) -> None:
         index = self.peers.ordinals_wanted
         if index and self.apply.write(pack_ask_ordinals(index)):
             self.peers.ordinals_wanted = 0
@@ -182,8 +190,10 @@ class DivergenceMonitor:
             else:
                 self.peers.send_own(AskOrdinals(raft.id, id, raft.term, index))
 
-    def _why(self, odd: Odd) -> OperatorError:
+    def _divergence_error(self, notice: Diverged) -> OperatorError:
         log = self.raft.log
-        known = odd.ordinal != UNPLACED and log.first <= odd.index <= log.last
-        entries = log.entries(odd.index, odd.index) if known else None
-        return OperatorError(sentence(odd, command_at(entries[0], odd.ordinal) if entries else ""))
+        in_log = notice.ordinal != UNKNOWN_ORDINAL and log.first <= notice.index <= log.last
+        entries = log.entries(notice.index, notice.index) if in_log else None
+        return OperatorError(
+            divergence_message(notice, command_at(entries[0], notice.ordinal) if entries else "")
+        )

@@ -19,13 +19,13 @@ from attrs import define, field, frozen
 from ....actors.protocol.slot_layout import COMMAND, EntryKind
 from ....raft import Entry, Raft, Role
 from ...protocol import slots
-from ...protocol.digests import DIGESTS_MAX, UNPLACED, Digests, Odd
+from ...protocol.digests import DIGESTS_MAX, UNKNOWN_ORDINAL, Digests, Diverged
 
 WINDOW = 65_536
 BLOCKS_MAX = 256
 SILENT_TIMEOUTS = 4
 """A voter counts as silent after this many election timeouts without a message."""
-TELL_AGAIN_LOOKS = 5
+REPEAT_AFTER_POLLS = 5
 _VALUE = Struct("<I")
 
 
@@ -41,13 +41,13 @@ class Place:
 
 @frozen
 class Verdict:
-    """At entry `index` the replicas `odd` differ from the majority. `found` has the digests by
-    replica, `expected` is the digest of the majority, or None if there is no majority."""
+    """At entry `index` the replicas `divergent` differ from the majority. `digests` is by replica;
+    `expected` is the digest of the majority, or None if there is no majority."""
 
     index: int
-    found: dict[int, int]
+    digests: dict[int, int]
     expected: int | None
-    odd: frozenset[int]
+    divergent: frozenset[int]
     of_state: bool = False
     """Whether the digests are those of the whole state, and not of the outputs."""
     places: dict[int, Place] = field(factory=dict[int, Place])
@@ -63,7 +63,7 @@ class OutputChecks:
     """The entry of the first digest in `own`, or 0 if there is none yet."""
     own: bytearray = field(factory=bytearray, init=False)
     sent_through: int = field(default=0, init=False)
-    _quiet_looks: int = field(default=0, init=False)
+    _quiet_polls: int = field(default=0, init=False)
     agreed: dict[int, int] = field(factory=dict[int, int], init=False)
     """By peer: the last entry up to which its digests equal those of this replica."""
     differs: dict[int, tuple[int, bytearray]] = field(
@@ -95,9 +95,9 @@ class OutputChecks:
             return None
         first = max(self.sent_through + 1, self.base)
         run = self._slice(first, DIGESTS_MAX)
-        self._quiet_looks = 0 if run else self._quiet_looks + 1
-        if self._quiet_looks == TELL_AGAIN_LOOKS:
-            self._quiet_looks = 0
+        self._quiet_polls = 0 if run else self._quiet_polls + 1
+        if self._quiet_polls == REPEAT_AFTER_POLLS:
+            self._quiet_polls = 0
             first, run = first - 1, bytes(self.own[-_VALUE.size :])
         if not run:
             return None
@@ -106,14 +106,14 @@ class OutputChecks:
 
     def received(self, message: Digests) -> None:
         """Take digests of a peer. Only a leader compares them."""
-        count, odd_bytes = divmod(len(message.digests), _VALUE.size)
-        if self.raft.role is not Role.LEADER or odd_bytes or not 0 < count <= DIGESTS_MAX:
+        count, remainder = divmod(len(message.digests), _VALUE.size)
+        if self.raft.role is not Role.LEADER or remainder or not 0 < count <= DIGESTS_MAX:
             return
         waiting = self.waiting.setdefault(message.source, [])
         if len(waiting) < BLOCKS_MAX:
             waiting.append((message.first, message.digests))
 
-    def look(self) -> Verdict | None:
+    def poll(self) -> Verdict | None:
         """Compare the digests that have arrived. Returns the verdict on the first entry that
         differs, if there are enough digests for one.
 
@@ -175,45 +175,45 @@ class OutputChecks:
     def _extend_difference(self, peer: int, first: int, run: bytes) -> None:
         """Keep more digests of a peer that differs: there may be enough for a verdict only at a
         later entry."""
-        begin, kept = self.differs[peer]
-        end = begin + len(kept) // 4
+        begin, digests = self.differs[peer]
+        end = begin + len(digests) // 4
         if first > end or begin < self.base:
             self.differs[peer] = first, bytearray(run)  # The peer differs from then on.
         else:
-            kept += run[4 * (end - first) :]
+            digests += run[4 * (end - first) :]
 
     def _judge(self, index: int) -> Verdict | None:
         raft = self.raft
         own = _VALUE.unpack(self._slice(index, 1))[0]
-        found = {raft.id: own}
+        digests = {raft.id: own}
         for peer, (first, run) in self.differs.items():
             if first <= index < first + len(run) // 4:
-                found[peer] = _VALUE.unpack_from(run, 4 * (index - first))[0]
+                digests[peer] = _VALUE.unpack_from(run, 4 * (index - first))[0]
         for peer, through in self.agreed.items():
             if through >= index:
-                found[peer] = own
-        return judge(raft, index, found)
+                digests[peer] = own
+        return judge(raft, index, digests)
 
 
 def judge(
-    raft: Raft, index: int, found: dict[int, int], *, of_state: bool = False
+    raft: Raft, index: int, digests: dict[int, int], *, of_state: bool = False
 ) -> Verdict | None:
     """The verdict on an entry at which two replicas differ, or None while a voter that could decide
     it may still answer."""
     voters = raft.membership.voters
-    counted = [value for id, value in found.items() if id in voters]
+    counted = [value for id, value in digests.items() if id in voters]
     for value in set(counted):
         if 2 * counted.count(value) > len(voters):
-            odd = frozenset(id for id, other in found.items() if other != value)
-            return Verdict(index, found, value, odd, of_state)
-    if any(may_answer(raft, id) for id in voters - found.keys()):
+            divergent = frozenset(id for id, other in digests.items() if other != value)
+            return Verdict(index, digests, value, divergent, of_state)
+    if any(may_answer(raft, id) for id in voters - digests.keys()):
         return None  # The missing digest will arrive.
-    return Verdict(index, found, None, frozenset(found), of_state)
+    return Verdict(index, digests, None, frozenset(digests), of_state)
 
 
 def concerns(raft: Raft, verdict: Verdict) -> bool:
     """Whether a replica that differs still runs, so that it must be told."""
-    return any(id == raft.id or may_answer(raft, id) for id in verdict.odd)
+    return any(id == raft.id or may_answer(raft, id) for id in verdict.divergent)
 
 
 def may_answer(raft: Raft, peer: int) -> bool:
@@ -225,14 +225,14 @@ def may_answer(raft: Raft, peer: int) -> bool:
     )
 
 
-def notice_for(raft: Raft, verdict: Verdict, id: int) -> Odd:
+def notice_for(raft: Raft, verdict: Verdict, id: int) -> Diverged:
     """The message by which the leader tells a replica, or itself, that it differs."""
     place = verdict.places.get(id)
     if place is None:
-        found = verdict.found[id]
-        expected = found if verdict.expected is None else verdict.expected
-        place = Place(UNPLACED, found, expected)
-    return Odd(
+        digest = verdict.digests[id]
+        expected = digest if verdict.expected is None else verdict.expected
+        place = Place(UNKNOWN_ORDINAL, digest, expected)
+    return Diverged(
         raft.id,
         id,
         raft.term,
@@ -260,23 +260,25 @@ def command_at(entry: Entry, ordinal: int) -> str:
     return ""
 
 
-def sentence(odd: Odd, command: str = "") -> str:
+def divergence_message(notice: Diverged, command: str = "") -> str:
     """The message that tells the operator why this replica stops."""
-    where = f"by the end of entry {odd.index}"
-    if odd.state:
-        where = f"at entry {odd.index}"
-    elif odd.ordinal != UNPLACED:
-        where = f"at index {odd.index}, ordinal {odd.ordinal}"
+    where = f"by the end of entry {notice.index}"
+    if notice.state:
+        where = f"at entry {notice.index}"
+    elif notice.ordinal != UNKNOWN_ORDINAL:
+        where = f"at index {notice.index}, ordinal {notice.ordinal}"
         where += f", {command}" if command else ""
-    if odd.expected == odd.found:
-        what = "hold different states" if odd.state else "have produced different outputs"
+    if notice.expected == notice.found:
+        what = "hold different states" if notice.state else "have produced different outputs"
         return (
-            f"The replicas {what} {where} (here the digest is {odd.found:08x}), and there is no majority that would "
-            "say who is right: all stop. `leftfold diff` of two directories shows the command."
+            f"The replicas {what} {where} (here the digest is {notice.found:08x}), and no "
+            "majority can decide which is right, so all of them stop. `leftfold diff` of two "
+            "directories shows the command."
         )
-    what = "holds different state from" if odd.state else "has produced different output from"
+    what = "holds different state from" if notice.state else "has produced different output from"
     return (
-        f"Replica {odd.target} {what} the majority {where}: its digest there is {odd.found:08x}, theirs "
-        f"{odd.expected:08x}. It has stopped; `leftfold diff` of its directory and another's shows the command. Its state "
-        "is not to be trusted: let it join again under a new id with an empty directory."
+        f"Replica {notice.target} {what} the majority {where}: its digest there is "
+        f"{notice.found:08x}, theirs {notice.expected:08x}. It has stopped; `leftfold diff` of "
+        "its directory and another's shows the command. Its state cannot be trusted: let it "
+        "rejoin under a new id with an empty directory."
     )

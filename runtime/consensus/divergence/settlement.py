@@ -31,7 +31,7 @@ from ...protocol.digests import (
     unpack_culprit,
     unpack_settled,
 )
-from .first_difference import PATIENCE_TICKS, FirstDifference
+from .first_difference import TIMEOUT_TICKS, FirstDifference
 from .outputs import OutputChecks, Place, Verdict
 from .state import StateChecks
 
@@ -40,7 +40,7 @@ ENTRIES_MAX = 1_000
 
 @define(eq=False)
 class Settlement:
-    """See the module docstring. Only a leader calls `look`."""
+    """See the module docstring. Only a leader calls `poll`."""
 
     raft: Raft
     apply: Producer
@@ -55,7 +55,7 @@ class Settlement:
     """The last entry that was proposed for this."""
     _tables: set[int] = field(factory=set[int], init=False)
     """The CHECK entries of this leader that asked for a table."""
-    _asked: AskCulprit | None = field(default=None, init=False)
+    _pending: AskCulprit | None = field(default=None, init=False)
     """The pending question to logic."""
     _parts: bytearray = field(factory=bytearray, init=False)
     _ticks: int = field(default=0, init=False)
@@ -65,30 +65,30 @@ class Settlement:
     @property
     def is_busy(self) -> bool:
         """Whether a difference is being settled."""
-        waits = bool(self.entries) or self._asked is not None
-        return waits or self._proposed > self.raft.applied_index
+        is_waiting = bool(self.entries) or self._pending is not None
+        return is_waiting or self._proposed > self.raft.applied_index
 
-    def look(self) -> Verdict | None:
+    def poll(self) -> Verdict | None:
         """Take the next step. Returns a divergence that no actor caused."""
         self.asks_ordinals = False
         if self.entries or self._proposed > self.raft.applied_index:
             return None
-        verdict = self.output_checks.look() or self.state_checks.look(newest=True)
+        verdict = self.output_checks.poll() or self.state_checks.poll(newest=True)
         if verdict is None:
             if self._check_again:
                 self._check_again = False
                 self._propose(EntryKind.CHECK, b"")
             return None
         self._ticks += 1
-        if self._ticks < PATIENCE_TICKS and (
-            self._asked is not None or (verdict.of_state and self._proposed > verdict.index)
+        if self._ticks < TIMEOUT_TICKS and (
+            self._pending is not None or (verdict.of_state and self._proposed > verdict.index)
         ):
             return None
-        self._asked = None
+        self._pending = None
         if verdict.of_state and verdict.index not in self._tables:
             self._propose(EntryKind.CHECK, Group().encode())
             return None
-        return self._place(verdict)
+        return self._locate(verdict)
 
     def proposed(self, index: int) -> None:
         """The first of the wanted entries is in the log."""
@@ -104,21 +104,21 @@ class Settlement:
         if is_last:
             body = bytes(self._parts)
             self._parts.clear()
-            self._asked = None
+            self._pending = None
             self._propose(kind, body)
 
     def settled(self, slot: memoryview) -> None:
-        """Logic has applied a QUARANTINE entry: older differences are of no interest."""
+        """Logic has applied a QUARANTINE entry: older differences no longer matter."""
         index = unpack_settled(slot)
         self.output_checks.settle(index)
         self.state_checks.settle(index)
         self.first_difference.forget()
-        self._asked, self._check_again = None, True
+        self._pending, self._check_again = None, True
 
     def forget(self) -> None:
         """The role of this replica has changed."""
         self.entries.clear()
-        self._asked, self._proposed = None, 0
+        self._pending, self._proposed = None, 0
         self._tables.clear()
         self._check_again = False
 
@@ -127,31 +127,31 @@ class Settlement:
             self.entries.append((kind, body))
         self._ticks = 0
 
-    def _place(self, verdict: Verdict) -> Verdict | None:
+    def _locate(self, verdict: Verdict) -> Verdict | None:
         """Find the first ordinal at which a follower differs from this leader, and ask logic which
         actor produced it."""
-        own = verdict.found[self.raft.id]
-        others = frozenset(id for id, found in verdict.found.items() if found != own)
-        found = self.first_difference.place(evolve(verdict, expected=own, odd=others))
-        if found is None:
+        own = verdict.digests[self.raft.id]
+        others = frozenset(id for id, digest in verdict.digests.items() if digest != own)
+        located = self.first_difference.locate(evolve(verdict, expected=own, divergent=others))
+        if located is None:
             self.asks_ordinals = True
             return None
-        first = min(found.places.values(), key=lambda place: place.ordinal, default=None)
-        asked = self._question(verdict, first)
-        if asked is None:
+        first = min(located.places.values(), key=lambda place: place.ordinal, default=None)
+        request = self._culprit_request(verdict, first)
+        if request is None:
             return verdict
-        if self.apply.write(pack_ask_culprit(asked)):
-            self._asked, self._ticks = asked, 0
+        if self.apply.write(pack_ask_culprit(request)):
+            self._pending, self._ticks = request, 0
         return None
 
-    def _question(self, verdict: Verdict, first: Place | None) -> AskCulprit | None:
+    def _culprit_request(self, verdict: Verdict, first: Place | None) -> AskCulprit | None:
         """What to ask logic; None if no actor caused this divergence."""
         index = verdict.index
         if first is None:
             return AskCulprit(Difference.UNKNOWN, index, 0)
         if verdict.of_state:
-            is_actors = first.ordinal != REST
-            return AskCulprit(Difference.OF_STATE, index, first.ordinal) if is_actors else None
+            is_in_actor = first.ordinal != REST
+            return AskCulprit(Difference.OF_STATE, index, first.ordinal) if is_in_actor else None
         source = first.found & 0xFF
         if source != first.expected & 0xFF or source == Source.NO_ACTOR:
             return None

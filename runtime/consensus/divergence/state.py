@@ -14,12 +14,12 @@ from ....raft import Raft, Role
 from ...protocol.digests import StateDigest
 from .outputs import Verdict, concerns, judge
 
-KEPT = 16
+CHECKS_KEPT = 16
 
 
 @define(eq=False)
 class StateChecks:
-    """The digests of the last KEPT checks."""
+    """The digests of the last CHECKS_KEPT checks."""
 
     raft: Raft
     proposed: int = field(default=0, init=False)
@@ -34,7 +34,7 @@ class StateChecks:
         """Add a digest of this replica's own state."""
         self.own[index] = digest
         self.unsent.append(index)
-        _shorten(self.own)
+        _trim(self.own)
 
     def next_unsent(self) -> StateDigest | None:
         """The next digest for the leader, or None."""
@@ -49,15 +49,15 @@ class StateChecks:
         if self.raft.role is not Role.LEADER or message.index > self.raft.log.last:
             return
         self.peers.setdefault(message.index, {})[message.source] = message.digest
-        _shorten(self.peers)
+        _trim(self.peers)
 
-    def look(self, *, newest: bool = False) -> Verdict | None:
+    def poll(self, *, newest: bool = False) -> Verdict | None:
         """The verdict on the first entry where two replicas' states differ, or on the newest, if
         there are enough digests for one."""
         for index in sorted(self.own.keys() & self.peers.keys(), reverse=newest):
-            found = {self.raft.id: self.own[index]} | self.peers[index]
-            if len(set(found.values())) > 1:
-                verdict = judge(self.raft, index, found, of_state=True)
+            digests = {self.raft.id: self.own[index]} | self.peers[index]
+            if len(set(digests.values())) > 1:
+                verdict = judge(self.raft, index, digests, of_state=True)
                 # Without a verdict, or if the replica that differs has stopped, look at later
                 # entries: a missing digest may never arrive.
                 if verdict is not None and concerns(self.raft, verdict):
@@ -66,9 +66,9 @@ class StateChecks:
 
     def settle(self, index: int) -> None:
         """Forget the comparisons before this entry."""
-        for known in (self.own, self.peers):
-            for older in [at for at in known if at < index]:
-                del known[older]
+        for digests in (self.own, self.peers):
+            for older in [at for at in digests if at < index]:
+                del digests[older]
         self.unsent = [at for at in self.unsent if at >= index]
 
     def forget(self) -> None:
@@ -79,6 +79,6 @@ class StateChecks:
         self.unsent = sorted(self.own)
 
 
-def _shorten(kept: dict[int, int] | dict[int, dict[int, int]]) -> None:
-    for index in sorted(kept)[:-KEPT]:
-        del kept[index]
+def _trim(checks: dict[int, int] | dict[int, dict[int, int]]) -> None:
+    for index in sorted(checks)[:-CHECKS_KEPT]:
+        del checks[index]

@@ -13,7 +13,7 @@ from ....raft import FastPathState
 from ....shm import Waiter
 from ..._native import ffi, lib
 from ...protocol import raft_messages, slots
-from ...replica.placement import LITTLE_BYTES
+from ...replica.placement import SPIN_BATCH_BYTES_MAX
 from ...replica.shm_functions import SHM_TABLE
 from .handover import (
     NEW_ENTRIES_BYTES_MAX,
@@ -29,12 +29,13 @@ if TYPE_CHECKING:
     from ..process import Consensus
 
 RUN_BYTES_MAX = NEW_ENTRIES_BYTES_MAX // 4
-"""The most that one iteration reads from a ring."""
+"""The maximum number of bytes that one iteration reads from a ring."""
 REFILL_SHARE = 2
 """If logic is far behind, Python gives it more entries once 1 / REFILL_SHARE of `apply` is free."""
 CARRIED_BYTES_MAX = NEW_ENTRIES_BYTES_MAX // 8
 CARRIED_MAX = 64
-"""The most entries, writes and acknowledgements that may be in flight when a run in C begins."""
+"""The maximum number of entries, writes and acknowledgements that may be in flight when a run in C
+begins."""
 
 
 @define(eq=False)
@@ -45,11 +46,11 @@ class FollowerTurns:
     bell: Waiter
     _follow: "CData" = field(init=False, repr=False)
     _slots: memoryview = field(init=False, repr=False)
-    _kept: "list[CData]" = field(factory=lambda: list["CData"](), init=False, repr=False)
+    _keep_alive: "list[CData]" = field(factory=lambda: list["CData"](), init=False, repr=False)
     """Objects to which the struct points, which must live as long as it does."""
     _last: int = field(default=0, init=False)
     """The log's end when the run began."""
-    _began: FastPathState = field(init=False, repr=False)
+    _initial: FastPathState = field(init=False, repr=False)
 
     def __attrs_post_init__(self) -> None:
         consensus = self.consensus
@@ -64,16 +65,16 @@ class FollowerTurns:
             setattr(follow, f"{name}_bytes", ring.capacity)
         follow.slot_bytes_max = min(persist.slot_bytes_max, apply.slot_bytes_max)
         follow.run_bytes_max = RUN_BYTES_MAX
-        follow.little_bytes = LITTLE_BYTES
-        room = ffi.from_buffer("uint8_t[]", entry_buffer(), require_writable=True)
-        self._slots = memoryview(ffi.buffer(room))
-        follow.slots, follow.slots_bytes_max = room, len(room)
-        self._kept.append(room)
+        follow.spin_bytes_max = SPIN_BATCH_BYTES_MAX
+        buffer = ffi.from_buffer("uint8_t[]", entry_buffer(), require_writable=True)
+        self._slots = memoryview(ffi.buffer(buffer))
+        follow.slots, follow.slots_bytes_max = buffer, len(buffer)
+        self._keep_alive.append(buffer)
         raft_messages.set_layouts(follow.layouts)
         for name in ("commit", "applied"):
             word = consensus.counters.counters[f"{name}_index"].word
-            self._kept.append(ffi.from_buffer("uint64_t[]", word))
-            setattr(follow, f"{name}_count", self._kept[-1])
+            self._keep_alive.append(ffi.from_buffer("uint64_t[]", word))
+            setattr(follow, f"{name}_count", self._keep_alive[-1])
 
     # From Python to C
 
@@ -82,10 +83,10 @@ class FollowerTurns:
         if not self._may_enter():
             return False
         exported = self.consensus.raft.export_state()
-        if not self._carry(exported):
+        if not self._copy_in_flight(exported):
             return False
-        self._began = exported
-        self._give(exported)
+        self._initial = exported
+        self._copy_in(exported)
         return True
 
     def _may_enter(self) -> bool:
@@ -113,7 +114,7 @@ class FollowerTurns:
             and raft.config.recent_bytes_max >= len(self._slots)
         )
 
-    def _carry(self, exported: FastPathState) -> bool:
+    def _copy_in_flight(self, exported: FastPathState) -> bool:
         """Give C the entries, writes and acknowledgements in flight. Returns False if there are too
         many, or if the entries are not in memory."""
         follow, feed, log = self._follow, self.consensus.feed, self.consensus.raft.log
@@ -125,7 +126,7 @@ class FollowerTurns:
         follow.first, follow.begins[0] = first, 0
         if log.last - first >= CARRIED_MAX:
             return False
-        if log.last >= first and not self._carry_entries(first, log.last):
+        if log.last >= first and not self._copy_entries(first, log.last):
             return False
         copy_writes(follow.writes, self.consensus.journal, exported)
         for at, (sequence, index) in enumerate(exported.replies):
@@ -140,7 +141,7 @@ class FollowerTurns:
         next_bytes = slots.padded(slots.ENTRY_HEADER_BYTES + len(entries[0].body))
         return max(next_bytes, self._follow.apply_bytes // REFILL_SHARE)
 
-    def _carry_entries(self, first: int, last: int) -> bool:
+    def _copy_entries(self, first: int, last: int) -> bool:
         entries = self.consensus.raft.log.entries(first, last)
         if entries is None:
             return False
@@ -154,7 +155,7 @@ class FollowerTurns:
             self._follow.begins[at] = size
         return True
 
-    def _give(self, exported: FastPathState) -> None:
+    def _copy_in(self, exported: FastPathState) -> None:
         follow, consensus = self._follow, self.consensus
         raft, deadline_ns = consensus.raft, consensus.deadline_ns
         follow.id, follow.leader = raft.id, raft.leader_id
@@ -180,7 +181,7 @@ class FollowerTurns:
         }
 
     @property
-    def turned(self) -> int:
+    def iterations(self) -> int:
         """The number of iterations in the last run."""
         turns: int = self._follow.turns
         return turns
@@ -211,11 +212,11 @@ class FollowerTurns:
         raft, now = consensus.raft, follow.now
         writes = writes_in(follow.writes, lib.FOLLOWER_WRITES, now.write_first, now.write_count)
         packed, entries = new_entries(
-            self._slots, self._place, self._last + 1, now.last, now.applied
+            self._slots, self._offset_of, self._last + 1, now.last, now.applied
         )
         raft.import_state(
             evolve(
-                self._began,
+                self._initial,
                 packed=packed,
                 entries=entries,
                 writes=[write[1:] for write in writes],
@@ -241,13 +242,13 @@ class FollowerTurns:
 
     def _replies(self, now: "CData") -> list[tuple[int, int]]:
         """(sequence, index) of the acknowledgements that wait for a write."""
-        found: list[tuple[int, int]] = []
+        replies: list[tuple[int, int]] = []
         for at in range(now.reply_first, now.reply_first + now.reply_count):
             reply = self._follow.replies[at % lib.FOLLOWER_REPLIES]
-            found.append((reply.sequence, reply.index))
-        return found
+            replies.append((reply.sequence, reply.index))
+        return replies
 
-    def _place(self, index: int) -> int:
+    def _offset_of(self, index: int) -> int:
         """The offset of this entry's slot."""
-        place: int = self._follow.begins[index - self._follow.first]
-        return place
+        offset: int = self._follow.begins[index - self._follow.first]
+        return offset

@@ -9,7 +9,7 @@ enum { HEARTBEAT_COMMIT = 32, ROUND = 40 };
 enum { INTERRUPTED = 2 }; /* the result of a wait that a signal has ended; see shm/waiting.h */
 
 static const int64_t PARK_NS_MAX = 100000000;
-static const uint64_t ORDINARY = FOLLOWER_PERSISTED | FOLLOWER_APPLIED | FOLLOWER_RECEIVE;
+static const uint64_t FAST_INPUTS = FOLLOWER_PERSISTED | FOLLOWER_APPLIED | FOLLOWER_RECEIVE;
 enum { PERSISTED_AT = 1, APPLIED_AT = 2, RECEIVE_AT = 3 };
 
 /* A run of slots in a ring. */
@@ -22,7 +22,7 @@ struct turn {
     uint64_t appended_bytes;      /* the size of the new entries */
     uint64_t messages_bytes;
     uint64_t prompt_bytes;        /* the messages that need no durable write, and are sent first */
-    int shows;                    /* whether Python would update the counter `commit_index` */
+    int updates_commit;                    /* whether Python would update the counter `commit_index` */
 };
 
 /* Relaxed: readers need no order between words, only whole words (shm/histogram.h). */
@@ -78,9 +78,9 @@ static int take_applied(struct turn *t, struct run run)
         const uint8_t *slot = run.slots + at;
         uint64_t length = wire_length(slot);
         if (wire_type(slot) == WIRE_DIGESTS) {
-            int kept = keep_digests(t, slot, length);
-            if (kept != FOLLOWER_DONE)
-                return kept;
+            int result = keep_digests(t, slot, length);
+            if (result != FOLLOWER_DONE)
+                return result;
             continue;
         }
         if (wire_type(slot) != WIRE_APPLIED || length != WIRE_APPLIED_BYTES)
@@ -108,7 +108,7 @@ static uint8_t *add_message(struct turn *t, uint16_t tag, uint32_t length)
     wire_put_u64(slot + TARGET, f->leader);
     wire_put_u64(slot + SOURCE, f->id);
     wire_put_u64(slot + TERM, f->term);
-    t->shows = 1;
+    t->updates_commit = 1;
     return slot;
 }
 
@@ -119,7 +119,7 @@ static void commit_to(struct follower_numbers *n, uint64_t commit)
         n->commit = index;
 }
 
-static int is_ordinary(const struct follower_turns *f, const uint8_t *entry)
+static int entry_qualifies(const struct follower_turns *f, const uint8_t *entry)
 {
     uint16_t kind = wire_u16(entry + 32);
     return wire_u64(entry + 16) == f->term && wire_padded(wire_length(entry)) <= f->slot_bytes_max &&
@@ -134,7 +134,7 @@ static int append(struct turn *t, const uint8_t *run, uint64_t bytes)
     if (bytes + WIRE_HARD_STATE_BYTES > f->slots_bytes_max - begin)
         return FOLLOWER_FULL;
     for (uint64_t at = 0; at < bytes;) {
-        if (!is_ordinary(f, run + at))
+        if (!entry_qualifies(f, run + at))
             return FOLLOWER_OTHER;
         if (n->entries == (f->refill_bytes ? FOLLOWER_UNFED : FOLLOWER_ENTRIES))
             return FOLLOWER_FULL;
@@ -182,15 +182,15 @@ static int take_receive(struct turn *t, struct run run)
     for (uint64_t at = 0; at < run.bytes; at += wire_padded(wire_length(run.slots + at))) {
         const uint8_t *slot = run.slots + at;
         uint64_t length = wire_length(slot);
-        if (!raft_message_passes(f->layouts, slot, length, f->leader, f->id) || wire_u64(slot + TERM) != f->term)
+        if (!raft_message_is_valid(f->layouts, slot, length, f->leader, f->id) || wire_u64(slot + TERM) != f->term)
             return FOLLOWER_OTHER;
-        int taken = FOLLOWER_OTHER;
+        int result = FOLLOWER_OTHER;
         if (wire_u16(slot + 6) == RAFT_APPEND)
-            taken = take_append(t, slot, length);
+            result = take_append(t, slot, length);
         else if (wire_u16(slot + 6) == RAFT_HEARTBEAT)
-            taken = take_heartbeat(t, slot);
-        if (taken != FOLLOWER_DONE)
-            return taken;
+            result = take_heartbeat(t, slot);
+        if (result != FOLLOWER_DONE)
+            return result;
         t->n.elapsed = 0;
     }
     return FOLLOWER_DONE;
@@ -210,7 +210,7 @@ static int plan_write(struct turn *t)
     n->handed_bytes += t->appended_bytes + WIRE_HARD_STATE_BYTES;
     t->f->writes[(n->write_first + n->write_count++) % FOLLOWER_WRITES] =
         (struct follower_write){n->handed_bytes, ++n->sequence, n->last, n->given_commit};
-    t->shows = 1;
+    t->updates_commit = 1;
     return FOLLOWER_DONE;
 }
 
@@ -233,14 +233,14 @@ static int release_replies(struct turn *t)
 
 static uint64_t begin_of(const struct follower_turns *f, uint64_t index) { return f->begins[index - f->first]; }
 
-static int is_room(const struct follower_turns *f, struct ring_end *ring, uint64_t ring_bytes, uint64_t bytes, uint64_t slot_bytes)
+static int has_room(const struct follower_turns *f, struct ring_end *ring, uint64_t ring_bytes, uint64_t bytes, uint64_t slot_bytes)
 {
     /* If a slot does not fit before the end of the ring, the padding there is shorter than the slot. */
     return !bytes || bytes + slot_bytes <= ring_bytes - f->calls->used(ring);
 }
 
 /* Whether there is room for the whole output, so that no ring refuses a part of it. */
-static int is_room_for_all(struct turn *t)
+static int has_room_for_all(struct turn *t)
 {
     const struct follower_turns *f = t->f;
     struct follower_numbers *n = &t->n;
@@ -250,13 +250,13 @@ static int is_room_for_all(struct turn *t)
         if (!f->refill_bytes)
             apply_bytes = begin_of(f, feedable + 1) - begin_of(f, fed + 1);
         n->applying = feedable;
-        t->shows = 1;
+        t->updates_commit = 1;
     }
     /* Python writes a longer run to `persist` in pieces: see runtime/consensus/journal_writes.py. */
     return persist_bytes <= f->persist_bytes / 4 &&
-           is_room(f, f->persist, f->persist_bytes, persist_bytes, persist_bytes) &&
-           is_room(f, f->apply, f->apply_bytes, apply_bytes, f->slot_bytes_max) &&
-           is_room(f, f->send, f->send_bytes, t->messages_bytes, RAFT_APPEND_REPLY_BYTES);
+           has_room(f, f->persist, f->persist_bytes, persist_bytes, persist_bytes) &&
+           has_room(f, f->apply, f->apply_bytes, apply_bytes, f->slot_bytes_max) &&
+           has_room(f, f->send, f->send_bytes, t->messages_bytes, RAFT_APPEND_REPLY_BYTES);
 }
 
 static int plan(struct turn *t, struct run persisted, struct run applied, struct run receive, int ticks)
@@ -272,7 +272,7 @@ static int plan(struct turn *t, struct run persisted, struct run applied, struct
         planned = plan_write(t);
     if (planned == FOLLOWER_DONE)
         planned = release_replies(t);
-    if (planned == FOLLOWER_DONE && !is_room_for_all(t))
+    if (planned == FOLLOWER_DONE && !has_room_for_all(t))
         planned = FOLLOWER_FULL;
     return planned;
 }
@@ -327,9 +327,9 @@ static int emit(struct turn *t)
 /* Returns 0 if the run is too long, or if the ring refused: then Python gets the error. */
 static int peek(const struct follower_turns *f, int at, struct run *run)
 {
-    uint64_t found = f->calls->peek_upto(f->inputs[at], UINT64_MAX);
-    run->bytes = (uint32_t)found;
-    run->slots = f->calls->data(f->inputs[at]) + (found >> 32);
+    uint64_t peeked = f->calls->peek_upto(f->inputs[at], UINT64_MAX);
+    run->bytes = (uint32_t)peeked;
+    run->slots = f->calls->data(f->inputs[at]) + (peeked >> 32);
     return run->bytes <= f->run_bytes_max;
 }
 
@@ -358,7 +358,7 @@ int follower_turn(struct follower_turns *f, int64_t now_ns)
     f->turns++;
     if (ticks)
         f->tick_due_ns = now_ns + f->tick_ns;
-    if (t.shows)
+    if (t.updates_commit)
         set(f->commit_count, f->now.commit);
     if (applied.bytes)
         set(f->applied_count, f->now.applied);
@@ -366,13 +366,13 @@ int follower_turn(struct follower_turns *f, int64_t now_ns)
 }
 
 /* A progress marker that changes whenever real work is done, ignoring heartbeats and ticks. */
-static uint64_t moved(const struct follower_turns *f) { return f->now.last + f->now.persisted + f->now.applied; }
+static uint64_t progress_marker(const struct follower_turns *f) { return f->now.last + f->now.persisted + f->now.applied; }
 
 /* Whether the next input may arrive very soon, so that the wait begins with spinning. */
 static int should_spin(const struct follower_turns *f, uint64_t slept_at)
 {
     uint32_t count = f->now.entries;
-    return moved(f) != slept_at && (!count || f->begins[count] - f->begins[count - 1] <= f->little_bytes);
+    return progress_marker(f) != slept_at && (!count || f->begins[count] - f->begins[count - 1] <= f->spin_bytes_max);
 }
 
 int follower_run(struct follower_turns *f, int64_t until_ns, int64_t spin_ns)
@@ -383,7 +383,7 @@ int follower_run(struct follower_turns *f, int64_t until_ns, int64_t spin_ns)
         if (now_ns >= until_ns)
             return FOLLOWER_DUE;
         uint64_t ready = f->calls->ready_of(f->inputs, FOLLOWER_INPUTS);
-        if (ready & ~ORDINARY)
+        if (ready & ~FAST_INPUTS)
             return FOLLOWER_OTHER;
         if (ready || now_ns >= f->tick_due_ns) {
             int done = follower_turn(f, now_ns);
@@ -393,7 +393,7 @@ int follower_run(struct follower_turns *f, int64_t until_ns, int64_t spin_ns)
         }
         int64_t wait_ns = (until_ns < f->tick_due_ns ? until_ns : f->tick_due_ns) - now_ns;
         int woken = f->calls->wait(f->bell, should_spin(f, slept_at) ? spin_ns : 0, wait_ns < PARK_NS_MAX ? wait_ns : PARK_NS_MAX);
-        slept_at = moved(f);
+        slept_at = progress_marker(f);
         if (woken < 0)
             return FOLLOWER_BROKEN;
         if (woken == INTERRUPTED)

@@ -10,7 +10,7 @@
  * - Like Python's, an iteration consumes all of `persisted`, `applied` and `receive`, or nothing.
  *   It is first computed on a copy of the state, which includes checking for room for its output.
  * - What C does not handle stays in its ring, for Python: another term, source or kind of message; entries that do
- *   not begin where the log ends, or whose kind has a meaning for Raft; a run that is too long. So does everything
+ *   not begin where the log ends, or whose kind Raft interprets; a run that is too long. So does everything
  *   while an output has no room.
  * - C writes the same bytes to the rings that Python would write.
  * - An acknowledgement is sent once the write with its entries is durable (I4).
@@ -86,8 +86,8 @@ struct follower_turns {
     struct ring_end *inputs[FOLLOWER_INPUTS];
     struct ring_end *persist, *apply, *send;
     uint64_t persist_bytes, apply_bytes, send_bytes; /* the capacities of the three rings */
-    uint64_t run_bytes_max;                          /* the most from one input in one iteration */
-    uint64_t little_bytes;                           /* after an entry larger than this there is no spinning */
+    uint64_t run_bytes_max;                          /* the maximum from one input in one iteration */
+    uint64_t spin_bytes_max;                           /* after an entry larger than this there is no spinning */
     uint64_t slot_bytes_max;                         /* the longest slot that `persist` and `apply` take */
     uint64_t slots_bytes_max;
     struct message_layout layouts[18];               /* MESSAGE_TAGS */

@@ -22,8 +22,8 @@ if TYPE_CHECKING:
     from ..._native import CData
 
 NEW_ENTRIES_BYTES_MAX = 8 * 1024 * 1024
-"""The most bytes of new entries in one run of C."""
-FEW = 32
+"""The maximum size of the new entries in one run of C."""
+UNPACKED_MAX = 32
 """Up to this many entries are unpacked at once: otherwise a quiet replica would have as many packs
 as entries."""
 
@@ -39,25 +39,25 @@ def numbers_of(source: "FastPathState | CData") -> dict[str, int]:
     return {name: getattr(source, name) for name in NUMBERS}
 
 
-def copy_writes(circle: "CData", journal: JournalWrites, exported: FastPathState) -> None:
+def copy_writes(buffer: "CData", journal: JournalWrites, exported: FastPathState) -> None:
     """Copy the writes that are not confirmed to the beginning of C's circular buffer."""
     handed = {sequence: handed_bytes for handed_bytes, sequence in journal.writes}
     for at, (sequence, last, commit) in enumerate(exported.writes):
-        write = circle[at]
+        write = buffer[at]
         write.handed_bytes, write.sequence = handed[sequence], sequence
         write.last, write.commit = last, commit
 
 
 def writes_in(
-    circle: "CData", places: int, first: int, count: int
+    buffer: "CData", capacity: int, first: int, count: int
 ) -> list[tuple[int, int, int, int]]:
     """(bytes handed over, sequence, log's end, commit index) of the writes in C's circular
     buffer."""
-    found: list[tuple[int, int, int, int]] = []
+    writes: list[tuple[int, int, int, int]] = []
     for at in range(first, first + count):
-        write = circle[at % places]
-        found.append((write.handed_bytes, write.sequence, write.last, write.commit))
-    return found
+        write = buffer[at % capacity]
+        writes.append((write.handed_bytes, write.sequence, write.last, write.commit))
+    return writes
 
 
 def entry_buffer() -> mmap:
@@ -66,17 +66,17 @@ def entry_buffer() -> mmap:
 
 
 def new_entries(
-    run: memoryview, place: Callable[[int], int], first: int, last: int, applied: int
+    run: memoryview, offset_of: Callable[[int], int], first: int, last: int, applied: int
 ) -> tuple[Packed | None, list[Entry]]:
-    """The entries `first` … `last`, packed up to `applied` and unpacked after it. `place` maps an
+    """The entries `first` … `last`, packed up to `applied` and unpacked after it. `offset_of` maps an
     index, including `last + 1`, to its offset in the run."""
     through = min(applied, last)
-    if through < first + FEW:
-        return None, entries_in(run[place(first) : place(last + 1)])
-    copy = bytes(run[place(first) : place(through + 1)])
-    last_time_ns = slots.unpack_entry(run[place(through) :]).time_ns
+    if through < first + UNPACKED_MAX:
+        return None, entries_in(run[offset_of(first) : offset_of(last + 1)])
+    copy = bytes(run[offset_of(first) : offset_of(through + 1)])
+    last_time_ns = slots.unpack_entry(run[offset_of(through) :]).time_ns
     packed = Packed(first, through, last_time_ns, len(copy), partial(entries_in, copy))
-    return packed, entries_in(run[place(through + 1) : place(last + 1)])
+    return packed, entries_in(run[offset_of(through + 1) : offset_of(last + 1)])
 
 
 def entries_in(run: bytes | memoryview) -> list[Entry]:

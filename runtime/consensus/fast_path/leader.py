@@ -17,7 +17,7 @@ from ...metrics.entry_times import ROWS, EntryTimes
 from ...protocol import raft_messages, slots
 from ...protocol.digests import Digests
 from ...replica.config import IN_FLIGHT_ENTRIES_MAX
-from ...replica.placement import LITTLE_BYTES
+from ...replica.placement import SPIN_BATCH_BYTES_MAX
 from ...replica.shm_functions import SHM_TABLE
 from ..ingress_split import BEHIND_ENTRIES_MAX, COMMAND_BYTES_MIN
 from .handover import copy_writes, entry_buffer, new_entries, numbers_of, writes_in
@@ -30,7 +30,7 @@ QUERIES_BYTES_MAX = 64 * 1024
 DIGESTS_BYTES_MAX = 64 * 1024
 """Room for the digests of this replica, and as much again for those of its peers."""
 CARRIED_ENTRIES_MAX = 256
-"""The most entries, and writes, that may be in flight when a run in C begins."""
+"""The maximum number of entries, and of writes, that may be in flight when a run in C begins."""
 TIME_MAX = (1 << 63) - 1
 
 _ENTRY = Struct("<QQII")
@@ -44,12 +44,12 @@ class LeaderTurns:
     consensus: "Consensus"
     bell: Waiter
     _lead: "CData" = field(init=False, repr=False)
-    _kept: "list[CData]" = field(factory=lambda: list["CData"](), init=False, repr=False)
+    _keep_alive: "list[CData]" = field(factory=lambda: list["CData"](), init=False, repr=False)
     """Objects to which the struct points, which must live as long as it does."""
     _slots: "CData" = field(init=False, repr=False)
     _digests: "CData" = field(init=False, repr=False)
     _peer_digests: "CData" = field(init=False, repr=False)
-    _began: FastPathState = field(init=False, repr=False)
+    _initial: FastPathState = field(init=False, repr=False)
 
     def __attrs_post_init__(self) -> None:
         consensus, limits = self.consensus, self.consensus.config.limits
@@ -65,7 +65,7 @@ class LeaderTurns:
         lead.frame_bytes_max = limits.frame_bytes_max + slots.ENTRY_OVERHEAD_BYTES
         lead.entry_bytes_max = limits.entry_bytes_max
         lead.entry_count_max = limits.entry_bytes_max // COMMAND_BYTES_MIN
-        lead.little_bytes = LITTLE_BYTES
+        lead.spin_bytes_max = SPIN_BATCH_BYTES_MAX
         lead.groups_commits = True
         consensus.ingress.group = ffi.addressof(lead, "group")
         lead.gathered_bytes = consensus.ingress.gathered_bytes
@@ -77,7 +77,7 @@ class LeaderTurns:
         self._slots = ffi.from_buffer("uint8_t[]", entry_buffer(), require_writable=True)
         self._digests = ffi.new("uint8_t[]", DIGESTS_BYTES_MAX)
         queries = ffi.new("uint8_t[]", QUERIES_BYTES_MAX)
-        self._kept.append(queries)
+        self._keep_alive.append(queries)
         lead.slots, lead.slots_bytes_max = self._slots, len(self._slots)
         lead.queries = queries
         lead.queries_bytes_max = min(QUERIES_BYTES_MAX, limits.queries_waiting_bytes_max)
@@ -85,9 +85,9 @@ class LeaderTurns:
         self._peer_digests = ffi.new("uint8_t[]", DIGESTS_BYTES_MAX)
         lead.peer_digests, lead.peer_digests_bytes_max = self._peer_digests, DIGESTS_BYTES_MAX
         lead.send = ffi.cast("struct ring_end *", consensus.send.handle)
-        self._count(lead, consensus.counters)
+        self._bind_metrics(lead, consensus.counters)
 
-    def _count(self, lead: "CData", counters: Counters) -> None:
+    def _bind_metrics(self, lead: "CData", counters: Counters) -> None:
         for field_, name in (
             ("commands_count", "commands"),
             ("entries_count", "entries"),
@@ -113,9 +113,9 @@ class LeaderTurns:
         self._lead.calls = ffi.cast("struct shm_calls *", calls)
 
     def _words(self, words: memoryview) -> "CData":
-        found = ffi.from_buffer("uint64_t[]", words)
-        self._kept.append(found)
-        return found
+        pointer = ffi.from_buffer("uint64_t[]", words)
+        self._keep_alive.append(pointer)
+        return pointer
 
     # From Python to C
 
@@ -123,11 +123,11 @@ class LeaderTurns:
         """Hand the state to C if the next iteration qualifies for the fast path."""
         consensus = self.consensus
         raft = consensus.raft
-        if not self._may_enter() or not self._carry(raft.applied_index + 1):
+        if not self._may_enter() or not self._copy_in_flight(raft.applied_index + 1):
             return False
         lead, log, feed, journal = self._lead, raft.log, consensus.feed, consensus.journal
         log_time, exported = consensus.log_time, raft.export_state()
-        self._began = exported
+        self._initial = exported
         assert log_time is not None
         lead.unapplied_max = raft.config.unapplied_entries_max
         lead.unapplied_bytes_max = raft.config.unapplied_bytes_max
@@ -141,7 +141,7 @@ class LeaderTurns:
         lead.handed_bytes, lead.repeats = journal.handed_bytes, bool(journal.repeated)
         lead.records_outputs = consensus.records_outputs
         lead.unfed_bytes = feed.unfed_bytes
-        self._give_peers(exported)
+        self._copy_peers(exported)
         copy_writes(lead.writes, journal, exported)
         lead.write_first, lead.write_count = 0, len(exported.writes)
         deadline_ns, due_ns = consensus.deadline_ns, consensus.timer_due_ns
@@ -160,25 +160,25 @@ class LeaderTurns:
         lead.digests_first = lead.digests_bytes = lead.peer_digests_bytes = lead.dropped = 0
         return True
 
-    def _give_peers(self, given: FastPathState) -> None:
+    def _copy_peers(self, state: FastPathState) -> None:
         lead, raft = self._lead, self.consensus.raft
         voters = raft.membership.voters
         lead.peers_count, lead.majority = len(raft.progress), majority(len(voters))
         lead.flights_max = raft.config.appends_in_flight_max
         lead.flight_bytes_max = raft.config.entries_in_flight_bytes_max
         for at, (id, progress) in enumerate(raft.progress.items()):
-            peer, exported, hearing = lead.peers[at], given.peers.get(id), given.hearing[id]
+            peer, exported, activity = lead.peers[at], state.peers.get(id), state.hearing[id]
             peer.id, peer.votes, peer.match = id, id in voters, progress.match
             peer.keeps_up = exported is not None
-            peer.active, peer.spoken = hearing.active, hearing.spoken
-            peer.silent_ticks = hearing.silent_ticks
+            peer.active, peer.spoken = activity.active, activity.spoken
+            peer.silent_ticks = activity.silent_ticks
             if exported is None:
                 continue
             peer.next, peer.round = exported.next, exported.round
             peer.flight_first, peer.flight_count = 0, len(exported.in_flight)
             peer.flight_bytes = progress.in_flight_bytes
-            for place, (last, size) in enumerate(exported.in_flight):
-                flight = peer.flights[place]
+            for position, (last, size) in enumerate(exported.in_flight):
+                flight = peer.flights[position]
                 flight.last, flight.bytes = last, size
 
     def _may_enter(self) -> bool:
@@ -213,18 +213,18 @@ class LeaderTurns:
             and feed.fed == feed.feedable  # Otherwise Python waits for room in `apply`.
             and feed.feedable <= raft.log.last
             and len(journal.writes) <= CARRIED_ENTRIES_MAX
-            and consensus.proposals.is_behind(consensus.applied_index)
+            and consensus.proposals.all_after(consensus.applied_index)
             and log_time is not None
             and min(log_time.base_log_ns, log_time.base_monotonic_ns) >= 0
         )
 
-    def _carry(self, first: int) -> bool:
+    def _copy_in_flight(self, first: int) -> bool:
         """Give C the entries that logic has not applied. Returns False if there are too many, or if
         they are not in memory."""
         lead, log = self._lead, self.consensus.raft.log
         last = log.last
         lead.first, lead.last, lead.slots_bytes, lead.unapplied_bytes = first, last, 0, 0
-        undurable, known, reached = self.consensus.proposals.in_flight()
+        undurable, proposed, reached = self.consensus.proposals.in_flight()
         lead.undurable, lead.undurable_count = undurable or last + 1, 0
         if len(reached) > CARRIED_ENTRIES_MAX:
             return False
@@ -233,13 +233,13 @@ class LeaderTurns:
         lead.reached_count = len(reached)
         if first > last:
             return True
-        known_here = log.first <= first and last - first < CARRIED_ENTRIES_MAX
-        entries = log.entries(first, last) if known_here else None
+        in_memory = log.first <= first and last - first < CARRIED_ENTRIES_MAX
+        entries = log.entries(first, last) if in_memory else None
         if entries is None:
             return False
         size = 0
         for at, entry in enumerate(entries):
-            since_ns, count = known.get(entry.index, (0, 0))
+            since_ns, count = proposed.get(entry.index, (0, 0))
             slot = raft_messages.entry_slot(entry)
             if size + len(slot) > len(self._slots) // 4:
                 return False
@@ -252,7 +252,7 @@ class LeaderTurns:
         return True
 
     @property
-    def turned(self) -> int:
+    def iterations(self) -> int:
         """The number of iterations in the last run."""
         turns: int = self._lead.turns
         return turns
@@ -273,11 +273,13 @@ class LeaderTurns:
         raft, feed = consensus.raft, consensus.feed
         run = memoryview(ffi.buffer(self._slots, len(self._slots)))
         writes = writes_in(lead.writes, lib.LEADER_WRITES, lead.write_first, lead.write_count)
-        packed, entries = new_entries(run, self._place, raft.log.last + 1, lead.last, lead.applied)
+        packed, entries = new_entries(
+            run, self._offset_of, raft.log.last + 1, lead.last, lead.applied
+        )
         self._return_proposals(run)
         raft.import_state(
             evolve(
-                self._began,
+                self._initial,
                 packed=packed,
                 entries=entries,
                 writes=[write[1:] for write in writes],
@@ -287,7 +289,7 @@ class LeaderTurns:
                 awaited=lead.awaited,
                 awaited_ticks=lead.awaited_ticks,
                 peers=self._peers(),
-                hearing=self._hearing(),
+                hearing=self._peer_activity(),
                 **numbers_of(lead),
             )
         )
@@ -320,43 +322,43 @@ class LeaderTurns:
         are refused if this leader steps down."""
         lead = self._lead
         reached = ffi.buffer(lead.reached, lead.reached_count * _PAIR.size)
-        behind = lead.applied + 1
+        first_unapplied = lead.applied + 1
         table = ffi.buffer(
-            lead.entries + (behind - lead.first), (lead.last - lead.applied) * _ENTRY.size
+            lead.entries + (first_unapplied - lead.first), (lead.last - lead.applied) * _ENTRY.size
         )
         self.consensus.proposals.replace(
             lead.undurable,
             [
                 (index, since_ns, self._body(run, at, body_bytes), count)
                 for index, (since_ns, at, body_bytes, count) in enumerate(
-                    _ENTRY.iter_unpack(table), behind
+                    _ENTRY.iter_unpack(table), first_unapplied
                 )
                 if count
             ],
             [(through, now_ns) for through, now_ns in _PAIR.iter_unpack(reached)],
         )
 
-    def _place(self, index: int) -> int:
+    def _offset_of(self, index: int) -> int:
         """The offset of this entry's slot; also valid for the index after the last."""
         lead = self._lead
-        place: int = lead.slots_bytes if index > lead.last else lead.entries[index - lead.first].at
-        return place
+        offset: int = lead.slots_bytes if index > lead.last else lead.entries[index - lead.first].at
+        return offset
 
     def _peers(self) -> dict[int, PeerState]:
         """The state of the peers that had been sent everything when the run began."""
-        found: dict[int, PeerState] = {}
+        peers: dict[int, PeerState] = {}
         for at in range(self._lead.peers_count):
             peer = self._lead.peers[at]
             if not peer.keeps_up:
                 continue
             flights: list[tuple[int, int]] = []
-            for place in range(peer.flight_first, peer.flight_first + peer.flight_count):
-                flight = peer.flights[place % lib.LEADER_FLIGHTS]
+            for position in range(peer.flight_first, peer.flight_first + peer.flight_count):
+                flight = peer.flights[position % lib.LEADER_FLIGHTS]
                 flights.append((flight.last, flight.bytes))
-            found[peer.id] = PeerState(peer.match, peer.next, peer.round, flights)
-        return found
+            peers[peer.id] = PeerState(peer.match, peer.next, peer.round, flights)
+        return peers
 
-    def _hearing(self) -> dict[int, PeerActivity]:
+    def _peer_activity(self) -> dict[int, PeerActivity]:
         """When the leader last heard from each peer."""
         peers = [self._lead.peers[at] for at in range(self._lead.peers_count)]
         return {

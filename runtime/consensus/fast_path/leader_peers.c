@@ -14,7 +14,7 @@ static struct leader_peer *peer_of(struct leader_turns *l, uint64_t id)
 /* A field of a message: target, source, term, then those of its type. */
 static uint64_t number(const uint8_t *slot, int at) { return wire_u64(slot + 8 + 8 * at); }
 
-static int numbers_are_ordinary(const uint8_t *slot, int count)
+static int numbers_qualify(const uint8_t *slot, int count)
 {
     for (int at = 0; at < count; at++)
         if (number(slot, at) > NUMBER_MAX)
@@ -22,37 +22,37 @@ static int numbers_are_ordinary(const uint8_t *slot, int count)
     return 1;
 }
 
-static int reply_is_ordinary(struct leader_turns *l, const uint8_t *slot)
+static int reply_qualifies(struct leader_turns *l, const uint8_t *slot)
 {
     struct leader_peer *peer = peer_of(l, number(slot, 1));
     return peer && peer->keeps_up && peer->next == l->last + 1 && number(slot, 0) == l->id &&
            number(slot, 2) == l->term;
 }
 
-static int message_is_ordinary(struct leader_turns *l, const uint8_t *slot, uint64_t *peer_digests_bytes)
+static int message_qualifies(struct leader_turns *l, const uint8_t *slot, uint64_t *peer_digests_bytes)
 {
     uint32_t length = wire_length(slot);
     switch (wire_u16(slot + 6)) {
     case RAFT_APPEND_REPLY: /* index | hint index | hint term | success | repairing */
-        return length == 72 && numbers_are_ordinary(slot, 6) && reply_is_ordinary(l, slot) &&
+        return length == 72 && numbers_qualify(slot, 6) && reply_qualifies(l, slot) &&
                number(slot, 3) <= l->last && number(slot, 6) == 1 && number(slot, 7) == 0;
     case RAFT_HEARTBEAT_REPLY: /* round */
-        return length == 40 && numbers_are_ordinary(slot, 4) && reply_is_ordinary(l, slot);
+        return length == 40 && numbers_qualify(slot, 4) && reply_qualifies(l, slot);
     case RAFT_DIGESTS: /* first | the digests */
         *peer_digests_bytes += wire_padded(length);
-        return length >= 40 && numbers_are_ordinary(slot, 4) && *peer_digests_bytes <= l->peer_digests_bytes_max;
+        return length >= 40 && numbers_qualify(slot, 4) && *peer_digests_bytes <= l->peer_digests_bytes_max;
     default:
         return 0;
     }
 }
 
-int leader_messages_are_ordinary(struct leader_turns *l, const uint8_t *run, uint64_t bytes)
+int leader_messages_qualify(struct leader_turns *l, const uint8_t *run, uint64_t bytes)
 {
     uint64_t peer_digests_bytes = l->peer_digests_bytes;
     for (uint64_t at = 0, size; at < bytes; at += size) {
         const uint8_t *slot = run + at;
         size = wire_slot_bytes(slot, bytes - at);
-        if (!size || wire_type(slot) != WIRE_RAFT_MESSAGE || !message_is_ordinary(l, slot, &peer_digests_bytes))
+        if (!size || wire_type(slot) != WIRE_RAFT_MESSAGE || !message_qualifies(l, slot, &peer_digests_bytes))
             return 0;
     }
     return 1;
@@ -79,7 +79,7 @@ static int may_send(const struct leader_turns *l, const struct leader_peer *peer
     return peer->flight_count < l->flights_max && peer->flight_bytes < l->flight_bytes_max;
 }
 
-static void land(struct leader_peer *peer)
+static void pop_in_flight(struct leader_peer *peer)
 {
     peer->flight_bytes -= peer->flights[peer->flight_first].bytes;
     peer->flight_first = (peer->flight_first + 1) % LEADER_FLIGHTS;
@@ -125,7 +125,7 @@ static void send_append(struct leader_turns *l, struct leader_peer *peer, int wi
 static void take_append_reply(struct leader_turns *l, struct leader_peer *peer, uint64_t index)
 {
     while (peer->flight_count && peer->flights[peer->flight_first].last <= index)
-        land(peer);
+        pop_in_flight(peer);
     if (index <= peer->match)
         return;
     peer->match = index;
@@ -136,7 +136,7 @@ static void take_append_reply(struct leader_turns *l, struct leader_peer *peer, 
 static int take_heartbeat_reply(struct leader_turns *l, struct leader_peer *peer, uint64_t round)
 {
     if (peer->flight_count)
-        land(peer);
+        pop_in_flight(peer);
     if (round > peer->round)
         peer->round = round;
     if (peer->match + 1 >= peer->next || !may_send(l, peer))

@@ -4,7 +4,7 @@
 #include "leader_state.h"
 
 /* Whether C can handle all messages of a run from `receive`. Changes nothing. */
-int leader_messages_are_ordinary(struct leader_turns *l, const uint8_t *run, uint64_t bytes);
+int leader_messages_qualify(struct leader_turns *l, const uint8_t *run, uint64_t bytes);
 
 /* Handle the messages. Returns whether something was sent. */
 int leader_take_messages(struct leader_turns *l, const uint8_t *run, uint64_t bytes);

@@ -11,12 +11,12 @@
 #endif
 
 enum {
-    LEADER_ENTRIES = 4096,    /* the most in one run */
-    LEADER_WRITES = 1024,     /* the most that the journal has not confirmed */
+    LEADER_ENTRIES = 4096,    /* the maximum per run */
+    LEADER_WRITES = 1024,     /* the maximum of unconfirmed writes */
     LEADER_REACHED = 1024,
     LEADER_INPUTS = 6,
     LEADER_PEERS = 8,
-    LEADER_FLIGHTS = 64       /* the most messages to one peer that are not answered */
+    LEADER_FLIGHTS = 64       /* the maximum of unanswered messages per peer */
 };
 
 /* The bit of each input ring in the result of `ready_of`, in the order of `inputs`. */
@@ -63,7 +63,7 @@ struct leader_turns {
     uint64_t persist_bytes, apply_bytes;   /* the capacities of the two rings */
     uint64_t frame_bytes_max;              /* the room that must be free for an entry, and for queries */
     uint64_t entry_bytes_max, entry_count_max;
-    uint64_t little_bytes;                 /* after an entry larger than this there is no spinning */
+    uint64_t spin_bytes_max;                 /* after an entry larger than this there is no spinning */
     uint64_t gathered_bytes;               /* GATHERED_BYTES of runtime/consensus/ingress_split.py */
     uint64_t behind_max, behind_bytes_max; /* BEHIND_ENTRIES_MAX and BEHIND_BYTES_MAX of the same file */
     uint64_t in_flight_max, unapplied_max, unapplied_bytes_max;
@@ -79,7 +79,7 @@ struct leader_turns {
     /* set by `enter`; `leave` takes the results back */
     uint64_t id, term;
     int64_t log_ns, monotonic_ns;          /* a log time, and the clock at that moment */
-    uint64_t log_halvings;                 /* 1 while log time goes at half speed (runtime/replica/clock.py), else 0 */
+    uint64_t log_halvings;                 /* 1 while log time runs at half speed (runtime/replica/clock.py), else 0 */
     uint64_t first, last;                  /* the entries in `entries`; `first` was not applied when the run began */
     int64_t last_time_ns;
     uint64_t durable, commit, applying, applied, fed;
@@ -100,7 +100,7 @@ struct leader_turns {
     int64_t tick_due_ns, tick_ns;
     uint64_t heartbeat_ticks, election_ticks;
     uint64_t heartbeat_elapsed, election_elapsed; /* ticks */
-    uint64_t awaited, awaited_ticks;       /* the entry that must be durable by the next tick; for how long it is not */
+    uint64_t awaited, awaited_ticks;       /* the entry that must be durable by the next tick; how long it is overdue */
     uint64_t round;                        /* the number of the last round of reads, which heartbeats carry */
     /* of one run */
     uint64_t slots_bytes;

@@ -4,16 +4,16 @@
 #include "leader_peers.h"
 
 enum {
-    FEED_ENTRIES_MAX = 1024,   /* the most for logic in one iteration */
+    FEED_ENTRIES_MAX = 1024,   /* the maximum for logic per iteration */
     TAIL_BYTES = WIRE_HARD_STATE_BYTES,
-    TAKE_BYTES = 1024 * 1024   /* the most messages in one iteration */
+    TAKE_BYTES = 1024 * 1024   /* the maximum size of messages per iteration */
 };
 static const int64_t PARK_NS_MAX = 100000000;
-static const int ORDINARY = LEADER_PERSISTED | LEADER_APPLIED | LEADER_RECEIVE | LEADER_INGRESS;
+static const int FAST_INPUTS = LEADER_PERSISTED | LEADER_APPLIED | LEADER_RECEIVE | LEADER_INGRESS;
 enum { DONE = 0, IDLE = -1, INTERRUPTED = 2 /* the result of a wait that a signal has ended; see shm/waiting.h */ };
 
 /* The input that an iteration has found, before it changes anything. */
-struct found {
+struct turn_input {
     int64_t now_ns;
     uint64_t persisted_bytes, durable_index, durable_bytes;
     uint64_t applied_bytes, applied, unapplied_bytes, digest, digests_first, digests_bytes;
@@ -30,16 +30,16 @@ static void add(uint64_t *word, uint64_t amount) { set(word, *word + amount); }
 /* The next run of an input. Returns NULL if there is none, or if the ring refused: then Python gets the error. */
 static const uint8_t *peek(struct leader_turns *l, struct ring_end *end, uint64_t *bytes)
 {
-    uint64_t found = l->calls->peek_upto(end, UINT64_MAX);
-    *bytes = (uint32_t)found;
-    if (!found || *bytes == UINT32_MAX)
+    uint64_t peeked = l->calls->peek_upto(end, UINT64_MAX);
+    *bytes = (uint32_t)peeked;
+    if (!peeked || *bytes == UINT32_MAX)
         return NULL;
-    return l->calls->data(end) + (found >> 32);
+    return l->calls->data(end) + (peeked >> 32);
 }
 
 /* Inspect the inputs without consuming them. Each function returns 1 if C can handle it all. */
 
-static int look_at_persisted(struct leader_turns *l, struct found *f)
+static int inspect_persisted(struct leader_turns *l, struct turn_input *f)
 {
     const uint8_t *run = peek(l, l->inputs[1], &f->persisted_bytes);
     if (!run || l->reached_count == LEADER_REACHED)
@@ -66,7 +66,7 @@ static int64_t timer_due(const struct leader_turns *l, int64_t deadline_ns)
     return due_ns;
 }
 
-static int look_at_applied(struct leader_turns *l, struct found *f)
+static int inspect_applied(struct leader_turns *l, struct turn_input *f)
 {
     const uint8_t *run = peek(l, l->inputs[2], &f->applied_bytes);
     if (!run)
@@ -104,25 +104,25 @@ static int look_at_applied(struct leader_turns *l, struct found *f)
     return 1;
 }
 
-static int is_timer_due(const struct leader_turns *l, const struct found *f)
+static int is_timer_due(const struct leader_turns *l, const struct turn_input *f)
 {
     return f->now_ns >= f->timer_due_ns && l->time_entry <= f->applied;
 }
 
-static int look_at_received(struct leader_turns *l, struct found *f)
+static int inspect_received(struct leader_turns *l, struct turn_input *f)
 {
-    uint64_t found = l->calls->peek_upto(l->inputs[3], TAKE_BYTES);
-    f->received_bytes = (uint32_t)found;
-    if (!found || f->received_bytes == UINT32_MAX)
+    uint64_t peeked = l->calls->peek_upto(l->inputs[3], TAKE_BYTES);
+    f->received_bytes = (uint32_t)peeked;
+    if (!peeked || f->received_bytes == UINT32_MAX)
         return 0;
-    f->received = l->calls->data(l->inputs[3]) + (found >> 32);
-    return leader_messages_are_ordinary(l, f->received, f->received_bytes);
+    f->received = l->calls->data(l->inputs[3]) + (peeked >> 32);
+    return leader_messages_qualify(l, f->received, f->received_bytes);
 }
 
 static int64_t smaller(int64_t a, int64_t b) { return a < b ? a : b; }
 
 /* The longest body that the next entry may have, as runtime/consensus/ingress.py computes it; -1: no entry now. */
-static int64_t entry_room(struct leader_turns *l, const struct found *f)
+static int64_t entry_room(struct leader_turns *l, const struct turn_input *f)
 {
     int64_t persist_free = (int64_t)(l->persist_bytes - l->calls->used(l->persist));
     int64_t apply_free = (int64_t)(l->apply_bytes - l->calls->used(l->apply));
@@ -139,9 +139,9 @@ static int64_t entry_room(struct leader_turns *l, const struct found *f)
     return room;
 }
 
-static int queries_are_ordinary(const struct leader_turns *l, const struct wire_split *s)
+static int queries_qualify(const struct leader_turns *l, const struct wire_split *s)
 {
-    /* No peer must confirm the queries, and logic has been given every entry that the answers must reflect. */
+    /* No peer has to confirm the queries, and logic has been given every entry that the answers must reflect. */
     if (l->peers_count || s->body_count || l->fed != l->last || s->consumed_bytes != s->run_bytes)
         return 0;
     for (uint64_t at = 0; at < s->queries_bytes && !l->has_subscribers;
@@ -153,7 +153,7 @@ static int queries_are_ordinary(const struct leader_turns *l, const struct wire_
 
 /* Returns a leader_reason, or DONE: then the next entry's body is in `slots`, after the place for its header, or the
  * queries are in `apply`, but not committed there. */
-static int look_at_ingress(struct leader_turns *l, struct found *f)
+static int inspect_ingress(struct leader_turns *l, struct turn_input *f)
 {
     int64_t room = entry_room(l, f);
     if (room < 0)
@@ -182,7 +182,7 @@ static int look_at_ingress(struct leader_turns *l, struct found *f)
             return LEADER_OTHER;
     }
     if (s.queries_bytes) {
-        if (!queries_are_ordinary(l, &s))
+        if (!queries_qualify(l, &s))
             return LEADER_OTHER;
         uint64_t address = l->calls->claim_upto(l->apply, s.queries_bytes, s.queries_bytes);
         if (address < 16)
@@ -213,7 +213,7 @@ static void note(uint64_t *times, uint64_t rows, uint64_t index, uint64_t since_
     __atomic_store_n(row, index, __ATOMIC_RELEASE);
 }
 
-static void take_persisted(struct leader_turns *l, const struct found *f)
+static void take_persisted(struct leader_turns *l, const struct turn_input *f)
 {
     uint64_t before = l->persisted;
     while (l->write_count && l->writes[l->write_first].handed_bytes <= f->durable_bytes) {
@@ -248,7 +248,7 @@ static void note_durable(struct leader_turns *l)
     l->reached_count = 0;
 }
 
-static void take_applied(struct leader_turns *l, const struct found *f)
+static void take_applied(struct leader_turns *l, const struct turn_input *f)
 {
     uint64_t now_ns = (uint64_t)f->now_ns;
     note_durable(l);
@@ -280,7 +280,7 @@ static uint64_t kind_and_note(const struct leader_turns *l)
 
 /* Append an entry. ENTRY: header, u64 index | u64 term | i64 time | u16 kind | u48 note | body, as in
  * runtime/protocol/slots.py. */
-static void propose(struct leader_turns *l, const struct found *f)
+static void propose(struct leader_turns *l, const struct turn_input *f)
 {
     int64_t passed_ns = f->now_ns - l->monotonic_ns;
     int64_t time_ns = l->log_ns + (passed_ns > 0 ? passed_ns >> l->log_halvings : 0);
@@ -332,10 +332,10 @@ static int persist(struct leader_turns *l)
 /* Give logic the entries that are committed and durable. Returns 0 if there was no room for all of them. */
 static int feed(struct leader_turns *l)
 {
-    for (int given = 0; l->fed < l->applying; given++) {
+    for (int count = 0; l->fed < l->applying; count++) {
         const struct leader_entry *entry = leader_entry(l, l->fed + 1);
         uint64_t size = entry->body_bytes + ENTRY_OVERHEAD_BYTES;
-        if (given > FEED_ENTRIES_MAX ||
+        if (count > FEED_ENTRIES_MAX ||
             l->calls->write(l->apply, l->slots + entry->at,
                             WIRE_ENTRY_BYTES + wire_padded(entry->body_bytes)) != 1)
             return 0;
@@ -348,7 +348,7 @@ static int feed(struct leader_turns *l)
 
 /* How many bytes `ingress` must hold before anything is taken from it: see `wanted_bytes` of
  * runtime/consensus/ingress.py, and group_commit.h. */
-static uint64_t wanted(struct leader_turns *l, const struct found *f)
+static uint64_t wanted(struct leader_turns *l, const struct turn_input *f)
 {
     if (l->last - f->applied >= l->behind_max || f->unapplied_bytes >= l->behind_bytes_max) {
         l->group.until_ns = 0;
@@ -372,20 +372,20 @@ static uint64_t wanted(struct leader_turns *l, const struct found *f)
 static int turn(struct leader_turns *l, int64_t until_ns)
 {
     uint64_t ready = l->calls->ready_of(l->inputs, LEADER_INPUTS);
-    struct found f = {
+    struct turn_input f = {
         .now_ns = l->calls->monotonic_ns(), .applied = l->applied, .unapplied_bytes = l->unapplied_bytes, .digest = l->digest,
         .digests_first = l->digests_first,
         .deadline_ns = l->deadline_ns, .timer_due_ns = l->timer_due_ns,
     };
     if (f.now_ns >= until_ns)
         return LEADER_DUE;
-    if (ready & ~(uint64_t)ORDINARY)
+    if (ready & ~(uint64_t)FAST_INPUTS)
         return LEADER_OTHER;
-    if (ready & LEADER_PERSISTED && !look_at_persisted(l, &f))
+    if (ready & LEADER_PERSISTED && !inspect_persisted(l, &f))
         return LEADER_OTHER;
-    if (ready & LEADER_APPLIED && !look_at_applied(l, &f))
+    if (ready & LEADER_APPLIED && !inspect_applied(l, &f))
         return LEADER_OTHER;
-    if (ready & LEADER_RECEIVE && !look_at_received(l, &f))
+    if (ready & LEADER_RECEIVE && !inspect_received(l, &f))
         return LEADER_OTHER;
     l->calls->want(l->inputs[5], wanted(l, &f));
     ready = (ready & ~(uint64_t)LEADER_INGRESS) | l->calls->ready_of(l->inputs + 5, 1) * LEADER_INGRESS;
@@ -395,13 +395,13 @@ static int turn(struct leader_turns *l, int64_t until_ns)
     if (!ready && !ticks)
         return IDLE;
     if (ready & LEADER_INGRESS) {
-        int reason = look_at_ingress(l, &f);
+        int reason = inspect_ingress(l, &f);
         if (reason != DONE)
             return reason;
     }
     /* From here on, C is committed to this iteration. */
     l->turns++;
-    int whole = 1, broken = 0, done = f.queries_bytes != 0;
+    int complete = 1, broken = 0, done = f.queries_bytes != 0;
     if (ready & LEADER_PERSISTED) {
         broken |= l->calls->release(l->inputs[1], f.persisted_bytes) < 0;
         take_persisted(l, &f);
@@ -423,33 +423,33 @@ static int turn(struct leader_turns *l, int64_t until_ns)
     if (f.body_count) {
         propose(l, &f);
         leader_replicate(l); /* before persist(), so that all disks work at the same time */
-        whole &= persist(l);
+        complete &= persist(l);
         done = 1;
     }
-    uint64_t known = l->commit < l->durable ? l->commit : l->durable;
-    if (known > l->applying) {
-        l->applying = known;
+    uint64_t durable_commit = l->commit < l->durable ? l->commit : l->durable;
+    if (durable_commit > l->applying) {
+        l->applying = durable_commit;
         done = 1;
     }
     if (done)
         set(l->commit_count, l->commit);
-    whole &= feed(l);
+    complete &= feed(l);
     if (f.queries_bytes) {
         l->reads++;
         broken |= l->calls->commit(l->apply, f.queries_bytes) < 0;
     }
     if (broken)
         return LEADER_BROKEN;
-    return whole ? DONE : LEADER_FULL;
+    return complete ? DONE : LEADER_FULL;
 }
 
 /* A progress marker that changes whenever real work is done, ignoring heartbeats and ticks. */
-static uint64_t moved(const struct leader_turns *l) { return l->last + l->persisted + l->applied + l->reads; }
+static uint64_t progress_marker(const struct leader_turns *l) { return l->last + l->persisted + l->applied + l->reads; }
 
 /* Whether the next input may arrive very soon, so that the wait begins with spinning. */
 static int should_spin(struct leader_turns *l, uint64_t slept_at)
 {
-    return moved(l) != slept_at && (l->last < l->first || leader_entry(l, l->last)->body_bytes <= l->little_bytes);
+    return progress_marker(l) != slept_at && (l->last < l->first || leader_entry(l, l->last)->body_bytes <= l->spin_bytes_max);
 }
 
 int leader_run(struct leader_turns *l, int64_t until_ns, int64_t spin_ns)
@@ -469,7 +469,7 @@ int leader_run(struct leader_turns *l, int64_t until_ns, int64_t spin_ns)
         int64_t wait_ns = due_ns - l->calls->monotonic_ns();
         wait_ns = wait_ns < 0 ? 0 : smaller(wait_ns, PARK_NS_MAX);
         int woken = l->calls->wait(l->bell, should_spin(l, slept_at) ? spin_ns : 0, wait_ns);
-        slept_at = moved(l);
+        slept_at = progress_marker(l);
         if (woken < 0)
             return LEADER_BROKEN;
         if (woken == INTERRUPTED)

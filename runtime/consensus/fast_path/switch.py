@@ -26,8 +26,8 @@ from .leader import LeaderTurns
 
 SHORT_TURNS = 4
 """A run in C of fewer iterations than this does not pay for copying the state."""
-PASSED_MAX = 31
-"""The most consecutive chances to enter C that Python may skip."""
+SKIPPED_MAX = 31
+"""The maximum number of consecutive chances to enter C that Python may skip."""
 
 
 @define(eq=False)
@@ -37,12 +37,12 @@ class FastPath:
     consensus: Consensus
     bell: Waiter
     spin_ns: int
-    passed_max: int = PASSED_MAX
+    skipped_max: int = SKIPPED_MAX
     leader_turns: LeaderTurns = field(init=False)
     follower_turns: FollowerTurns = field(init=False)
-    _passed: int = field(default=0, init=False)
+    _backoff: int = field(default=0, init=False)
     """How many chances to enter C are skipped after a short run; grows with each one."""
-    _passing: int = field(default=0, init=False)
+    _skips_left: int = field(default=0, init=False)
 
     def __attrs_post_init__(self) -> None:
         self.leader_turns = LeaderTurns(self.consensus, self.bell)
@@ -51,8 +51,8 @@ class FastPath:
     def run(self) -> bool:
         """Run the loop in C for as long as possible. Returns False if C could not be entered."""
         consensus = self.consensus
-        if self._passing or not consensus.config.fast_path or consensus.skips.is_stalled:
-            self._passing = max(0, self._passing - 1)
+        if self._skips_left or not consensus.config.fast_path or consensus.skips.is_stalled:
+            self._skips_left = max(0, self._skips_left - 1)
             return False
         turns = self.leader_turns if consensus.leader else self.follower_turns
         if not turns.enter():
@@ -61,7 +61,7 @@ class FastPath:
         turns.run(consensus.next_housekeeping_ns, self.spin_ns)
         turns.leave()
         due = consensus.clock.monotonic_ns() >= consensus.next_housekeeping_ns
-        short = turns.turned < SHORT_TURNS and not due
-        self._passed = min(2 * self._passed + 1, self.passed_max) if short else 0
-        self._passing = self._passed
+        short = turns.iterations < SHORT_TURNS and not due
+        self._backoff = min(2 * self._backoff + 1, self.skipped_max) if short else 0
+        self._skips_left = self._backoff
         return True

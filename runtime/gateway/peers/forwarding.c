@@ -54,7 +54,7 @@ uint64_t forwarder_receive(struct forwarder *forwarder, const struct message_lay
         }
         if (wire_padded(length) > left)
             break;
-        if (!raft_message_passes(layouts, slot, length, forwarder->peer, forwarder->own)) {
+        if (!raft_message_is_valid(layouts, slot, length, forwarder->peer, forwarder->own)) {
             forwarder->needs_python = 1;
             break;
         }

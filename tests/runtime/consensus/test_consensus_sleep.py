@@ -31,7 +31,7 @@ def leading(*, time_entry: int) -> Consensus:
     shell.time_entry, shell.applied_index = time_entry, 4
     shell.leader = shell.serving = True
     shell.draining = False
-    shell.upgrades = SimpleNamespace(in_force=SimpleNamespace(rules=1))
+    shell.upgrades = SimpleNamespace(active=SimpleNamespace(rules=1))
     shell.compaction = SimpleNamespace(refusal=None)
     shell.ingress = SimpleNamespace(wait_until_ns=0)
     found: Consensus = shell

@@ -4,7 +4,7 @@ from types import SimpleNamespace
 from typing import Any
 
 from leftfold.raft import Role
-from leftfold.runtime.consensus.disk_handover import AGAIN_NS, WINDOW_NS, DiskHandover
+from leftfold.runtime.consensus.disk_handover import RETRY_NS, WINDOW_NS, DiskHandover
 from leftfold.runtime.protocol.condition import Condition
 from leftfold.shm import HistogramSnapshot
 
@@ -39,7 +39,7 @@ class Leader:
         total = before.count + count
         self.syncs = HistogramSnapshot(total, before.sum + count * sync_ns, sync_ns, (total,))
         self.now_ns += WINDOW_NS
-        self.handover.look(self.now_ns)
+        self.handover.poll(self.now_ns)
 
 
 def test_a_slow_disk_costs_the_leadership_after_some_seconds() -> None:
@@ -50,7 +50,7 @@ def test_a_slow_disk_costs_the_leadership_after_some_seconds() -> None:
     leader.pass_window(300 * MS_NS)
 
     assert leader.targets == [2]
-    assert "300 ms for a sync, and another one 1 ms: replica 2 takes over" in str(leader.said)
+    assert "300 ms per sync, while another takes 1 ms: replica 2 takes over" in str(leader.said)
 
 
 def test_a_leader_stays_while_the_others_disks_are_as_slow_or_it_has_nothing_to_sync() -> None:
@@ -75,6 +75,6 @@ def test_a_full_disk_costs_the_leadership_at_once_if_another_has_room() -> None:
         one.pass_window(0, count=0)
     assert (leader.targets, nobody.targets) == ([2], [])
 
-    leader.now_ns += AGAIN_NS
+    leader.now_ns += RETRY_NS
     leader.pass_window(0, count=0)
     assert leader.targets == [2, 2], "the first attempt may have failed"

@@ -60,7 +60,7 @@ class Members:
         until_ns = self.time_ns + int(seconds * SECOND_NS)
         while self.time_ns < until_ns:
             for clocks in self.clocks.values():
-                clocks.look()
+                clocks.poll()
             while self.mail:
                 self.time_ns += 10**6
                 message = self.mail.popleft()
@@ -113,7 +113,7 @@ def test_a_clock_that_was_just_set_is_believed_once_the_others_agree() -> None:
     members = Members()
     members.run(3)
     members.machines[1].off_ns = 24 * HOUR_NS
-    members.clocks[1].look()
+    members.clocks[1].poll()
     assert members.clocks[1].wall().earliest_ns == 0, "it may be anything"
 
     members.run(ASK_NS / SECOND_NS)
@@ -136,7 +136,7 @@ def test_log_time_goes_on_where_the_clock_is_after_a_suspend() -> None:
     assert clock.leap_ns() == 0
     assert said == [
         {
-            "notice": "Log time went forward by 8 h 0 min: the clock was set, or this machine has slept."
+            "notice": "Log time went forward by 8 h 0 min: the clock was set, or this machine was suspended."
         }
     ]
 
@@ -146,11 +146,11 @@ def test_log_time_that_is_ahead_is_told_until_the_clock_has_caught_up() -> None:
     said: list[dict[str, Any]] = []
     clock = LogClock(members.clocks[1], said.append)
     clock.start_term(NOW_NS + members.time_ns + HOUR_NS)
-    assert "Log time is 60 min ahead" in clock.sentence()
+    assert "Log time is 60 min ahead" in clock.warning()
     for _ in range(130):
         members.time_ns += 60 * SECOND_NS
-        members.clocks[1].look()
+        members.clocks[1].poll()
         clock.follow()
 
-    assert clock.sentence() == ""
+    assert clock.warning() == ""
     assert [next(iter(one)) for one in said] == ["warning", "notice"]

@@ -24,8 +24,8 @@ def test_an_invalid_message_is_reported_and_ignored(tmp_path: Path) -> None:
     last = rings.shell.raft.log.last
     rings.end()
     assert said == [
-        "Term 5 has two leaders, 2 and 3. The message was not heeded.",
-        "Replica 2 sent entry 2 of term 3 after entry 1 of term 5, in term 5. The message was not heeded.",
+        "Term 5 has two leaders, 2 and 3. The message was ignored.",
+        "Replica 2 sent entry 2 of term 3 after entry 1 of term 5, in term 5. The message was ignored.",
     ]
     assert last == 0
 

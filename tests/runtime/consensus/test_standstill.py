@@ -33,7 +33,7 @@ class Operator:
                     watching = self.watching[id] = Standstill(
                         raft, lambda facts, to=told: self._take(facts, to)
                     )
-                watching.look(self.now_ns)
+                watching.poll(self.now_ns)
 
     @staticmethod
     def _take(facts: dict[str, Any], to: list[str]) -> None:
@@ -53,13 +53,13 @@ def test_after_two_of_three_disks_were_emptied_the_report_names_them_and_a_remed
     operator.wait(1, 2, 3, times=30)
 
     remedy = REMEDY.format("1, 2, 3")
-    lost = "has lost what was on its disk"
+    lost = "has lost its data"
     assert operator.told[1] == [
         f"Nothing can be committed: replica 2 {lost}, replica 3 {lost}. {remedy}"
     ]
     for id in (2, 3):
         [said] = operator.told[id]
-        assert said.startswith("The disk of this replica was empty when it started")
+        assert said.startswith("This replica started with an empty disk")
         assert said.endswith(f"replica 1, can commit without it. {remedy}")
 
 
@@ -71,7 +71,7 @@ def test_a_leader_without_a_majority_names_the_silent_replicas_until_it_commits_
     cluster.empty(2)
     operator.wait(1, 2, times=20)
     [said] = operator.told[1]
-    assert "replica 2 has lost what was on its disk, replica 3 is not heard." in said
+    assert "replica 2 has lost its data, replica 3 is not responding." in said
 
     operator.wait(1, 2, 3, times=20)
     assert len(operator.told[1]) == 1 and len(operator.told[2]) == 1 and not operator.told[3]
@@ -95,6 +95,6 @@ def test_a_replica_that_has_just_started_reports_nothing() -> None:
     raft, told = cluster.raft(3), list[dict[str, Any]]()
     assert (raft.commit, raft.leader_id) == (0, 0) and raft.log.last
 
-    Standstill(raft, told.append).look(STANDSTILL_NS * 1000)
+    Standstill(raft, told.append).poll(STANDSTILL_NS * 1000)
 
     assert not told

@@ -13,7 +13,7 @@ from leftfold.runtime.consensus.admin_requests import AdminRequests
 from leftfold.runtime.consensus.upgrades import DIFFERENT_NS, Upgrades
 from leftfold.runtime.protocol.build_names import Build
 from leftfold.runtime.protocol.build_offer import BuildOffer
-from leftfold.runtime.protocol.build_slots import BuildInForce, pack_build_in_force
+from leftfold.runtime.protocol.build_slots import ActiveBuild, pack_active_build
 from leftfold.runtime.protocol.slots import (
     CONTROL_UPGRADE,
     PEERS,
@@ -39,7 +39,7 @@ class Leader:
         self.upgrades = Upgrades(
             self.raft, record, self.offers, lambda facts: self.told.append(facts["notice"])
         )
-        self.upgrades.in_force = BuildInForce(OLD.build.text, 2, has_previous=True)
+        self.upgrades.active = ActiveBuild(OLD.build.text, 2, has_previous=True)
 
     def due(self, now_ns: int = 1) -> BuildRecord | None:
         body = self.upgrades.due(now_ns)
@@ -64,7 +64,7 @@ def test_new_data_files_are_due_once_all_voters_have_the_same() -> None:
 
     leader = Leader(one, one, one)
     assert leader.due() == leader.upgrades.offered
-    leader.upgrades.in_force = BuildInForce(one.build.text, 2)
+    leader.upgrades.active = ActiveBuild(one.build.text, 2)
     assert leader.due() is None
 
 
@@ -91,8 +91,8 @@ def test_a_voter_that_is_away_is_waited_for_and_named() -> None:
 
     (said,) = leader.differ()
     assert said == (
-        "Build old of the app stays active until all voters are started with the same other one: "
-        "replica 1 has build new, replica 2 has build new, replica 3 is away."
+        "Build old of the app stays active until all voters are started with the same new one: "
+        "replica 1 has build new, replica 2 has build new, replica 3 is unreachable."
     )
 
 
@@ -114,7 +114,7 @@ def test_two_new_builds_are_a_mistake_that_the_operator_hears_of_once() -> None:
 def test_with_a_voter_of_an_older_release_all_stays_as_it_was() -> None:
     """It could not read the entry."""
     leader = Leader(OLD, OLD, BuildOffer(Build(OLD.build.names[1:])))
-    leader.upgrades.in_force = BuildInForce()
+    leader.upgrades.active = ActiveBuild()
 
     assert leader.differ() == []
     assert leader.upgrades.at_term_start(is_alone=False) is None
@@ -125,7 +125,7 @@ def test_with_a_voter_of_an_older_release_all_stays_as_it_was() -> None:
 def test_what_was_taken_back_or_refused_is_not_proposed_again() -> None:
     for away in ("withdrawn", "refused"):
         leader = Leader(NEW, NEW, NEW)
-        leader.upgrades.in_force = evolve(leader.upgrades.in_force, **{away: "new"})
+        leader.upgrades.active = evolve(leader.upgrades.active, **{away: "new"})
         assert leader.due() is None and not leader.told
         assert leader.upgrades.at_term_start(is_alone=False) is None
         leader.upgrades.offered = BuildRecord("a later leftfold's name\nnew", 2, b"sources")
@@ -143,7 +143,7 @@ def test_newer_rules_come_into_force_with_the_last_voter_that_knows_them() -> No
     leader.offers[3] = newer
 
     assert leader.due() == BuildRecord(OLD.build.text, 3, b"sources")
-    leader.upgrades.in_force = evolve(leader.upgrades.in_force, rules=3)
+    leader.upgrades.active = evolve(leader.upgrades.active, rules=3)
     assert leader.due() is None
 
 
@@ -159,14 +159,14 @@ def test_an_operator_is_refused_with_the_reason() -> None:
     leader = Leader(NEW, OLD, None)
     assert leader.upgrades.refusal(back=False) == (
         "The voters do not offer the same build: replica 1 has build new, replica 2 has build old, "
-        "replica 3 is away."
+        "replica 3 is unreachable."
     )
     assert leader.upgrades.refusal(back=True) == ""
-    gone = evolve(leader.upgrades.in_force, no_way_back="Install it.")
-    leader.upgrades.in_force = gone
+    gone = evolve(leader.upgrades.active, no_way_back="Install it.")
+    leader.upgrades.active = gone
     assert leader.upgrades.refusal(back=True) == "Install it."
-    leader.upgrades.in_force = BuildInForce("old", 2)
-    assert "no build before this one whose sources it keeps" in leader.upgrades.refusal(back=True)
+    leader.upgrades.active = ActiveBuild("old", 2)
+    assert "does not have the sources of an earlier build" in leader.upgrades.refusal(back=True)
 
 
 def test_members_that_do_not_vote_are_not_waited_for() -> None:
@@ -189,7 +189,7 @@ def test_a_new_leader_decides_once_it_knows_what_the_one_before_it_has_changed(t
         assert rings.shell.leader
         upgrades = rings.shell.upgrades
         upgrades.offered = BuildRecord("new", 2, b"sources")
-        upgrades.in_force = BuildInForce("old", 2, has_previous=True)
+        upgrades.active = ActiveBuild("old", 2, has_previous=True)
 
         assert upgrades.due(1) is None and "just now" in upgrades.refusal(back=True)
         assert rings.shell.serve_from is not None
@@ -211,7 +211,7 @@ def test_an_operators_upgrade_is_refused_while_its_entry_has_no_room() -> None:
     requests = AdminRequests(*parts, leader.upgrades, replies, cast("Any", None))
     control = Control(CONTROL_UPGRADE, bytes(16), 1, b'{"operation": "now"}')
 
-    assert requests.carry_out(control, 0) is None
+    assert requests.execute(control, 0) is None
     assert sizes == [len(leader.upgrades.now())] and refused == [full.sentence]
 
 
@@ -230,8 +230,8 @@ def test_other_code_may_link_only_while_the_log_has_the_sources_in_force(tmp_pat
         assert may_link(), "it cannot know yet"
         for has_sources in (False, True, False):
             rings.shell.serving = True
-            told = BuildInForce("old", 2, has_sources=has_sources)
-            assert rings.give("applied", pack_build_in_force(told))
+            told = ActiveBuild("old", 2, has_sources=has_sources)
+            assert rings.give("applied", pack_active_build(told))
             assert may_link() == has_sources
     finally:
         rings.end()

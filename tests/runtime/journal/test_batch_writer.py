@@ -121,7 +121,7 @@ def test_unusual_runs_are_written_by_python(rings, journal, monkeypatch, run):
 
 def test_a_commit_index_beyond_the_log_fails_an_assertion(rings):
     rings.persist.write(slots.pack_hard_state(1, 1, 9))
-    with pytest.raises(Exception, match="commit 9 passes the last index 1"):  # I6
+    with pytest.raises(Exception, match="commit 9 exceeds the last index 1"):  # I6
         rings.process.work()
 
 

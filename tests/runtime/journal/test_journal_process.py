@@ -333,9 +333,9 @@ def test_the_snapshot_of_a_killed_child_is_dropped_and_the_next_one_succeeds(rin
 
     assert (failed.tag, failed.keep_from) == (slots.NOT_TAKEN, 0)
     assert failed.why == (
-        "the process that writes it ended by a signal before it was whole"
+        "the process that writes it was killed by a signal before it was complete"
         if status == slots.ENDED_BY_SIGNAL
-        else "the process that writes it ended with status 3 before it was whole"
+        else "the process that writes it exited with status 3 before it was complete"
     )
     assert after.tag == slots.VERIFIED
     assert names(rings) == [snapshot_name(11)]
@@ -367,7 +367,11 @@ def test_a_new_snapshot_child_replaces_an_unfinished_one(rings):
 
     first, second = states_of(rings, 2)
 
-    assert (first.index, first.tag, first.why) == (10, slots.NOT_TAKEN, "another was begun")
+    assert (first.index, first.tag, first.why) == (
+        10,
+        slots.NOT_TAKEN,
+        "another snapshot was started",
+    )
     assert (second.index, second.tag) == (20, slots.VERIFIED)
     assert names(rings) == [snapshot_name(20)]
 
@@ -407,7 +411,7 @@ def test_a_child_that_could_not_be_started_is_reported(rings):
     rings.recovered()
     rings.snapshot.write(slots.pack_snapshot_ended(10, 1))
 
-    assert state_of(rings, 10).why == "no process could be made that writes it"
+    assert state_of(rings, 10).why == "the process that writes it could not be started"
 
 
 def test_a_snapshot_that_does_not_read_back_correctly_is_dropped(rings):
@@ -567,7 +571,7 @@ def statvfs_of(free):
 
 def looked(rings):
     """The reports when the disk space is checked."""
-    rings.process._look_due_ns = 0
+    rings.process._space_check_ns = 0
     rings.work()
     return [
         (tag, slot[8:].decode().rstrip("\0"))
@@ -589,7 +593,7 @@ def test_a_full_disk_is_reported_once_and_so_is_free_space(rings, journal):
     assert [len(some) for some in told] == [0, 0, 1, 0, 0, 0, 1, 0]
     assert (low, again, nothing) == (slots.DISK_LOW, slots.DISK_FREE, "")
     assert sentence.startswith("The disk is nearly full: 49 MiB are free in ")
-    assert "50 MiB must be. Free some space there" in sentence
+    assert "50 MiB are required. Free some space there" in sentence
 
 
 def test_a_disk_without_space_for_the_next_segment_counts_as_full(journal, between):

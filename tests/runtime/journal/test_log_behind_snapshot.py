@@ -230,7 +230,7 @@ def test_the_log_of_a_running_journal_is_replaced(journal, directory):
     journal.read(1, 9, 1 << 20)
     received = snapshot_of(20, 4, origin=2)
 
-    journal.restart_behind(received)
+    journal.restart_after(received)
     expect_anew(journal, 20, 4, (2, 3))
     write(journal, entry(21, 4))
     assert heads(journal.read(21, 21, 1000)) == [(21, 4)]
@@ -290,7 +290,7 @@ def test_a_crash_while_the_log_is_replaced_leaves_the_old_or_the_new_one(
 def test_a_replaced_log_is_not_used_with_an_older_snapshot(journal, directory):
     """The entries between the two do not exist any more."""
     write(journal, entries(1, 9, term=1))
-    journal.restart_behind(snapshot_of(20, 4, origin=2))
+    journal.restart_after(snapshot_of(20, 4, origin=2))
     journal.close()
 
     with pytest.raises(CorruptJournal, match="entries 6 to 20 are missing"):

@@ -15,7 +15,7 @@ ENTRIES, SKIP, CONFIGURATION = 0, 3, 4
 class Slow(LogIndex):
     """An index that only Python updates."""
 
-    def fold_ordinary(self, run: memoryview, segment: int, offset: int) -> int | None:
+    def fold_common_case(self, run: memoryview, segment: int, offset: int) -> int | None:
         del run, segment, offset
         return None
 
@@ -26,8 +26,8 @@ class Quick(LogIndex):
 
     taken: int = field(default=0, eq=False)
 
-    def fold_ordinary(self, run: memoryview, segment: int, offset: int) -> int | None:
-        found = super().fold_ordinary(run, segment, offset)
+    def fold_common_case(self, run: memoryview, segment: int, offset: int) -> int | None:
+        found = super().fold_common_case(run, segment, offset)
         self.taken += found is not None
         return found
 
@@ -110,7 +110,7 @@ def test_an_unusual_run_is_left_to_python_unchanged() -> None:
         slots.pack_hard_state(9, 9, 1) + slots.pack_truncate(1),
         entry(2, 1, SKIP, slots.pack_skip_body(1, 0)),
     ):
-        assert log_index.fold_ordinary(memoryview(run), 1, 8192) is None
+        assert log_index.fold_common_case(memoryview(run), 1, 8192) is None
         assert state_of(log_index) == before
-    assert log_index.fold_ordinary(memoryview(slots.pack_hard_state(9, 2, 1)), 1, 8192) == 0
+    assert log_index.fold_common_case(memoryview(slots.pack_hard_state(9, 2, 1)), 1, 8192) == 0
     assert (log_index.term, log_index.voted_for, log_index.commit) == (9, 2, 1)

@@ -12,9 +12,9 @@ from journal_samples import OWNER, entries
 from leftfold.runtime.journal.records import (
     BLOCK_BYTES,
     CORRUPT,
+    INTACT,
     RECORD_HEADER_BYTES,
     TORN,
-    WHOLE,
     BadHeader,
     LaterVersion,
     Scan,
@@ -59,7 +59,7 @@ def test_written_records_are_read_back():
     found, done = scan(content)
 
     assert found == bodies()
-    assert (done.verdict, done.length) == (WHOLE, len(content) - len(ZEROS))
+    assert (done.verdict, done.length) == (INTACT, len(content) - len(ZEROS))
     assert done.synced == offsets[-1]
 
 
@@ -86,7 +86,7 @@ def test_every_cut_leaves_exactly_the_records_before_it(filled):
         found, done = scan(cut_content)
 
         assert found == bodies()[:whole], cut
-        assert done.verdict in (WHOLE, TORN), cut
+        assert done.verdict in (INTACT, TORN), cut
         assert done.length == (ends[whole - 1] if whole else BLOCK_BYTES), cut
 
 
@@ -183,7 +183,7 @@ def test_a_record_at_the_wrong_offset_is_not_read():
     content[length - 1024 : length - 1024 + len(third)] = third
     misplaced = content[: offsets[3]] + third + ZEROS
 
-    assert scan(content)[1].verdict == WHOLE
+    assert scan(content)[1].verdict == INTACT
     assert scan(misplaced)[0] == bodies()[:3]
     assert scan(misplaced)[1].verdict == TORN
 
@@ -221,7 +221,7 @@ def test_a_sealed_segment_ends_where_the_next_one_says():
     found, done = scan(content, sealed=offsets[3])
 
     assert found == bodies()[:3]
-    assert (done.verdict, done.length, done.synced) == (WHOLE, offsets[3], offsets[3])
+    assert (done.verdict, done.length, done.synced) == (INTACT, offsets[3], offsets[3])
 
 
 def test_a_sealed_segment_may_not_be_torn_anywhere():

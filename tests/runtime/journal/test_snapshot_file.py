@@ -79,7 +79,7 @@ def test_the_largest_chunk_and_the_largest_header_fit(path):
 
     assert check(path) == header
     assert list(contents(path)) == [noise, b"\0" * CONTENT_BYTES_MAX]
-    with pytest.raises(AssertionError, match="fit the block"):
+    with pytest.raises(AssertionError, match="fit in the block"):
         evolve(header, build="b" * 1001).encode()
     for wrong in (b"", bytes(CONTENT_BYTES_MAX + 1)):
         with pytest.raises(AssertionError):
@@ -218,7 +218,7 @@ def test_an_invalid_chunk_with_a_valid_checksum_is_refused(path):
     for lengths in ((1 << 30, 5), (5, 1 << 30), (5, 0)):
         damage = refusal(path, header.encode() + struct.pack("<III", *lengths, 0) + bytes(99))
         assert isinstance(damage, CorruptSnapshot)
-        assert damage.why == "no chunk has such a length"
+        assert damage.why == "the chunk's length is invalid"
 
 
 def test_another_file_altogether_is_refused(path, tmp_path):

@@ -21,11 +21,11 @@ from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.protocol import slots
 from leftfold.runtime.protocol.build_slots import (
-    BUILD_IN_FORCE,
+    BUILD_ACTIVE,
     BUILD_OFFERED,
-    BuildInForce,
-    pack_build_in_force,
-    unpack_build_in_force,
+    ActiveBuild,
+    pack_active_build,
+    unpack_active_build,
 )
 from leftfold.shm import padded
 
@@ -99,14 +99,14 @@ def test_consensus_learns_first_what_is_offered_and_then_what_is_in_force(starte
         (EntryKind.COMMANDS, count(2)),
     )
     told = builds_told(rings)
-    parts = [bytes(slot[slots.HEADER_BYTES :]) for tag, slot in told if tag != BUILD_IN_FORCE]
-    in_force = [unpack_build_in_force(slot) for tag, slot in told if tag == BUILD_IN_FORCE]
+    parts = [bytes(slot[slots.HEADER_BYTES :]) for tag, slot in told if tag != BUILD_ACTIVE]
+    in_force = [unpack_active_build(slot) for tag, slot in told if tag == BUILD_ACTIVE]
 
     assert b"".join(parts) == large.encode() and len(parts) > 1
     assert told[len(parts) - 1][0] == BUILD_OFFERED
     assert in_force == [
-        BuildInForce("first", NEWEST, has_sources=True),
-        BuildInForce("second", NEWEST, has_previous=True, has_sources=True, since=3),
+        ActiveBuild("first", NEWEST, has_sources=True),
+        ActiveBuild("second", NEWEST, has_previous=True, has_sources=True, since=3),
     ]
     assert rings.reports == [{"notice": "From entry 3 on, build second of the app is in force."}]
 
@@ -120,7 +120,7 @@ def test_a_refused_build_is_told_with_the_reason(started, monkeypatch) -> None:
     )
     monkeypatch.setitem(APPS, "unfit", ledger.app)
     apply(rings, (EntryKind.UPGRADE, record("unfit").encode()), first=3)
-    told = unpack_build_in_force(builds_told(rings)[-1][1])
+    told = unpack_active_build(builds_told(rings)[-1][1])
 
     assert (told.names, told.refused) == ("first", "unfit")
     (report,) = rings.reports
@@ -136,9 +136,9 @@ def test_a_build_without_sources_cannot_be_brought_back(started) -> None:
         (EntryKind.TERM_START, record("first", b"").encode()),
         (EntryKind.UPGRADE, record("second").encode()),
     )
-    told = unpack_build_in_force(builds_told(rings)[-1][1])
+    told = unpack_active_build(builds_told(rings)[-1][1])
 
-    assert told == BuildInForce("second", NEWEST, has_previous=False, has_sources=True, since=2)
+    assert told == ActiveBuild("second", NEWEST, has_previous=False, has_sources=True, since=2)
 
 
 def test_who_starts_a_build_again_that_was_taken_back_is_told_how_to_have_it(started) -> None:
@@ -164,10 +164,10 @@ def test_a_reason_of_any_length_ends_no_replica(started, monkeypatch) -> None:
     apply(rings, *LOG[:2])
     monkeypatch.setattr(build_change, "convert", refuse)
     apply(rings, (EntryKind.UPGRADE, record("second").encode()), first=3)
-    told = unpack_build_in_force(builds_told(rings)[-1][1])
+    told = unpack_active_build(builds_told(rings)[-1][1])
 
     assert told.refused == "second" and len(rings.reports[0]["warning"]) < 5_000
-    slot = pack_build_in_force(evolve(told, no_way_back="long " * 50_000))
+    slot = pack_active_build(evolve(told, no_way_back="long " * 50_000))
     assert len(slot) < 2_000
 
 
@@ -240,7 +240,7 @@ def test_after_a_start_it_is_known_whether_there_is_a_way_back(started) -> None:
     for each in (rings, other):
         apply(each, *log, tag=slots.REPLAY)
         apply(each, (EntryKind.TERM_START, record("second").encode()), first=4)
-    found, lacking = (unpack_build_in_force(builds_told(each)[-1][1]) for each in (rings, other))
+    found, lacking = (unpack_active_build(builds_told(each)[-1][1]) for each in (rings, other))
 
     assert found.has_previous and not found.no_way_back
     assert lacking == evolve(found, no_way_back="Install it.")
@@ -269,7 +269,7 @@ def test_a_snapshot_brings_its_build_and_frees_the_state_before_it(started) -> N
 
     assert rings.logic.machine.app is counters.third
     (told,) = builds_told(rings)
-    assert unpack_build_in_force(told[1]) == BuildInForce(
+    assert unpack_active_build(told[1]) == ActiveBuild(
         "third", NEWEST, has_previous=True, has_sources=True
     )
 

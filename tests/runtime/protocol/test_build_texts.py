@@ -9,13 +9,13 @@ from leftfold.runtime.protocol import slots
 from leftfold.runtime.protocol.build_names import Build
 from leftfold.runtime.protocol.build_offer import BuildOffer
 from leftfold.runtime.protocol.build_slots import (
-    BUILD_IN_FORCE,
+    BUILD_ACTIVE,
     BUILD_OFFERED,
     BUILD_PART,
-    BuildInForce,
-    pack_build_in_force,
+    ActiveBuild,
+    pack_active_build,
     pack_offered_build,
-    unpack_build_in_force,
+    unpack_active_build,
 )
 
 NAMES = st.lists(
@@ -85,10 +85,10 @@ def test_a_long_record_goes_to_consensus_in_parts() -> None:
 
 
 def test_which_build_is_in_force_reads_back_as_written() -> None:
-    for build in (BuildInForce(), BuildInForce("ä\nb", 2, True, "c", "d", "It lacks an actor.")):
-        ((kind, tag, slot),) = slots.slots_of(memoryview(pack_build_in_force(build)))
-        assert (kind, tag) == (slots.BUILD, BUILD_IN_FORCE)
-        assert unpack_build_in_force(slot) == build
+    for build in (ActiveBuild(), ActiveBuild("ä\nb", 2, True, "c", "d", "It lacks an actor.")):
+        ((kind, tag, slot),) = slots.slots_of(memoryview(pack_active_build(build)))
+        assert (kind, tag) == (slots.BUILD, BUILD_ACTIVE)
+        assert unpack_active_build(slot) == build
 
 
 def test_the_first_releases_name_does_not_make_two_builds_the_same() -> None:
@@ -96,7 +96,7 @@ def test_the_first_releases_name_does_not_make_two_builds_the_same() -> None:
     first = "0123456789abcdef leftfold-0.1.0 python-3.11"
     one, other = Build(("one", first)), Build(("other", first))
 
-    assert not one.is_surely(other)
-    assert one.is_surely(Build((first,))) and Build((first,)).is_surely(other)
+    assert not one.strictly_matches(other)
+    assert one.strictly_matches(Build((first,))) and Build((first,)).strictly_matches(other)
     assert one.with_data("a").is_same_as(one.with_data("b"))
     assert not one.with_data("a").can_run(one.with_data("b"))

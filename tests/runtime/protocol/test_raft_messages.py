@@ -59,8 +59,8 @@ def is_carried(slot: bytes) -> bool:
     """Whether C accepts the message, between the replicas that it names."""
     target, source = struct.unpack_from("<QQ", slot, 8) if len(slot) >= 24 else (0, 0)
     for wrong in ((source + 1) % 2**64, target), (source, (target + 1) % 2**64):
-        assert not lib.raft_message_passes(LAYOUTS, slot, len(slot), *wrong)
-    return bool(lib.raft_message_passes(LAYOUTS, slot, len(slot), source, target))
+        assert not lib.raft_message_is_valid(LAYOUTS, slot, len(slot), *wrong)
+    return bool(lib.raft_message_is_valid(LAYOUTS, slot, len(slot), source, target))
 
 
 def test_every_message_of_raft_has_a_layout() -> None:
@@ -163,18 +163,18 @@ CHUNK = encode(InstallSnapshot(1, 2, 3, 4, 3, 0, 0, 0, b"", True))
     ("slot", "why"),
     [
         (b"", "a message of 0 bytes"),
-        (BEAT[:-8], "Heartbeat of 48 bytes, 40 of them there"),
-        (BEAT + bytes(8), "Heartbeat of 48 bytes, 56 of them there"),
+        (BEAT[:-8], "Heartbeat of 48 bytes, of which 40 arrived"),
+        (BEAT + bytes(8), "Heartbeat of 48 bytes, of which 56 arrived"),
         (broken(BEAT, 6, 99), "tag 99"),
         (broken(BEAT, 4, 3), "type 3"),
         (broken(BEAT, 39, 0x40), "Heartbeat with commit 4611686018427387908"),
         (broken(CHUNK, 72, 2), "InstallSnapshot with done 2"),
-        (APPEND[:88], "AppendEntries of 112 bytes, 88 of them there"),
-        (broken(APPEND, 72, 6), "entry 6 of term 3 where entry 5 was due"),
+        (APPEND[:88], "AppendEntries of 112 bytes, of which 88 arrived"),
+        (broken(APPEND, 72, 6), "entry 6 of term 3 where entry 5 was expected"),
         (broken(APPEND, 68, 33), "type 33"),
-        (broken(APPEND, 64, 43), "entry 5 with bytes set that must be zero"),
-        (broken(APPEND, 70, 1), "bytes set that must be zero"),
-        (broken(APPEND, 109, 1), "bytes set that must be zero"),
+        (broken(APPEND, 64, 43), "entry 5 with nonzero reserved bytes"),
+        (broken(APPEND, 70, 1), "nonzero reserved bytes"),
+        (broken(APPEND, 109, 1), "nonzero reserved bytes"),
     ],
 )
 def test_what_is_wrong_is_said(slot: bytes, why: str) -> None:

@@ -116,25 +116,25 @@ def test_little_at_a_time_brings_them_together_and_much_sets_them_free(
     assert where(placed) == free
 
     came(figures, **little)
-    placed.look()
+    placed.poll()
     assert where(placed) == free, "once may be chance"
     came(figures, **little)
-    placed.look()
+    placed.poll()
     assert where(placed) == [len(CORES) - 1, 1, 1, 1]
     core = os.sched_getaffinity(placed.pids[LOGIC])
     assert core == os.sched_getaffinity(placed.pids[CONSENSUS])
     assert not core & os.sched_getaffinity(placed.pids[GATEWAY])
 
-    placed.look()
+    placed.poll()
     assert where(placed) == [len(CORES) - 1, 1, 1, 1], "silence changes nothing"
     came(figures, **(little | {"turn_bytes": 5000}))
-    placed.look()
+    placed.poll()
     assert where(placed) == free, "many queries, which are in no batch"
     for _ in range(2):
         came(figures, **little)
-        placed.look()
+        placed.poll()
     came(figures, **(little | {"batch_bytes": 50_000, "turn_bytes": 0}))
-    placed.look()
+    placed.poll()
     assert where(placed) == free, "a follower, which has no clients"
 
 
@@ -143,7 +143,7 @@ def test_processes_that_are_gone_are_not_moved(placed: Placement, figures: Path)
     placed.pids = dict.fromkeys(PROCESSES, 2**22 - 1)
     for _ in range(3):
         came(figures, turns=1, turn_bytes=1, batches=1, batch_bytes=1)
-        placed.look()
+        placed.poll()
     assert placed.together
 
 
@@ -190,7 +190,7 @@ def test_beside_local_clients_the_processor_times_decide_too(placed, figures, mo
             times_ns[placed.pids[GATEWAY]] += gateway_percent
             times_ns[placed.pids[LOGIC]] += logic_percent
             came(figures, turns=10, turn_bytes=9_000, batches=2, batch_bytes=45_000)
-            placed.look()
+            placed.poll()
         return [os.sched_getaffinity(placed.pids[name]) for name in PROCESSES]
 
     *others, logic = cores_after(15, 90)

@@ -183,7 +183,7 @@ static void move_peer(struct forwarder *forwarder, int *peer, struct pair *recei
         uint8_t *copy = malloc(wire_length(slot)); /* exactly as long, so that the sanitizer sees a read beyond its end
         */
         memcpy(copy, slot, wire_length(slot));
-        need(raft_message_passes(layouts, copy, wire_length(slot), 2, 1), "what does not pass was carried");
+        need(raft_message_is_valid(layouts, copy, wire_length(slot), 2, 1), "what does not pass was carried");
         free(copy);
         need(ring_release(receive->out, (uint32_t)found) == 0, "release");
         passed++;

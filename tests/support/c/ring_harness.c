@@ -151,7 +151,7 @@ static void *run_producer(void *argument) {
     struct ring_end *end =
         ring_open(producer->ring, ring_size(), RING_PRODUCER, producer->peer_bell);
     if (!end || doorbell_watch(producer->own_bell, &end, 1)) fail("cannot open a producer");
-    const struct ring_figures none = {0}; /* without histograms, but it still stamps its runs */
+    const struct ring_metrics none = {0}; /* without histograms, but it still stamps its runs */
     ring_record(end, &none);
     produce(end, producer->own_bell, 0, producer->messages);
     ring_free(end);
@@ -198,7 +198,7 @@ static void run_threads(int count, uint64_t messages, uint64_t seed, int event_f
         ends[i] = ring_open(producer->ring, ring_size(), RING_CONSUMER, from_producer[i]);
         if (!ends[i]) fail("cannot open a consumer");
         static uint64_t words[4][HISTOGRAM_HEADER_WORDS + HISTOGRAM_BUCKETS];
-        const struct ring_figures figures = {NULL, words[0], words[1], words[2], words[3], NULL, 0, NULL};
+        const struct ring_metrics figures = {NULL, words[0], words[1], words[2], words[3], NULL, 0, NULL};
         ring_record(ends[i], &figures);
     }
     if (doorbell_watch(bell, ends, (uint32_t)count)) fail("watch");

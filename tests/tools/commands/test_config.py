@@ -154,7 +154,7 @@ def test_a_token_replaces_those_below_it(
         ("[run]\nport = 70000", ":2: port cannot be 70000. Allowed: 0 to 65535."),
         ("[run]\nskip = [1.10]", ":2: skip must be a list of quoted strings"),
         ("\n[rnu]", ":2: there is no table [rnu]. Did you mean run?"),
-        ("port = 1", ":1: port is outside of the tables."),
+        ("port = 1", ":1: port is not in a table."),
         ("[run]\nport = \n", " is not TOML: Invalid value (at line 2"),
         ("run.app = 'a:b'\napp.day = 2027-01-01", ":2: day holds a date"),
     ],

@@ -174,7 +174,7 @@ def test_a_replica_says_what_is_in_force_and_an_operator_goes_back_and_forth(
         assert sold(running.port) == 10
         assert facts()["build"] == first
         refused = upgrade(tmp_path, "--dir", directory, "--back", code=1)
-        assert "no build before this one" in refused.stderr
+        assert "does not have the sources of an earlier build" in refused.stderr
         running.kill("supervisor")
     with replica(directory, NAME, app_directory=str(sources["second"])) as running:
         assert sold(running.port) == 30

@@ -189,7 +189,7 @@ def test_a_log_that_was_begun_anew_is_read_from_there(log: WrittenLog) -> None:
     exist."""
     snapshot = log.snapshot(LAST)
     kept = {path: path.read_bytes() for path in (log.directory / "journal").glob("*.log")}
-    log.journal.restart_behind(read_header(snapshot))
+    log.journal.restart_after(read_header(snapshot))
     log.commands(log.command("main", Deposit("alice", 1)))
     for path, content in kept.items():
         path.write_bytes(content)

@@ -10,15 +10,20 @@ from raft_samples import raft_with
 from leftfold.actors.machine_state.timers import Timer
 from leftfold.actors.protocol.slot_layout import EVENT, REPLY, SlotType, Status, padded
 from leftfold.runtime.consensus.divergence.first_difference import (
-    ASK_AGAIN_TICKS,
-    PATIENCE_TICKS,
+    RETRY_TICKS,
+    TIMEOUT_TICKS,
     FirstDifference,
 )
-from leftfold.runtime.consensus.divergence.outputs import Place, Verdict, notice_for, sentence
+from leftfold.runtime.consensus.divergence.outputs import (
+    Place,
+    Verdict,
+    divergence_message,
+    notice_for,
+)
 from leftfold.runtime.logic.recent_outputs import OUTPUTS_BYTES_MAX, RecentOutputs, by_ordinal
 from leftfold.runtime.protocol.digests import (
     PART,
-    UNPLACED,
+    UNKNOWN_ORDINAL,
     OrdinalDigests,
     Source,
     pack_ordinals,
@@ -134,7 +139,7 @@ def test_a_limited_number_of_digests_is_kept_and_only_these_are_sent() -> None:
 def test_digests_of_many_commands_are_sent_in_parts_and_joined() -> None:
     for count in (0, 1, PART, PART + 1, 3 * PART):
         digests = array("I", range(count))
-        first_difference = asking(odd={1})
+        first_difference = asking(divergent={1})
         for part in pack_ordinals(INDEX, digests):
             assert len(part) % 8 == 0
             length = int.from_bytes(part[:4], "little")
@@ -143,7 +148,7 @@ def test_digests_of_many_commands_are_sent_in_parts_and_joined() -> None:
             first_difference.received(message)
         assert message.last
         first_difference.received(said(1, [9] * (count + 1)))
-        placed = first_difference.place(verdict({1}))
+        placed = first_difference.locate(verdict({1}))
         assert placed is not None and placed.places[1].ordinal == 0
     (gone,) = pack_ordinals(INDEX, None)
     assert not unpack_ordinals(memoryview(gone), 2, 1, 1).knows
@@ -164,7 +169,7 @@ def said(source: int, digests: list[int], first: int = 0, *, last: bool = True) 
 
 def asking(odd: set[int], *, majority: bool = True) -> FirstDifference:
     first_difference = FirstDifference(raft_with([]))
-    assert first_difference.place(verdict(odd, majority=majority)) is None
+    assert first_difference.locate(verdict(odd, majority=majority)) is None
     return first_difference
 
 
@@ -173,13 +178,13 @@ def test_the_leader_compares_the_differing_replicas_with_one_of_the_majority() -
         first_difference = asking({odd})
         assert first_difference.to_ask == {odd, right}
         first_difference.received(said(right, [1, 2, 3, 4]))
-        assert first_difference.place(verdict({odd})) is None
+        assert first_difference.locate(verdict({odd})) is None
         first_difference.received(said(odd, [1, 2, 33, 44]))
-        placed = first_difference.place(verdict({odd}))
+        placed = first_difference.locate(verdict({odd}))
 
         assert placed is not None and placed.places == {odd: Place(2, 33, 3)}
         told = notice_for(first_difference.raft, placed, odd)
-        why = sentence(told, "a turn")
+        why = divergence_message(told, "a turn")
         assert (
             f"Replica {odd} has produced different output from the majority at index 7, ord" in why
         )
@@ -190,7 +195,7 @@ def test_a_replica_without_further_outputs_differs_at_the_next_output_of_the_oth
     first_difference = asking({2})
     first_difference.received(said(1, [1, 2, 2, 5]))
     first_difference.received(said(2, [1, 2]))
-    placed = first_difference.place(verdict({2}))
+    placed = first_difference.locate(verdict({2}))
 
     assert placed is not None and placed.places == {2: Place(3, 2, 5)}
 
@@ -200,13 +205,13 @@ def test_without_a_majority_every_replica_is_told_the_first_command_that_differs
     assert first_difference.to_ask == {1, 2, 3}
     for id in (1, 2, 3):
         first_difference.received(said(id, [5, 5 + (id == 3), 9 + id]))
-    placed = first_difference.place(verdict({1, 2, 3}, majority=False))
+    placed = first_difference.locate(verdict({1, 2, 3}, majority=False))
 
     assert placed is not None
     assert placed.places == {1: Place(1, 5, 5), 2: Place(1, 5, 5), 3: Place(1, 6, 6)}
     assert (
         "have produced different outputs at index 7, ordinal 1 (here the digest is 00000006)"
-        in sentence(notice_for(first_difference.raft, placed, 3))
+        in divergence_message(notice_for(first_difference.raft, placed, 3))
     )
 
 
@@ -229,7 +234,7 @@ def test_answers_may_arrive_in_any_order_and_repeatedly() -> None:
             first_difference.received(rng.choice(parts))
         for part in parts:
             first_difference.received(part)
-        placed = first_difference.place(verdict({2}))
+        placed = first_difference.locate(verdict({2}))
         assert placed is not None and placed.places == {2: Place(wanted, 1000, right[wanted])}
 
 
@@ -237,15 +242,15 @@ def test_a_replica_that_does_not_answer_is_asked_again_for_a_limited_time() -> N
     first_difference = asking({2})
     first_difference.received(said(1, [1]))
     asked = 0
-    for _ in range(PATIENCE_TICKS - 1):
-        assert first_difference.place(verdict({2})) is None
+    for _ in range(TIMEOUT_TICKS - 1):
+        assert first_difference.locate(verdict({2})) is None
         asked += first_difference.to_ask == {2}
-    assert asked == PATIENCE_TICKS // ASK_AGAIN_TICKS - 1
-    given_up = first_difference.place(verdict({2}))
+    assert asked == TIMEOUT_TICKS // RETRY_TICKS - 1
+    given_up = first_difference.locate(verdict({2}))
 
     assert given_up is not None and not given_up.places
     told = notice_for(first_difference.raft, given_up, 2)
-    assert (told.ordinal, told.found, told.expected) == (UNPLACED, 102, 100)
+    assert (told.ordinal, told.found, told.expected) == (UNKNOWN_ORDINAL, 102, 100)
 
 
 def test_only_the_entry_is_named_if_no_differing_command_can_be_found() -> None:
@@ -254,6 +259,6 @@ def test_only_the_entry_is_named_if_no_differing_command_can_be_found() -> None:
         first_difference = asking({2})
         first_difference.received(said(1, [1, 2]))
         first_difference.received(answer)
-        placed = first_difference.place(verdict({2}))
+        placed = first_difference.locate(verdict({2}))
 
         assert placed is not None and not placed.places

@@ -19,7 +19,7 @@ from leftfold.runtime.consensus.fast_path.follower import FollowerTurns
 from leftfold.runtime.consensus.fast_path.handover import writes_in
 from leftfold.runtime.consensus.fast_path.switch import FastPath
 from leftfold.runtime.protocol import raft_messages, slots
-from leftfold.runtime.protocol.build_slots import BuildInForce, pack_build_in_force
+from leftfold.runtime.protocol.build_slots import ActiveBuild, pack_active_build
 from leftfold.runtime.replica.clock import Clock
 from leftfold.runtime.replica.config import TransportLimits
 
@@ -114,7 +114,7 @@ NOT_PLAIN: dict[str, Callable[[Follower], tuple[str, bytes]]] = {
     "room": lambda side: ("persisted", slots.pack_disk_space(slots.DISK_LOW, "low")),
     "applied what it was not given": lambda side: ("applied", slots.pack_applied(99, 1, None)),
     "applied less than before": lambda side: ("applied", slots.pack_applied(0, 1, None)),
-    "build": lambda side: ("applied", pack_build_in_force(BuildInForce("build"))),
+    "build": lambda side: ("applied", pack_active_build(ActiveBuild("build"))),
     "half a digest": lambda side: (
         "applied",
         slots.HEADER.pack(18, slots.DIGESTS, 0) + bytes(16),

@@ -9,7 +9,7 @@ from consensus_equivalence import ConsensusProcess, ScriptedClock, limits_of
 
 from leftfold.raft import AppendEntriesReply, HeartbeatReply
 from leftfold.runtime._native import ffi
-from leftfold.runtime.consensus.fast_path.switch import PASSED_MAX
+from leftfold.runtime.consensus.fast_path.switch import SKIPPED_MAX
 from leftfold.runtime.consensus.process import HOUSEKEEPING_NS
 from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.protocol import slots
@@ -390,7 +390,7 @@ def test_logic_is_sent_waiting_entries_as_soon_as_its_ring_has_room(processes):
 def test_the_fast_path_pauses_while_the_load_would_end_it_at_once(processes):
     rng = random.Random(1)
     _, native = processes()
-    native.fast_path.passed_max = PASSED_MAX
+    native.fast_path.skipped_max = SKIPPED_MAX
 
     def ask(run, count):
         def step(process):
@@ -410,7 +410,7 @@ def test_the_fast_path_pauses_while_the_load_would_end_it_at_once(processes):
     ask(command(rng, 1, 10) + query(rng, 2), 200)
     assert 0 < native.runs < 50, "each costs more than it saves: the next run is mixed again"
     ask(command(rng, 3, 10), 200)
-    assert native.turns > 3 * 200 - 4 * PASSED_MAX
+    assert native.turns > 3 * 200 - 4 * SKIPPED_MAX
 
 
 @pytest.mark.campaign

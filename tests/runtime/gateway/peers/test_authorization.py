@@ -227,8 +227,8 @@ def spoiled(frame: bytes, at: int, value: int) -> bytes:
     [
         (append(source=3), "it sent a message of replica 3 to replica 1"),
         (append(target=3), "it sent a message of replica 2 to replica 3"),
-        (spoiled(append(), 6, 77), "tag 77 where a message was due"),
-        (spoiled(append(), 72, 9), "entry 9 of term 1 where entry 1 was due"),
+        (spoiled(append(), 6, 77), "tag 77 where a message was expected"),
+        (spoiled(append(), 72, 9), "entry 9 of term 1 where entry 1 was expected"),
         (struct.pack("<IHH", 40, 3, 7) + bytes(32), "it sent a slot of type 3"),
         (struct.pack("<IHH", 8, 0, 0), "it sent a slot of type 0"),
         (struct.pack("<IHH", 2**31, 41, 3), "it sent a frame of 2147483648 bytes"),
