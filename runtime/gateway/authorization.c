@@ -18,19 +18,19 @@ enum {
 static const uint32_t CALLER_FOLLOWS = UINT32_C(1) << 31;
 
 /* Compares in constant time, so that timing does not reveal how much of a token is right. */
-int token_find(const struct gateway_limits *limits, const uint8_t *given, uint32_t length)
+int token_find(const struct gateway_limits *limits, const uint8_t *presented, uint32_t length)
 {
-    int found = 0;
+    int match = 0;
     if (length > sizeof limits->tokens->bytes)
         return 0;
     for (uint32_t at = 0; at < limits->tokens_count; at++) {
         const struct client_token *token = &limits->tokens[at];
         uint32_t differs = token->length ^ length;
         for (uint32_t byte = 0; byte < length; byte++)
-            differs |= (uint32_t)(token->bytes[byte] ^ given[byte]);
-        found = differs ? found : (int)at + 1;
+            differs |= (uint32_t)(token->bytes[byte] ^ presented[byte]);
+        match = differs ? match : (int)at + 1;
     }
-    return found;
+    return match;
 }
 
 void gateway_set_tokens(struct gateway *gateway, const struct gateway_limits *limits)
@@ -50,7 +50,7 @@ void gateway_set_tokens(struct gateway *gateway, const struct gateway_limits *li
 
 /* Whether an operator's request only asks for the status or the list of members. Any body but the
  * empty object might name a change. */
-static int only_looks(const uint8_t *frame)
+static int is_read_only(const uint8_t *frame)
 {
     uint16_t operation = wire_u16(frame + TAG_AT);
     uint32_t body_at = WIRE_COMMAND_BYTES + (uint32_t)wire_u16(frame + KEY_LENGTH_AT);
@@ -85,13 +85,13 @@ static uint32_t needs_of(const struct gateway_limits *limits, const uint8_t *fra
                                                                                     : 0;
     }
     case WIRE_CONTROL:
-        return only_looks(frame) ? 0 : RIGHT_OPERATE;
+        return is_read_only(frame) ? 0 : RIGHT_OPERATE;
     default:
         return RIGHT_OPERATE;
     }
 }
 
-/* Refusals get a small part of the room, so that a flood of them cannot hide what an operator did. */
+/* Refusals get a small share of the audit buffer, so that a flood of them cannot hide what an operator did. */
 static void audit(struct gateway_report *report, const struct connection *connection,
                   const uint8_t *frame, int permitted)
 {

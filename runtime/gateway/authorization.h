@@ -11,7 +11,7 @@
 #include "connections.h"
 
 /* Returns 1 + the index of this token, or 0 if there is no such token. */
-int token_find(const struct gateway_limits *limits, const uint8_t *given, uint32_t length);
+int token_find(const struct gateway_limits *limits, const uint8_t *presented, uint32_t length);
 
 static inline uint32_t connection_lacks(const struct gateway *gateway,
                                         const struct connection *connection)

@@ -16,12 +16,12 @@ static const char *const REASONS[] = {
     [WIRE_TOO_MANY_SESSIONS] = "too many sessions on this replica",
     [WIRE_TOO_MANY_SUBSCRIPTIONS] = "too many subscriptions on this replica",
     [WIRE_SLOW_READER] = "slow reader: too many bytes waited to be read",
-    [WIRE_IDLE] = "idle: nothing was heard for too long",
+    [WIRE_IDLE] = "idle: nothing was received for too long",
     [WIRE_TOO_MANY_CONNECTIONS] = "too many connections on this replica",
     [WIRE_STOPPING] = "this replica is stopping",
     [WIRE_OUT_OF_MEMORY] = "this replica is out of memory",
-    [WIRE_BAD_TOKEN] = "this replica wants a token that it knows",
-    [WIRE_NO_ANSWER] = "the replica has not answered in time; whether it will is not known",
+    [WIRE_BAD_TOKEN] = "this replica requires a valid token",
+    [WIRE_NO_ANSWER] = "the replica did not answer in time; the outcome is unknown",
     [WIRE_FORBIDDEN] = "the token's role does not permit this subscription: it needs the role gateway",
 };
 
@@ -330,7 +330,7 @@ void gateway_stop(struct gateway *gateway, uint64_t now_ns)
     }
 }
 
-static int is_over(uint64_t now_ns, uint64_t since_ns, uint64_t limit_ns)
+static int has_elapsed(uint64_t now_ns, uint64_t since_ns, uint64_t limit_ns)
 {
     return now_ns > since_ns && now_ns - since_ns > limit_ns;
 }
@@ -356,7 +356,7 @@ static void expire_client(struct gateway *gateway, struct connection *connection
         connection_fail(gateway, connection, WIRE_NO_ANSWER);
     else if (wait == WAITING || connection->in_ready || (!greeting && !limit_ns))
         return; /* The replica has not answered, or the gateway has not read. */
-    else if (is_over(gateway->now_ns, since_ns, limit_ns) &&
+    else if (has_elapsed(gateway->now_ns, since_ns, limit_ns) &&
              !connection_has_unread(gateway, connection))
         connection_fail(gateway, connection, greeting ? WIRE_NO_HELLO : WIRE_IDLE);
 }
@@ -369,7 +369,7 @@ void gateway_expire(struct gateway *gateway, uint64_t now_ns)
         if (connection->state == CONNECTION_GREETING || connection->state == CONNECTION_OPEN)
             expire_client(gateway, connection);
         else if (connection->state == CONNECTION_CLOSING &&
-                 is_over(now_ns, connection->since_ns, gateway->limits.linger_ns))
+                 has_elapsed(now_ns, connection->since_ns, gateway->limits.linger_ns))
             connection_done(gateway, connection);
     }
 }
@@ -380,7 +380,7 @@ void connection_start_sample(struct gateway *gateway, struct connection *connect
                              const uint8_t *frame)
 {
     if (connection->sample_request &&
-        !is_over(gateway->now_ns, connection->sample_ns, SAMPLE_LOST_NS))
+        !has_elapsed(gateway->now_ns, connection->sample_ns, SAMPLE_LOST_NS))
         return;
     connection->sample_request = wire_u64(frame + WIRE_REQUEST_OFFSET);
     connection->sample_ns = gateway->now_ns;

@@ -175,7 +175,7 @@ enum {
     RECEIVE_BYTES_MAX = 128 * 1024,
     SPARE_CONNECTIONS = 64,       /* for clients beyond connections_max, which get an error */
     PROTOCOLS_MAX = 8,
-    SESSIONS_TO_CLOSE_MAX = 4096  /* the replica expires those beyond */
+    SESSIONS_TO_CLOSE_MAX = 4096  /* the replica expires any others */
 };
 enum connection_state {
     CONNECTION_FREE = 0, CONNECTION_GREETING, CONNECTION_OPEN, CONNECTION_CLOSING, CONNECTION_DONE

@@ -34,7 +34,7 @@ static void note_busy(struct loop *loop, uint64_t bytes)
 }
 
 /* Whether to poll again instead of sleeping. */
-static int spins(const struct loop *loop)
+static int should_spin(const struct loop *loop)
 {
     uint64_t idle_ns = loop->now_ns - loop->busy_ns;
     return idle_ns < loop->spin_ns && (!idle_ns || loop->calls->give_way(loop->doorbell));
@@ -45,7 +45,7 @@ static int64_t wait_for_work(struct gateway *gateway, struct loop *loop)
 {
     const struct shm_calls *calls = loop->calls;
     int armed = 0;
-    if (!has_work(gateway, loop) && !spins(loop)) {
+    if (!has_work(gateway, loop) && !should_spin(loop)) {
         armed = calls->arm(loop->doorbell);
         if (armed < 0)
             return LOOP_BROKEN;
@@ -63,14 +63,14 @@ static int64_t deliver_egress(struct gateway *gateway, struct loop *loop)
 {
     const struct shm_calls *calls = loop->calls;
     struct ring_end *ring = loop->egress;
-    uint64_t found = calls->peek_upto(ring, loop->deliver_bytes_max);
-    if (!found)
+    uint64_t peeked = calls->peek_upto(ring, loop->deliver_bytes_max);
+    if (!peeked)
         return 0;
-    uint64_t bytes = (uint32_t)found;
+    uint64_t bytes = (uint32_t)peeked;
     if (bytes == UINT32_MAX)
         return LOOP_BROKEN;
     note_busy(loop, bytes);
-    int64_t routed = gateway_deliver(gateway, calls->data(ring) + (found >> 32), bytes,
+    int64_t routed = gateway_deliver(gateway, calls->data(ring) + (peeked >> 32), bytes,
                                      loop->now_ns);
     if (routed < 0 || (uint64_t)routed < bytes)
         return LOOP_MALFORMED;
@@ -93,13 +93,13 @@ static uint64_t forward(struct loop *loop, const uint8_t *run, uint64_t bytes)
 static int64_t deliver_send(struct gateway *gateway, struct loop *loop)
 {
     const struct shm_calls *calls = loop->calls;
-    uint64_t found = calls->peek_upto(loop->send, loop->deliver_bytes_max);
-    if (!found)
+    uint64_t peeked = calls->peek_upto(loop->send, loop->deliver_bytes_max);
+    if (!peeked)
         return 0;
-    uint64_t bytes = (uint32_t)found, at = 0;
+    uint64_t bytes = (uint32_t)peeked, at = 0;
     if (bytes == UINT32_MAX)
         return LOOP_BROKEN;
-    const uint8_t *run = calls->data(loop->send) + (found >> 32);
+    const uint8_t *run = calls->data(loop->send) + (peeked >> 32);
     while (at < bytes) {
         int64_t routed = gateway_deliver(gateway, run + at, bytes - at, loop->now_ns);
         if (routed < 0)

@@ -31,7 +31,7 @@ struct loop {
     struct ring_end *receive;           /* messages from other replicas; NULL: there are none */
     struct message_layout layouts[18];  /* by the tag of the message */
     uint64_t *latency_ns;               /* the histogram for gateway_report's samples, or NULL */
-    uint64_t frame_bytes;            /* the longest frame, padded: the least room to read clients */
+    uint64_t frame_bytes;            /* the longest frame, padded: the minimum room for reading clients */
     uint64_t claim_bytes_max, deliver_bytes_max;
     uint64_t spin_ns;                   /* how long to poll after the last work before sleeping, */
     uint64_t spin_bytes_max;              /* if that work was at most this many bytes */

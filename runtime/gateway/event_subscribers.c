@@ -67,26 +67,26 @@ int subscriptions_add(struct subscriptions *set, uint32_t connection, const uint
     uint32_t caller_bytes = wire_length(frame) - WIRE_SUBSCRIBE_BYTES - key_bytes;
     if (caller_bytes > CALLER_BYTES_MAX)
         caller_bytes = 0; /* no session can have it */
-    struct subscription *one = malloc(sizeof *one + key_bytes + caller_bytes + 2);
-    if (!one)
+    struct subscription *subscription = malloc(sizeof *subscription + key_bytes + caller_bytes + 2);
+    if (!subscription)
         return -1;
-    one->request = request;
-    one->connection = connection;
-    one->actor = wire_u16(frame + 48);
-    one->key_bytes = key_bytes;
-    one->live = 0;
-    memcpy(one->session, session, 16);
-    memcpy(one->key, frame + WIRE_SUBSCRIBE_BYTES, key_bytes);
-    one->all_private = (wire_u32(frame + 52) & ALL_PRIVATE) != 0;
-    one->caller_bytes = (uint16_t)(caller_bytes + 2);
-    uint8_t *caller = one->key + key_bytes;
+    subscription->request = request;
+    subscription->connection = connection;
+    subscription->actor = wire_u16(frame + 48);
+    subscription->key_bytes = key_bytes;
+    subscription->live = 0;
+    memcpy(subscription->session, session, 16);
+    memcpy(subscription->key, frame + WIRE_SUBSCRIBE_BYTES, key_bytes);
+    subscription->all_private = (wire_u32(frame + 52) & ALL_PRIVATE) != 0;
+    subscription->caller_bytes = (uint16_t)(caller_bytes + 2);
+    uint8_t *caller = subscription->key + key_bytes;
     caller[0] = caller[caller_bytes + 1] = SEPARATOR;
     memcpy(caller + 1, frame + WIRE_SUBSCRIBE_BYTES + key_bytes, caller_bytes);
-    struct subscription **bucket = bucket_of(set, one->actor, one->key, key_bytes);
-    one->chain = *bucket;
-    *bucket = one;
-    one->next = set->first[connection];
-    set->first[connection] = one;
+    struct subscription **bucket = bucket_of(set, subscription->actor, subscription->key, key_bytes);
+    subscription->chain = *bucket;
+    *bucket = subscription;
+    subscription->next = set->first[connection];
+    set->first[connection] = subscription;
     set->count++;
     return 0;
 }
@@ -94,31 +94,31 @@ int subscriptions_add(struct subscriptions *set, uint32_t connection, const uint
 struct subscription *subscriptions_find(const struct subscriptions *set, uint32_t connection,
                                         const uint8_t *session, uint64_t request)
 {
-    struct subscription *one = set->first[connection];
-    while (one && (one->request != request || memcmp(one->session, session, 16) != 0))
-        one = one->next;
-    return one;
+    struct subscription *subscription = set->first[connection];
+    while (subscription && (subscription->request != request || memcmp(subscription->session, session, 16) != 0))
+        subscription = subscription->next;
+    return subscription;
 }
 
-void subscriptions_start(struct subscriptions *set, struct subscription *one)
+void subscriptions_start(struct subscriptions *set, struct subscription *subscription)
 {
-    set->live += !one->live;
-    one->live = 1;
+    set->live += !subscription->live;
+    subscription->live = 1;
 }
 
-void subscriptions_remove(struct subscriptions *set, struct subscription *one)
+void subscriptions_remove(struct subscriptions *set, struct subscription *subscription)
 {
-    struct subscription **link = bucket_of(set, one->actor, one->key, one->key_bytes);
-    while (*link != one)
+    struct subscription **link = bucket_of(set, subscription->actor, subscription->key, subscription->key_bytes);
+    while (*link != subscription)
         link = &(*link)->chain;
-    *link = one->chain;
-    link = &set->first[one->connection];
-    while (*link != one)
+    *link = subscription->chain;
+    link = &set->first[subscription->connection];
+    while (*link != subscription)
         link = &(*link)->next;
-    *link = one->next;
+    *link = subscription->next;
     set->count--;
-    set->live -= one->live;
-    free(one);
+    set->live -= subscription->live;
+    free(subscription);
 }
 
 void subscriptions_drop(struct subscriptions *set, uint32_t connection)
@@ -127,35 +127,35 @@ void subscriptions_drop(struct subscriptions *set, uint32_t connection)
         subscriptions_remove(set, set->first[connection]);
 }
 
-static int may_receive(const struct subscription *one, const uint8_t *event)
+static int may_receive(const struct subscription *subscription, const uint8_t *event)
 {
     uint16_t audience_bytes = wire_u16(event + 30);
-    return !audience_bytes || one->all_private ||
+    return !audience_bytes || subscription->all_private ||
            memmem(event + wire_length(event) - audience_bytes, audience_bytes,
-                  one->key + one->key_bytes, one->caller_bytes);
+                  subscription->key + subscription->key_bytes, subscription->caller_bytes);
 }
 
 static void match_filter(const struct subscriptions *set, const uint8_t *event, uint16_t actor,
-                         uint16_t key_bytes, subscription_found *found, void *context)
+                         uint16_t key_bytes, subscription_visitor *visit, void *context)
 {
     const uint8_t *key = event + WIRE_EVENT_BYTES;
-    struct subscription *one = *bucket_of(set, actor, key, key_bytes);
-    for (; one; one = one->chain)
-        if (one->live && one->actor == actor && one->key_bytes == key_bytes &&
-            memcmp(one->key, key, key_bytes) == 0 && may_receive(one, event))
-            found(context, one->connection);
+    struct subscription *subscription = *bucket_of(set, actor, key, key_bytes);
+    for (; subscription; subscription = subscription->chain)
+        if (subscription->live && subscription->actor == actor && subscription->key_bytes == key_bytes &&
+            memcmp(subscription->key, key, key_bytes) == 0 && may_receive(subscription, event))
+            visit(context, subscription->connection);
 }
 
 void subscriptions_match(const struct subscriptions *set, const uint8_t *event,
-                         subscription_found *found, void *context)
+                         subscription_visitor *visit, void *context)
 {
     if (set->live == 0)
         return;
     uint16_t actor = wire_u16(event + 24), key_bytes = wire_u16(event + 26);
-    match_filter(set, event, 0, 0, found, context);
-    match_filter(set, event, actor, 0, found, context);
+    match_filter(set, event, 0, 0, visit, context);
+    match_filter(set, event, actor, 0, visit, context);
     if (key_bytes) {
-        match_filter(set, event, 0, key_bytes, found, context);
-        match_filter(set, event, actor, key_bytes, found, context);
+        match_filter(set, event, 0, key_bytes, visit, context);
+        match_filter(set, event, actor, key_bytes, visit, context);
     }
 }

@@ -38,7 +38,7 @@ struct subscriptions {
     uint64_t seed;
 };
 
-typedef void subscription_found(void *context, uint32_t connection);
+typedef void subscription_visitor(void *context, uint32_t connection);
 
 int subscriptions_create(struct subscriptions *set, uint32_t connections, uint32_t count_max,
                          uint64_t seed);
@@ -51,8 +51,8 @@ struct subscription *subscriptions_find(const struct subscriptions *set, uint32_
 void subscriptions_start(struct subscriptions *set, struct subscription *subscription);
 void subscriptions_remove(struct subscriptions *set, struct subscription *subscription);
 void subscriptions_drop(struct subscriptions *set, uint32_t connection);
-/* Call `found` for every live subscription that matches an EVENT slot, so perhaps several times for one
- * connection. `found` must not remove subscriptions. */
+/* Call `visit` for every live subscription that matches an EVENT slot, so perhaps several times for one
+ * connection. `visit` must not remove subscriptions. */
 void subscriptions_match(const struct subscriptions *set, const uint8_t *event,
-                         subscription_found *found, void *context);
+                         subscription_visitor *visit, void *context);
 #endif

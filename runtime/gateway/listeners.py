@@ -26,17 +26,17 @@ LISTEN_BACKLOG = 1024
 
 def listen(host: str, port: int, option: str = "--port") -> socket.socket:
     """Open a listening socket; port 0 lets the kernel choose a free port. Raises OperatorError."""
-    listener = _bound(host, port, option)
+    listener = _bind(host, port, option)
     try:
         listener.listen(LISTEN_BACKLOG)
     except OSError as error:
         listener.close()
-        raise OperatorError(_why_not(host, port, option, error)) from error
+        raise OperatorError(_listen_error(host, port, option, error)) from error
     listener.setblocking(False)
     return listener
 
 
-def listening_place(peer_address: str) -> tuple[str, int]:
+def listen_address(peer_address: str) -> tuple[str, int]:
     """Return the host and the port to listen on for other replicas that use this address.
 
     A host name may resolve to another machine that forwards connections, or to an address that only
@@ -46,22 +46,22 @@ def listening_place(peer_address: str) -> tuple[str, int]:
     if is_numeric(host) or is_loopback(host):
         return host, port
     try:
-        found = str(_look_up(host, port)[4][0])
-        if not is_loopback(found):
-            _bound(found, 0, "--peer-address").close()
-            return found, port
+        resolved = str(_resolve(host, port)[4][0])
+        if not is_loopback(resolved):
+            _bind(resolved, 0, "--peer-address").close()
+            return resolved, port
     except (OSError, UnicodeError, OperatorError):
         pass
-    return _every_address(), port
+    return _wildcard_address(), port
 
 
-def _every_address() -> str:
+def _wildcard_address() -> str:
     return "::" if socket.has_dualstack_ipv6() else "0.0.0.0"
 
 
 def require_address(host: str, port: int, option: str = "--port") -> None:
     """Raise OperatorError if this address cannot be bound."""
-    _bound(host, port, option).close()
+    _bind(host, port, option).close()
 
 
 def require_addresses(config: ReplicaConfig, peers: Iterable[str] = ()) -> None:
@@ -69,12 +69,12 @@ def require_addresses(config: ReplicaConfig, peers: Iterable[str] = ()) -> None:
 
     `peers` are the addresses of the other replicas.
     """
-    wanted = [(config.host, config.port, "--port")]
+    addresses = [(config.host, config.port, "--port")]
     if config.resp_port is not None:
-        wanted.append((config.resp_host, config.resp_port, "--resp"))
+        addresses.append((config.resp_host, config.resp_port, "--resp"))
     if config.peer_address:
-        wanted.append((*listening_place(config.peer_address), "--peer-address"))
-    for host, port, option in wanted:
+        addresses.append((*listen_address(config.peer_address), "--peer-address"))
+    for host, port, option in addresses:
         require_address(host, port, option)
     files = require_certificates(config, peers)
     if files is not None:
@@ -101,18 +101,18 @@ def require_certificates(config: ReplicaConfig, peers: Iterable[str]) -> "TlsFil
     return files
 
 
-def _bound(host: str, port: int, option: str) -> socket.socket:
+def _bind(host: str, port: int, option: str) -> socket.socket:
     if not host:  # The system would bind every address.
         raise OperatorError("An empty host is not a valid address: choose one with --host.")
     try:
-        family, kind, protocol, _, address = _look_up(host, port)
+        family, kind, protocol, _, address = _resolve(host, port)
         if not is_loopback(host) and is_loopback(str(address[0])):
             # Debian gives a machine's own name such an address, which nobody else can reach.
-            family, kind, protocol, _, address = _look_up(_every_address(), port)
+            family, kind, protocol, _, address = _resolve(_wildcard_address(), port)
         bound = socket.socket(family, kind, protocol)
     except (socket.gaierror, UnicodeError) as error:
-        why = error.strerror if isinstance(error, socket.gaierror) else "not a valid host name"
-        raise OperatorError(f"{host!r} is not an address of this machine: {why}.") from error
+        reason = error.strerror if isinstance(error, socket.gaierror) else "not a valid host name"
+        raise OperatorError(f"{host!r} is not an address of this machine: {reason}.") from error
     try:
         bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         if address[0] == "::":
@@ -120,15 +120,15 @@ def _bound(host: str, port: int, option: str) -> socket.socket:
         bound.bind(address)
     except OSError as error:
         bound.close()
-        raise OperatorError(_why_not(host, port, option, error)) from error
+        raise OperatorError(_listen_error(host, port, option, error)) from error
     return bound
 
 
-def _look_up(host: str, port: int) -> "tuple[int, int, int, str, tuple[Any, ...]]":
+def _resolve(host: str, port: int) -> "tuple[int, int, int, str, tuple[Any, ...]]":
     return socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)[0]
 
 
-def _why_not(host: str, port: int, option: str, error: OSError) -> str:
+def _listen_error(host: str, port: int, option: str, error: OSError) -> str:
     match error.errno:
         case errno.EADDRINUSE:
             return f"Port {port} on {host} is in use by another program: stop it, or choose another port with {option}."

@@ -149,13 +149,13 @@ class Gateway:
             number = protocol.add_to(self._native, self.limits)
             self._listeners[number] = listener
             if self.peers is not None:
-                self.peers.greeted = partial(self._tell_of_peer, protocol, number)
+                self.peers.greeted = partial(self._register_peer, protocol, number)
         for number, listener in self._listeners.items():
             self._watch(listener.fileno(), lib.WATCH_LISTENER + number)
         self._watch(self.descriptors.fileno(), lib.WATCH_PYTHON_SOCKETS)
         self._watch(self.doorbell.fileno(), lib.WATCH_DOORBELL)
 
-    def _tell_of_peer(self, protocol: ClientProtocol, number: int, hello: "Hello") -> None:
+    def _register_peer(self, protocol: ClientProtocol, number: int, hello: "Hello") -> None:
         protocol.add_peer(self._native, number, hello.serves, hello.resp)
 
     @property
@@ -226,7 +226,7 @@ class Gateway:
     def _handle_reasons(self, reasons: int, now_ns: int) -> None:
         assert not reasons & lib.LOOP_MALFORMED, "logic wrote a slot that is not for the gateway"
         if reasons & lib.LOOP_BROKEN:
-            self._raise_what_broke()
+            self._raise_ring_error()
         if reasons & lib.LOOP_LINK and self.peers is not None:
             self.peers.handle_forwarders(now_ns)
         if reasons & lib.LOOP_SEND:
@@ -236,13 +236,13 @@ class Gateway:
         if now_ns >= self._tick_ns:
             self._tick(now_ns)
 
-    def _raise_what_broke(self) -> NoReturn:
+    def _raise_ring_error(self) -> NoReturn:
         """Repeat the calls that failed in C: in Python they raise an exception with the reason."""
         self.egress.peek()
         self.send.peek()
         self.ingress.claim(8)
         self.doorbell.disarm(rung=False)
-        raise AssertionError("a ring refused the gateway, and does so no more")
+        raise AssertionError("a ring failed in C, but not when the call was repeated")
 
     def close(self) -> None:
         """Close every socket."""
@@ -283,7 +283,7 @@ class Gateway:
     def _pass_to_peers(self, run: memoryview) -> int:
         """Give the first slot of the run to `peers`, and return its padded length."""
         kind, _, slot = next(slots.slots_of(run))
-        assert self.peers is not None, "a replica without peers has nothing to say to them"
+        assert self.peers is not None, "a replica without peers has nothing to send to them"
         if kind == slots.PEERS:
             self.peers.change(slots.unpack_peers(slot))
         else:
@@ -331,12 +331,12 @@ class Gateway:
         self._tick_ns = now_ns + TICK_NS
         lib.gateway_expire(self._native, now_ns)
         self.tokens.poll(self._native, now_ns)
-        if self.certificates is not None and self.certificates.look(now_ns):
-            self._use_new(self.certificates)
+        if self.certificates is not None and self.certificates.poll(now_ns):
+            self._use_certificates(self.certificates)
         if self.counters is not None:
             self._publish(self.counters)
 
-    def _use_new(self, certificates: "Certificates") -> None:
+    def _use_certificates(self, certificates: "Certificates") -> None:
         assert self._tls_clients is not None
         self._tls_clients.context = certificates.clients
         if self.peers is not None:

@@ -100,13 +100,13 @@ static void unlink_from(struct routes *routes, struct route *route)
 
 struct route *routes_bind(struct routes *routes, const uint8_t *session, uint32_t connection)
 {
-    struct route *found = routes_find(routes, session);
-    if (found) {
-        if (found->connection != connection) {
-            unlink_from(routes, found);
-            link_to(routes, (uint32_t)(found - routes->pool), connection);
+    struct route *existing = routes_find(routes, session);
+    if (existing) {
+        if (existing->connection != connection) {
+            unlink_from(routes, existing);
+            link_to(routes, (uint32_t)(existing - routes->pool), connection);
         }
-        return found;
+        return existing;
     }
     if (routes->count == routes->count_max)
         return NULL;

@@ -104,17 +104,17 @@ int gateway_wait(struct gateway *gateway, int timeout_ms)
         return -errno;
     for (int i = 0; i < count; i++) {
         uint64_t name = events[i].data.u64;
-        uint64_t what = name & ~SPECIAL;
+        uint64_t watched = name & ~SPECIAL;
         if (!(name & SPECIAL))
             note_edges(gateway, name, events[i].events);
-        else if (what < WATCH_LISTENER + PROTOCOLS_MAX)
-            gateway->report.listening |= UINT64_C(1) << (what - WATCH_LISTENER);
-        else if (what == WATCH_DOORBELL)
+        else if (watched < WATCH_LISTENER + PROTOCOLS_MAX)
+            gateway->report.listening |= UINT64_C(1) << (watched - WATCH_LISTENER);
+        else if (watched == WATCH_DOORBELL)
             gateway->report.doorbell = 1;
-        else if (what == WATCH_PYTHON_SOCKETS)
+        else if (watched == WATCH_PYTHON_SOCKETS)
             gateway->report.python_sockets = 1;
         else
-            gateway->report.links |= UINT64_C(1) << (what - WATCH_LINK);
+            gateway->report.links |= UINT64_C(1) << (watched - WATCH_LINK);
     }
     return count;
 }

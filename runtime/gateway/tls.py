@@ -75,19 +75,21 @@ def _context(protocol: int, files: TlsFiles) -> ssl.SSLContext:
     try:
         context.load_verify_locations(files.authority)
     except (OSError, ssl.SSLError) as error:
-        raise OperatorError(f"{files.authority} is not a CA certificate: {_why(error)}.") from error
+        raise OperatorError(
+            f"{files.authority} is not a CA certificate: {_reason(error)}."
+        ) from error
     try:
         # An empty password makes an encrypted key fail at once; without one, OpenSSL would ask for
         # it on a terminal.
         context.load_cert_chain(files.certificate, files.key, password="")
     except (OSError, ssl.SSLError) as error:
         raise OperatorError(
-            f"{files.certificate} and {files.key} are not a certificate with its unencrypted key: {_why(error)}."
+            f"{files.certificate} and {files.key} are not a certificate with its unencrypted key: {_reason(error)}."
         ) from error
     return context
 
 
-def _why(error: OSError) -> str:
+def _reason(error: OSError) -> str:
     if isinstance(error, ssl.SSLError):
         return (error.reason or "not PEM").lower().replace("_", " ")
     return error.strerror or str(error)
@@ -101,9 +103,9 @@ def require_security(addresses: Iterable[str], files: TlsFiles | None, *, insecu
     exposed = [address for address in addresses if not is_loopback(address)]
     if exposed and files is None and not insecure:
         raise OperatorError(
-            f"{exposed[0]} can be reached from other machines, and without certificates anybody there could read and "
-            "write: give --tls-certificate, --tls-key and --tls-authority, stay on loopback addresses, or say "
-            f"{INSECURE_FLAG}."
+            f"{exposed[0]} can be reached from other machines, and without certificates anybody "
+            "there could read and write: give --tls-certificate, --tls-key and --tls-authority, "
+            f"stay on loopback addresses, or pass {INSECURE_FLAG}."
         )
 
 
@@ -180,7 +182,7 @@ class TlsStream:
             self._incoming, self._outgoing, self.accepted, self.host if not self.accepted else None
         )
         if not self.accepted:
-            self._shake_hands()
+            self._handshake()
 
     def receive(self, data: bytes) -> bytes:
         """Decrypt what the socket received. Raises StreamBroken."""
@@ -190,7 +192,7 @@ class TlsStream:
                 raise StreamBroken("it does not speak TLS, and this replica speaks nothing else")
         self._incoming.write(data)
         if not self.ready:
-            self._shake_hands()
+            self._handshake()
         return self._read() if self.ready else b""
 
     def send(self, data: bytes) -> None:
@@ -211,12 +213,12 @@ class TlsStream:
         """The hosts that the other side's certificate names; IP addresses in their usual form."""
         if not self.ready:
             return None
-        found: set[str] = set()
+        names: set[str] = set()
         certificate = self._tls.getpeercert()
         for kind, name in (certificate or {}).get("subjectAltName", ()):  # pyright: ignore[reportUnknownVariableType]
             text = str(name)
-            found.add(str(ipaddress.ip_address(text)) if kind == "IP Address" else text)
-        return frozenset(found)
+            names.add(str(ipaddress.ip_address(text)) if kind == "IP Address" else text)
+        return frozenset(names)
 
     def end_s(self) -> int:
         """When the other side's certificate expires, in seconds since 1970."""
@@ -232,13 +234,13 @@ class TlsStream:
             except ssl.SSLError:
                 pass
 
-    def _shake_hands(self) -> None:
+    def _handshake(self) -> None:
         try:
             self._tls.do_handshake()
         except ssl.SSLWantReadError:
             return
         except ssl.SSLError as error:
-            raise StreamBroken(_clause(error)) from error
+            raise StreamBroken(_describe_failure(error)) from error
         self.ready = True
         if self._waiting:
             self._tls.write(self._waiting)
@@ -256,16 +258,16 @@ class TlsStream:
             self.ended = True
         except ssl.SSLError as error:
             self.ended = True
-            raise StreamBroken(_clause(error)) from error
+            raise StreamBroken(_describe_failure(error)) from error
         return b"".join(parts)
 
 
-def _clause(error: ssl.SSLError) -> str:
+def _describe_failure(error: ssl.SSLError) -> str:
     if isinstance(error, ssl.SSLCertVerificationError):
-        return f"it showed a certificate that is not accepted: {error.verify_message}"
+        return f"it presented a certificate that is not accepted: {error.verify_message}"
     reason = (error.reason or "unknown").lower().replace("_", " ")
     if "alert" in reason:
         return f"it did not accept this replica's certificate or TLS ({reason})"
     if "peer did not return a certificate" in reason:
-        return "it showed no certificate"
+        return "it presented no certificate"
     return f"TLS with it failed ({reason})"

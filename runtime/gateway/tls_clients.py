@@ -122,19 +122,19 @@ class TlsClients:
             except (BlockingIOError, ConnectionAbortedError, InterruptedError):
                 return False
             try:
-                plain, given = socket.socketpair()
+                plain, adopted = socket.socketpair()
             except OSError:
                 client.close()
                 raise
-            for sock in (client, plain, given):
+            for sock in (client, plain, adopted):
                 sock.setblocking(False)
             client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             client.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-            if lib.gateway_adopt(self.gateway, given.fileno(), now_ns) < 0:
-                for sock in (client, plain, given):
+            if lib.gateway_adopt(self.gateway, adopted.fileno(), now_ns) < 0:
+                for sock in (client, plain, adopted):
                     sock.close()
                 continue
-            given.detach()
+            adopted.detach()
             self._begin(TlsConnection(client, plain, TlsStream(self.context, accepted=True)))
         return True
 

@@ -20,7 +20,7 @@ from ..replica.clock import Clock
 from ..replica.durable_files import file_stamp
 from .tls import PeerContexts, StreamBroken, TlsFiles, TlsStream, client_context, peer_contexts
 
-LOOK_NS = 1_000_000_000
+POLL_NS = 1_000_000_000
 SETTLE_NS = 10_000_000_000
 """How long the files may be mismatched before that is reported."""
 DAY_S = 24 * 3600
@@ -33,30 +33,31 @@ class Validity:
 
     end_s: int
     """When it is no longer accepted, in seconds since 1970; 0 if it is not accepted now."""
-    why: str = ""
+    reason: str = ""
     """Why it is not accepted."""
 
 
 def _validity(server: ssl.SSLContext, client: ssl.SSLContext) -> Validity:
     """Check the server's certificate as clients and other replicas do."""
     client.check_hostname = False  # Any name will do, for this one connection.
-    here, there = TlsStream(server, accepted=True), TlsStream(client, accepted=False)
+    server_side, client_side = TlsStream(server, accepted=True), TlsStream(client, accepted=False)
     client.check_hostname = True
     try:
-        while not (here.ready and there.ready):
-            here.receive(there.outgoing())
-            there.receive(here.outgoing())
+        while not (server_side.ready and client_side.ready):
+            server_side.receive(client_side.outgoing())
+            client_side.receive(server_side.outgoing())
     except StreamBroken as broken:
         return Validity(0, str(broken).rpartition(": ")[2])
     authorities = [
-        int(ssl.cert_time_to_seconds(str(one["notAfter"]))) for one in client.get_ca_certs()
+        int(ssl.cert_time_to_seconds(str(authority["notAfter"])))
+        for authority in client.get_ca_certs()
     ]
-    return Validity(min(there.end_s(), max(authorities, default=there.end_s())))
+    return Validity(min(client_side.end_s(), max(authorities, default=client_side.end_s())))
 
 
 @define(eq=False)
 class Certificates:
-    """The contexts that new connections use. Call `look` several times a second."""
+    """The contexts that new connections use. Call `poll` several times a second."""
 
     files: TlsFiles
     report: Callable[[str], None]
@@ -66,26 +67,26 @@ class Certificates:
     valid: Validity = field(init=False)
     _seen: tuple[tuple[int, int, int], ...] = field(init=False)
     _next_ns: int = field(default=0, init=False)
-    _unfit_since_ns: int | None = field(default=None, init=False)
+    _mismatched_since_ns: int | None = field(default=None, init=False)
     _warned_s: float = field(default=0.0, init=False)
 
     def __attrs_post_init__(self) -> None:
         self._seen = self._stamps()
         self._read()
 
-    def look(self, now_ns: int) -> bool:
+    def poll(self, now_ns: int) -> bool:
         """Read changed files, and warn if it is time. Returns whether the contexts are new."""
         if now_ns < self._next_ns:
             return False
-        self._next_ns = now_ns + LOOK_NS
+        self._next_ns = now_ns + POLL_NS
         renewed, stamps = False, self._stamps()
         if stamps != self._seen:
             try:
                 self._read()
-                self._seen, self._unfit_since_ns, renewed = stamps, None, True
+                self._seen, self._mismatched_since_ns, renewed = stamps, None, True
                 self.report(f"The certificate in {self.files.certificate} was renewed.")
             except OperatorError as error:
-                self._wait_for_the_rest(str(error), stamps, now_ns)
+                self._wait_for_matching_files(str(error), stamps, now_ns)
         self._warn()
         return renewed
 
@@ -95,26 +96,26 @@ class Certificates:
         self.clients, self.peers = clients, peers
         self._warned_s = 0.0
 
-    def _wait_for_the_rest(
-        self, why: str, stamps: tuple[tuple[int, int, int], ...], now_ns: int
+    def _wait_for_matching_files(
+        self, reason: str, stamps: tuple[tuple[int, int, int], ...], now_ns: int
     ) -> None:
-        if self._unfit_since_ns is None:
-            self._unfit_since_ns = now_ns
-        elif now_ns - self._unfit_since_ns >= SETTLE_NS:
-            self._seen, self._unfit_since_ns = stamps, None  # Report once per change.
-            self.report(f"The new certificate is not used, and the old one stays: {why}")
+        if self._mismatched_since_ns is None:
+            self._mismatched_since_ns = now_ns
+        elif now_ns - self._mismatched_since_ns >= SETTLE_NS:
+            self._seen, self._mismatched_since_ns = stamps, None  # Report once per change.
+            self.report(f"The new certificate is not used, and the old one stays: {reason}")
 
     def _warn(self) -> None:
         now_s = self.clock.wall_ns() / 1e9
         if now_s - self._warned_s < DAY_S:
             return
-        sentence = announcement(self.valid.end_s, now_s)
-        if self.valid.why:
-            sentence = f"No client and no replica accepts the certificate: {self.valid.why}."
-        if sentence:
+        message = expiry_warning(self.valid.end_s, now_s)
+        if self.valid.reason:
+            message = f"No client and no replica accepts the certificate: {self.valid.reason}."
+        if message:
             self._warned_s = now_s
             self.report(
-                f"{sentence} Put a new one into {self.files.certificate}: no restart is needed."
+                f"{message} Put a new one into {self.files.certificate}: no restart is needed."
             )
 
     def _stamps(self) -> tuple[tuple[int, int, int], ...]:
@@ -124,7 +125,7 @@ class Certificates:
         )
 
 
-def announcement(end_s: int, now_s: float) -> str:
+def expiry_warning(end_s: int, now_s: float) -> str:
     """A warning if the certificate expires within WARN_DAYS, or else an empty string."""
     days = (end_s - now_s) / DAY_S
     if not end_s or days > WARN_DAYS:

@@ -73,7 +73,7 @@ def write_tokens(limits: "CData", tokens: Sequence[Token]) -> None:
 class Tokens:
     """The tokens of a running gateway."""
 
-    given: tuple[Token, ...]
+    fixed: tuple[Token, ...]
     """The tokens that do not come from the file."""
     from_file: tuple[Token, ...] = ()
     path: Path | None = None
@@ -92,7 +92,7 @@ class Tokens:
     @property
     def active(self) -> tuple[Token, ...]:
         """All tokens. If two share a secret, the later one, from the file, takes precedence."""
-        return *self.given, *self.from_file
+        return *self.fixed, *self.from_file
 
     def poll(self, gateway: "CData", now_ns: int) -> None:
         """Report the audited requests, and reload a changed file. Call it several times a second."""
@@ -120,19 +120,19 @@ class Tokens:
 
     def report_audited(self, gateway: "CData") -> None:
         """Collect and report the requests that authorization.c has recorded."""
-        noted = lib.gateway_report(gateway)
+        report = lib.gateway_report(gateway)
         records: list[dict[str, Any]] = []
-        for index in range(noted.audited):
-            request = noted.audit[index]
+        for index in range(report.audited):
+            request = report.audit[index]
             token, frame = (
                 self.active[int(request.token)],
                 ffi.buffer(request.frame, request.length),
             )
             who = {"token": token.name, "role": token.role, "permitted": bool(request.permitted)}
             records.append(who | {"request": describe(bytes(frame))})
-        if noted.unaudited:
-            records.append({"unrecorded": noted.unaudited})
-        noted.audited = noted.unaudited = 0
+        if report.unaudited:
+            records.append({"unrecorded": report.unaudited})
+        report.audited = report.unaudited = 0
         if records:
             self.report({"audit": records})
 

@@ -53,7 +53,7 @@ def _encode(text: str) -> str:
 def parse_url(text: str) -> Url:
     """Raises OperatorError."""
     scheme, _, rest = text.partition("://")
-    # The login ends at the first @ after which the rest makes sense.
+    # The login ends at the first @ after which the rest is a valid location.
     for end in (-1, *(match.start() for match in re.finditer("@", rest))):
         location = LOCATION.fullmatch(rest, end + 1)
         if location is None or (end < 0 and _is_cut_password(location)):

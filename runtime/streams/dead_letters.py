@@ -2,8 +2,8 @@
 
 The cluster remembers the position and reason of a source's last DEAD_LETTERS_MAX dead letters, and
 accepts no further message while that many are unstored (actors/machine/imports.py). So none is
-lost, whenever an importer dies. It also counts each retry in the step that runs it: a dead letter
-is retried once, and if it fails again it becomes a new one.
+lost, no matter when an importer dies. It also counts each retry in the step that runs it: a dead
+letter is retried once, and if it fails again it becomes a new one.
 """
 
 from collections.abc import Iterator, Mapping
@@ -154,11 +154,11 @@ class Retrier:
     async def _store(self, retried: Mapping[int, Letter]) -> SourceState:
         outage = self.cluster.outage_of(f"the importer of {self.name!r}")
         while unstored(state := await store(self.cluster, self.file, self.name, {}, retried)):
-            await outage.wait(ConnectionError("it has to store its last dead letters, so start it"))
+            await outage.wait(ConnectionError("it must store its last dead letters: start it"))
         return state
 
     def _missing(self, first: int, last: int) -> OperatorError:
         return OperatorError(
-            f"Dead letters {first} to {last} of {self.name!r} are not in {self.file.path}. Name the "
-            f"file of the importer that stored them, or do without them: --discard {last}."
+            f"Dead letters {first} to {last} of {self.name!r} are not in {self.file.path}. Name "
+            f"the file of the importer that stored them, or discard them: --discard {last}."
         )

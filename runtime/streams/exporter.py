@@ -53,7 +53,7 @@ class Exporter:
     """The sink is complete up to here."""
     _end: SinkEnd | None = field(default=None, init=False)
     _hold_position: Position = field(default=BEFORE_ALL, init=False)
-    _is_in_step: bool = field(default=False, init=False)
+    _is_synced: bool = field(default=False, init=False)
     """Whether `position` belongs to `_end`."""
 
     async def run(self) -> None:
@@ -62,7 +62,7 @@ class Exporter:
         try:
             await keep_open(self.sink, outage, lambda: self._export(outage), writing=True)
         except asyncio.CancelledError:
-            if self.written and self._is_in_step and self.position != self._hold_position:
+            if self.written and self._is_synced and self.position != self._hold_position:
                 with suppress(TimeoutError, OperatorError):
                     await asyncio.wait_for(self._move_hold(), STOP_S)
             raise
@@ -98,7 +98,7 @@ class Exporter:
             except OperatorError:
                 if not records:
                     raise
-                break  # The sink gets all before it, so that --after leaves out this one alone.
+                break  # Write all earlier events first, so that --after skips only this one.
             position = event.position
             if record is not None:
                 records.append(record)
@@ -115,15 +115,16 @@ class Exporter:
         return events
 
     async def _append(self, records: list[Record]) -> None:
-        """If the sink will never take one of the records, it gets all before that one."""
+        """If the sink rejects one of the records permanently, write all those before it."""
         try:
             self._end = await self.sink.append(records, self._end)
         except Unacceptable as refusal:
             if len(records) == 1:
                 position = position_text(records[0].position)
                 raise OperatorError(
-                    f"{self.sink.place} cannot take event {position}: {refusal}. It has all before "
-                    f"it. Change the sink or the --format, or leave the event out with --after {position}."
+                    f"{self.sink.place} cannot take event {position}: {refusal}. It has all "
+                    "earlier events. Change the sink or the --format, or leave the event out "
+                    f"with --after {position}."
                 ) from None
             await self._append(records[: len(records) // 2])
             await self._append(records[len(records) // 2 :])
@@ -133,14 +134,14 @@ class Exporter:
 
     async def _resume(self) -> None:
         """Find out where to resume, and move the hold there."""
-        self._is_in_step = False
+        self._is_synced = False
         overview = await self.cluster.query(ReadOverview())
         hold = overview.holds.get(self.hold_name)
         self._end = await self.sink.end()
         is_new = hold is None and self._end is None and self.after == BEFORE_ALL
         self.position = max(self.after, await self._position_of(hold))
         await self._move_hold(accept_gap=is_new or self.accept_gap)
-        self.accept_gap, self._is_in_step = False, True
+        self.accept_gap, self._is_synced = False, True
 
     async def _position_of(self, hold: Hold | None) -> Position:
         end = self._end
@@ -153,10 +154,14 @@ class Exporter:
             if hold is not None and (counted := await self._count_to(end, hold)) is not None:
                 return counted
             if self.after == BEFORE_ALL or (hold is not None and self.after < hold.position):
-                least = "" if hold is None else f" It had all up to {position_text(hold.position)}."
+                known = (
+                    ""
+                    if hold is None
+                    else f" It had all events up to {position_text(hold.position)}."
+                )
                 raise OperatorError(
-                    f"The last message of {self.sink.place} has expired, so it cannot tell how far it "
-                    f"is.{least} Name the last event that it has got, with --after."
+                    f"The last message of {self.sink.place} has expired, so its position is "
+                    f"unknown.{known} Name the last event that it received with --after."
                 )
             return self.after
         index, ordinal, number = end.position
@@ -193,7 +198,7 @@ class Exporter:
                         f"The last message of {self.sink.place} is gone. By its count of messages"
                     )
                     self.cluster.report(
-                        "info", f"{prefix} it has all up to {position_text(position)}."
+                        "info", f"{prefix} it has all events up to {position_text(position)}."
                     )
                     self._end = record.as_end(end.sequence)
                     return position
@@ -213,10 +218,10 @@ class Exporter:
     async def _gap(self) -> OperatorError:
         overview = await self.cluster.query(ReadOverview())
         hold, floor = overview.holds.get(self.hold_name), position_text(overview.floor)
-        why = f": its hold was dropped, since {hold.dropped}" if hold and hold.dropped else ""
+        cause = f": its hold was dropped, since {hold.dropped}" if hold and hold.dropped else ""
         return OperatorError(
             f"{self.sink.place} lacks the events after {position_text(self.position)}, and those "
-            f"up to {floor} are no longer kept{why}. Export them from a restored backup, or "
+            f"up to {floor} are no longer kept{cause}. Export them from a restored backup, or "
             "continue without them: --accept-gap."
         )
 

@@ -136,7 +136,7 @@ class Importer:
             )
 
     async def _fetch(self, positions: list[str]) -> dict[str, bytes | None]:
-        """The messages at these positions, which rise and are close to each other."""
+        """The messages at these positions, which are ascending and are close to each other."""
         data: dict[str, bytes | None] = dict.fromkeys(positions)
         if positions:
             reached = positions[0]
@@ -182,7 +182,10 @@ class Importer:
 
     async def _take(self, messages: list[Message], requests: list[ImportMessage]) -> None:
         """Send the requests until all are taken, or the cluster is at a position outside of them."""
-        if any(one.unreadable or (one.command and not self._has_checked_app) for one in requests):
+        if any(
+            request.unreadable or (request.command and not self._has_checked_app)
+            for request in requests
+        ):
             await dead_letters.check_app(self.cluster, self.read, self.name)
             self._has_checked_app = True
         data = {message.position: message.data for message in messages}

@@ -1,4 +1,4 @@
-"""A stream of NATS JetStream, as a sink and as a source.
+"""A NATS JetStream stream, as a sink and as a source.
 
 A batch is written atomically (NATS 2.12 and later), and its first message names the sequence that
 the stream must end with. Subjects are STREAM.ACTOR.MESSAGE; a header has the event's position and
@@ -195,7 +195,7 @@ class JetStream:
             except BadRequestError as error:
                 if error.err_code == NO_PEERS:
                     raise ConnectionError(error.description) from None
-                raise OperatorError(f"Cannot make {self.place}: {error.description}.") from None
+                raise OperatorError(f"Cannot create {self.place}: {error.description}.") from None
         if not info.config.allow_atomic or subjects not in (info.config.subjects or ()):
             raise OperatorError(
                 f"{self.place} has to allow atomic batches and to have the subjects {subjects}: "

@@ -75,12 +75,12 @@ class PullReader:
         messages: list[tuple[int, bytes]] = []
         for message in received:
             # $JS.ACK.[DOMAIN.ACCOUNT.]STREAM.CONSUMER.DELIVERIES.SEQUENCE.DELIVERY.TIME.PENDING
-            words = message.reply.split(".")
-            at = 5 if len(words) == 9 else 7
+            tokens = message.reply.split(".")
+            at = 5 if len(tokens) == 9 else 7
             self._delivered += 1
-            if int(words[at + 1]) != self._delivered:
+            if int(tokens[at + 1]) != self._delivered:
                 raise ConnectionError(LOST)
-            messages.append((int(words[at]), message.data))
+            messages.append((int(tokens[at]), message.data))
         return messages
 
     async def _request(self) -> None:
@@ -92,7 +92,7 @@ class PullReader:
         await self._client.publish(subject, request.encode(), f"{self._inbox}.{self._pulls}")
 
     async def check(self) -> None:
-        """Raise ConnectionError unless all that the consumer has delivered has arrived."""
+        """Raise ConnectionError unless everything that the consumer has delivered has arrived."""
         delivered = (await self._jetstream.consumer_info(self._stream, self._name)).delivered
         if delivered and delivered.consumer_seq != self._delivered + len(self._received):
             raise ConnectionError(LOST)

@@ -123,12 +123,14 @@ class JsonLines:
         """Find the last whole line, and remove what follows it."""
         size = self._file.seek(0, os.SEEK_END)
         tail = os.pread(self._file.fileno(), 2 * LINE_BYTES_MAX, max(0, size - 2 * LINE_BYTES_MAX))
-        whole, _, torn = tail.rpartition(b"\n")
+        complete, _, torn = tail.rpartition(b"\n")
         try:
             # After a power failure, the part that was not synced may be zeros.
             if not LINE_START.startswith(torn.rstrip(b"\0")[: len(LINE_START)]):
                 raise ValueError
-            self._end = _end_of(whole.rstrip().rpartition(b"\n")[2]) if len(torn) < size else None
+            self._end = (
+                _end_of(complete.rstrip().rpartition(b"\n")[2]) if len(torn) < size else None
+            )
         except ValueError:
             raise OperatorError(
                 f"{self.place} ends with a line that no exporter has written: name another file."

@@ -1,4 +1,4 @@
-"""A table of PostgreSQL, as a sink: one row for each event, with its position as the primary key.
+"""A PostgreSQL table, as a sink: one row for each event, with its position as the primary key.
 
 A batch is one transaction, which takes a lock among exporters, checks the last row, and copies.
 Readers never wait. PostgreSQL keeps no NUL in text or JSON, so each is written as U+FFFD.
@@ -107,11 +107,13 @@ class Table:
                     for record in records:
                         await copy.write_row(_row(record))
         except psycopg.Error as error:
-            why = error.diag.message_primary
+            reason = error.diag.message_primary
             if (error.sqlstate or "").startswith(RECORD_ERRORS):
-                raise Unacceptable(why) from None
+                raise Unacceptable(reason) from None
             if (error.sqlstate or "").startswith("42") and error.sqlstate != UNDEFINED_TABLE:
-                raise OperatorError(f"Cannot write to {self.place}: {why}. Correct that.") from None
+                raise OperatorError(
+                    f"Cannot write to {self.place}: {reason}. Correct that."
+                ) from None
             raise
         return records[-1].as_end()
 
@@ -127,6 +129,6 @@ class Table:
 def _row(record: Record) -> tuple[object, ...]:
     key = record.key
     key = base64.b64encode(key).decode() if isinstance(key, bytes) else str(key)
-    fields = ESCAPE.sub(lambda found: found[0].replace(b"0000", b"fffd"), record.value).decode()
+    fields = ESCAPE.sub(lambda match: match[0].replace(b"0000", b"fffd"), record.value).decode()
     key = key.replace("\0", "\ufffd")
     return *record.position, record.time_ns, record.actor, key, record.message, fields

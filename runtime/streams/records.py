@@ -76,11 +76,11 @@ class Record(NamedTuple):
     key: Key
     message: str
     value: bytes
-    """JSON: the fields, or what the user's format has made."""
+    """JSON: the fields, or what the user's format returned."""
     line: bytes
     """JSON: all of the above."""
     payload: bytes
-    """What a message broker carries: the line, or exactly what the user's format has made."""
+    """What a message broker carries: the line, or exactly what the user's format returned."""
 
     def as_end(self, sequence: int = 0) -> SinkEnd:
         """The end of a sink whose last record is this one."""
@@ -125,14 +125,14 @@ class EventRecords:
             value = _fields_json(decode_untyped(body))
         else:
             message = app.decode(id, body, version)
-            made = self.format(
+            formatted = self.format(
                 Event(position, time_ns, actor_type, key, message, id, body, version)
             )
-            if made is None:
+            if formatted is None:
                 return None
-            payload = value = json_values.encode_json(made)
-            if isinstance(made, bytes | str):
-                payload = made if isinstance(made, bytes) else made.encode()
+            payload = value = json_values.encode_json(formatted)
+            if isinstance(formatted, bytes | str):
+                payload = formatted if isinstance(formatted, bytes) else formatted.encode()
         actor, name = app.actor_types[actor_type].cls.__name__, app.messages[id].__name__
         line = encode_json(
             {
@@ -179,7 +179,7 @@ class _Incoming(msgspec.Struct, forbid_unknown_fields=True):
     sender: str = ""
     post: Post | None = None
     version: int | None = None
-    # What an exported event has besides.
+    # The other fields of an exported event.
     position: str = ""
     time_ns: int = 0
     actor: str = ""
@@ -280,29 +280,29 @@ def _field_names(cls: type) -> frozenset[str] | None:
     if attrs.has(cls):
         return frozenset(attrs.fields_dict(cls))
     if dataclasses.is_dataclass(cls):
-        return frozenset(one.name for one in dataclasses.fields(cls))
+        return frozenset(field.name for field in dataclasses.fields(cls))
     return None
 
 
-def _refuse_unknown(cls: type, given: dict[str, Any], path: str) -> None:
+def _refuse_unknown(cls: type, source: dict[str, Any], path: str) -> None:
     """Reject fields that the class lacks. msgspec ignores them, but the sender meant something."""
     names = _field_names(cls)
-    if names is not None and not names.issuperset(given):
-        raise ValueError(f"{path} has no field {min(given.keys() - names)}")
+    if names is not None and not names.issuperset(source):
+        raise ValueError(f"{path} has no field {min(source.keys() - names)}")
 
 
-def _refuse_unknown_within(value: Any, given: Any, path: str) -> None:
+def _refuse_unknown_within(value: Any, source: Any, path: str) -> None:
     """Check the objects within a decoded value against the JSON that it was decoded from."""
     parts: Iterable[tuple[Any, Any, Any]] = ()
-    cls, is_object = value.__class__, given.__class__ is dict
+    cls, is_object = value.__class__, source.__class__ is dict
     if is_object and _field_names(cls) is not None:
-        fields = {name: item for name, item in given.items() if name != TAG or not tag_of(cls)}
+        fields = {name: item for name, item in source.items() if name != TAG or not tag_of(cls)}
         _refuse_unknown(cls, fields, path)
         parts = ((name, getattr(value, name), item) for name, item in fields.items())
     elif is_object and hasattr(value, "values"):
-        parts = zip(given, value.values(), given.values(), strict=False)
+        parts = zip(source, value.values(), source.values(), strict=False)
     elif not is_object and issubclass(cls, list | tuple | set | frozenset):
-        parts = zip(count(), value, given, strict=False)
+        parts = zip(count(), value, source, strict=False)
     for name, part, item in parts:
         if item.__class__ in NESTING:
             _refuse_unknown_within(part, item, f"{path}.{name}")

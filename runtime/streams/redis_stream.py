@@ -1,4 +1,4 @@
-"""A stream of Redis 7, as a sink and as a source.
+"""A Redis 7 stream, as a sink and as a source.
 
 The id of an entry is the event's position: INDEX-(ORDINAL * 2**32 + NUMBER). A script writes a batch,
 if the stream's last id is the expected one. The message is the entry's field `data`. To an importer,
@@ -34,9 +34,9 @@ from .stream import (
 APPEND = """
 local last = '0-0'
 if redis.call('EXISTS', KEYS[1]) == 1 then
-    local facts = redis.call('XINFO', 'STREAM', KEYS[1])
-    for at = 1, #facts, 2 do
-        if facts[at] == 'last-generated-id' then last = facts[at + 1] end
+    local info = redis.call('XINFO', 'STREAM', KEYS[1])
+    for at = 1, #info, 2 do
+        if info[at] == 'last-generated-id' then last = info[at + 1] end
     end
 end
 if last ~= ARGV[1] then return 0 end
@@ -145,16 +145,16 @@ class RedisStream:
 
     async def read(self, *, to_end: bool) -> list[Message]:
         after = self._after or "0-0"
-        together = self._redis.pipeline(transaction=True).xinfo_stream(self._key)
-        together.xrange(self._key, "-", after, 1).xrange(self._key, f"({after}", "+", BATCH_MAX)
-        info, earlier, entries = await together.execute()
+        pipeline = self._redis.pipeline(transaction=True).xinfo_stream(self._key)
+        pipeline.xrange(self._key, "-", after, 1).xrange(self._key, f"({after}", "+", BATCH_MAX)
+        info, earlier, entries = await pipeline.execute()
         last = info["last-generated-id"].decode()
         deleted = info.get("max-deleted-entry-id", b"0-0").decode()
         # Redis 6 does not count, so there any trimming beyond the position may be a loss.
         added = info.get("entries-added", self._ordinal + info["length"] + 1)
         ids: list[str] = [id.decode() for id, _ in entries]
         gaps: set[int] = set()
-        if not earlier:  # All that the stream lacks came before its first entry.
+        if not earlier:  # Everything that the stream lacks came before its first entry.
             trimmed = added - info["length"]
             gaps |= {0} if self._after and trimmed > self._ordinal else set()
             ordinal = trimmed

@@ -125,7 +125,7 @@ def stream_at(address: str, name: str, *, readable: bool = False) -> Any:
             "Write the server as a URL that begins with nats://, redis:// or postgresql://."
         )
     if re.fullmatch(r"[\w.-]+:\d+", address):
-        raise OperatorError(f"Say what kind of server {address} is, as in nats://{address}.")
+        raise OperatorError(f"Specify what kind of server {address} is, as in nats://{address}.")
     scheme = address.partition("://")[0] if "://" in address else "file"
     kind = KINDS.get(scheme)
     if kind is None:
@@ -148,11 +148,11 @@ def stream_at(address: str, name: str, *, readable: bool = False) -> Any:
 
 def short_name(text: str) -> str:
     """A string as the name of a hold or a source. A long one becomes a checksum and its end."""
-    whole = text.encode(errors="backslashreplace")
-    if len(whole) <= STREAM_NAME_BYTES_MAX:
-        return whole.decode()
-    head = f"{crc32(whole):08x}..."
-    return head + whole[len(head) - STREAM_NAME_BYTES_MAX :].decode(errors="ignore")
+    encoded = text.encode(errors="backslashreplace")
+    if len(encoded) <= STREAM_NAME_BYTES_MAX:
+        return encoded.decode()
+    head = f"{crc32(encoded):08x}..."
+    return head + encoded[len(head) - STREAM_NAME_BYTES_MAX :].decode(errors="ignore")
 
 
 async def keep_open(

@@ -227,7 +227,7 @@ def _peers(
     descriptors: "PythonSockets",
 ) -> "Peers | None":
     """Return the connections to the other replicas, or None without a peer address."""
-    from ..gateway.listeners import listen, listening_place
+    from ..gateway.listeners import listen, listen_address
     from ..gateway.peers.handshake import NAMES_FOLLOW, RAFT_LINK, Hello
     from ..gateway.peers.links import Peers
     from ..replica.host_address import address_text, host_of, is_numeric, is_unspecified
@@ -260,7 +260,7 @@ def _peers(
     )
     return Peers(
         own,
-        listen(*listening_place(config.peer_address), "--peer-address"),
+        listen(*listen_address(config.peer_address), "--peer-address"),
         attachment.producers["receive"],
         attachment.producers["bulk_receive"],
         attachment.consumers["bulk_send"],

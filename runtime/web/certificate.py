@@ -14,7 +14,7 @@ from pathlib import Path
 from attrs import define, field
 
 from ..errors import OperatorError
-from ..gateway.tls_renewal import LOOK_NS, file_stamp
+from ..gateway.tls_renewal import POLL_NS, file_stamp
 
 
 @define(eq=False)
@@ -37,7 +37,7 @@ class Certificate:
     async def follow(self) -> None:
         """Read the files whenever they have changed, until cancelled."""
         while True:
-            await asyncio.sleep(LOOK_NS / 1e9)
+            await asyncio.sleep(POLL_NS / 1e9)
             if (stamps := self._stamps()) == self._seen:
                 continue
             self._seen = stamps

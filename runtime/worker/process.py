@@ -71,7 +71,7 @@ class Worker:
         }
         self._slots = Slots(self.concurrency, {}, self.concurrency_per_host)
 
-    async def _number(self) -> None:
+    async def _refresh_ids(self) -> None:
         """Run the effects that the log has an id for. Attempts that have begun keep theirs."""
         await self._ids.refresh(self.cluster)
         app = self.app = self._ids.app
@@ -104,11 +104,11 @@ class Worker:
             raise
 
     async def _lease_effects(self) -> None:
-        poll, slots, number_s = Poll(), self._slots, time.monotonic()
+        poll, slots, refresh_s = Poll(), self._slots, time.monotonic()
         while True:
-            if time.monotonic() >= number_s:
-                await self._number()
-                number_s = time.monotonic() + IDS_S
+            if time.monotonic() >= refresh_s:
+                await self._refresh_ids()
+                refresh_s = time.monotonic() + IDS_S
             self._collect()
             if not self.functions:
                 await poll.wait(found_work=False)
@@ -154,7 +154,7 @@ class Worker:
         self.finished += done.changed
         if not done.changed:
             cls = self.app.messages.get(outcome.message_id, type(None))
-            warning = f"{self._name(pending)} had ended when its {cls.__name__} came."
+            warning = f"{self._name(pending)} had already ended when its {cls.__name__} arrived."
             self.cluster.report("warning", warning)
 
     async def _outcome(self, pending: PendingEffect) -> Outcome:
@@ -174,24 +174,24 @@ class Worker:
         return outcome
 
     async def _fail(self, pending: PendingEffect, error: BaseException) -> None:
-        why, permanent = redact(describe_error(error)), isinstance(error, PermanentError)
+        reason, permanent = redact(describe_error(error)), isinstance(error, PermanentError)
         how = "permanently in" if permanent else "in"
         line = self._line_of(pending, error)
-        warning = f"{self._name(pending)} failed {how} attempt {pending.attempts}: {why}{line}"
+        warning = f"{self._name(pending)} failed {how} attempt {pending.attempts}: {reason}{line}"
         self.cluster.report("warning", warning)
         retry = options_of(self.app.messages[pending.message_id]).retry
         pause_ns = retry.pause_ns(pending.attempts) * random.uniform(1 - JITTER, 1)
         if isinstance(error, RetryAfter):
             pause_ns = max(pause_ns, error.seconds * SECOND_NS * random.uniform(1, 1 + JITTER))
         await self.cluster.ask(
-            FailEffect(pending.key, pending.attempts, shortened(why), round(pause_ns), permanent)
+            FailEffect(pending.key, pending.attempts, shortened(reason), round(pause_ns), permanent)
         )
 
     def _name(self, pending: PendingEffect) -> str:
         return f"{self.app.messages[pending.message_id].__name__} {pending.key}"
 
     def _line_of(self, pending: PendingEffect, error: BaseException) -> str:
-        """The last line of the function's own file through which the error came."""
+        """The last line of the function's own file that the error passed through."""
         code = getattr(self.functions[pending.message_id], "__code__", None)
         for frame in reversed(traceback.extract_tb(error.__traceback__)):
             if code is not None and frame.filename == code.co_filename:

@@ -16,7 +16,7 @@ from ...actors.protocol.system_requests import ReadyGroup
 SAME_EFFECT_MAX = 2
 """Attempts of one effect at a time, so that one whose thread always hangs cannot take all slots."""
 FULL_HOSTS_MAX = 400
-"""The most that fit in a request."""
+"""The maximum that fits in a request."""
 
 
 class Slot(NamedTuple):
@@ -65,7 +65,7 @@ class Slots:
                     yield slot
 
     def release(self, slot: Slot) -> None:
-        """The attempt has ended, or another worker has got it."""
+        """The attempt has ended, or another worker has leased it."""
         self._count(slot, -1)
 
     def _free_for(self, id: int) -> int:

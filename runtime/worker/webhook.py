@@ -48,9 +48,9 @@ class WebhookSender:
         try:
             self.client.cookies.clear()
             if response.is_server_error or response.status_code in TRY_AGAIN:
-                why = f"{response.url.host} answered {response.status_code}"
+                reason = f"{response.url.host} answered {response.status_code}"
                 seconds = _retry_after_s(response.headers.get("Retry-After", ""))
-                raise RetryAfter(seconds, why) if seconds > 0 else ConnectionError(why)
+                raise RetryAfter(seconds, reason) if seconds > 0 else ConnectionError(reason)
             content = b""
             async for part in response.aiter_raw():
                 content += part

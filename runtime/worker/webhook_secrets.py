@@ -28,7 +28,8 @@ Receiver = tuple[str, str, int | None, str]
 def signing_keys(text: str, where: str = SECRET_VARIABLE) -> Keys:
     """The keys of secrets that are separated by spaces. A secret is base64, with or without `whsec_`.
 
-    A text without any prefix is also a key as it stands, since earlier releases signed with that.
+    A string without any prefix is also used as a key verbatim, since earlier releases signed with
+    that.
     """
     keys: list[bytes] = []
     for secret in text.split():
@@ -81,16 +82,16 @@ class Secrets:
         except OSError as error:
             raise OperatorError(f"Cannot read {self.path}: {error.strerror}.") from None
         for number, line in enumerate(lines, 1):
-            if not (words := f" {line}".partition(" #")[0].split()):
+            if not (parts := f" {line}".partition(" #")[0].split()):
                 continue
             where = f"{self.path}, line {number}"
             try:
-                url = httpx.URL(words[0])
+                url = httpx.URL(parts[0])
             except httpx.InvalidURL:
                 url = httpx.URL()
-            if not url.host or url.query or len(words) < 2:
+            if not url.host or url.query or len(parts) < 2:
                 raise OperatorError(f"{where}: write a URL without a query, and then its secrets.")
-            receivers[_receiver(url)] = signing_keys(" ".join(words[1:]), where)
+            receivers[_receiver(url)] = signing_keys(" ".join(parts[1:]), where)
         self._receivers = receivers
 
 

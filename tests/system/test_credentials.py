@@ -30,7 +30,7 @@ from leftfold.runtime.client.credentials import Credentials
 from leftfold.runtime.client.errors import Disconnected
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.gateway.tls import TlsFiles, client_context
-from leftfold.runtime.gateway.tls_renewal import announcement
+from leftfold.runtime.gateway.tls_renewal import expiry_warning
 from leftfold.runtime.protocol.slots import CONTROL_STATUS
 from leftfold.tools.cli import call
 from leftfold.tools.replicas.find_leader import ask
@@ -104,8 +104,8 @@ def test_the_asyncio_client_uses_tls_and_its_token(
 @pytest.mark.parametrize(
     ("who", "token", "words"),
     [
-        ("ours", "", "wants a token"),
-        ("ours", "open says me", "wants a token"),
+        ("ours", "", "requires a valid token"),
+        ("ours", "open says me", "requires a valid token"),
         ("theirs", TOKEN, "its certificate is not accepted"),
     ],
 )
@@ -179,7 +179,7 @@ def test_status_asks_a_member_by_the_name_in_its_certificate_and_announces_its_e
     directory, peer = tmp_path / "data", f"localhost:{free_ports('127.0.0.1', 1)[0]}"
     with replica(directory, host="localhost", peer_address=peer, **files) as running:
         wait_until(lambda: figure(directory, "gateway", "certificate_end_s") == end_s, "the metric")
-        announced = announcement(end_s, time.time())
+        announced = expiry_warning(end_s, time.time())
         wait_until(lambda: announced in running.output(), "the warning")
         call(["status", str(directory)])
         without = capsys.readouterr().out
@@ -208,7 +208,7 @@ def test_operators_can_inspect_and_extend_a_cluster_with_tls_and_a_token(
         with pytest.raises(OperatorError, match=r"does not answer|closed the connection"):
             ask(running.serves[1], CONTROL_STATUS)
         monkeypatch.setenv("LEFTFOLD_TLS_AUTHORITY", str(authority.certificate))
-        with pytest.raises(OperatorError, match="wants a token"):
+        with pytest.raises(OperatorError, match="requires a valid token"):
             ask(running.serves[1], CONTROL_STATUS)
         monkeypatch.setenv("LEFTFOLD_TOKEN", TOKEN)
         assert ask(running.serves[1], CONTROL_STATUS)["id"] == 1

@@ -19,7 +19,7 @@ from rich.text import Text
 
 from ...actors.protocol.system_requests import ReadOverview
 from ...runtime.errors import OperatorError
-from ...runtime.gateway.tls_renewal import announcement
+from ...runtime.gateway.tls_renewal import expiry_warning
 from ...runtime.logic.failure_reports import failure_lines
 from ...runtime.logic.quarantine_reports import quarantine_lines
 from ...runtime.protocol.slots import CONTROL_MEMBERS, CONTROL_STATUS
@@ -254,7 +254,7 @@ def _headline(report: dict[str, Any]) -> Text:
         other = other_offer(report)
         offers = f"; this replica offers build {other}" if other else ""
         lines.append(f"build {report['build']} of the app is active{offers}")
-    expiry = announcement(report["certificate_end_s"] or 0, time.time())
+    expiry = expiry_warning(report["certificate_end_s"] or 0, time.time())
     if expiry:
         lines.append(expiry)
     if report["unanswered"]:

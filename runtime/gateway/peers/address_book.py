@@ -46,6 +46,6 @@ class AddressBook:
 
     def choose(self, replica: int, attempts: int) -> tuple[str, int]:
         """The address to try after `attempts` attempts, and how often it has been tried."""
-        known = dict.fromkeys((self.others[replica], self.hints.get(replica, "")))
-        known.pop("", None)
-        return [*known][attempts % len(known)], attempts // len(known)
+        candidates = dict.fromkeys((self.others[replica], self.hints.get(replica, "")))
+        candidates.pop("", None)
+        return [*candidates][attempts % len(candidates)], attempts // len(candidates)

@@ -19,7 +19,7 @@ from .handshake import Hello, object_to
 
 STRANGERS_MAX = 8
 INSTANCES_KEPT = 16
-RETURNS_TOLD = 3
+RETURNS_REPORTED = 3
 """A displaced instance is reported once it has sent this many HELLOs.
 
 Fewer than that may just have been left unread in a socket when its gateway exited.
@@ -89,8 +89,8 @@ class Authorization:
 
     def is_quiet(self, hello: Hello) -> bool:
         """Whether this HELLO may have been left in a socket by a gateway that has exited."""
-        returns = self._displaced.get(hello.source, {}).get(hello.instance, RETURNS_TOLD)
-        return returns < RETURNS_TOLD
+        returns = self._displaced.get(hello.source, {}).get(hello.instance, RETURNS_REPORTED)
+        return returns < RETURNS_REPORTED
 
 
 def has_right_of_way(dialled: Link, own: Hello, caller: Hello) -> bool:
@@ -109,5 +109,5 @@ def is_named(host: str, names: Collection[str]) -> bool:
     if is_numeric(host):
         return str(ipaddress.ip_address(host)) in names
     host = host.lower().removesuffix(".")
-    known = {name.lower() for name in names}
-    return host in known or f"*.{host.partition('.')[2]}" in known
+    lowered = {name.lower() for name in names}
+    return host in lowered or f"*.{host.partition('.')[2]}" in lowered

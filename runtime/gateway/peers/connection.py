@@ -105,7 +105,7 @@ class Link:
 
     def resend(self, rest: bytes) -> None:
         """Send the rest of a frame that C has begun to send, before everything in the queue."""
-        assert self._sent == len(self._wire), "somebody sent while another had begun a frame"
+        assert self._sent == len(self._wire), "a frame was sent while another was half sent"
         self._wire, self._sent = rest, 0
 
     def receive(self, bytes_max: int) -> int:
@@ -140,14 +140,14 @@ class Link:
 
     def _fill(self) -> None:
         if self.stream.ready:
-            taken: list[bytes] = []
+            frames: list[bytes] = []
             size = 0
             while self._queue and size < WIRE_BYTES:
-                taken.append(self._queue.popleft())
-                size += len(taken[-1])
+                frames.append(self._queue.popleft())
+                size += len(frames[-1])
             self.queued_bytes -= size
-            if taken:
-                self.stream.send(b"".join(taken))
+            if frames:
+                self.stream.send(b"".join(frames))
         self._wire, self._sent = self.stream.outgoing(), 0
 
     def wanted_events(self, *, flushed: bool) -> int:

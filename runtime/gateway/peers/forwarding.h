@@ -1,7 +1,7 @@
 /* forwarding: the fast path of a message link between two replicas, in C.
  *
- * A forwarder passes ordinary messages straight from the socket to the ring `receive`, and from the
- * ring `send` to the socket. Bulk links have no forwarder.
+ * A forwarder passes common-case messages straight from the socket to the ring `receive`, and from the ring `send` to
+ * the socket. Bulk links have no forwarder.
  *
  * The link belongs to Python (links.py), which connects, handshakes, validates, handles TLS and
  * closes it. Once a link without TLS is OPEN, Python attaches a forwarder. The forwarder falls back

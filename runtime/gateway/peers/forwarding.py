@@ -45,21 +45,21 @@ class Forwarding:
         Python keeps sending until its queue for this link is empty.
         """
         free = (at for at in range(lib.LOOP_LINKS_MAX) if at not in self._links)
-        place = next(free, None)
-        if place is None or not isinstance(link.stream, PlainStream):
+        index = next(free, None)
+        if index is None or not isinstance(link.stream, PlainStream):
             return
-        made = lib.forwarder_new(self.receive.slot_bytes_max, self.read_bytes_max)
-        if made == ffi.NULL:
+        allocated = lib.forwarder_new(self.receive.slot_bytes_max, self.read_bytes_max)
+        if allocated == ffi.NULL:
             return
-        if lib.gateway_watch(self.gateway, link.fileno(), lib.WATCH_LINK + place) < 0:
-            lib.forwarder_free(made)
+        if lib.gateway_watch(self.gateway, link.fileno(), lib.WATCH_LINK + index) < 0:
+            lib.forwarder_free(allocated)
             return
-        forwarder = ffi.gc(made, lib.forwarder_free)
+        forwarder = ffi.gc(allocated, lib.forwarder_free)
         forwarder.fd, forwarder.peer, forwarder.own = link.fileno(), link.peer, self.replica
         forwarder.python_sends = 1
         link.forwarder = forwarder
-        self._links[place] = link
-        self.loop.forwarders[place] = forwarder
+        self._links[index] = link
+        self.loop.forwarders[index] = forwarder
         self.give_back(link)
 
     def detach(self, link: Link) -> None:
@@ -67,9 +67,9 @@ class Forwarding:
         if link.forwarder is None:
             return
         self.take(link)
-        place = next(at for at, found in self._links.items() if found is link)
-        self.loop.forwarders[place] = ffi.NULL
-        del self._links[place]
+        index = next(at for at, attached in self._links.items() if attached is link)
+        self.loop.forwarders[index] = ffi.NULL
+        del self._links[index]
         lib.gateway_unwatch(self.gateway, link.fileno())
         self.messages_in += link.forwarder.messages_in
         self.messages_out += link.forwarder.messages_out

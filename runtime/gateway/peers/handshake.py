@@ -107,8 +107,8 @@ class Hello:
     def encode(self) -> bytes:
         """Encode HELLO, and NAMES if `names_follow`."""
         build = Build.read(self.build).first_text(self.python)
-        texts = [text.encode()[:TEXT_BYTES_MAX] for text in (self.address, self.serves, build)]
-        length = _HELLO.size + sum(map(len, texts))
+        strings = [text.encode()[:TEXT_BYTES_MAX] for text in (self.address, self.serves, build)]
+        length = _HELLO.size + sum(map(len, strings))
         head = _HELLO.pack(
             length,
             slots.PEER,
@@ -121,10 +121,10 @@ class Hello:
             self.source,
             self.target,
             self.instance,
-            *map(len, texts),
+            *map(len, strings),
             0,
         )
-        frame = head + b"".join(texts) + bytes(-length % 8)
+        frame = head + b"".join(strings) + bytes(-length % 8)
         if not self.names_follow:
             return frame
         founders = f"\n{FOUNDERS}{self.founders}" if self.founders else ""
@@ -182,14 +182,14 @@ def read_hello(data: bytes | bytearray) -> tuple[Hello, int] | None:
         return None
     length, kind, tag = slots.HEADER.unpack_from(data, end)
     if (kind, tag) != (slots.PEER, NAMES) or not slots.HEADER_BYTES < length <= NAMES_BYTES_MAX:
-        raise NotAPeer("it sent a greeting that makes no sense")
+        raise NotAPeer("it sent a greeting that is malformed")
     if len(data) < end + slots.padded(length):
         return None
     lines = [*map(read_text, data[end + slots.HEADER_BYTES : end + length].split(b"\n"))]
     founders = lines.pop().removeprefix(FOUNDERS) if lines[-1].startswith(FOUNDERS) else ""
     resp = lines.pop().removeprefix(RESP_LINE) if lines[-1].startswith(RESP_LINE) else ""
     offer = BuildOffer.read("\n".join(lines))
-    found = evolve(
+    complete = evolve(
         hello,
         build=offer.build.text,
         rules=offer.rules,
@@ -197,24 +197,24 @@ def read_hello(data: bytes | bytearray) -> tuple[Hello, int] | None:
         founders=founders,
         resp=resp,
     )
-    return found, end + slots.padded(length)
+    return complete, end + slots.padded(length)
 
 
 def _read(frame: bytes) -> Hello:
     fields = _HELLO.unpack_from(frame)
     link, major, minor, cluster_id, source, target, instance = fields[5:12]
-    texts: list[str] = []
+    strings: list[str] = []
     at = _HELLO.size
     for size in fields[12:15]:
-        texts.append(read_text(frame[at : at + size]))
+        strings.append(read_text(frame[at : at + size]))
         at += size
     if at != len(frame) or link not in LINKS or not source or fields[15]:
-        raise NotAPeer("it sent a greeting that makes no sense")
-    address, serves, build = texts
+        raise NotAPeer("it sent a greeting that is malformed")
+    address, serves, build = strings
     try:
         host_and_port(address)
     except OperatorError:
-        raise NotAPeer(f"it gives {address!r} as its address, which is none") from None
+        raise NotAPeer(f"it gives {address!r} as its address, which is not valid") from None
     return Hello(
         cluster_id=cluster_id,
         source=source,
@@ -231,12 +231,12 @@ def _read(frame: bytes) -> Hello:
 def read_text(data: bytes | bytearray) -> str:
     """Decode text from another replica so that it can be shown on one line."""
     text = bytes(data).decode(errors="replace")
-    return "".join(letter if letter.isprintable() else "?" for letter in text)
+    return "".join(character if character.isprintable() else "?" for character in text)
 
 
-def refusal(sentence: str) -> bytes:
+def refusal(reason: str) -> bytes:
     """Encode a REFUSED frame."""
-    return _text_frame(REFUSED, sentence, REFUSAL_BYTES_MAX)
+    return _text_frame(REFUSED, reason, REFUSAL_BYTES_MAX)
 
 
 def _text_frame(tag: int, message: str, bytes_max: int) -> bytes:
@@ -247,20 +247,21 @@ def _text_frame(tag: int, message: str, bytes_max: int) -> bytes:
 
 def python_expected(clause: str) -> tuple[int, int] | None:
     """The Python version that a first-release replica expects, if that is why it refused."""
-    found = PYTHON_REFUSED.match(clause)
-    return None if found is None else (int(found[1]), int(found[2]))
+    match = PYTHON_REFUSED.match(clause)
+    return None if match is None else (int(match[1]), int(match[2]))
 
 
 def difference(own: Hello, hello: Hello) -> str:
     """A message naming each difference between two lists of initial members, or empty."""
-    here, there = own.founders.split(), hello.founders.split()
-    if not here or not there or here == there:
+    ours, theirs = own.founders.split(), hello.founders.split()
+    if not ours or not theirs or ours == theirs:
         return ""
-    parts = [f"only there {one}" for one in there if one not in here]
-    parts += [f"only here {one}" for one in here if one not in there]
+    parts = [f"only there {member}" for member in theirs if member not in ours]
+    parts += [f"only here {member}" for member in ours if member not in theirs]
     return (
-        f"Replica {hello.source} at {hello.address} was given another list of members than replica {own.source}: "
-        f"{', '.join(parts)}. Start the one that is wrong again with the right --member for each: no cluster begins before."
+        f"Replica {hello.source} at {hello.address} was given another list of members than "
+        f"replica {own.source}: {', '.join(parts)}. Restart the one that is wrong with the "
+        "correct --member for each member: the cluster cannot start until then."
     )
 
 
@@ -296,7 +297,7 @@ def object_to(
             f"{REMOVED.format(hello.source)}: remove its directory, or let it join again under a new id with an empty "
             "one."
         )
-    moved = any(members.get(one.source, one.address) != one.address for one in (own, hello))
+    moved = any(members.get(side.source, side.address) != side.address for side in (own, hello))
     replaced = hello.target < own.source and members.get(hello.target, own.address) == own.address
     if hello.target != own.source and (moved or replaced):
         return (
@@ -307,18 +308,18 @@ def object_to(
         return f"{who} answers where replica {expected} is expected: correct the list of members."
     if hello.target != own.source:
         return (
-            f"{who} takes this replica, {own.source}, for replica {hello.target}: "
-            "correct the list of members."
+            f"{who} mistakes this replica, {own.source}, for replica {hello.target}: correct the "
+            "list of members."
         )
     differs = difference(own, hello)
     if differs:
         return differs
     if own.has_sources and hello.has_sources:
         return None  # Both apply the entries with the build that the log names.
-    here, there = Build.read(own.build), Build.read(hello.build)
-    if not any_build and not there.is_same_as(here):
+    our_build, their_build = Build.read(own.build), Build.read(hello.build)
+    if not any_build and not their_build.is_same_as(our_build):
         return (
-            f"{who} runs build {there} of the app, and this one build {here}, and the log cannot have the sources of "
+            f"{who} runs build {their_build} of the app, and this one build {our_build}, and the log cannot have the sources of "
             "both: run the same code everywhere. For new code stop the clients, then all replicas cleanly, and start them "
             "with it; or, if both builds answer the same, start every replica with --any-build."
         )

@@ -91,7 +91,7 @@ from .handshake import (
     read_hello,
     refusal,
 )
-from .name_lookup import Found, NameLookup
+from .name_lookup import Addresses, NameLookup
 from .receive import LinkStatus, PeerReceiver
 from .reconnect_schedule import ReconnectSchedule
 from .report_limiter import ReportLimiter
@@ -136,7 +136,7 @@ class Peers:
     greeted: Callable[[Hello], None] = field(default=lambda _: None, init=False)
     """Called with the greeting of each replica that is linked."""
     forwarding: Forwarding | None = field(default=None, init=False)
-    """The links whose ordinary messages C forwards; None: there are none."""
+    """The links whose common-case messages C forwards; None: there are none."""
     messages_out: int = field(default=0, init=False)
     dropped_out: int = field(default=0, init=False)
     refused: int = field(default=0, init=False)
@@ -206,7 +206,7 @@ class Peers:
         return moved
 
     def start_forwarding(self, gateway: "CData", loop: "CData") -> None:
-        """Let the gateway's event loop forward ordinary messages."""
+        """Let the gateway's event loop forward common-case messages."""
         own, bytes_max = self.own.source, self._receiver.read_bytes_max
         self.forwarding = Forwarding(gateway, loop, self.receive, own, bytes_max)
 
@@ -262,13 +262,13 @@ class Peers:
 
     def counts(self) -> dict[str, int]:
         """The counters that the gateway publishes."""
-        carried_in, carried_out = (
+        forwarded_in, forwarded_out = (
             self.forwarding.counts() if self.forwarding is not None else (0, 0)
         )
         return {
             "peers_linked": self.connected,
-            "peer_messages_in": self._receiver.messages + carried_in,
-            "peer_messages_out": self.messages_out + carried_out,
+            "peer_messages_in": self._receiver.messages + forwarded_in,
+            "peer_messages_out": self.messages_out + forwarded_out,
             "peer_dropped_in": self._receiver.dropped,
             "peer_dropped_out": self.dropped_out,
             "peer_refused": self.refused,
@@ -309,8 +309,8 @@ class Peers:
 
     def _leads_to(self, link: Link, address: str | None) -> bool:
         """Whether this is the peer's address, either as known before or as it reported."""
-        said = link.hello is not None and link.hello.address == address
-        return address is not None and (said or address == self.addresses[link.peer])
+        reported = link.hello is not None and link.hello.address == address
+        return address is not None and (reported or address == self.addresses[link.peer])
 
     # Sending
 
@@ -337,7 +337,7 @@ class Peers:
         frame += bytes(-len(frame) % 8)
         if link is None or link.state is not State.OPEN:
             self.dropped_out += 1
-        elif self._say(link, frame):
+        elif self._send_frame(link, frame):
             self.messages_out += 1
         else:
             self.dropped_out += 1
@@ -379,7 +379,7 @@ class Peers:
         if self.forwarding is not None and link.forwarder is not None:
             self.forwarding.take(link)
         try:
-            came = link.receive(self._receiver.read_bytes_max)
+            received = link.receive(self._receiver.read_bytes_max)
         except LinkLost as lost:
             self._lose(link, str(lost))
             return
@@ -387,9 +387,9 @@ class Peers:
             self._dirty.add(link)
             self._end(link, str(broken))
             return
-        if came and link.state is not State.CLOSING:
+        if received and link.state is not State.CLOSING:
             link.received_ns = self._now_ns
-        if (came or link.forwarder is not None) and link.state is not State.CLOSING:
+        if (received or link.forwarder is not None) and link.state is not State.CLOSING:
             self._take(link)
         self._dirty.add(link)
 
@@ -433,20 +433,20 @@ class Peers:
             self._connect(replica, kind, address, (host, port))
             return
 
-        def answer(found: Found, why: str) -> None:
+        def answer(addresses: Addresses, reason: str) -> None:
             if (replica, kind) in self._by_peer or replica not in self.addresses:
-                self._reconnects.again((replica, kind), self._now_ns)
-            elif found:
-                self._connect(replica, kind, address, (found[tried % len(found)], port))
+                self._reconnects.reschedule((replica, kind), self._now_ns)
+            elif addresses:
+                self._connect(replica, kind, address, (addresses[tried % len(addresses)], port))
             else:
-                self._reconnects.again((replica, kind), self._now_ns)
-                sentence = f"Replica {replica}: the name {host} cannot be looked up ({why})."
-                self._reports.tell(f"replica {replica}", sentence, self._now_ns)
+                self._reconnects.reschedule((replica, kind), self._now_ns)
+                message = f"Replica {replica}: the name {host} cannot be looked up ({reason})."
+                self._reports.report_problem(f"replica {replica}", message, self._now_ns)
 
         self.names.look_up(host, answer)
 
-    def _connect(self, replica: int, kind: int, address: str, place: tuple[str, int]) -> None:
-        family = family_of(place[0])
+    def _connect(self, replica: int, kind: int, address: str, endpoint: tuple[str, int]) -> None:
+        family = family_of(endpoint[0])
         sock = socket.socket(family, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
         link = Link(
             sock, PlainStream(), State.DIALING, kind, replica, address, self._now_ns, dialled=True
@@ -456,7 +456,7 @@ class Peers:
             if family == self.listener.family and not is_unspecified(host):
                 sock.bind((host, 0))
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            failed = sock.connect_ex(place)
+            failed = sock.connect_ex(endpoint)
         except OSError as error:
             failed = error.errno or errno.EIO
         if failed not in (0, errno.EINPROGRESS):
@@ -489,7 +489,7 @@ class Peers:
             return  # The connection is not established yet.
         link.state = State.GREETING
         link.stream = self._stream(accepted=False, host=host_of(link.where))
-        self._say_hello(link)
+        self._send_hello(link)
 
     def _accept(self, events: int) -> None:
         for _ in range(ACCEPTS_PER_TURN):
@@ -498,8 +498,10 @@ class Peers:
             except (BlockingIOError, InterruptedError, ConnectionAbortedError):
                 return
             except OSError as error:
-                self._reports.tell(
-                    "listener", f"No call of a replica is taken: {error.strerror}.", self._now_ns
+                self._reports.report_problem(
+                    "listener",
+                    f"Cannot accept connections from replicas: {error.strerror}.",
+                    self._now_ns,
                 )
                 return
             sock.setblocking(False)
@@ -509,23 +511,25 @@ class Peers:
             self._add(Link(sock, stream, State.GREETING, 0, 0, host, self._now_ns, dialled=False))
             ungreeted = [link for link in self._links if not link.dialled and not link.peer]
             if len(ungreeted) > UNGREETED_MAX:
-                self._end(ungreeted[0], "it was one of too many callers that had not greeted")
+                self._end(
+                    ungreeted[0], "it was one of too many callers that had not sent a greeting"
+                )
 
-    def _say_hello(self, link: Link) -> None:
+    def _send_hello(self, link: Link) -> None:
         python = link.hello.python if link.hello else self.own.python
         hello = evolve(self.own, target=link.peer, link=link.kind, python=python)
-        posted = self._say(link, hello.encode())
+        posted = self._send_frame(link, hello.encode())
         assert posted, "the greeting is the first frame of a link"
 
-    def _say(self, link: Link, frame: bytes) -> bool:
+    def _send_frame(self, link: Link, frame: bytes) -> bool:
         self._dirty.add(link)
         return link.post(frame, self.limits.queued_bytes_max, self._now_ns)
 
     def _greet(self, link: Link) -> None:
-        found = read_hello(link.input)
-        if found is None:
+        greeting = read_hello(link.input)
+        if greeting is None:
             return
-        hello, length = found
+        hello, length = greeting
         objection = self._authorization.objection(
             self.own,
             link,
@@ -553,14 +557,14 @@ class Peers:
             if older is not None:
                 self._close(older, None)
             self._by_peer[link.peer, link.kind] = link
-            self._say_hello(link)
+            self._send_hello(link)
         link.state = State.OPEN
         link.received_ns = self._now_ns
         self._wake_ns = 0
         self._link_status.due = True
         if link.kind == RAFT_LINK:
             self.greeted(hello)
-            self._reports.good(
+            self._reports.report_recovery(
                 f"replica {link.peer}",
                 f"Replica {link.peer} at {hello.address} is linked.",
                 self._now_ns,
@@ -572,16 +576,16 @@ class Peers:
         unknown = replica not in members and replica not in strangers
         return unknown and len(strangers) >= STRANGERS_MAX
 
-    def _refuse(self, link: Link, hello: Hello, sentence: str) -> None:
+    def _refuse(self, link: Link, hello: Hello, reason: str) -> None:
         self.refused += 1
-        if not self._authorization.is_quiet(hello) and OLD_LIST not in sentence:
-            self._reports.tell(self._key(link, hello), sentence, self._now_ns)
-        self._say(link, refusal(sentence))
-        place = hello.source, hello.link
-        if OLD_LIST in sentence and self.book.note(hello):
-            self._reconnects.at_once(place, self._now_ns)
+        if not self._authorization.is_quiet(hello) and OLD_LIST not in reason:
+            self._reports.report_problem(self._key(link, hello), reason, self._now_ns)
+        self._send_frame(link, refusal(reason))
+        key = hello.source, hello.link
+        if OLD_LIST in reason and self.book.note(hello):
+            self._reconnects.retry_now(key, self._now_ns)
         else:
-            self._reconnects.leave_to_caller(place, self._now_ns)
+            self._reconnects.leave_to_caller(key, self._now_ns)
         self._begin_closing(link, refused=True)
 
     # Closing
@@ -600,9 +604,9 @@ class Peers:
         if refused and REMOVED.format(self.own.source) in clause:
             raise OperatorError(clause.partition(": ")[2])
         if not (refused and (OLD_LIST in clause or LATER_CALLS in clause)):
-            self._report_trouble(link, clause)
+            self._report_problem(link, clause)
         if not refused and link.stream.ready:
-            self._say(link, refusal(f"Disconnected: {clause}."))
+            self._send_frame(link, refusal(f"Disconnected: {clause}."))
         self._begin_closing(link, refused=True)
 
     def _begin_closing(self, link: Link, *, refused: bool) -> None:
@@ -644,8 +648,8 @@ class Peers:
         """Schedule a redial of the link's replica, in case it does not dial first."""
         now_ns = self._now_ns
         open_ns = now_ns - link.since_ns if link.state is State.OPEN else 0
-        place = link.peer, link.kind
-        self._reconnects.again(place, now_ns, refused=refused, open_ns=open_ns)
+        key = link.peer, link.kind
+        self._reconnects.reschedule(key, now_ns, refused=refused, open_ns=open_ns)
 
     def _forget(self, link: Link) -> None:
         if link not in self._links:
@@ -683,24 +687,26 @@ class Peers:
             elif not link.paused and now_ns - link.last_received_ns > limits.silent_ns:
                 self._close(link, "it has fallen silent")
             elif now_ns - link.last_sent_ns >= limits.alive_ns and not link.queued_bytes:
-                self._say(link, ALIVE_FRAME)
+                self._send_frame(link, ALIVE_FRAME)
         if self.own.build:
-            for place, at_ns in [*self._reconnects.missing(self._by_peer, now_ns)]:
+            for key, at_ns in [*self._reconnects.missing(self._by_peer, now_ns)]:
                 if now_ns >= at_ns:
-                    self._dial(*place)
-            self._look_for_callers()
+                    self._dial(*key)
+            self._report_absent_callers()
         dialling = self._reconnects.missing(self._by_peer, now_ns) if self.own.build else ()
         self._wake_ns = min([now_ns + limits.alive_ns // 2, *(at_ns for _, at_ns in dialling)])
 
-    def _look_for_callers(self) -> None:
+    def _report_absent_callers(self) -> None:
         for replica, missed_ns in self._missing_since_ns.items():
             if not missed_ns or self.is_linked(replica):
                 self._missing_since_ns[replica] = self._now_ns
             elif self._now_ns - missed_ns > self.limits.absent_ns:
-                sentence = (
+                message = (
                     f"Replica {replica} at {self.addresses[replica]} is missing: it has not called."
                 )
-                self._reports.tell(f"replica {replica}", sentence, self._now_ns, unless_told=True)
+                self._reports.report_problem(
+                    f"replica {replica}", message, self._now_ns, only_first=True
+                )
                 self._missing_since_ns[replica] = self._now_ns
 
     # Reports to the operator
@@ -716,14 +722,16 @@ class Peers:
         """Report that a link was lost, or could not be established.
 
         A failed dial-back is not reported: the other replica was supposed to dial, and
-        `_look_for_callers` reports its absence. Nor is a caller that sends nothing, such as a
+        `_report_absent_callers` reports its absence. Nor is a caller that sends nothing, such as a
         platform's port probe.
         """
         calls_back = link.dialled and link.hello is None and link.peer > self.own.source
         silent = not link.dialled and not link.received_ns
         if not calls_back and not silent:
-            self._report_trouble(link, clause)
+            self._report_problem(link, clause)
 
-    def _report_trouble(self, link: Link, clause: str) -> None:
+    def _report_problem(self, link: Link, clause: str) -> None:
         who = f"Replica {link.peer} at {link.where}" if link.peer else f"A caller from {link.where}"
-        self._reports.tell(self._key(link), f"{who}: {clause.removesuffix('.')}.", self._now_ns)
+        self._reports.report_problem(
+            self._key(link), f"{who}: {clause.removesuffix('.')}.", self._now_ns
+        )

@@ -15,14 +15,14 @@ from attrs import define, field
 
 from ..python_sockets import IN, PythonSockets
 
-Found = tuple[str, ...]
+Addresses = tuple[str, ...]
 """The IP addresses of a host; none if the lookup failed."""
 
 
-def find(host: str) -> Found:
+def find(host: str) -> Addresses:
     """Return the IP addresses of a name. Raises OSError."""
-    found = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
-    return tuple(dict.fromkeys(str(place[0]) for _, _, _, _, place in found))
+    results = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
+    return tuple(dict.fromkeys(str(endpoint[0]) for _, _, _, _, endpoint in results))
 
 
 @define(eq=False)
@@ -30,17 +30,17 @@ class NameLookup:
     """The lookups that are in progress."""
 
     descriptors: PythonSockets
-    find: Callable[[str], Found] = find
-    _waiting: dict[str, list[Callable[[Found, str], None]]] = field(
-        factory=dict[str, list[Callable[[Found, str], None]]], init=False
+    find: Callable[[str], Addresses] = find
+    _waiting: dict[str, list[Callable[[Addresses, str], None]]] = field(
+        factory=dict[str, list[Callable[[Addresses, str], None]]], init=False
     )
     """The callbacks waiting for each host's addresses."""
-    _results: deque[tuple[str, Found, str]] = field(
-        factory=deque[tuple[str, Found, str]], init=False
+    _results: deque[tuple[str, Addresses, str]] = field(
+        factory=deque[tuple[str, Addresses, str]], init=False
     )
     _ends: tuple[socket.socket, socket.socket] | None = field(default=None, init=False)
 
-    def look_up(self, host: str, answer: Callable[[Found, str], None]) -> None:
+    def look_up(self, host: str, answer: Callable[[Addresses, str], None]) -> None:
         """Call `answer` from a later `descriptors.turn`, with this host's addresses, or with none
         and the reason."""
         if host in self._waiting:
@@ -58,10 +58,10 @@ class NameLookup:
 
     def _run(self, host: str, wake: socket.socket) -> None:
         try:
-            found, why = self.find(host), ""
+            addresses, reason = self.find(host), ""
         except (OSError, UnicodeError) as error:
-            found, why = (), str(getattr(error, "strerror", None) or error)
-        self._results.append((host, found, why))
+            addresses, reason = (), str(getattr(error, "strerror", None) or error)
+        self._results.append((host, addresses, reason))
         try:
             wake.send(b"x")
         except OSError:
@@ -72,9 +72,9 @@ class NameLookup:
         assert self._ends is not None
         self._ends[0].recv(4096)
         while self._results:
-            host, found, why = self._results.popleft()
+            host, addresses, reason = self._results.popleft()
             for answer in self._waiting.pop(host):
-                answer(found, why)
+                answer(addresses, reason)
 
     def close(self) -> None:
         """Drop all requests. A thread still waiting for its name server exits when that returns."""

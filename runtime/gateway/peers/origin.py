@@ -25,13 +25,13 @@ def require_origin_ended(
     """Raise OperatorError if this replica was restored, and has the address of a member that the
     still running original cluster is missing."""
     hosts = {host_of(config.peer_address), config.host}
-    places = [
+    replaced = [
         id
         for id, address in identity.origin_members.items()
         if address == config.peer_address
         or (host_of(address) in hosts and not is_loopback(address))
     ]
-    if not places:
+    if not replaced:
         return
     alive = [
         id
@@ -39,14 +39,15 @@ def require_origin_ended(
         if address != config.peer_address
         and _answers(id, address, config.peer_address, identity, contexts)
     ]
-    missing = [id for id in places if id not in alive]
+    missing = [id for id in replaced if id not in alive]
     if alive and missing:
         raise OperatorError(
-            f"This replica was restored from a backup of cluster {identity.origin[:8]}, which still runs at "
-            f"{identity.origin_members[alive[0]]}, and this is the place of its replica {missing[0]}: commands for that "
-            "cluster would be answered here, and be lost there. Stop it first, or give this replica another --host and "
-            f"--peer-address. To bring replica {missing[0]} back, join that cluster with an empty directory: `leftfold join` "
-            f"with --replace {missing[0]}."
+            f"This replica was restored from a backup of cluster {identity.origin[:8]}, which "
+            f"still runs at {identity.origin_members[alive[0]]}, and this is the address of its "
+            f"replica {missing[0]}: commands for that cluster would be answered here, and be lost "
+            "there. Stop it first, or give this replica another --host and --peer-address. To "
+            f"bring replica {missing[0]} back, join that cluster with an empty directory: "
+            f"`leftfold join` with --replace {missing[0]}."
         )
 
 

@@ -40,7 +40,7 @@ class PeerReceiver:
 
     @property
     def read_bytes_max(self) -> int:
-        """The most bytes to read at a time, so that they fit the ring in one write."""
+        """The maximum number of bytes to read at a time, so that they fit the ring in one write."""
         return min(128 * 1024, self.receive.capacity // 4)
 
     def has_room(self, link: Link) -> bool:
@@ -57,7 +57,7 @@ class PeerReceiver:
         """
         data = bytes(link.input)
         messages: list[tuple[int, int]] = []
-        words: list[tuple[int, int]] = []
+        control_frames: list[tuple[int, int]] = []
         at = 0
         while len(data) - at >= slots.HEADER_BYTES:
             length, kind, _ = slots.HEADER.unpack_from(data, at)
@@ -70,13 +70,13 @@ class PeerReceiver:
                 self._check(link, memoryview(data)[at : at + length])
                 messages.append((at, end))
             elif kind == slots.PEER:
-                words.append((at, at + length))
+                control_frames.append((at, at + length))
             else:
                 raise NotAPeer(f"it sent a slot of type {kind}")
             at = end
         left = self._deliver(link, data, messages)
         taken = at if left is None else left
-        for start, end in words:
+        for start, end in control_frames:
             if start < taken:
                 self._handle(link, data[start:end], now_ns)
         del link.input[:taken]
@@ -110,8 +110,8 @@ class PeerReceiver:
         ring = self.receive if link.kind == RAFT_LINK else self.bulk_receive
         view = memoryview(data)
         first, last = messages[0][0], messages[-1][1]
-        side_by_side = sum(end - start for start, end in messages) == last - first
-        if side_by_side and last - first <= ring.run_bytes_max and ring.write(view[first:last]):
+        is_contiguous = sum(end - start for start, end in messages) == last - first
+        if is_contiguous and last - first <= ring.run_bytes_max and ring.write(view[first:last]):
             self.messages += len(messages)
             link.dropped_in_a_row = 0
             return None

@@ -49,35 +49,35 @@ class ReconnectSchedule:
         self, linked: Iterable[tuple[int, int]], now_ns: int
     ) -> Iterator[tuple[tuple[int, int], int]]:
         """The links to be dialed that are not in `linked`, and when each is due."""
-        for place, retry in self._reconnects.items():
-            if place not in linked:
+        for key, retry in self._reconnects.items():
+            if key not in linked:
                 if retry.at_ns == UNSET_NS:
                     retry.at_ns = now_ns + self.limits.call_back_ns
-                yield place, retry.at_ns
+                yield key, retry.at_ns
 
-    def begin(self, place: tuple[int, int]) -> int:
-        """Start an attempt, and block others until `again`. Returns the number of earlier ones."""
-        retry = self._reconnects[place]
+    def begin(self, key: tuple[int, int]) -> int:
+        """Start an attempt, and block others until `reschedule`. Returns the number of earlier ones."""
+        retry = self._reconnects[key]
         retry.at_ns = NEVER_NS
         return retry.attempts
 
-    def leave_to_caller(self, place: tuple[int, int], now_ns: int) -> None:
+    def leave_to_caller(self, key: tuple[int, int], now_ns: int) -> None:
         """The other side dialed and was rejected; wait for it to dial again."""
-        retry = self._reconnects.get(place)
+        retry = self._reconnects.get(key)
         if retry is not None and retry.at_ns != NEVER_NS:
             retry.at_ns = now_ns + 2 * self.limits.refused_ns
 
-    def at_once(self, place: tuple[int, int], now_ns: int) -> None:
+    def retry_now(self, key: tuple[int, int], now_ns: int) -> None:
         """Let the next attempt be made now."""
-        retry = self._reconnects.get(place)
+        retry = self._reconnects.get(key)
         if retry is not None and retry.at_ns != NEVER_NS:
             retry.at_ns = now_ns
 
-    def again(
-        self, place: tuple[int, int], now_ns: int, *, refused: bool = False, open_ns: int = 0
+    def reschedule(
+        self, key: tuple[int, int], now_ns: int, *, refused: bool = False, open_ns: int = 0
     ) -> None:
         """Schedule the next attempt, after one that failed or a link that was open for `open_ns`."""
-        retry = self._reconnects.get(place)
+        retry = self._reconnects.get(key)
         if retry is None:
             return
         limits = self.limits
@@ -86,7 +86,7 @@ class ReconnectSchedule:
         pause_ns = min(limits.retry_first_ns << min(retry.attempts, 32), limits.retry_max_ns)
         if refused:
             pause_ns = limits.refused_ns
-        elif place[0] > self.own:
+        elif key[0] > self.own:
             pause_ns = limits.call_back_ns
         retry.attempts += 1
         retry.at_ns = now_ns + pause_ns // 2 + self.rng.randrange(pause_ns // 2 + 1)

@@ -17,32 +17,34 @@ REPORT_NS = 10_000_000_000
 class ReportLimiter:
     """The last message about each subject, and the number of reports that are allowed now."""
 
-    say: Callable[[str], None]
+    emit: Callable[[str], None]
     suppressed: int = field(default=0, init=False)
     _last_messages: dict[str, str] = field(factory=dict[str, str], init=False)
     _allowed: int = field(default=REPORTS_BURST, init=False)
     _counted_ns: int | None = field(default=None, init=False)
 
-    def tell(self, subject: str, sentence: str, now_ns: int, *, unless_told: bool = False) -> None:
+    def report_problem(
+        self, subject: str, message: str, now_ns: int, *, only_first: bool = False
+    ) -> None:
         """Report the message unless it was the last about this subject.
 
-        With `unless_told`, report it only if there was none about the subject.
+        With `only_first`, report it only if there was none about the subject.
         """
         last = self._last_messages.get(subject)
-        if last == sentence or (unless_told and last is not None):
+        if last == message or (only_first and last is not None):
             return
         self._last_messages.pop(subject, None)
         if len(self._last_messages) >= SUBJECTS_MAX:
             del self._last_messages[next(iter(self._last_messages))]
-        self._last_messages[subject] = sentence
-        self._spend(sentence, now_ns)
+        self._last_messages[subject] = message
+        self._emit_limited(message, now_ns)
 
-    def good(self, subject: str, sentence: str, now_ns: int) -> None:
+    def report_recovery(self, subject: str, message: str, now_ns: int) -> None:
         """Report that a problem is over, if the problem was reported."""
         if self._last_messages.pop(subject, None) is not None:
-            self._spend(sentence, now_ns)
+            self._emit_limited(message, now_ns)
 
-    def _spend(self, sentence: str, now_ns: int) -> None:
+    def _emit_limited(self, message: str, now_ns: int) -> None:
         if self._counted_ns is None:
             self._counted_ns = now_ns
         earned = (now_ns - self._counted_ns) // REPORT_NS
@@ -53,6 +55,6 @@ class ReportLimiter:
             return
         self._allowed -= 1
         if self.suppressed:
-            sentence += f" ({self.suppressed} other reports were left out.)"
+            message += f" ({self.suppressed} other reports were left out.)"
             self.suppressed = 0
-        self.say(sentence)
+        self.emit(message)

@@ -112,9 +112,9 @@ class CommandTable:
 
     def add_to(self, gateway: "CData", limits: GatewayLimits) -> int:
         """Add RESP with these commands to the gateway's protocols, and return its number there."""
-        limited = self._limits()
-        limited.output_bytes_pause = limits.output_bytes_max // 4
-        number = lib.resp_open(gateway, limited)
+        resp_limits = self._limits()
+        resp_limits.output_bytes_pause = limits.output_bytes_max // 4
+        number = lib.resp_open(gateway, resp_limits)
         if number < 0:
             raise MemoryError("no memory for the tables of RESP clients")
         for row in self._rows():
@@ -133,8 +133,8 @@ class CommandTable:
             if name not in own and (self.cache or name not in TRANSACTION):
                 yield _row(name, arity, kind=lib.RESP_BUILTIN, builtin=number, queueable=queueable)
         if self.cache:
-            for written, entry in cache.COMMANDS.items():
-                name = written.decode()
+            for encoded, entry in cache.COMMANDS.items():
+                name = encoded.decode()
                 if name not in ("PING", "ECHO", "SELECT", *own):
                     yield _row(
                         name,

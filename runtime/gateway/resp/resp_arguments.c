@@ -80,9 +80,9 @@ const char *resp_pack_arguments(struct text *to, const struct resp_command *comm
     for (uint32_t at = 2; at < request->count; at++) {
         const struct resp_field *field = &command->fields[at - 2];
         pack_text(to, field->name, field->name_bytes);
-        const char *why = pack_argument(to, field->value, &request->words[at]);
-        if (why)
-            return why;
+        const char *error = pack_argument(to, field->value, &request->words[at]);
+        if (error)
+            return error;
     }
     return NULL;
 }

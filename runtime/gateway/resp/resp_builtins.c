@@ -65,7 +65,7 @@ static void select_database(struct resp_client *client, const struct resp_reques
 }
 
 /* There is one user, "default". As in Redis, any password works if none is required. */
-static int may_enter(struct gateway *gateway, struct resp_client *client,
+static int check_password(struct gateway *gateway, struct resp_client *client,
                      const struct resp_word *user, const struct resp_word *password,
                      struct text *answer)
 {
@@ -90,7 +90,7 @@ static void authenticate(struct gateway *gateway, struct resp_client *client,
         text_print(answer,
                    "-ERR AUTH <password> called without any password configured for the default "
                    "user. Are you sure your configuration is correct?\r\n");
-    else if (may_enter(gateway, client, request->count == 3 ? &words[1] : NULL,
+    else if (check_password(gateway, client, request->count == 3 ? &words[1] : NULL,
                        &words[request->count - 1], answer))
         text_print(answer, "+OK\r\n");
 }
@@ -111,7 +111,7 @@ static void hello(struct gateway *gateway, struct resp_client *client,
     }
     for (uint32_t at = 2; at < request->count;) {
         if (word_is(&words[at], "AUTH") && at + 2 < request->count) {
-            if (!may_enter(gateway, client, &words[at + 1], &words[at + 2], answer))
+            if (!check_password(gateway, client, &words[at + 1], &words[at + 2], answer))
                 return;
             at += 3;
         } else if (word_is(&words[at], "SETNAME") && at + 1 < request->count) {
@@ -268,7 +268,7 @@ void resp_answer_builtin(struct gateway *gateway, struct resp_client *client, ui
     case BUILTIN_CONFIG: config(client, request, answer); break;
     case BUILTIN_RESET: reset(gateway, client, answer); break;
     case BUILTIN_AUTH: authenticate(gateway, client, request, answer); break;
-    case BUILTIN_SAVE: /* Replies are in order, and each write is on disk before its own. */
+    case BUILTIN_SAVE: /* Replies are in order, and each write is on disk before its reply. */
         text_print(answer, "+OK\r\n");
         break;
     case BUILTIN_BGSAVE:

@@ -1,8 +1,8 @@
 /* resp_builtins: the Redis commands that the gateway answers itself.
  *
- * HELLO, AUTH, COMMAND, CONFIG, SAVE, PING, ECHO, SELECT, QUIT, RESET, MULTI and DISCARD. EXEC is in
- * resp_requests.c, CLIENT in resp_clients.c, INFO in resp_status.c. Where redis-cli, redis-benchmark and redis-py look at the answer, it is
- * the one that Redis gives, errors included; elsewhere it is as short as they allow.
+ * HELLO, AUTH, COMMAND, CONFIG, SAVE, PING, ECHO, SELECT, QUIT, RESET, MULTI and DISCARD. EXEC is in resp_requests.c,
+ * CLIENT in resp_clients.c, INFO in resp_status.c. Where redis-cli, redis-benchmark and redis-py depend on the answer,
+ * it is the one that Redis gives, errors included; elsewhere it is as short as they allow.
  */
 #ifndef CFFI_CDEF
 #pragma once

@@ -27,9 +27,9 @@ int resp_integer(const uint8_t *at, uint32_t length, int64_t *value)
 
 /* --- requests */
 
-static int broken(struct resp_request *request, const char *why)
+static int broken(struct resp_request *request, const char *reason)
 {
-    snprintf(request->error, sizeof request->error, "Protocol error: %s", why);
+    snprintf(request->error, sizeof request->error, "Protocol error: %s", reason);
     return RESP_BROKEN;
 }
 
@@ -67,10 +67,10 @@ static int parse_array(struct resp_request *request, const uint8_t *bytes, uint6
         if (at == available)
             return RESP_INCOMPLETE;
         if (bytes[at] != '$') {
-            char why[32];
-            snprintf(why, sizeof why, "expected '$', got '%c'",
+            char reason[32];
+            snprintf(reason, sizeof reason, "expected '$', got '%c'",
                      isprint(bytes[at]) ? bytes[at] : '?');
-            return broken(request, why);
+            return broken(request, reason);
         }
         state = line_integer(request, bytes, available, at + 1, "too big bulk count string", BULK,
                              &length, &at);
@@ -373,18 +373,18 @@ int unpack_unsigned(const uint8_t *at, uint64_t available, uint64_t *value, uint
     return unpack(KIND_UNSIGNED, at, available, value, head);
 }
 
-static int64_t reply_some(struct text *text, const uint8_t *at, uint64_t available, int depth);
+static int64_t reply_value(struct text *text, const uint8_t *at, uint64_t available, int depth);
 
 /* Write `count` values. With `skips`, write only every second one: a map with one field becomes
  * the field's value, without its name. */
-static int64_t reply_many(struct text *text, const uint8_t *at, uint64_t available, uint64_t count,
+static int64_t reply_values(struct text *text, const uint8_t *at, uint64_t available, uint64_t count,
                           int skips, int depth)
 {
     struct text dropped = {.failed = 1};
     uint64_t used = 0;
     for (uint64_t i = 0; i < count; i++) {
         struct text *to = skips && i % 2 == 0 ? &dropped : text;
-        int64_t bytes = reply_some(to, at + used, available - used, depth + 1);
+        int64_t bytes = reply_value(to, at + used, available - used, depth + 1);
         if (bytes < 0)
             return -1;
         used += (uint64_t)bytes;
@@ -392,7 +392,7 @@ static int64_t reply_many(struct text *text, const uint8_t *at, uint64_t availab
     return (int64_t)used;
 }
 
-static int64_t reply_some(struct text *text, const uint8_t *at, uint64_t available, int depth)
+static int64_t reply_value(struct text *text, const uint8_t *at, uint64_t available, int depth)
 {
     uint64_t value = 0;
     uint32_t head = 0;
@@ -428,12 +428,12 @@ static int64_t reply_some(struct text *text, const uint8_t *at, uint64_t availab
         break;
     case KIND_ARRAY:
         text_print(text, "*%llu\r\n", (unsigned long long)value);
-        more = reply_many(text, at + head, available - head, value, 0, depth);
+        more = reply_values(text, at + head, available - head, value, 0, depth);
         break;
     case KIND_MAP:
         if (value != 1)
             text_print(text, "*%llu\r\n", 2 * (unsigned long long)value);
-        more = reply_many(text, at + head, available - head, 2 * value, value == 1, depth);
+        more = reply_values(text, at + head, available - head, 2 * value, value == 1, depth);
         break;
     default:
         return -1;
@@ -443,5 +443,5 @@ static int64_t reply_some(struct text *text, const uint8_t *at, uint64_t availab
 
 int64_t resp_reply(struct text *text, const uint8_t *at, uint64_t available)
 {
-    return reply_some(text, at, available, 0);
+    return reply_value(text, at, available, 0);
 }

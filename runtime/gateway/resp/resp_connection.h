@@ -42,7 +42,7 @@
 enum resp_command_kind {
     RESP_BUILTIN = 0, RESP_CACHE = 1, RESP_APP = 2,
     RESP_FOREIGN = 3,  /* a Redis command for types that the cache does not have */
-    RESP_STATUS = 4    /* of a part only: whether this replica leads */
+    RESP_STATUS = 4    /* only for parts: whether this replica leads */
 };
 enum resp_value {
     RESP_TEXT = 0, RESP_BYTES = 1, RESP_INTEGER = 2, RESP_REAL = 3, RESP_BOOLEAN = 4
@@ -182,7 +182,7 @@ int resp_may_read(struct connection *connection);
 void resp_end_transaction(struct resp_client *client);
 
 /* resp_slots.c */
-/* The most that one slot holds of a part's payload. */
+/* The maximum size of a part's payload in one slot. */
 uint32_t resp_payload_room(const struct gateway *gateway, const struct resp_server *server);
 /* Send the UNSENT parts in order. Returns 0, or -1 if there is no room for all of them, or no
  * memory. */

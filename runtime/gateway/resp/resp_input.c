@@ -62,9 +62,9 @@ uint64_t resp_input_add(struct resp_input *input, const struct resp_input_limits
     input->begun = 1;
     while (used < length && !input->complete) {
         if (input->word_left) {
-            uint64_t some = length - used < input->word_left ? length - used : input->word_left;
-            used += some;
-            input->word_left -= some;
+            uint64_t count = length - used < input->word_left ? length - used : input->word_left;
+            used += count;
+            input->word_left -= count;
             if (input->word_left == 0 && --input->words == 0)
                 input->complete = 1;
             continue;

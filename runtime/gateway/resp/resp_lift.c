@@ -100,16 +100,16 @@ int resp_lift_add(struct resp_lift *lift, struct text *to, const struct text *co
 {
     while (length) {
         if (lift->raw_left || lift->in_line) {
-            uint64_t some = lift->raw_left < length ? lift->raw_left : length;
+            uint64_t count = lift->raw_left < length ? lift->raw_left : length;
             if (lift->in_line) {
                 const uint8_t *end = memchr(at, '\n', length);
-                some = end ? (uint64_t)(end - at) + 1 : length;
+                count = end ? (uint64_t)(end - at) + 1 : length;
                 lift->in_line = !end;
             } else {
-                lift->raw_left -= some;
+                lift->raw_left -= count;
             }
-            text_add(to, at, (uint32_t)some);
-            at += some, length -= some;
+            text_add(to, at, (uint32_t)count);
+            at += count, length -= count;
             continue;
         }
         if (!lift->line_bytes) {

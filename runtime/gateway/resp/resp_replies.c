@@ -77,22 +77,22 @@ static void refuse_part(struct gateway *gateway, struct connection *connection,
     };
     struct resp_client *client = connection->client;
     uint16_t reason = wire_u16(slot + 6) & 0xff;
-    const uint8_t *why = slot + WIRE_REFUSED_BYTES;
+    const uint8_t *reason_text = slot + WIRE_REFUSED_BYTES;
     uint32_t length = wire_length(slot) - WIRE_REFUSED_BYTES;
     client->close_after_reply |= reason == REFUSED_DRAINING;
     if (part->kind == RESP_STATUS) {
-        resp_answer_status(gateway, connection, part, reason == REFUSED_DISK_FULL, why, length, NULL,
+        resp_answer_status(gateway, connection, part, reason == REFUSED_DISK_FULL, reason_text, length, NULL,
                            0);
         return;
     }
     if (reason == REFUSED_NOT_LEADER && length == 0)
-        why = (const uint8_t *)"not known", length = 9;
+        reason_text = (const uint8_t *)"not known", length = 9;
     else if (reason == REFUSED_NOT_LEADER)
-        why = resp_address_of(client->server, why, &length);
+        reason_text = resp_address_of(client->server, reason_text, &length);
     if (reason == REFUSED_NOT_READY && length == 0)
-        why = (const uint8_t *)"this replica is not ready", length = 25;
+        reason_text = (const uint8_t *)"this replica is not ready", length = 25;
     resp_fail_part(gateway, connection, part,
-                   reason <= REFUSED_DRAINING && CODES[reason] ? CODES[reason] : "ERR refused", why,
+                   reason <= REFUSED_DRAINING && CODES[reason] ? CODES[reason] : "ERR refused", reason_text,
                    length);
 }
 
@@ -146,15 +146,15 @@ static void add_replies(struct gateway *gateway, struct connection *connection,
 static void answer_cache(struct gateway *gateway, struct connection *connection,
                          struct resp_part *part, const uint8_t *body, uint32_t bytes)
 {
-    static const char STRANGE[] = "the answer of the cache cannot be read";
+    static const char UNREADABLE[] = "the answer of the cache cannot be read";
     struct resp_client *client = connection->client;
     struct cache_answer answer = {.resp = body};
     uint64_t rest = part->rest;
     int is_piece = part->large && !rest && part->sent + part->piece < part->payload.length;
     if (unpack_replies(body, bytes, &answer) != 0 || answer.done > part->count ||
         (!answer.done && part->count && !is_piece && !rest)) {
-        resp_fail_part(gateway, connection, part, "ERR", (const uint8_t *)STRANGE,
-                       sizeof STRANGE - 1);
+        resp_fail_part(gateway, connection, part, "ERR", (const uint8_t *)UNREADABLE,
+                       sizeof UNREADABLE - 1);
         return;
     }
     if (is_piece && !answer.done) {

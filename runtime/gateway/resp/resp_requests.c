@@ -136,7 +136,7 @@ struct turn {
     int queries;            /* there are queries; a command after them might change their results */
 };
 
-enum taken { TAKEN, NEXT_TURN, NO_ROOM };
+enum taken { TAKEN, NEXT_BATCH, NO_ROOM };
 
 static struct resp_part *last_part(struct resp_client *client)
 {
@@ -224,11 +224,11 @@ static enum taken cache_part(const struct gateway *gateway, struct resp_client *
     if (!starts && (turn->cache != last_part(client) || large || turn->cache->large ||
                     turn->cache->selects || turn->cache->database != client->database ||
                     turn->cache->payload.length + bytes > room))
-        return NEXT_TURN;
+        return NEXT_BATCH;
     if (!reads && turn->queries)
-        return NEXT_TURN;
+        return NEXT_BATCH;
     if (turn->bytes + new_bytes > turn->room)
-        return turn->bytes ? NEXT_TURN : NO_ROOM;
+        return turn->bytes ? NEXT_BATCH : NO_ROOM;
     if (starts) {
         turn->cache = new_part(client, PART_UNSENT);
         turn->cache->kind = RESP_CACHE;
@@ -259,7 +259,7 @@ static enum taken add_cache(struct gateway *gateway, struct resp_client *client,
         return TAKEN;
     }
     if (command->scans && turn->cache && turn->cache->type == WIRE_COMMAND)
-        return NEXT_TURN;
+        return NEXT_BATCH;
     enum taken taken = cache_part(gateway, client, turn, packed_bound(request) + EXEC_BYTES,
                                   (int)command->reads, &part);
     if (taken != TAKEN)
@@ -324,7 +324,7 @@ static enum taken execute(struct gateway *gateway, struct resp_client *client, s
     } else {
         struct resp_part *part;
         if (client->selects && turn->cache)
-            return NEXT_TURN; /* Its reply alone tells whether it has selected another database. */
+            return NEXT_BATCH; /* Its reply alone tells whether it has selected another database. */
         enum taken taken = cache_part(gateway, client, turn, client->queued.length + EXEC_BYTES, 0,
                                       &part);
         if (taken != TAKEN)
@@ -350,7 +350,7 @@ static enum taken ask_status(struct resp_client *client, struct turn *turn)
     const struct resp_request *request = &client->server->request;
     uint64_t slot_bytes = 3 * WIRE_COMMAND_BYTES + BODY_HEAD_BYTES;
     if (turn->cache || turn->bytes + slot_bytes > turn->room)
-        return turn->bytes ? NEXT_TURN : NO_ROOM;
+        return turn->bytes ? NEXT_BATCH : NO_ROOM;
     struct resp_part *part = new_part(client, PART_UNSENT);
     part->kind = RESP_STATUS;
     part->type = WIRE_QUERY;
@@ -372,7 +372,7 @@ static enum taken add_app(struct gateway *gateway, struct resp_client *client, s
     const struct resp_request *request = &client->server->request;
     struct text packed = {0};
     if (turn->cache || (!command->reads && turn->queries))
-        return NEXT_TURN;
+        return NEXT_BATCH;
     const char *why = request->words[1].length > gateway->limits.key_bytes_max
                           ? "ERR the key is too long"
                           : resp_pack_arguments(&packed, command, request);
@@ -381,7 +381,7 @@ static enum taken add_app(struct gateway *gateway, struct resp_client *client, s
         why = "ERR the request is too large";
     if (why || turn->bytes + slot_bytes > turn->room) {
         text_free(&packed);
-        return why ? refuse(client, why) : turn->bytes ? NEXT_TURN : NO_ROOM;
+        return why ? refuse(client, why) : turn->bytes ? NEXT_BATCH : NO_ROOM;
     }
     struct resp_part *part = new_part(client, PART_UNSENT);
     part->kind = RESP_APP;
@@ -420,7 +420,7 @@ static enum taken take_one(struct gateway *gateway, struct resp_client *client, 
     struct resp_part *last = last_part(client);
     if (client->parts_count >= RESP_PARTS_MAX - 1 ||
         (last && last->state == PART_ANSWERED && last->reply.length > OWN_REPLY_BYTES_MAX))
-        return NEXT_TURN;
+        return NEXT_BATCH;
     if (!command && (word_is(request->words, "POST") || word_is(request->words, "HOST:"))) {
         client->close_after_reply = 1; /* A cross-protocol request from a web page. */
         return TAKEN;
@@ -452,7 +452,7 @@ static enum taken take_one(struct gateway *gateway, struct resp_client *client, 
     if (client->multi && !frames_transaction(command))
         return add_queued(client, command);
     if (command->kind == RESP_BUILTIN && command->builtin == BUILTIN_SELECT && turn->cache)
-        return NEXT_TURN;
+        return NEXT_BATCH;
     if (command->kind == RESP_CACHE || (command->queueable && turn->cache && turn->cache == last))
         return add_cache(gateway, client, turn, command);
     if (command->kind == RESP_APP)

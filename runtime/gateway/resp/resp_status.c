@@ -16,18 +16,18 @@ static const char MASTER[] = "mymaster";
 void resp_set_peer(struct gateway *gateway, int protocol, const char *serves, const char *resp)
 {
     struct resp_server *server = (struct resp_server *)gateway->protocols[protocol];
-    struct resp_peer *place = NULL;
+    struct resp_peer *entry = NULL;
     for (uint32_t at = RESP_PEERS_MAX; at-- > 0;) {
         struct resp_peer *peer = &server->peers[at];
         if (!*peer->serves || strcmp(peer->serves, serves) == 0)
-            place = peer;
+            entry = peer;
         if (strcmp(peer->serves, serves) == 0)
             break;
     }
-    if (!place || strlen(serves) >= RESP_ADDRESS_MAX || strlen(resp) >= RESP_ADDRESS_MAX)
+    if (!entry || strlen(serves) >= RESP_ADDRESS_MAX || strlen(resp) >= RESP_ADDRESS_MAX)
         return;
-    snprintf(place->serves, RESP_ADDRESS_MAX, "%s", *resp ? serves : "");
-    snprintf(place->resp, RESP_ADDRESS_MAX, "%s", resp);
+    snprintf(entry->serves, RESP_ADDRESS_MAX, "%s", *resp ? serves : "");
+    snprintf(entry->resp, RESP_ADDRESS_MAX, "%s", resp);
 }
 
 const uint8_t *resp_address_of(const struct resp_server *server, const uint8_t *serves,

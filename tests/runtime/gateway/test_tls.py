@@ -126,7 +126,7 @@ def test_a_replica_of_another_authority_is_refused(
     other = Authority(tmp_path, "theirs").issue("replica-2", "127.0.0.3")
     with cluster((1, 2)) as running:
         start_both(running, contexts[1], peer_contexts(other))
-        both_say(running, "alert", "it showed a certificate that is not accepted")
+        both_say(running, "alert", "it presented a certificate that is not accepted")
 
 
 def test_a_replica_refuses_a_caller_with_a_certificate_of_another_authority(
@@ -139,7 +139,7 @@ def test_a_replica_refuses_a_caller_with_a_certificate_of_another_authority(
         start_both(running, contexts[1], theirs)
         both_say(
             running,
-            "it showed a certificate that is not accepted",
+            "it presented a certificate that is not accepted",
             "it did not accept this replica's certificate",
         )
 
@@ -201,7 +201,7 @@ def test_a_caller_without_a_certificate_is_refused(
                 while_it_waits(running, lambda: caller.recv(1000))
             caller.close()
 
-    assert one.said == ["A caller from 127.0.0.3: it showed no certificate."]
+    assert one.said == ["A caller from 127.0.0.3: it presented no certificate."]
     assert refused.value.reason == "TLSV13_ALERT_CERTIFICATE_REQUIRED"
 
 

@@ -13,10 +13,10 @@ from certificates import Authority
 from leftfold.runtime.gateway.tls import TlsFiles, TlsStream
 from leftfold.runtime.gateway.tls_renewal import (
     DAY_S,
-    LOOK_NS,
+    POLL_NS,
     SETTLE_NS,
     Certificates,
-    announcement,
+    expiry_warning,
 )
 
 
@@ -51,20 +51,20 @@ def test_renewed_files_are_used_once_they_fit_each_other(tmp_path: Path) -> None
     said: list[str] = []
     certificates = Certificates(files, said.append)
     before = seen_end_s(certificates)
-    now_ns = LOOK_NS
-    assert not certificates.look(now_ns)
+    now_ns = POLL_NS
+    assert not certificates.poll(now_ns)
     assert "in 3 days. Put a new one into" in said.pop()
 
     shutil.copy(new.certificate, files.certificate)  # The key comes later.
-    now_ns += LOOK_NS
-    assert not certificates.look(now_ns) and not said
+    now_ns += POLL_NS
+    assert not certificates.poll(now_ns) and not said
     assert seen_end_s(certificates) == before
-    assert not certificates.look(now_ns + SETTLE_NS)
+    assert not certificates.poll(now_ns + SETTLE_NS)
     assert "the old one stays" in said.pop()
-    assert not certificates.look(now_ns + 3 * SETTLE_NS) and not said
+    assert not certificates.poll(now_ns + 3 * SETTLE_NS) and not said
 
     put(new, files)
-    assert certificates.look(now_ns + 4 * SETTLE_NS)
+    assert certificates.poll(now_ns + 4 * SETTLE_NS)
     assert said == [f"The certificate in {files.certificate} was renewed."]
     assert seen_end_s(certificates) - before == 17 * DAY_S
     assert certificates.valid.end_s == seen_end_s(certificates)
@@ -76,7 +76,7 @@ def test_renewed_files_are_used_once_they_fit_each_other(tmp_path: Path) -> None
 )
 def test_the_end_is_announced_two_weeks_before(days: float | None, words: str) -> None:
     now_s = time.time()
-    said = announcement(int(now_s + days * DAY_S) if days is not None else 0, now_s)
+    said = expiry_warning(int(now_s + days * DAY_S) if days is not None else 0, now_s)
     assert words in said and bool(words) == bool(said)
 
 
@@ -87,7 +87,7 @@ def test_a_certificate_that_nobody_accepts_is_reported_at_the_start(tmp_path: Pa
     for files, why in ((ended, "certificate has expired"), (strange, "unable to get local issuer")):
         said: list[str] = []
         certificates = Certificates(files, said.append)
-        assert certificates.valid.end_s == 0 and why in certificates.valid.why
-        certificates.look(LOOK_NS)
+        assert certificates.valid.end_s == 0 and why in certificates.valid.reason
+        certificates.poll(POLL_NS)
         assert why in said[0]
         assert certificates.peers.dial.check_hostname

@@ -211,7 +211,7 @@ def test_invalid_runs_fail_an_assertion(journal):
         slots.pack_hard_state(2, 0, 6),
         slots.pack_drain(),
     ):
-        with pytest.raises(Exception, match=r"follows|committed|passes|which no journal"):
+        with pytest.raises(Exception, match=r"follows|committed|exceeds|which no journal"):
             journal.write(wrong)
         journal = reopen(journal, clean=False)
     assert heads(everything(journal)) == [(index, 2) for index in range(1, 6)]

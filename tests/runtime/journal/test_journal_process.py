@@ -423,7 +423,7 @@ def test_a_snapshot_that_does_not_read_back_correctly_is_dropped(rings):
     failed = state_of(rings, 10)
 
     assert failed.tag == slots.NOT_TAKEN
-    assert ".tmp is damaged at offset " in failed.why
+    assert ".tmp was read back and is damaged at offset " in failed.why
     assert names(rings) == []
 
 

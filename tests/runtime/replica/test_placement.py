@@ -180,7 +180,7 @@ def test_the_quota_of_a_container_counts_as_cores(tmp_path: Path) -> None:
 @several_cores
 def test_beside_local_clients_the_processor_times_decide_too(placed, figures, monkeypatch):
     times_ns = dict.fromkeys(["clock", *placed.pids.values()], 0)
-    monkeypatch.setattr("leftfold.runtime.replica.placement.processor_ns", times_ns.get)
+    monkeypatch.setattr("leftfold.runtime.replica.placement.cpu_time_ns", times_ns.get)
     monkeypatch.setattr("time.monotonic_ns", lambda: times_ns["clock"])
     placed.local = True
 

@@ -139,7 +139,7 @@ def test_a_limited_number_of_digests_is_kept_and_only_these_are_sent() -> None:
 def test_digests_of_many_commands_are_sent_in_parts_and_joined() -> None:
     for count in (0, 1, PART, PART + 1, 3 * PART):
         digests = array("I", range(count))
-        first_difference = asking(divergent={1})
+        first_difference = asking(odd={1})
         for part in pack_ordinals(INDEX, digests):
             assert len(part) % 8 == 0
             length = int.from_bytes(part[:4], "little")

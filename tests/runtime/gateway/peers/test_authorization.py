@@ -71,7 +71,7 @@ def greeted(running: Cluster, **said: Any) -> socket.socket:
     [
         ({"cluster_id": bytes(16)}, "belongs to another cluster"),
         ({"source": 1}, "Two replicas have the id 1"),
-        ({"target": 3}, "takes this replica, 1, for replica 3"),
+        ({"target": 3}, "mistakes this replica, 1, for replica 3"),
         ({"build": "build 2"}, "runs build build 2 of the app, and this one build build 1"),
         ({"source": 2, "link": 9}, None),
         ({"version": 7}, None),
@@ -148,7 +148,7 @@ def test_a_replica_that_is_called_at_another_replicas_address_refuses() -> None:
         three = running.start(3, addresses={2: running.addresses[1]})
         running.until(lambda: one.said and three.said, "both say so")
 
-        assert "takes this replica, 1, for replica 2" in one.said[0]
+        assert "mistakes this replica, 1, for replica 2" in one.said[0]
         assert "it refuses this replica" in three.said[0]
         assert not three.peers._by_peer.keys() & {(1, 1), (1, 2)}
 

@@ -91,7 +91,7 @@ def test_a_greeting_without_the_names_that_it_announces_is_refused(behind: bytes
     without = attrs.evolve(LATER, instance=1).encode()
     frame = without[:56] + struct.pack("<Q", LATER.instance) + without[64:]
 
-    with pytest.raises(NotAPeer, match="makes no sense"):
+    with pytest.raises(NotAPeer, match="is malformed"):
         read_hello(frame + behind)
 
 
@@ -140,10 +140,10 @@ def changed(at: int, value: bytes) -> bytes:
         ),
         (changed(0, struct.pack("<I", HELLO_BYTES_MAX + 1)), "it sent a greeting of"),
         (changed(0, struct.pack("<I", 71)), "it sent a greeting of 71 bytes"),
-        (changed(18, b"\x07\0"), "makes no sense"),
-        (changed(40, bytes(8)), "makes no sense"),
-        (changed(64, b"\xff\0"), "makes no sense"),
-        (changed(72, b"?"), "as its address, which is none"),
+        (changed(18, b"\x07\0"), "is malformed"),
+        (changed(40, bytes(8)), "is malformed"),
+        (changed(64, b"\xff\0"), "is malformed"),
+        (changed(72, b"?"), "as its address, which is not valid"),
         (
             refusal("Two replicas\nhave \x1b[31mthe id 2."),
             r"it refuses this replica: Two replicas\?have \?\[31mthe",
@@ -190,7 +190,7 @@ def test_each_refusal_names_both_replicas_and_what_to_do() -> None:
             ("Two replicas have the id 2", "127.0.0.3:7800", "127.0.0.2:7800", "stop one"),
         ),
         (objection(expected=3), (who, "answers where replica 3 is expected", "list of members")),
-        (objection(target=5), (who, "takes this replica, 2, for replica 5", "list of members")),
+        (objection(target=5), (who, "mistakes this replica, 2, for replica 5", "list of members")),
         (objection(build="build 2"), (who, "build 2", "build 1", "same code")),
     ):
         assert found is not None and found.endswith(".") and "\n" not in found

@@ -325,7 +325,7 @@ def test_a_connection_is_closed_with_an_error_if_no_reply_comes_in_time() -> Non
     clients.now_ns += 31 * 10**9
     clients.expire()
 
-    assert clients.take(one).startswith(b"-ERR the replica has not answered in time")
+    assert clients.take(one).startswith(b"-ERR the replica did not answer in time")
     assert clients.state(one) == CLOSED
 
 
