@@ -3,12 +3,24 @@
  * A write to the field costs nothing at once. Before a lookup and before a commit, the indexes catch up with the undo
  * log; their own changes go into that log too, so they roll back with everything else. indexes.py defines the bytes of
  * a value, and this file repeats that for integers and strings.
+ *
+ * In a large index, moving an entry mostly waits for memory. So a small transaction leaves the moves of a non-unique
+ * index in a queue, and they are applied two commits later, or before the index is next read.
  */
 #include "plain.h"
 #include "sorted_entries.h"
 #include "tracked.h"
 
 enum { SHORT_BYTES = 128, PRESENT = 0x01 };
+/* The queue holds the moves of three transactions: two that have committed, and the running one. */
+enum { SMALL_TRANSACTION_CHANGES = 16, DEFERRED_MAX = 4 * SMALL_TRANSACTION_CHANGES };
+
+/* An entry to remove, and one to add. */
+struct move {
+    struct entry entries[2];
+    struct place guesses[2];
+    int has_entry[2];
+};
 
 struct index {
     PyObject_HEAD
@@ -17,6 +29,8 @@ struct index {
     size_t offset;
     unsigned int holds; /* HOLDS_INT or HOLDS_STR, if that is the field's type */
     int is_unique, has_int_keys;
+    size_t applied, refined, committed, end; /* how many deferred moves have reached each step, in ascending order */
+    struct move deferred[DEFERRED_MAX];
 };
 
 /* Entries */
@@ -102,80 +116,156 @@ static int are_duplicates(const struct entry *one, const struct entry *other)
     return first[0] && left == right && memcmp(first, second, left) == 0;
 }
 
-/* Changes. Each has the index as its owner, the actor's key, and the value as `old`. */
+/* Moves */
 
-/* Takes ownership of the entry. 1: done; 0: nothing had to change; -1: an exception is set. */
-static int change_entry(struct index *self, struct entry entry, struct place guess, int adds)
+/* Remove the move's first entry from the tree, or add its second. 1: done; 0: nothing had to change; -1: an exception
+ * is set, and it can be tried again. */
+static int apply_half(struct index *self, struct move *move, int adds)
 {
-    struct place place = find_place(&self->tree, &entry, guess);
-    const struct entry *found = entry_at(&self->tree, place);
-    int is_there = found && compare_entries(found, &entry) == 0;
-    if (adds && !is_there && insert_entry(&self->tree, place, entry))
-        return 1;
-    free_entry(&entry);
-    if (adds && !is_there) {
+    struct entry *entry = &move->entries[adds];
+    if (!move->has_entry[adds])
+        return 0;
+    struct place place = find_place(&self->tree, entry, move->guesses[adds]);
+    const struct entry *present = entry_at(&self->tree, place);
+    int is_there = present && compare_entries(present, entry) == 0;
+    if (adds && !is_there && !insert_entry(&self->tree, place, *entry)) {
         PyErr_NoMemory();
         return -1;
     }
-    if (adds || !is_there)
-        return 0;
-    entry = remove_entry(&self->tree, place);
-    free_entry(&entry);
+    if (!adds || is_there)
+        free_entry(entry);
+    if (!adds && is_there) {
+        struct entry removed = remove_entry(&self->tree, place);
+        free_entry(&removed);
+    }
+    move->has_entry[adds] = 0;
+    return adds != is_there;
+}
+
+static void free_move(struct move *move)
+{
+    for (int adds = 0; adds < 2; adds++)
+        if (move->has_entry[adds])
+            free_entry(&move->entries[adds]);
+}
+
+/* From the actor's entry for one value to that for another. Either value may be NULL. */
+static int make_move(struct undo_log *log, const struct index *self, PyObject *key, PyObject *const values[2], struct move *move)
+{
+    const uint8_t *bytes = (uint8_t *)PyBytes_AsString(key);
+    *move = (struct move){.guesses = {NO_GUESS, NO_GUESS}};
+    for (int adds = 0; adds < 2; adds++) {
+        if (!values[adds] || (move->has_entry[adds] = entry_of(self, values[adds], bytes, (size_t)Py_SIZE(key), &move->entries[adds])))
+            continue;
+        /* A value of the wrong type was never in the index, and the commit will refuse it. */
+        if (!ignore_wrong_value()) {
+            free_move(move);
+            return 0;
+        }
+        log->has_unindexed |= adds;
+    }
     return 1;
 }
+
+/* Deferred moves */
+
+static struct move *deferred_move(struct index *self, size_t number) { return &self->deferred[number % DEFERRED_MAX]; }
+
+static int apply_deferred(struct index *self, size_t end)
+{
+    for (; self->applied < end; self->applied++) {
+        struct move *move = deferred_move(self, self->applied);
+        if (apply_half(self, move, 0) < 0 || apply_half(self, move, 1) < 0)
+            return 0;
+    }
+    return 1;
+}
+
+/* It must precede every other use of the tree. */
+static int catch_up(struct index *self) { return apply_deferred(self, self->refined = self->committed); }
+
+/* Each commit takes the moves one step further, so the memory for the next step arrives while a handler runs. */
+static int commit_deferred(struct change *change)
+{
+    struct index *self = (struct index *)change->owner;
+    if (!apply_deferred(self, self->refined))
+        return 0;
+    for (; self->refined < self->committed; self->refined++)
+        refine_guesses(&self->tree, deferred_move(self, self->refined)->entries, deferred_move(self, self->refined)->guesses);
+    for (; self->committed < self->end; self->committed++)
+        guess_groups(&self->tree, deferred_move(self, self->committed)->entries, deferred_move(self, self->committed)->guesses);
+    return 1;
+}
+
+static void drop_deferred(struct index *self, size_t first)
+{
+    while (self->end > first)
+        free_move(deferred_move(self, --self->end));
+}
+
+static int undo_deferred(struct change *change)
+{
+    drop_deferred((struct index *)change->owner, ((struct index *)change->owner)->committed);
+    return 1;
+}
+
+static int defer_move(struct undo_log *log, struct index *self, PyObject *key, PyObject *const values[2])
+{
+    static const struct change_kind deferred = {.undo = undo_deferred, .finish = commit_deferred};
+    if (self->end == self->committed && !log_change(log, &deferred, (PyObject *)self))
+        return 0;
+    int done = make_move(log, self, key, values, deferred_move(self, self->end));
+    self->end += (size_t)done;
+    return done;
+}
+
+static void clear_index(struct index *self)
+{
+    drop_deferred(self, self->applied);
+    self->refined = self->committed = self->end;
+    clear_entries(&self->tree);
+}
+
+/* Immediate moves. Each half is a change with the index as its owner, the actor's key, and the value as `old`. */
 
 static int undo_entry(struct change *change)
 {
     struct index *self = (struct index *)change->owner;
-    struct entry entry;
-    return entry_of(self, change->old, (uint8_t *)PyBytes_AsString(change->key), (size_t)Py_SIZE(change->key), &entry) &&
-           change_entry(self, entry, NO_GUESS, !change->added) >= 0;
+    struct move move = {.guesses = {NO_GUESS, NO_GUESS}};
+    int adds = !change->added;
+    move.has_entry[adds] =
+        entry_of(self, change->old, (uint8_t *)PyBytes_AsString(change->key), (size_t)Py_SIZE(change->key), &move.entries[adds]);
+    int done = move.has_entry[adds] && apply_half(self, &move, adds) >= 0;
+    free_move(&move);
+    return done;
 }
 
 static const struct change_kind entry_changed = {.undo = undo_entry};
 
-/* Takes ownership of the entry. */
-static int log_entry(struct undo_log *log, struct index *self, PyObject *value, PyObject *key, struct entry entry, struct place guess, int adds)
+static int apply_move(struct undo_log *log, struct index *self, PyObject *key, PyObject *const values[2])
 {
-    if ((log->count == log->capacity || log->count >= CHANGES_MAX) && !grow_log(log)) { /* so that logging cannot fail afterwards */
-        free_entry(&entry);
+    struct move move;
+    if (!catch_up(self) || !make_move(log, self, key, values, &move))
         return 0;
+    if (move.has_entry[0] && move.has_entry[1]) {
+        guess_groups(&self->tree, move.entries, move.guesses);
+        refine_guesses(&self->tree, move.entries, move.guesses);
     }
-    int changed = change_entry(self, entry, guess, adds);
-    struct change *change = changed > 0 ? log_change(log, &entry_changed, (PyObject *)self) : NULL;
-    if (change) {
-        change->key = Py_NewRef(key);
-        change->old = Py_NewRef(value);
-        change->added = adds;
+    int changed = 0;
+    for (int adds = 0; changed >= 0 && adds < 2; adds++) {
+        changed = grow_log(log) ? apply_half(self, &move, adds) : -1; /* so that logging cannot fail afterwards */
+        struct change *change = changed > 0 ? log_change(log, &entry_changed, (PyObject *)self) : NULL;
+        if (change) {
+            change->key = Py_NewRef(key);
+            change->old = Py_NewRef(values[adds]);
+            change->added = adds;
+        }
     }
-    return !changed || change;
+    free_move(&move);
+    return changed >= 0;
 }
 
-/* Remove the actor's entry for one value and add that for another. Either value may be NULL. */
-static int replace_entry(struct undo_log *log, struct index *self, PyObject *key, PyObject *removed, PyObject *added)
-{
-    PyObject *values[2] = {removed, added};
-    struct entry entries[2] = {{.rest = 1}, {.rest = 1}};
-    struct place guesses[2] = {NO_GUESS, NO_GUESS};
-    const uint8_t *bytes = (uint8_t *)PyBytes_AsString(key);
-    int done = 1;
-    for (int adds = 0; done && adds < 2; adds++) {
-        if (!values[adds] || entry_of(self, values[adds], bytes, (size_t)Py_SIZE(key), &entries[adds]))
-            continue;
-        values[adds] = NULL; /* a value of the wrong type was never in the index, and the commit will refuse it */
-        done = ignore_wrong_value();
-        log->has_unindexed |= done && adds;
-    }
-    if (values[0] && values[1])
-        guess_places(&self->tree, entries, guesses);
-    for (int adds = 0; adds < 2; adds++) {
-        if (done && values[adds])
-            done = log_entry(log, self, values[adds], key, entries[adds], guesses[adds], adds);
-        else
-            free_entry(&entries[adds]);
-    }
-    return done;
-}
+/* Updates */
 
 static int undo_update(struct change *change)
 {
@@ -217,8 +307,11 @@ static int update_indexes(struct transaction *transaction, int is_final)
     for (size_t at = first; at < end; at++) {
         struct change change = log->changes[at]; /* the log may move */
         struct index *index = index_of_change(transaction, &change);
-        PyObject *key = index ? key_of_actor(transaction, change.owner) : NULL, *value = index ? field_value(index, change.owner) : NULL;
-        if (index && !replace_entry(log, index, key, change.old, value))
+        if (!index)
+            continue;
+        PyObject *key = key_of_actor(transaction, change.owner), *values[2] = {change.old, field_value(index, change.owner)};
+        int defers = is_final && !index->is_unique && end - first <= SMALL_TRANSACTION_CHANGES;
+        if (!(defers ? defer_move(log, index, key, values) : apply_move(log, index, key, values)))
             return 0;
     }
     log->indexed = log->count;
@@ -231,15 +324,19 @@ static int check_entry(struct index *self, PyObject *value, PyObject *key)
     struct entry entry;
     if (!entry_of(self, value, (uint8_t *)PyBytes_AsString(key), (size_t)Py_SIZE(key), &entry))
         return 0;
+    if (!self->is_unique) {
+        free_entry(&entry);
+        return 1;
+    }
     struct place place = find_place(&self->tree, &entry, NO_GUESS), before = place;
-    const struct entry *found = entry_at(&self->tree, place);
-    int is_there = found && compare_entries(found, &entry) == 0;
+    const struct entry *present = entry_at(&self->tree, place);
+    int is_there = present && compare_entries(present, &entry) == 0;
     free_entry(&entry);
-    if (!is_there || !self->is_unique)
+    if (!is_there)
         return 1;
     step_forward(&self->tree, &place);
-    if (are_duplicates(found, entry_at(&self->tree, place)) ||
-        (step_back(&self->tree, &before) && are_duplicates(found, entry_at(&self->tree, before))))
+    if (are_duplicates(present, entry_at(&self->tree, place)) ||
+        (step_back(&self->tree, &before) && are_duplicates(present, entry_at(&self->tree, before))))
         Py_XDECREF(PyObject_CallNoArgs(self->refuse));
     return !PyErr_Occurred();
 }
@@ -291,8 +388,9 @@ static PyObject *index_actor(PyObject *module, PyObject *arguments)
     const struct actors *actors = actors_of(transaction, instance);
     for (Py_ssize_t at = 0; actors && at < Py_SIZE(actors->indexes); at++) {
         struct index *index = (struct index *)PyTuple_GetItem(actors->indexes, at);
-        PyObject *value = field_value(index, instance);
-        if (!replace_entry(&transaction->log, index, ((struct keyed_actor *)instance)->key, adds ? NULL : value, adds ? value : NULL))
+        PyObject *values[2] = {NULL, NULL};
+        values[adds] = field_value(index, instance);
+        if (!apply_move(&transaction->log, index, ((struct keyed_actor *)instance)->key, values))
             return NULL;
     }
     Py_RETURN_NONE;
@@ -320,7 +418,7 @@ static PyObject *index_fill(PyObject *object, PyObject *instances)
     struct entry *entries = malloc(((size_t)items->count + 1) * sizeof *entries);
     PyObject *new_duplicates = entries ? PyList_New(0) : PyErr_NoMemory();
     size_t count = 0, length;
-    clear_entries(&self->tree);
+    clear_index(self);
     for (uint32_t at = items->first; new_duplicates && at < items->end; at++) {
         PyObject *instance = object_in(items->records[at].value), *value = instance ? field_value(self, instance) : NULL;
         const uint8_t *key = key_bytes(&items->records[at].key, &length);
@@ -359,7 +457,7 @@ static PyObject *index_keys(PyObject *object, PyObject *arguments)
     Py_ssize_t start_length, end_length, count;
     int is_backward;
     if (!transaction || !PyArg_ParseTuple(arguments, "y#y#pn", &start, &start_length, &end, &end_length, &is_backward, &count) ||
-        !update_indexes(transaction, 0))
+        !update_indexes(transaction, 0) || !catch_up(self))
         return NULL;
     struct entry low = {.rest = 1}, high = {.rest = 1};
     PyObject *new_keys = make_entry(&low, (uint8_t *)start, (size_t)start_length, 0) && make_entry(&high, (uint8_t *)end, (size_t)end_length, 0)
@@ -385,17 +483,17 @@ static PyObject *index_keys(PyObject *object, PyObject *arguments)
 static PyObject *index_new(PyTypeObject *type, PyObject *arguments, PyObject *names)
 {
     (void)names;
-    struct index found = {0};
+    struct index parsed = {0};
     PyTypeObject *owner;
     const char *name;
-    if (!PyArg_ParseTuple(arguments, "O!sIppOO", &PyType_Type, &owner, &name, &found.holds, &found.is_unique, &found.has_int_keys,
-                          &found.encode, &found.refuse) ||
-        !(found.offset = slot_offset(owner, name)))
+    if (!PyArg_ParseTuple(arguments, "O!sIppOO", &PyType_Type, &owner, &name, &parsed.holds, &parsed.is_unique, &parsed.has_int_keys,
+                          &parsed.encode, &parsed.refuse) ||
+        !(parsed.offset = slot_offset(owner, name)))
         return NULL;
     struct index *self = new_instance(type);
     if (self) {
-        found.ob_base = self->ob_base;
-        *self = found;
+        parsed.ob_base = self->ob_base;
+        *self = parsed;
         Py_INCREF(self->encode);
         Py_INCREF(self->refuse);
     }
@@ -405,7 +503,7 @@ static PyObject *index_new(PyTypeObject *type, PyObject *arguments, PyObject *na
 static void index_end(PyObject *object)
 {
     struct index *self = (struct index *)object;
-    clear_entries(&self->tree);
+    clear_index(self);
     Py_XDECREF(self->encode);
     Py_XDECREF(self->refuse);
     end_instance(object);

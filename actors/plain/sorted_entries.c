@@ -99,15 +99,18 @@ static inline struct place guess_in_group(const struct sorted_entries *tree, siz
     return (struct place){number, at > MARGIN_ENTRIES ? at - MARGIN_ENTRIES : 0};
 }
 
-void guess_places(const struct sorted_entries *tree, const struct entry entries[2], struct place guesses[2])
+void guess_groups(const struct sorted_entries *tree, const struct entry entries[2], struct place guesses[2])
 {
-    if (!tree->count) {
-        guesses[0] = guesses[1] = NO_GUESS;
+    guesses[0] = (struct place){guess_group(tree, entries[0].words[0]), 0};
+    guesses[1] = (struct place){guess_group(tree, entries[1].words[0]), 0};
+}
+
+void refine_guesses(const struct sorted_entries *tree, const struct entry entries[2], struct place guesses[2])
+{
+    if (guesses[0].leaf >= tree->count || guesses[1].leaf >= tree->count)
         return;
-    }
-    size_t left = guess_group(tree, entries[0].words[0]), right = guess_group(tree, entries[1].words[0]);
-    guesses[0] = guess_in_group(tree, left, entries[0].words[0]);
-    guesses[1] = guess_in_group(tree, right, entries[1].words[0]);
+    guesses[0] = guess_in_group(tree, guesses[0].leaf, entries[0].words[0]);
+    guesses[1] = guess_in_group(tree, guesses[1].leaf, entries[1].words[0]);
     __builtin_prefetch(tree->leaves[guesses[1].leaf].entries + guesses[1].at); /* so that the two TLB misses overlap too */
     prefetch_leaf(&tree->leaves[guesses[0].leaf], guesses[0].at);
     prefetch_leaf(&tree->leaves[guesses[1].leaf], guesses[1].at);

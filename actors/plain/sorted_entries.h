@@ -48,8 +48,10 @@ const uint8_t *entry_bytes(const struct entry *entry, uint8_t buffer[ENTRY_INLIN
 int compare_entries(const struct entry *one, const struct entry *other);
 
 #define NO_GUESS ((struct place){SIZE_MAX, 0})
-/* Guess a place shortly before each of two entries and prefetch from there, so that their cache misses overlap. */
-void guess_places(const struct sorted_entries *tree, const struct entry entries[2], struct place guesses[2]);
+/* Guess a place shortly before each of two entries, in two steps that each prefetch what the next one reads. Two at a
+ * time, so that their cache misses overlap. The tree may change between the steps. */
+void guess_groups(const struct sorted_entries *tree, const struct entry entries[2], struct place guesses[2]);
+void refine_guesses(const struct sorted_entries *tree, const struct entry entries[2], struct place guesses[2]);
 /* The position of the first entry that is not less than this one. A wrong guess only costs time. */
 struct place find_place(const struct sorted_entries *tree, const struct entry *entry, struct place guess);
 /* NULL: it is after the last. */
