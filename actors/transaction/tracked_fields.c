@@ -27,10 +27,10 @@ static int undo_write(struct change *change)
     return (!change->old && !get_field(change->owner, &field)) || set_field(change->owner, &field, Py_XNewRef(change->old));
 }
 
-static inline const struct part *find_field(const struct shape *shape, const struct change *change)
+static inline const struct part *find_field(const struct shape *shape, struct part place)
 {
     for (const struct part *field = shape->parts; field < shape->parts + shape->count; field++)
-        if (change->at ? field->offset == (size_t)change->at : field->name == change->key)
+        if (place.offset ? field->offset == place.offset : field->name == place.name)
             return field;
     return NULL;
 }
@@ -38,7 +38,7 @@ static inline const struct part *find_field(const struct shape *shape, const str
 static int check_field(struct check *check, struct change *change)
 {
     const struct shape *shape = class_shape(check->log, Py_TYPE(change->owner));
-    const struct part *field = shape ? find_field(shape, change) : NULL;
+    const struct part *field = shape ? find_field(shape, place_of_change(change)) : NULL;
     PyObject *value = field ? get_field(change->owner, field) : NULL;
     if (field && !value) {
         PyErr_Format(PyExc_TypeError, "the field %U is missing", field->name);
@@ -53,7 +53,7 @@ static int check_field(struct check *check, struct change *change)
 static int adopt_written(struct undo_log *log, struct change *change)
 {
     const struct shape *shape = class_shape(log, Py_TYPE(change->owner));
-    const struct part *field = shape ? find_field(shape, change) : NULL;
+    const struct part *field = shape ? find_field(shape, place_of_change(change)) : NULL;
     return !field || adopt_field(change->owner, field, 0);
 }
 
@@ -88,12 +88,8 @@ static int log_read(struct undo_log *log, PyObject *object)
 static inline int needs_no_check(struct undo_log *log, PyObject *object, const struct part *field, PyObject *value)
 {
     const struct shape *shape = class_shape(log, Py_TYPE(object));
-    if (!shape || shape->function || !field->offset)
-        return 0;
-    for (const struct part *part = shape->parts; part < shape->parts + shape->count; part++)
-        if (part->offset == field->offset)
-            return is_settled(part->shape, value);
-    return 0;
+    const struct part *declared = shape && !shape->function && field->offset ? find_field(shape, *field) : NULL;
+    return declared && is_settled(declared->shape, value);
 }
 
 static inline int write_field(PyObject *object, const struct part *field, PyObject *old, PyObject *value)
