@@ -189,7 +189,7 @@ PyObject *codec_decode(const struct message_codec *codec, const uint8_t *body, s
 }
 
 size_t codec_hashes(const struct message_codec *codec, const uint8_t *body, size_t length, unsigned int kind,
-                    uint64_t hashes[CODEC_FIELDS_MAX])
+                    unsigned int key_kind, uint64_t hashes[CODEC_FIELDS_MAX])
 {
     struct reader reader = {body, body + length};
     size_t count = 0;
@@ -211,7 +211,7 @@ size_t codec_hashes(const struct message_codec *codec, const uint8_t *body, size
             break;
         if (found == kind) {
             struct key key;
-            make_key(&key, kind, bytes, (uint32_t)size);
+            make_key(&key, key_kind, bytes, (uint32_t)size);
             hashes[count++] = key.hash;
         }
     }

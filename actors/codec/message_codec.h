@@ -51,10 +51,10 @@ extern PyType_Spec message_codec_spec;
 
 /* The message with this body; NULL: it is left to msgspec, or an exception is set. */
 PyObject *codec_decode(const struct message_codec *codec, const uint8_t *body, size_t length);
-/* The hashes that the fields of this body would have as keys of this kind (table/table.h). Returns their count. It
- * allocates no objects, and stops at anything unusual. */
+/* The hashes that this body's fields of one kind would have as keys of `key_kind` (table/table.h). Returns their count.
+ * It allocates no objects, and stops at anything unusual. */
 size_t codec_hashes(const struct message_codec *codec, const uint8_t *body, size_t length, unsigned int kind,
-                    uint64_t hashes[CODEC_FIELDS_MAX]);
+                    unsigned int key_kind, uint64_t hashes[CODEC_FIELDS_MAX]);
 /* Write the body of a message of this class. Returns its length, or 0 to leave it to msgspec. Sets no exception. */
 size_t codec_encode(const struct message_codec *codec, PyObject *message, uint8_t text[CODEC_TEXT_BYTES]);
 /* Check that the fields of an actor hold what a snapshot can keep. An integer in a field for floats becomes a float, as

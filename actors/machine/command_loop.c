@@ -160,6 +160,16 @@ static int add_table(struct target *target, PyObject *steps)
     return 1;
 }
 
+/* For prefetch.c. */
+static void find_key_fields(struct target *target)
+{
+    const PyTypeObject *type = target->route && target->codec ? target->route->actors->key_type : NULL;
+    unsigned int holds = type == &PyUnicode_Type ? HOLDS_STR : type == &PyLong_Type ? HOLDS_INT : type == &PyBytes_Type ? HOLDS_BYTES : 0;
+    target->key_kind = holds == HOLDS_STR ? KEY_STR : holds == HOLDS_INT ? KEY_INT : KEY_BYTES;
+    for (size_t at = 0; holds && at < target->codec->count; at++)
+        target->may_name_actors |= (target->codec->fields[at].holds & holds) != 0;
+}
+
 static int add_target(struct command_loop *self, PyObject *id, PyObject *tuple)
 {
     struct target target = {0};
@@ -196,6 +206,7 @@ static int add_target(struct command_loop *self, PyObject *id, PyObject *tuple)
     }
     target.codec = codec == Py_None ? NULL : (struct message_codec *)codec;
     target.state = state == Py_None ? NULL : (struct message_codec *)state;
+    find_key_fields(&target);
     Py_XINCREF((PyObject *)target.codec);
     Py_XINCREF((PyObject *)target.state);
     Py_INCREF(target.reply_codecs);

@@ -21,6 +21,8 @@ struct target {
     uint16_t reply_id;               /* its id */
     const struct message_codec *reply_codec; /* and its encoder; NULL: only `encode` writes it */
     const struct route *route;               /* of the transaction; NULL: under older rules */
+    int may_name_actors;                     /* a field of the message has the type of the actor's key, */
+    unsigned int key_kind;                   /* which is this kind (table.h) */
     size_t tables_count;
     struct table_path tables[TARGET_TABLES_MAX]; /* where an actor keeps its first tables */
 };

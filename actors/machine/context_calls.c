@@ -39,10 +39,10 @@ PyObject *encode_key(const struct transaction *self, const struct actors *actors
     return new_bytes;
 }
 
-static int has_room(const struct transaction *self)
-{
-    return Py_SIZE(self->outputs) + (Py_ssize_t)self->sends.count < self->outputs_max;
-}
+/* The sends and events that count against the limit, but are not in `outputs`. */
+static Py_ssize_t count_buffered(const struct transaction *self) { return (Py_ssize_t)(self->sends.count + self->events.count); }
+
+static int has_room(const struct transaction *self) { return Py_SIZE(self->outputs) + count_buffered(self) < self->outputs_max; }
 
 /* The message as its receiver would decode it; NULL, without an exception: it is left to Python. */
 static PyObject *copy_message(const struct transaction *self, const struct route *route, PyObject *message)
@@ -91,9 +91,9 @@ static PyObject *add_send(struct transaction *self, const struct route *route, P
     return add_visit(&self->sends, send) ? Py_NewRef(Py_None) : NULL;
 }
 
-static PyObject *send_message(PyObject *module, PyObject *const *arguments, Py_ssize_t count, PyObject *names)
+static PyObject *send_message(PyObject *context, PyObject *const *arguments, Py_ssize_t count, PyObject *names)
 {
-    (void)module;
+    (void)context;
     struct transaction *self = active_transaction();
     PyObject *new_key, *new_message;
     if (!self)
@@ -109,9 +109,9 @@ static PyObject *send_message(PyObject *module, PyObject *const *arguments, Py_s
     return new_none;
 }
 
-static PyObject *ask(PyObject *module, PyObject *const *arguments, Py_ssize_t count, PyObject *names)
+static PyObject *ask(PyObject *context, PyObject *const *arguments, Py_ssize_t count, PyObject *names)
 {
-    (void)module;
+    (void)context;
     struct transaction *self = active_transaction();
     PyObject *new_key, *new_message;
     if (!self)
@@ -129,23 +129,66 @@ static PyObject *ask(PyObject *module, PyObject *const *arguments, Py_ssize_t co
     return new_value;
 }
 
-static PyObject *emit(PyObject *module, PyObject *const *arguments, Py_ssize_t count, PyObject *names)
+/* Events */
+
+/* An `Emit` of context.py. */
+static PyObject *event_tuple(const struct buffered_event *event)
 {
-    (void)module;
+    const char *key = (const char *)(event + 1);
+    return Py_BuildValue("Hy#Hy#", event->actor_type, key, (Py_ssize_t)event->key_length, event->id, key + event->key_length,
+                         (Py_ssize_t)(event->length - sizeof *event - event->key_length));
+}
+
+int unbuffer_events(struct transaction *self)
+{
+    if (!self->events.count)
+        return 1;
+    PyObject *new_events = PyList_New((Py_ssize_t)self->events.count);
+    for (Py_ssize_t at = 0; self->events.count; at++, fifo_drop_first(&self->events)) {
+        PyObject *new_event = new_events ? event_tuple((const struct buffered_event *)fifo_first(&self->events)) : NULL;
+        if (!new_event || PyList_SetItem(new_events, at, new_event) < 0)
+            Py_CLEAR(new_events);
+    }
+    int done = new_events && PyList_SetSlice(self->outputs, 0, 0, new_events) == 0;
+    Py_XDECREF(new_events);
+    return done;
+}
+
+/* Encode an event in the free room of the buffer, without adding it. NULL, without an exception: it is left to Python. */
+static const struct buffered_event *encode_event(struct transaction *self, PyObject *message)
+{
+    PyObject *id_and_codec = look_up_class(self, self->current->emits, (PyObject *)Py_TYPE(message));
+    PyObject *key = *context_slot(self, self->key_at);
+    size_t key_length = (size_t)Py_SIZE(key), head_bytes = sizeof(struct buffered_event) + key_length;
+    uint8_t *room = id_and_codec ? fifo_room(&self->events, slot_padded(head_bytes + CODEC_TEXT_BYTES)) : NULL;
+    size_t length = room ? codec_encode((struct message_codec *)PyTuple_GetItem(id_and_codec, 1), message, room + head_bytes) : 0;
+    if (!length || (Py_ssize_t)length > self->message_bytes_max)
+        return NULL;
+    struct buffered_event *event = (struct buffered_event *)room;
+    event->length = (uint32_t)(head_bytes + length);
+    event->actor_type = (uint16_t)PyLong_AsSize_t(self->current->id);
+    event->id = (uint16_t)PyLong_AsSize_t(PyTuple_GetItem(id_and_codec, 0));
+    event->key_length = (uint16_t)key_length;
+    memcpy(event + 1, PyBytes_AsString(key), key_length);
+    return event;
+}
+
+static PyObject *emit(PyObject *context, PyObject *const *arguments, Py_ssize_t count, PyObject *names)
+{
+    (void)context;
     struct transaction *self = active_transaction();
     if (!self)
         return NULL;
     int is_common = count == 1 && !names && self->current && !self->is_read_only && has_room(self);
-    PyObject *known = is_common ? PyDict_GetItem(self->current->emits, (PyObject *)Py_TYPE(arguments[0])) : NULL;
-    uint8_t body[CODEC_TEXT_BYTES];
-    size_t length = known ? codec_encode((struct message_codec *)PyTuple_GetItem(known, 1), arguments[0], body) : 0;
-    if (!length || (Py_ssize_t)length > self->message_bytes_max)
+    const struct buffered_event *event = is_common ? encode_event(self, arguments[0]) : NULL;
+    if (!event)
         return call_python(self, "_emit", arguments, count, names);
-    PyObject *new_body = bytes_from(body, length);
-    PyObject *new_event =
-        new_body ? PyTuple_Pack(4, self->current->id, *context_slot(self, self->key_at), PyTuple_GetItem(known, 0), new_body) : NULL;
+    if (!Py_SIZE(self->outputs)) {
+        fifo_grow(&self->events, slot_padded(event->length));
+        Py_RETURN_NONE;
+    }
+    PyObject *new_event = event_tuple(event);
     int done = new_event && PyList_Append(self->outputs, new_event) == 0;
-    Py_XDECREF(new_body);
     Py_XDECREF(new_event);
     return done ? Py_NewRef(Py_None) : NULL;
 }
@@ -180,11 +223,18 @@ static PyObject *call_actor(PyObject *module, PyObject *arguments)
     return route ? call_route(self, route, key, message) : NULL;
 }
 
-static PyObject *sends_so_far(PyObject *module, PyObject *unused)
+static PyObject *buffered_outputs(PyObject *module, PyObject *unused)
 {
     (void)module, (void)unused;
     struct transaction *self = active_transaction();
-    return self ? Py_BuildValue("ni", (Py_ssize_t)self->sends.count, self->send_depth) : NULL;
+    return self ? PyLong_FromSsize_t(count_buffered(self)) : NULL;
+}
+
+static PyObject *send_depth(PyObject *module, PyObject *unused)
+{
+    (void)module, (void)unused;
+    struct transaction *self = active_transaction();
+    return self ? PyLong_FromLong(self->send_depth) : NULL;
 }
 
 static PyObject *on_rollback(PyObject *module, PyObject *arguments)
@@ -199,15 +249,35 @@ static PyObject *on_rollback(PyObject *module, PyObject *arguments)
                : NULL;
 }
 
-int add_context_calls(PyObject *module)
+/* As methods of this very class, the interpreter calls them without a lookup. */
+static PyObject *add_context_methods(PyObject *module, PyObject *class)
 {
-    static PyMethodDef functions[] = {
+    (void)module;
+    static PyMethodDef methods[] = {
         {"send", FAST(send_message), METH_FASTCALL | METH_KEYWORDS, "Context.send"},
         {"ask", FAST(ask), METH_FASTCALL | METH_KEYWORDS, "Context.ask"},
         {"emit", FAST(emit), METH_FASTCALL | METH_KEYWORDS, "Context.emit"},
+    };
+    if (!PyType_Check(class))
+        return PyErr_Format(PyExc_TypeError, "it takes a class");
+    for (size_t at = 0; at < sizeof methods / sizeof *methods; at++) {
+        PyObject *new_method = PyDescr_NewMethod((PyTypeObject *)class, &methods[at]);
+        int failed = !new_method || PyObject_SetAttrString(class, methods[at].ml_name, new_method) < 0;
+        Py_XDECREF(new_method);
+        if (failed)
+            return NULL;
+    }
+    Py_RETURN_NONE;
+}
+
+int add_context_calls(PyObject *module)
+{
+    static PyMethodDef functions[] = {
+        {"add_context_methods", add_context_methods, METH_O, "(class): give it `send`, `ask` and `emit`."},
         {"queue_send", queue_send, METH_VARARGS, "(key as bytes, message): deliver it when the first handler has returned."},
         {"call_actor", call_actor, METH_VARARGS, "(key as bytes, message): run its handler now, behind a savepoint."},
-        {"sends_so_far", sends_so_far, METH_NOARGS, "How many there are, and how many led to the running handler."},
+        {"buffered_outputs", buffered_outputs, METH_NOARGS, "The number of sends and events that C holds."},
+        {"send_depth", send_depth, METH_NOARGS, "The number of sends that led to the running handler."},
         {"on_rollback", on_rollback, METH_VARARGS, "(function, argument[, also at a commit]): call it then."},
         {NULL, NULL, 0, NULL},
     };

@@ -185,6 +185,21 @@ static int is_quarantined(const struct command_loop *self, const struct target *
     return found;
 }
 
+static inline struct event event_head(const struct command_loop *self, const struct execution *execution, uint32_t number,
+                                      uint16_t actor_type, uint16_t id, uint16_t key_length)
+{
+    return (struct event){
+        .tag = id,
+        .index = execution->index,
+        .ordinal = execution->ordinal,
+        .number = number,
+        .actor_type = actor_type,
+        .key_length = key_length,
+        .version = version_of(self, id),
+        .time_ns = execution->time_ns,
+    };
+}
+
 /* Emit an event: (actor type, key, message id, body), as Context.emit leaves it. */
 static int emit(struct command_loop *self, const struct execution *execution, uint32_t number, PyObject *output)
 {
@@ -197,16 +212,7 @@ static int emit(struct command_loop *self, const struct execution *execution, ui
     uint16_t id = (uint16_t)PyLong_AsUnsignedLong(PyTuple_GetItem(output, 2));
     if (PyErr_Occurred())
         return 0;
-    struct event event = {
-        .tag = id,
-        .index = execution->index,
-        .ordinal = execution->ordinal,
-        .number = number,
-        .actor_type = (uint16_t)actor_type,
-        .key_length = (uint16_t)key_length,
-        .version = version_of(self, id),
-        .time_ns = execution->time_ns,
-    };
+    struct event event = event_head(self, execution, number, (uint16_t)actor_type, id, (uint16_t)key_length);
     return put_event(self->slots, self->events, &event, key, body, (size_t)body_length);
 }
 
@@ -226,6 +232,22 @@ static int commit(struct command_loop *self, const struct execution *execution)
         if (!emit(self, execution, (uint32_t)at + 1, PyList_GetItem(self->outputs, at)))
             return 0;
     return PyList_SetSlice(self->outputs, 0, count, NULL) == 0;
+}
+
+/* The same for a transaction, which may have buffered its events. */
+static inline int commit_outputs(struct command_loop *self, const struct execution *execution, struct transaction *transaction)
+{
+    if (Py_SIZE(self->outputs))
+        return unbuffer_events(transaction) && commit(self, execution);
+    for (uint32_t number = 1; transaction->events.count; number++, fifo_drop_first(&transaction->events)) {
+        const struct buffered_event *buffered = (const struct buffered_event *)fifo_first(&transaction->events);
+        const uint8_t *key = (const uint8_t *)(buffered + 1);
+        struct event event = event_head(self, execution, number, buffered->actor_type, buffered->id, buffered->key_length);
+        if (!put_event(self->slots, self->events, &event, key, key + buffered->key_length,
+                       buffered->length - sizeof *buffered - buffered->key_length))
+            return 0;
+    }
+    return 1;
 }
 
 /* An encoded reply. */
@@ -354,7 +376,7 @@ static int run_transaction(struct command_loop *self, const struct execution *ex
         release_message(new_result);
     release_message(new_message);
     if (done && prepare_commit(transaction))
-        done = commit_transaction(transaction) && (!Py_SIZE(self->outputs) || commit(self, execution)) &&
+        done = commit_transaction(transaction) && commit_outputs(self, execution, transaction) &&
                answer_encoded(self, execution, &encoded);
     else
         done = roll_back_transaction(transaction) && end_raised(self, execution);

@@ -4,12 +4,12 @@
  * of the index, the record, the object that it refers to. Here each step asks for the cells of four commands, for the
  * records of the four before them, and for the objects of the four before those. The lines arrive while handlers run.
  *
- * The guess is simple: a command reads its actor, and the actor's tables at those of its fields that have the type of
- * their keys. Nothing is changed and no Python runs, so a wrong guess only costs time.
+ * The guess is simple: a command reads its actor, and its fields are keys, either of other actors of that type or in the
+ * actor's tables. Nothing is changed and no Python runs, so a wrong guess only costs time.
  */
 #include "command_loop.h"
 
-enum { SLOTS_AHEAD_BYTES = 1024, LINE_BYTES = 64 };
+enum { SLOTS_AHEAD_BYTES = 1024, LINE_BYTES = 64, OTHER_ACTORS_MAX = 2 };
 
 /* The large tables of the actor that the last command was for. */
 struct actor_tables {
@@ -45,13 +45,26 @@ static void add_lookup(struct lookups *lookups, const struct hash_table *table, 
         lookups->all[lookups->count++] = (struct lookup){table, hash, NULL};
 }
 
+/* The command's actor, and the actors that it may call or send to. */
+static void add_actors(struct lookups *lookups, const struct target *target, const struct command *command, const uint8_t *key)
+{
+    struct key actor_key;
+    make_key(&actor_key, KEY_BYTES, key, command->key_length);
+    add_lookup(lookups, items_of(target->instances), actor_key.hash);
+    if (!target->may_name_actors)
+        return;
+    uint64_t hashes[CODEC_FIELDS_MAX];
+    size_t count = codec_hashes(target->codec, key + command->key_length, command->length - COMMAND_BYTES - command->key_length,
+                                target->key_kind, KEY_BYTES, hashes);
+    for (size_t number = 0; number < count && number < OTHER_ACTORS_MAX; number++)
+        add_lookup(lookups, items_of(target->instances), hashes[number]);
+}
+
 static void add_lookups(struct lookups *lookups, struct actor_tables *tables, const struct target *target,
                         const struct command *command, const uint8_t *key)
 {
     if (is_large(items_of(target->instances))) {
-        struct key actor_key;
-        make_key(&actor_key, KEY_BYTES, key, command->key_length);
-        add_lookup(lookups, items_of(target->instances), actor_key.hash);
+        add_actors(lookups, target, command, key);
         return;
     }
     if (!target->tables_count || !target->codec)
@@ -60,9 +73,9 @@ static void add_lookups(struct lookups *lookups, struct actor_tables *tables, co
     for (size_t at = 0; at < tables->count; at++) {
         const struct hash_table *table = tables->all[at];
         uint64_t hashes[CODEC_FIELDS_MAX];
+        unsigned int kind = table->records[table->first].key.head >> KEY_KIND_SHIFT;
         size_t count = codec_hashes(target->codec, key + command->key_length,
-                                    command->length - COMMAND_BYTES - command->key_length,
-                                    table->records[table->first].key.head >> KEY_KIND_SHIFT, hashes);
+                                    command->length - COMMAND_BYTES - command->key_length, kind, kind, hashes);
         for (size_t number = 0; number < count; number++)
             add_lookup(lookups, table, hashes[number]);
     }

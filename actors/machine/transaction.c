@@ -15,15 +15,15 @@ struct transaction *active_transaction(void)
     return NULL;
 }
 
-const struct route *route_for(const struct transaction *self, PyObject *class)
+const struct route *route_for(struct transaction *self, PyObject *class)
 {
-    PyObject *number = PyDict_GetItem(self->route_numbers, class);
+    PyObject *number = look_up_class(self, self->route_numbers, class);
     return number ? &self->routes[PyLong_AsSize_t(number)] : NULL;
 }
 
-struct actors *actors_for(const struct transaction *self, PyObject *class)
+struct actors *actors_for(struct transaction *self, PyObject *class)
 {
-    PyObject *number = PyDict_GetItem(self->actors_numbers, class);
+    PyObject *number = look_up_class(self, self->actors_numbers, class);
     return number ? &self->all_actors[PyLong_AsSize_t(number)] : NULL;
 }
 
@@ -196,7 +196,7 @@ PyObject *run_route(struct transaction *self, const struct route *route, PyObjec
 static PyObject *run_checked(struct transaction *self, const struct route *route, PyObject *key, PyObject *message)
 {
     PyObject *new_reply = run_route(self, route, key, NULL, message);
-    if (new_reply && !PyDict_GetItem(route->replies, (PyObject *)Py_TYPE(new_reply))) {
+    if (new_reply && !look_up_class(self, route->replies, (PyObject *)Py_TYPE(new_reply))) {
         call_context(self, WRONG_REPLY, new_reply, NULL, NULL);
         Py_CLEAR(new_reply);
     }
@@ -294,6 +294,7 @@ static int roll_back(struct transaction *self, size_t changes, Py_ssize_t output
 int roll_back_transaction(struct transaction *self)
 {
     active_log = NULL;
+    fifo_truncate(&self->events, 0, 0);
     int done = roll_back(self, 0, 0) && is_whole(self);
     if (done && self->is_query && *context_slot(self, self->reads_at) != Py_None) {
         PyObject *new_type, *new_error, *new_traceback;
@@ -317,6 +318,8 @@ int begin_call(struct transaction *self, struct savepoint *savepoint, struct act
     savepoint->changes = self->log.count;
     savepoint->floor = self->log.floor;
     savepoint->sends = self->sends.count;
+    savepoint->events = self->events.count;
+    savepoint->event_bytes = fifo_bytes(&self->events);
     savepoint->outputs = Py_SIZE(self->outputs);
     savepoint->current = self->current;
     savepoint->key = Py_NewRef(*context_slot(self, self->key_at));
@@ -353,6 +356,7 @@ PyObject *end_call(struct transaction *self, struct savepoint *savepoint, PyObje
         new_reply = keep_answer(self, savepoint, new_reply);
     if (!new_reply || is_query) {
         drop_visits(&self->sends, savepoint->sends);
+        fifo_truncate(&self->events, savepoint->events, savepoint->event_bytes);
         self->has_rolled_back = 1;
         if (!roll_back(self, savepoint->changes, savepoint->outputs))
             Py_CLEAR(new_reply);
@@ -419,7 +423,8 @@ static PyObject *prepare(PyObject *object, PyObject *unused)
 static PyObject *commit(PyObject *object, PyObject *unused)
 {
     (void)unused;
-    return none_if(is_active((struct transaction *)object) && commit_transaction((struct transaction *)object));
+    struct transaction *self = (struct transaction *)object;
+    return none_if(is_active(self) && commit_transaction(self) && unbuffer_events(self));
 }
 
 static PyObject *roll_back_all(PyObject *object, PyObject *unused)
@@ -513,6 +518,7 @@ static void transaction_end(PyObject *object)
     free(self->log.changes);
     free(self->touched.all);
     free(self->sends.all);
+    fifo_free(&self->events);
     free(self->routes);
     free(self->all_actors);
     Py_XDECREF(self->decimal_context);

@@ -9,7 +9,7 @@
 #include "shape.h"
 
 /* The limit on nested calls. It is replicated state, and far below Python's own limit, which is not. */
-enum { CALL_DEPTH_MAX = 64, DECIMAL_BYTES_MAX = 112 };
+enum { CALL_DEPTH_MAX = 64, DECIMAL_BYTES_MAX = 112, LOOKUP_CACHE_BITS = 8 };
 
 /* The actors of one type. */
 struct actors {
@@ -48,6 +48,12 @@ struct visits {
     size_t count, capacity;
 };
 
+/* An event in the transaction's buffer. Its actor's key and its body follow. */
+struct buffered_event {
+    uint32_t length; /* as in every slot of a fifo */
+    uint16_t actor_type, id, key_length;
+};
+
 struct transaction {
     PyObject_HEAD
     struct undo_log log;
@@ -68,14 +74,18 @@ struct transaction {
     struct actors *current;
     const struct route *delivering;
     struct visits touched, sends;
+    struct fifo events; /* the events that were emitted while `outputs` was empty, which precede all of those */
     PyObject *decimal_context; /* a reference */
     size_t decimal_bytes;
     uint8_t decimal_settings[DECIMAL_BYTES_MAX];
+    struct cached_lookup {
+        PyObject *dict, *class, *value;
+    } lookup_cache[1 << LOOKUP_CACHE_BITS];
 };
 
 /* What a nested handler call restores when it returns. */
 struct savepoint {
-    size_t changes, floor, sends;
+    size_t changes, floor, sends, events, event_bytes;
     Py_ssize_t outputs;
     struct actors *current;
     PyObject *key;
@@ -93,9 +103,23 @@ static inline PyObject **context_slot(const struct transaction *self, size_t off
 
 /* NULL with RuntimeError: no handler runs. */
 struct transaction *active_transaction(void);
+
+/* `dict[class]`, for a dict in `owned`, which never changes. NULL, without an exception: the class is not in it. */
+static inline PyObject *look_up_class(struct transaction *self, PyObject *dict, PyObject *class)
+{
+    uint64_t hash = ((uintptr_t)dict + (uintptr_t)class) * UINT64_C(0x9e3779b97f4a7c15);
+    struct cached_lookup *cached = &self->lookup_cache[hash >> (64 - LOOKUP_CACHE_BITS)];
+    if (cached->class == class && cached->dict == dict)
+        return cached->value;
+    PyObject *value = PyDict_GetItem(dict, class);
+    if (value)
+        *cached = (struct cached_lookup){dict, class, value};
+    return value;
+}
+
 /* NULL, without an exception: there is none for this class. */
-const struct route *route_for(const struct transaction *self, PyObject *class);
-struct actors *actors_for(const struct transaction *self, PyObject *class);
+const struct route *route_for(struct transaction *self, PyObject *class);
+struct actors *actors_for(struct transaction *self, PyObject *class);
 
 /* Each transaction ends with the `decimal` context as it is now. */
 int note_decimal_context(struct transaction *self);
@@ -104,7 +128,7 @@ int begin_transaction(struct transaction *self, int is_query);
 PyObject *run_route(struct transaction *self, const struct route *route, PyObject *key, PyObject *instance, PyObject *message);
 /* Deliver the sends, and check what was written. */
 int prepare_commit(struct transaction *self);
-/* If either of these two fails, the state is unusable. */
+/* If either of these two fails, the state is unusable. A commit leaves `events` and `outputs` to the caller. */
 int commit_transaction(struct transaction *self);
 /* An exception that is set stays set. */
 int roll_back_transaction(struct transaction *self);
@@ -135,4 +159,6 @@ int prepare_indexes(struct transaction *self);
 
 /* A key as bytes; NULL, without an exception: it is left to Python. */
 PyObject *encode_key(const struct transaction *self, const struct actors *actors, PyObject *key);
+/* Move the buffered events to the front of `outputs`, where Python can see them. */
+int unbuffer_events(struct transaction *self);
 int add_context_calls(PyObject *module);

@@ -55,9 +55,6 @@ class TransactionContext(Context):
     )
     """In strict mode: the bytes of the actors that the transaction has reached, at its start."""
 
-    send = staticmethod(_native.send)  # type: ignore[assignment]
-    emit = staticmethod(_native.emit)  # type: ignore[assignment]
-    ask = staticmethod(_native.ask)  # type: ignore[assignment]
     _emit = Context.emit
 
     def __attrs_post_init__(self) -> None:
@@ -114,7 +111,7 @@ class TransactionContext(Context):
     def _send(self, key: Any, message: object = None) -> None:
         self._check_handler("send")
         _, encoded, copy = self._prepare_call("handler", *key_and_message(key, message))
-        if _native.sends_so_far()[1] >= self._limits.send_depth_max:
+        if _native.send_depth() >= self._limits.send_depth_max:
             raise LimitExceeded(f"sends are nested deeper than {self._limits.send_depth_max}")
         self._check_room()
         _native.queue_send(encoded, copy)
@@ -138,7 +135,7 @@ class TransactionContext(Context):
             raise Undecodable(f"{name} was sent with a wrong value: {error}") from error
 
     def _outputs_count(self) -> int:
-        return len(self._outputs) + _native.sends_so_far()[0]
+        return len(self._outputs) + _native.buffered_outputs()
 
     def _count_start(self, what: object) -> None:
         super()._count_start(what)
@@ -256,6 +253,9 @@ class TransactionContext(Context):
             if instance is not None:  # A test may have set its fields.
                 self._app.shapes.classes[actor.cls].adopt(instance)
             self._before[actor, key] = strict_mode.encoded(actor, key, instance)
+
+
+_native.add_context_methods(TransactionContext)
 
 
 @define

@@ -89,6 +89,13 @@ static inline void fifo_drop_first(struct fifo *fifo)
         fifo->start = fifo->end = 0;
 }
 
+/* Keep only the oldest `count` slots, which take `bytes`. */
+static inline void fifo_truncate(struct fifo *fifo, size_t count, size_t bytes)
+{
+    fifo->count = count;
+    fifo->end = fifo->start + bytes;
+}
+
 /* Shrink a large buffer that is less than an eighth full. If the smaller one cannot be allocated,
  * the larger one stays. */
 static inline void fifo_trim(struct fifo *fifo)
