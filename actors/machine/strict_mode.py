@@ -6,7 +6,7 @@ one mutable object in two places. Replies and events are decoded as a client wou
 cost grows with the size of the actor, so production runs without it.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from dataclasses import is_dataclass
 from math import isnan
 from typing import Any, cast
@@ -18,7 +18,7 @@ from ..codec.set_order import in_order
 from ..errors import StrictViolation
 from ..machine_state.state import State
 from ..schema.routes import ActorType, encode_body
-from ..snapshot.round_trip import class_of, shared
+from ..snapshot.round_trip import class_of, parts_of, shared
 from ..table import Table
 
 Touched = tuple[ActorType, bytes]
@@ -90,32 +90,25 @@ def _compare(live: Any, decoded: Any, where: str) -> None:
             f"{type(decoded).__name__} {decoded!r}"
         )
     if is_record(cls) or issubclass(cls, dict | Table | list | tuple | set | frozenset):
-        parts, others = dict(_parts(live)), dict(_parts(decoded))
-        if list(parts) != list(others):
-            raise StrictViolation(f"{where} has {list(parts)} and comes back with {list(others)}")
-        for part, value in parts.items():
-            _compare(value, others[part], where + part)
+        parts, decoded_parts = _all_parts(live), _all_parts(decoded)
+        paths, decoded_paths = ([path for path, _ in side] for side in (parts, decoded_parts))
+        if paths != decoded_paths:
+            raise StrictViolation(f"{where} has {paths} and comes back with {decoded_paths}")
+        for (path, part), (_, decoded_part) in zip(parts, decoded_parts, strict=True):
+            _compare(part, decoded_part, where + path)
     elif live != decoded and not (isinstance(live, float) and isnan(live)):
         raise StrictViolation(f"{where} is {live!r} and comes back as {decoded!r}")
 
 
-def _parts(value: Any) -> Iterator[tuple[str, Any]]:
-    """The components of a value, each with its path."""
-    cls = cast(type[Any], type(value))
-    if is_record(cls):
-        # A dataclass without slots accepts attributes that are not fields, and a snapshot drops
-        # them.
-        extra: Iterable[str] = getattr(value, "__dict__", ()) if is_dataclass(cls) else ()
-        for name in dict.fromkeys((*field_names(cls), *extra)):
-            yield f".{name}", getattr(value, name)
-    elif isinstance(value, set | frozenset):
-        for number, member in enumerate(in_order(list(cast(set[Any], value)))):
-            yield f": member {number}", member
-    elif isinstance(value, dict | Table):
-        mapping = cast(dict[Any, Any], value)
-        for number, (key, item) in enumerate(mapping.items()):
-            yield f": key {number}", key
-            yield f"[{key!r}]", item
-    elif isinstance(value, list | tuple):
-        for number, item in enumerate(cast(list[Any], value)):
-            yield f"[{number}]", item
+def _all_parts(value: Any) -> list[tuple[str, Any]]:
+    """`parts_of`, with the members of a set, and with a dataclass's attributes that are not fields,
+    which a snapshot drops."""
+    if isinstance(value, set | frozenset):
+        members = in_order(list(cast(set[Any], value)))
+        return [(f": member {number}", member) for number, member in enumerate(members)]
+    parts, cls = list(parts_of(value)), class_of(value)
+    if is_dataclass(cls):
+        attributes: dict[str, Any] = getattr(value, "__dict__", {})
+        fields = field_names(cls)
+        parts += [(f".{name}", item) for name, item in attributes.items() if name not in fields]
+    return parts

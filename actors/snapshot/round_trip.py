@@ -7,8 +7,8 @@ call for each value. A mutable object with more than one reference is remembered
 again. If something differs, `fault` finds the innermost value that changes.
 """
 
-from collections.abc import Iterator
-from itertools import chain
+from collections.abc import Iterable, Iterator
+from itertools import chain, cycle, repeat
 from operator import attrgetter, methodcaller
 from sys import getrefcount
 from typing import Any, cast, get_args, get_origin, get_type_hints
@@ -127,16 +127,20 @@ def is_mutable(cls: type[Any]) -> bool:
     return issubclass(cls, dict | Table | list | set)
 
 
-def fault(declared: Any, value: Any, path: str) -> str | None:
-    """The innermost value that does not survive serialization, and why; None if all do."""
+def fault(declared: Any, value: Any, path: str, outer: dict[int, Any] | None = None) -> str | None:
+    """The innermost value that does not survive serialization, and why; None if all do. Raises
+    RecursionError for a cycle. `outer`: the declared types of the enclosing values, by their id."""
     if value is MISSING:
         return f"{path} is missing"
     reason = _mismatch(declared, value)
     if reason is None:
         return None
-    for part, item, inner in _parts(declared, value):
-        problem = fault(inner, item, path + part)
-        if problem is not None:
+    outer = {} if outer is None else outer
+    if outer.get(id(value), MISSING) == declared:
+        raise RecursionError  # Reaching Python's limit would take quadratic time.
+    outer[id(value)] = declared
+    for (step, part), inner in zip(parts_of(value), _part_types(declared, value), strict=False):
+        if (problem := fault(inner, part, path + step, outer)) is not None:
             return problem
     return f"{path} is {shown(value)}, {reason}"
 
@@ -148,10 +152,9 @@ def shared(value: Any, path: str, seen: Places) -> str | None:
         first, _ = seen.setdefault(id(value), (path, value))
         if first != path:
             return f"{path} and {first} are one object, which would become two: copy it"
-    # `Folded` does this at each command, so it skips type hints and scalars.
-    for part, item, _ in _parts(Any, value, with_hints=False):
-        problem = None if type(item) in KINDS else shared(item, path + part, seen)
-        if problem is not None:
+    for step, part in parts_of(value):
+        # `Folded` does this at each command, so it skips scalars.
+        if type(part) not in KINDS and (problem := shared(part, path + step, seen)) is not None:
             return problem
     return None
 
@@ -179,27 +182,34 @@ def _mismatch(declared: Any, value: Any) -> str | None:
     return None
 
 
-def _parts(declared: Any, value: Any, *, with_hints: bool = True) -> Iterator[tuple[str, Any, Any]]:
-    """The parts of a value, each with its path and declared type."""
+def parts_of(value: Any) -> Iterator[tuple[str, Any]]:
+    """The fields, keys and items of a value, each with its path."""
+    cls = class_of(value)
+    if is_record(cls):
+        for name in field_names(cls):
+            yield f".{name}", getattr(value, name, MISSING)
+    elif isinstance(value, dict | Table):
+        for key, item in cast(dict[Any, Any], value).items():
+            text = shown(key)
+            yield f": the key {text}", key
+            yield f"[{text}]", item
+    elif isinstance(value, list | tuple):
+        for number, item in enumerate(cast(list[Any], value)):
+            yield f"[{number}]", item
+
+
+def _part_types(declared: Any, value: Any) -> Iterable[Any]:
+    """The declared types of `parts_of(value)`. The sequence may be endless."""
     cls = class_of(value)
     if is_record(cls):
         try:
-            hints = get_type_hints(cls) if with_hints else {}
+            hints = get_type_hints(cls)
         except NameError:
             hints = {}
-        for name in field_names(cls):
-            yield f".{name}", getattr(value, name, MISSING), hints.get(name, Any)
-        return
+        return [hints.get(name, Any) for name in field_names(cls)]
     options = [declared, *get_args(declared)]
     inner = next((get_args(option) for option in options if get_origin(option) is cls), ())
-    if isinstance(value, dict | Table):
-        mapping = cast(dict[Any, Any], value)
-        key_type, value_type = inner if len(inner) == 2 else (Any, Any)
-        for key, item in mapping.items():
-            yield f": the key {shown(key)}", key, key_type
-            yield f"[{shown(key)}]", item, value_type
-    elif isinstance(value, list | tuple):
-        items = cast(list[Any], value)
-        fixed = len(inner) == len(items) and Ellipsis not in inner
-        for number, item in enumerate(items):
-            yield f"[{number}]", item, inner[number] if fixed else inner[0] if inner else Any
+    if issubclass(cls, dict | Table):
+        return cycle(inner if len(inner) == 2 else [Any])
+    is_fixed = issubclass(cls, list | tuple) and len(inner) == len(value) and Ellipsis not in inner
+    return inner if is_fixed else repeat(inner[0] if inner else Any)
