@@ -28,7 +28,7 @@ from ..history.fold import check_index
 from ..history.log_position import parse_position
 from ..history.log_reader import History, open_history
 from ..history.outputs import command_text, output_text
-from ..history.state_difference import DIFFERENCES_MAX, StateDifferences, actor_differences
+from ..history.state_difference import DIFFERENCES_MAX, StateDifferences
 from ..terminal.console import stdout_console
 from ..terminal.progress_bar import progress
 
@@ -225,7 +225,9 @@ def _outputs(a: Side, b: Side, index: int) -> tuple[dict[str, Any], Position]:
     for ordinal in sorted(left.keys() | right.keys()):
         line_a, line_b = left.get(ordinal), right.get(ordinal)
         outputs = [None if line is None else line["outputs"] for line in (line_a, line_b)]
-        if outputs[0] != outputs[1]:
+        # By their bytes, since one side may have renamed a class.
+        raw_a, raw_b = (side and [output["raw"] for output in side] for side in outputs)
+        if raw_a != raw_b:
             break
     else:
         raise AssertionError(f"the outputs of entry {index} differ, and none of its commands does")
@@ -242,12 +244,15 @@ def _outputs(a: Side, b: Side, index: int) -> tuple[dict[str, Any], Position]:
 
 def _states(a: Side, b: Side, at_a: Position, at_b: Position) -> dict[str, Any]:
     """How the states at two positions differ."""
-    with a.trace("state", *at_a) as left, b.trace("state", *at_b) as right:
+    # Within a cluster, an actor type keeps its id through a rename. Other clusters assign other ids.
+    is_one_cluster = a.history.identity.cluster_id == b.history.identity.cluster_id
+    operation = "state_by_id" if is_one_cluster else "state"
+    with a.trace(operation, *at_a) as left, b.trace(operation, *at_b) as right:
         left_lines, right_lines = left.lines(), right.lines()
         heads = {"a": decode(next(left_lines)), "b": decode(next(right_lines))}
         differences = StateDifferences()
         for line_a, line_b in pairs(left_lines, right_lines):
-            differences.add(actor_differences(line_a, line_b))
+            differences.add(line_a, line_b)
     return heads | differences.facts()
 
 
@@ -309,6 +314,8 @@ def _print_log(console: Console, report: dict[str, Any]) -> None:
 def _print_states(console: Console, state: dict[str, Any]) -> None:
     a, b = (_position_text((state[name]["index"], state[name]["ordinal"])) for name in ("a", "b"))
     where = f"at {a}" if a == b else f"from {a} to {b}"
+    for old_name, new_name in state["renamed"].items():
+        console.print(f"{old_name} was renamed to {new_name}.")
     if not state["different_actors"]:
         console.print(f"No actor differs {where}.")
         return

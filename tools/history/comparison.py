@@ -108,7 +108,7 @@ def decode(line: bytes) -> Line:
 
 
 Actor = tuple[str, str]
-"""The name of the actor's type, and its key in hex: both sides are sorted by these."""
+"""The name or the id of the actor's type, and its key in hex: both sides are sorted by these."""
 
 
 def pairs(a: Iterable[bytes], b: Iterable[bytes]) -> Iterator[tuple[Line | None, Line | None]]:

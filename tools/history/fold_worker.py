@@ -11,7 +11,9 @@ python -P -m leftfold.tools.history.fold_worker answers DIRECTORY APP SOURCES FI
 python -P -m leftfold.tools.history.fold_worker build DIRECTORY APP SOURCES
     the names of the app's build, one on a line
 python -P -m leftfold.tools.history.fold_worker state DIRECTORY APP SOURCES INDEX [ORDINAL]
-    a JSON line about the state, then one for each actor, sorted by type and key
+    a JSON line about the state, then one for each actor, sorted by type name and key
+python -P -m leftfold.tools.history.fold_worker state_by_id DIRECTORY APP SOURCES INDEX [ORDINAL]
+    the same, sorted by type id, which a rename does not change
 python -P -m leftfold.tools.history.fold_worker unchanged DIRECTORY APP SOURCES FIRST LAST
     a line for each entry that could have changed the build, but did not (refused_builds.py)
 python -P -m leftfold.tools.history.fold_worker kept DIRECTORY APP SOURCES FIRST LAST
@@ -27,6 +29,7 @@ import sys
 import zlib
 from collections.abc import Iterator
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -74,6 +77,7 @@ def main() -> int:
             "entry": commands,
             "answers": answers,
             "state": actors,
+            "state_by_id": partial(actors, by_id=True),
             "unchanged": unchanged,
             "kept": kept,
             "upgraded": upgraded,
@@ -168,7 +172,7 @@ def _outputs_of(
 
 
 def actors(
-    history: History, builds: Builds, index: int, ordinal: int | None = None
+    history: History, builds: Builds, index: int, ordinal: int | None = None, by_id: bool = False
 ) -> Iterator[bytes]:
     """The state at a position: first a summary, then every actor, sorted by type and key."""
     check_index(history, index)
@@ -186,13 +190,13 @@ def actors(
             "events": len(state.events),
         }
     )
-    yield from actors_of(machine)
+    yield from actors_of(machine, by_id)
 
 
-def actors_of(machine: Machine) -> Iterator[bytes]:
-    """Every actor, sorted by type and key."""
+def actors_of(machine: Machine, by_id: bool = False) -> Iterator[bytes]:
+    """Every actor, sorted by type and key. The type is its name, or with `by_id` its id."""
     app = machine.app
-    for name, encoded, type_id in sorted(_keys(machine)):
+    for name, encoded, type_id in sorted(_keys(machine, by_id)):
         key = app.decode_key(type_id, encoded)
         described = _line(machine.describe(app.actor_types[type_id].cls, key))
         yield f"{name}\t{encoded.hex()}\t".encode() + described
@@ -301,11 +305,11 @@ def _taken_up(machine: Machine, history: History, app: App) -> Machine:
     return found
 
 
-def _keys(machine: Machine) -> Iterator[tuple[str, bytes, int]]:
+def _keys(machine: Machine, by_id: bool) -> Iterator[tuple[str, bytes, int]]:
     for type_id, instances in machine.state.actors.items():
         actor = machine.app.actor_types[type_id]
         for encoded in () if actor.is_keyless else instances:
-            yield actor.name, encoded, type_id
+            yield f"{type_id:05}" if by_id else actor.name, encoded, type_id
 
 
 def _line(line: Line) -> bytes:

@@ -5,6 +5,7 @@ from itertools import islice
 from typing import Any
 
 from attrs import define, field, frozen
+from msgspec.json import encode
 
 from .decoding import Line
 
@@ -41,9 +42,16 @@ class StateDifferences:
     actors: int = 0
     differences: list[Difference] = field(factory=list[Difference])
     left_out: int = 0
+    renamed: dict[str, str] = field(factory=dict[str, str])
+    """The actor types that have another name on the second side."""
 
-    def add(self, of_one_actor: Iterator[Difference]) -> None:
-        """Add the differences of one more actor."""
+    def add(self, a: Line | None, b: Line | None) -> None:
+        """Add one actor whose lines differ; None: that side does not have it."""
+        if a and b and a["actor"] != b["actor"]:
+            self.renamed[a["actor"]] = b["actor"]
+            if encode(a | {"actor": b["actor"]}) == encode(b):  # `==` would ignore order and types.
+                return
+        of_one_actor = actor_differences(a, b)
         room = DIFFERENCES_MAX - len(self.differences)
         self.differences += islice(of_one_actor, room)
         self.left_out += sum(1 for _ in of_one_actor)
@@ -51,16 +59,18 @@ class StateDifferences:
 
     def facts(self) -> Line:
         """As plain values."""
+        by_type = sorted(self.differences, key=lambda difference: difference.actor)
         return {
             "different_actors": self.actors,
-            "differences": [difference.line() for difference in self.differences],
+            "differences": [difference.line() for difference in by_type],
             "left_out": self.left_out,
+            "renamed": self.renamed,
         }
 
 
 def actor_differences(a: Line | None, b: Line | None) -> Iterator[Difference]:
     """The differences of one actor; None: that side does not have it."""
-    known = a or b
+    known = b or a
     assert known is not None
     name, key = known["actor"], known["key"]
     if a is None or b is None:

@@ -26,7 +26,7 @@ from .answer_difference import Answer, Difference, differences, read_answers
 from .comparison import Side, decode, pairs
 from .decoding import Line
 from .log_reader import History
-from .state_difference import StateDifferences, actor_differences
+from .state_difference import StateDifferences
 
 SHOWN_MAX = 1_000
 
@@ -128,8 +128,8 @@ def _compare(side: Side, found: UpgradeCheck) -> None:
             found.answers += 1
             if found.answers <= SHOWN_MAX:
                 found.shown.append(difference)
-        for one, two in pairs(*reversed(lines)):
-            found.state.add(actor_differences(one, two))
+        for old_line, new_line in pairs(*reversed(lines)):
+            found.state.add(old_line, new_line)
 
 
 def _counted(answers: Iterator[Answer], advance: Advance) -> Iterator[Answer]:

@@ -243,6 +243,16 @@ def test_diff_shows_changed_created_and_deleted_actors(place: Path, commands: li
     assert changes(5, 6) == {("b", ""): ({"cents": 3}, ABSENT)}
 
 
+def test_diff_follows_a_renamed_actor_type(place: Path, commands: list[dict]) -> None:
+    span = "--from", commands[4]["index"], "--to", commands[5]["index"]
+
+    shown = tool(place, "diff", "../bare", *span, code=3).splitlines()
+
+    assert shown[0] == "Account was renamed to Wallet."
+    assert shown[1].startswith("One actor differs")
+    assert [line.split() for line in shown[3:]] == [["Wallet", "a", "cents", "35", "75"]]
+
+
 def test_an_argument_with_a_default_needs_no_change_to_the_log_or_to_clients(
     tmp_path: Path,
 ) -> None:
