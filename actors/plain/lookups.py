@@ -7,6 +7,7 @@ Quarantined actors are never found, since replicas may disagree about them.
 
 import operator
 from collections.abc import Callable, Iterator
+from decimal import Decimal
 from enum import Enum
 from itertools import islice
 from math import isnan
@@ -17,6 +18,7 @@ from attrs import define
 from .. import _native
 from ..errors import ContextMisuse, LimitExceeded
 from ..machine_state.state import State
+from ..protocol.plain_text import shown
 from ..schema.routes import ActorType, encode_key
 from ..transaction.shapes import field_names
 from .indexes import END, PRESENT, sortable_key
@@ -42,15 +44,34 @@ class Condition(NamedTuple):
     value: Any
 
     def holds_for(self, actor: object) -> bool:
-        """None never matches a range."""
+        """None never matches a range, and NaN matches nothing."""
         value = _comparable(getattr(actor, self.field))
         if _is_container(value) and not _is_container(self.value) and self.value is not None:
             raise ContextMisuse(
                 f"find compares the whole of {self.field}, not its items: to look actors up by an "
                 "item such as a tag, keep their keys in an actor for that tag"
             )
-        is_comparable = value is not None or not self.operator
-        return is_comparable and OPERATORS[self.operator](value, _comparable(self.value))
+        if (value is None and self.operator) or _is_nan(value) or _is_nan(self.value):
+            return False
+        if self.operator:
+            _check_has_order(self.field, value)
+        try:
+            return OPERATORS[self.operator](value, _comparable(self.value))
+        except TypeError as error:
+            raise _incomparable(self.field, self.value, error) from None
+
+
+def _incomparable(field: str, value: object, error: Exception) -> ContextMisuse:
+    return ContextMisuse(f"find: {field} cannot be compared with {shown(value)}: {error}")
+
+
+def _check_has_order(field: str, value: object) -> None:
+    """Python compares NaN and sets without an error, but not in a total order."""
+    if _is_nan(value) or isinstance(value, set | frozenset):
+        raise ContextMisuse(
+            f"find: {shown(value)} has no place in an order by {field}: use another field, or store "
+            "None for an unknown number"
+        )
 
 
 def _is_container(value: object) -> bool:
@@ -62,7 +83,7 @@ def _is_pair(value: Any) -> bool:
 
 
 def _is_nan(value: object) -> bool:
-    return isinstance(value, float) and isnan(value)
+    return value.is_nan() if isinstance(value, Decimal) else isinstance(value, float) and isnan(value)
 
 
 def _comparable(value: Any) -> Any:
@@ -104,11 +125,17 @@ class Lookup:
             raise ContextMisuse(
                 f"find: `after` is ({field}, key) of the last actor of the page before"
             )
+        if after is not None and field:
+            _check_has_order(field, after[0])
         if not field and type(after) in (tuple, list):
             raise ContextMisuse("find: without `order_by`, `after` is the last actor's key alone")
-        equal = [one for one in conditions if not one.operator and one.field in self.indexes]
+
+        def matches(actor: object) -> bool:
+            return all(test.holds_for(actor) for test in conditions)
+
+        equal = [test for test in conditions if not test.operator and test.field in self.indexes]
         best = max(
-            equal, key=lambda one: self.actor.indexes[one.field].options.is_unique, default=None
+            equal, key=lambda test: self.actor.indexes[test.field].options.is_unique, default=None
         )
         if best is not None and not field:
             cursor = None if after is None else (best.value, after)
@@ -117,16 +144,16 @@ class Lookup:
             actors = self._walk(field, conditions, is_backward, after, limit)
         else:
             narrowing = best or next(
-                (one for one in conditions if self._is_ordered(one.field)), None
+                (test for test in conditions if self._is_ordered(test.field)), None
             )
-            some = (
+            candidates = (
                 self._walk(narrowing.field, conditions, False, None, None)
                 if narrowing
                 else self.all()
             )
-            actors = self._sorted([*some], field, is_backward, after)
-        matches = (actor for actor in actors if all(test.holds_for(actor) for test in conditions))
-        return list(islice(matches, limit))
+            # First the conditions, which may exclude values that have no order.
+            return self._sorted([*filter(matches, candidates)], field, is_backward, after)[:limit]
+        return list(islice(filter(matches, actors), limit))
 
     def _condition(self, name: str, value: Any) -> Condition:
         field, _, suffix = name.rpartition("__")
@@ -151,12 +178,18 @@ class Lookup:
         start, end = self._range(equal.field, [equal])
         return len(self.indexes[equal.field].keys(start, end, False, FEW + 1)) <= FEW
 
+    def _bounds(self, name: str, value: Any) -> tuple[bytes, bytes]:
+        try:
+            return self.actor.indexes[name].bounds(value)
+        except TypeError as error:
+            raise _incomparable(name, value, error) from None
+
     def _range(self, name: str, conditions: list[Condition]) -> tuple[bytes, bytes]:
         start, end = b"", END
-        for condition in (one for one in conditions if one.field == name):
+        for condition in (test for test in conditions if test.field == name):
             if _is_nan(condition.value):
                 return END, END
-            first, above = self.actor.indexes[name].bounds(condition.value)
+            first, above = self._bounds(name, condition.value)
             low, high = {
                 "": (first, above),
                 "gt": (above, END),
@@ -181,7 +214,7 @@ class Lookup:
         while start < end:
             if after is not None:
                 key = sortable_key(self.actor.key, encode_key(self.actor.key, after[1]))
-                first, above = self.actor.indexes[name].bounds(after[0])
+                first, above = self._bounds(name, after[0])
                 if is_backward:
                     end = min(end, first + key, above)
                 else:
@@ -201,16 +234,20 @@ class Lookup:
 
     def _sorted(self, actors: list[Any], field: str, is_backward: bool, after: Any) -> list[Any]:
         def rank(value: Any, key: Any) -> tuple[Any, ...]:
+            _check_has_order(field, value)
             return value is not None, _comparable(value), key
 
         def rank_of(actor: Any) -> tuple[Any, ...]:
             return rank(getattr(actor, field) if field else None, actor.key)
 
-        if after is not None:
-            cursor = rank(*after) if field else rank(None, after)
-            is_next = operator.lt if is_backward else operator.gt
-            actors = [one for one in actors if is_next(rank_of(one), cursor)]
-        return sorted(actors, key=rank_of, reverse=is_backward)
+        try:
+            if after is not None:
+                cursor = rank(*after) if field else rank(None, after)
+                is_next = operator.lt if is_backward else operator.gt
+                actors = [actor for actor in actors if is_next(rank_of(actor), cursor)]
+            return sorted(actors, key=rank_of, reverse=is_backward)
+        except TypeError as error:
+            raise ContextMisuse(f"find: cannot order by {field or 'key'}: {error}") from None
 
     def _too_many(self) -> LimitExceeded:
         return LimitExceeded(

@@ -13,6 +13,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from leftfold import Actor, ActorFailed, App, Folded, Rejected, command, index, query
+from leftfold.actors.errors import ContextMisuse
 from leftfold.actors.machine.machine import Machine
 from leftfold.actors.plain import lookups
 from leftfold.actors.plain.indexes import ENCODERS
@@ -156,6 +157,56 @@ def test_nan_fails_the_command_that_puts_it_into_an_index():
         ActorFailed, match=r"A111 .* Item\.price has an index, and NaN has no order"
     ):
         Folded(app).at(Item, 1).set_price(float("nan"))
+
+
+class Quote(Actor[int]):
+    indexed: Decimal = index(Decimal(0), ordered=True)
+    exact: Decimal = Decimal(0)
+    rough: float = 0.0
+    tags: frozenset[str] = frozenset()
+    code: int | str = 0
+
+    @command
+    def set(self, value: str, code: int | str) -> None:
+        self.exact, self.rough, self.code = Decimal(value), float(value), code
+
+
+def find_quotes(**arguments):
+    fold = Folded(App(actors=[Quote]))
+    for key, (value, code) in enumerate([("2", 1), ("NaN", "a"), ("1", 2)]):
+        fold.at(Quote, key).set(value, code)
+    return fold.machine.read(lambda: [quote.key for quote in Quote.find(**arguments)])
+
+
+@pytest.mark.parametrize("nan", [float("nan"), Decimal("NaN"), Decimal("sNaN")])
+@pytest.mark.parametrize("field", ["indexed", "exact", "rough"])
+def test_nan_matches_nothing(field, nan):
+    for suffix in "", "__gt", "__lte":
+        assert find_quotes(**{field + suffix: nan}) == []
+
+
+@pytest.mark.parametrize("field", ["exact", "rough"])
+def test_a_range_excludes_an_actor_with_nan(field):
+    assert find_quotes(**{f"{field}__gte": 0}, order_by=field) == [2, 0]
+
+
+@pytest.mark.parametrize(
+    ("arguments", "cause"),
+    [
+        ({"order_by": "exact"}, r"Decimal\('NaN'\) has no place in an order by exact"),
+        ({"order_by": "rough"}, "nan has no place in an order by rough"),
+        ({"order_by": "indexed", "after": (Decimal("NaN"), 1)}, "no place in an order by indexed"),
+        ({"order_by": "tags"}, "no place in an order by tags"),
+        ({"tags__gt": frozenset()}, "no place in an order by tags"),
+        ({"order_by": "code"}, "cannot order by code: '<' not supported"),
+        ({"rough__gt": "1"}, "rough cannot be compared with '1'"),
+        ({"indexed__gt": [1]}, r"indexed cannot be compared with \[1\]"),
+        ({"order_by": "indexed", "after": ("x", 1)}, "indexed cannot be compared with 'x'"),
+    ],
+)
+def test_values_without_an_order_are_refused_by_name(arguments, cause):
+    with pytest.raises(ContextMisuse, match=cause):
+        find_quotes(**arguments)
 
 
 def test_a_lookup_that_would_scan_too_many_is_refused_with_advice():
