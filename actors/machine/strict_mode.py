@@ -8,7 +8,6 @@ cost grows with the size of the actor, so production runs without it.
 
 from collections.abc import Iterable
 from dataclasses import is_dataclass
-from math import isnan
 from typing import Any, cast
 
 from ..app import App
@@ -17,6 +16,7 @@ from ..codec.records import field_names, is_record
 from ..codec.set_order import in_order
 from ..errors import StrictViolation
 from ..machine_state.state import State
+from ..plain.indexes import is_nan
 from ..schema.routes import ActorType, encode_body
 from ..snapshot.round_trip import class_of, parts_of, shared
 from ..table import Table
@@ -96,7 +96,7 @@ def _compare(live: Any, decoded: Any, where: str) -> None:
             raise StrictViolation(f"{where} has {paths} and comes back with {decoded_paths}")
         for (path, part), (_, decoded_part) in zip(parts, decoded_parts, strict=True):
             _compare(part, decoded_part, where + path)
-    elif live != decoded and not (isinstance(live, float) and isnan(live)):
+    elif not (is_nan(live) or live == decoded):
         raise StrictViolation(f"{where} is {live!r} and comes back as {decoded!r}")
 
 

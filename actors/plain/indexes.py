@@ -160,6 +160,11 @@ def _refuse(reason: str) -> None:
     raise Rejected(reason)
 
 
+def is_nan(value: object) -> bool:
+    """Whether it is a float or a Decimal that has no order, and does not equal itself."""
+    return value.is_nan() if isinstance(value, Decimal) else isinstance(value, float) and isnan(value)
+
+
 def sortable_key(kind: type, key: bytes) -> bytes:
     """The bytes of a key as they follow the value in an entry."""
     return bytes([key[-1] ^ 0x80]) + key[-2::-1] if kind is int else key

@@ -7,10 +7,8 @@ Quarantined actors are never found, since replicas may disagree about them.
 
 import operator
 from collections.abc import Callable, Iterator
-from decimal import Decimal
 from enum import Enum
 from itertools import islice
-from math import isnan
 from typing import Any, NamedTuple
 
 from attrs import define
@@ -21,7 +19,7 @@ from ..machine_state.state import State
 from ..protocol.plain_text import shown
 from ..schema.routes import ActorType, encode_key
 from ..transaction.shapes import field_names
-from .indexes import END, PRESENT, sortable_key
+from .indexes import END, PRESENT, is_nan, sortable_key
 
 SCAN_MAX = 100_000
 """The most actors that one lookup may examine. Changing it needs a new rule."""
@@ -51,7 +49,7 @@ class Condition(NamedTuple):
                 f"find compares the whole of {self.field}, not its items: to look actors up by an "
                 "item such as a tag, keep their keys in an actor for that tag"
             )
-        if (value is None and self.operator) or _is_nan(value) or _is_nan(self.value):
+        if (value is None and self.operator) or is_nan(value) or is_nan(self.value):
             return False
         if self.operator:
             _check_has_order(self.field, value)
@@ -67,7 +65,7 @@ def _incomparable(field: str, value: object, error: Exception) -> ContextMisuse:
 
 def _check_has_order(field: str, value: object) -> None:
     """Python compares NaN and sets without an error, but not in a total order."""
-    if _is_nan(value) or isinstance(value, set | frozenset):
+    if is_nan(value) or isinstance(value, set | frozenset):
         raise ContextMisuse(
             f"find: {shown(value)} has no place in an order by {field}: use another field, or store "
             "None for an unknown number"
@@ -80,10 +78,6 @@ def _is_container(value: object) -> bool:
 
 def _is_pair(value: Any) -> bool:
     return type(value) in (tuple, list) and len(value) == 2
-
-
-def _is_nan(value: object) -> bool:
-    return value.is_nan() if isinstance(value, Decimal) else isinstance(value, float) and isnan(value)
 
 
 def _comparable(value: Any) -> Any:
@@ -187,7 +181,7 @@ class Lookup:
     def _range(self, name: str, conditions: list[Condition]) -> tuple[bytes, bytes]:
         start, end = b"", END
         for condition in (test for test in conditions if test.field == name):
-            if _is_nan(condition.value):
+            if is_nan(condition.value):
                 return END, END
             first, above = self._bounds(name, condition.value)
             low, high = {
