@@ -66,6 +66,7 @@ class Mark:
     id: int | None = None
     message: type | None = None
     """The message class that it takes, if no annotation can name it."""
+    creates: bool = False
 
 
 @attrs.frozen
@@ -80,6 +81,8 @@ class Method:
     name: str
     as_handler: "Callable[[Method], Callable[[Any, Any, Any], Any]] | None" = None
     """For a plain method: builds a function that takes the actor, the message and the context."""
+    creates: bool = attrs.field(default=False, repr=False)
+    """Whether it is a `@command(creates=True)`."""
 
 
 @attrs.frozen

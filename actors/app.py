@@ -315,6 +315,7 @@ class App:
             decoder(list[cls]),  # type: ignore[valid-type]
             indexed_fields(cls),
             cls is self._contents.keyless,
+            any(method.creates for method in declared.methods),
         )
         self.actor_types[id] = actor
         self._types[cls] = actor

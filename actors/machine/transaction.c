@@ -4,7 +4,7 @@
 #include "tracked.h"
 #include "type_object.h"
 
-enum { ADMIT, CHECK_ACTORS, WRONG_REPLY, TOO_DEEP, WATCH_ACTOR, COPY_ANSWER, HANDLER_MODE, QUERY_MODE, NAMES };
+enum { ADMIT, CREATE, CHECK_ACTORS, WRONG_REPLY, TOO_DEEP, WATCH_ACTOR, COPY_ANSWER, HANDLER_MODE, QUERY_MODE, NAMES };
 static PyObject *names[NAMES];
 
 struct transaction *active_transaction(void)
@@ -184,9 +184,15 @@ int begin_transaction(struct transaction *self, int is_query)
     return 1;
 }
 
+static int create_actor(struct transaction *self, const struct actors *actors, PyObject *key)
+{
+    return (!self->is_strict || call_context(self, WATCH_ACTOR, actors->actor, key, NULL)) &&
+           call_context(self, CREATE, actors->actor, key, self->touched.count ? Py_True : Py_False);
+}
+
 PyObject *run_route(struct transaction *self, const struct route *route, PyObject *key, PyObject *instance, PyObject *message)
 {
-    if (!(instance = reach_actor(self, route->actors, key, instance)))
+    if ((route->creates && !create_actor(self, route->actors, key)) || !(instance = reach_actor(self, route->actors, key, instance)))
         return NULL;
     enter_actor(self, route->actors, key);
     return call_handler(self->times, route->row, route->call, (PyObject *[]){instance, message, self->context}, 3, NULL);
@@ -453,9 +459,10 @@ static int read_tables(struct transaction *self, PyObject *all_actors, PyObject 
         return PyErr_NoMemory() != NULL;
     for (Py_ssize_t at = 0; at < actors_count; at++) {
         struct actors *actors = &self->all_actors[at];
-        if (!PyArg_ParseTuple(PyTuple_GetItem(all_actors, at), "OOOO!O!O!O!pp", &actors->actor, &actors->id, &actors->class,
+        if (!PyArg_ParseTuple(PyTuple_GetItem(all_actors, at), "OOOO!O!O!O!ppp", &actors->actor, &actors->id, &actors->class,
                               table_type, &actors->instances, &PyDict_Type, &actors->emits, &PyTuple_Type, &actors->indexes,
-                              &PyType_Type, &actors->key_type, &actors->is_inspected, &actors->keeps_key))
+                              &PyType_Type, &actors->key_type, &actors->is_inspected, &actors->keeps_key,
+                              &actors->is_created_explicitly))
             return 0;
         self->has_indexes |= Py_SIZE(actors->indexes) != 0;
     }
@@ -463,8 +470,8 @@ static int read_tables(struct transaction *self, PyObject *all_actors, PyObject 
         struct route *route = &self->routes[at];
         Py_ssize_t actors;
         PyObject *codec;
-        if (!PyArg_ParseTuple(PyTuple_GetItem(routes, at), "nOO!Onppp", &actors, &route->call, &PyDict_Type, &route->replies,
-                              &codec, &route->row, &route->is_query, &route->is_command, &route->is_boxed))
+        if (!PyArg_ParseTuple(PyTuple_GetItem(routes, at), "nOO!Onpppp", &actors, &route->call, &PyDict_Type, &route->replies,
+                              &codec, &route->row, &route->is_query, &route->is_command, &route->is_boxed, &route->creates))
             return 0;
         if (actors < 0 || actors >= actors_count || !has_handler_row(self->command_times, route->row)) {
             PyErr_SetString(PyExc_ValueError, "a route names actors or a row that are not there");
@@ -487,8 +494,8 @@ static int find_slots(struct transaction *self, PyTypeObject *base)
 static PyObject *transaction_new(PyTypeObject *type, PyObject *arguments, PyObject *named)
 {
     (void)named;
-    static const char *texts[NAMES] = {"_admit",       "_check_actors", "_wrong_reply", "_too_deep",
-                                       "_watch_actor", "_copy_answer",  "handler",      "query"};
+    static const char *texts[NAMES] = {"_admit",       "_create",      "_check_actors", "_wrong_reply", "_too_deep",
+                                       "_watch_actor", "_copy_answer", "handler",       "query"};
     for (int at = 0; at < NAMES; at++)
         if (!names[at] && !(names[at] = PyUnicode_InternFromString(texts[at])))
             return NULL;

@@ -19,6 +19,7 @@ struct actors {
     PyTypeObject *key_type;
     int is_inspected; /* their depth has no bound, so it has to be watched */
     int keeps_key;    /* they are a struct keyed_actor */
+    int is_created_explicitly; /* only by a route that `creates` */
 };
 
 /* The base of actors that know their key. */
@@ -33,6 +34,7 @@ struct route {
     const struct message_codec *codec; /* NULL: only Python copies its messages */
     size_t row;
     int is_query, is_command, is_boxed; /* is_boxed: its reply is the one field of a message */
+    int creates;
 };
 
 /* An actor that the transaction has reached, or a message that it has yet to deliver. */
@@ -133,7 +135,7 @@ int commit_transaction(struct transaction *self);
 /* An exception that is set stays set. */
 int roll_back_transaction(struct transaction *self);
 
-/* The actor with this key, borrowed; it is created if there is none. */
+/* The actor with this key, borrowed. If there is none, it is created, or refused if it has to be created explicitly. */
 PyObject *reach_actor(struct transaction *self, struct actors *actors, PyObject *key, PyObject *instance);
 int grow_visits(struct visits *visits);
 

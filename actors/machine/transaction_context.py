@@ -21,6 +21,7 @@ from ..machine_state.pending_effects import EFFECT
 from ..message import is_boxed
 from ..plain import indexes
 from ..plain.lookups import SCAN_MAX, Lookup
+from ..plain.missing_actor import MissingActor
 from ..protocol.failure import Undecodable, WrongReply, WrongValue
 from ..protocol.plain_text import shown
 from ..schema.routes import ActorType, Key, Route, decode_key, encode_key, key_and_message
@@ -177,18 +178,33 @@ class TransactionContext(Context):
             f"{_named(actor, key)} was deleted, or its creation was rolled back: get it again with `at`"
         )
 
+    def _exists_already(self, actor: ActorType, key: bytes) -> None:
+        raise Rejected(f"{_named(actor, key)} already exists")
+
+    def _missing(self, cls: type, key: Key) -> MissingActor:
+        self._exists(cls, key)  # A live query must see its creation.
+        return MissingActor(cls, key)
+
     def _bound_to(self, instance: object) -> "ContextOf":
         return ContextOf(self, instance)
 
     # What transaction.c calls
 
     def _admit(self, actor: ActorType, key: bytes, is_from_handler: bool) -> None:
-        """See to it that the actor exists and is in service."""
+        """Make sure that the actor exists and is in service."""
+        self._check_not_quarantined(actor, key)
+        if key in self._state.actors[actor.id]:
+            return
+        if actor.is_created_explicitly:
+            raise Rejected(f"there is no {_named(actor, key)}")
+        self._create(actor, key, is_from_handler)
+
+    def _create(self, actor: ActorType, key: bytes, is_from_handler: bool) -> None:
         self._check_not_quarantined(actor, key)
         state = self._state
         instances = state.actors[actor.id]
         if key in instances:
-            return
+            self._exists_already(actor, key)
         if state.actors_count >= self._limits.actors_max:
             raise Rejected("there are too many actors")
         instance = _native.create_in_mode(self._call_mode, actor.cls)

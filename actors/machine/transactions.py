@@ -105,6 +105,7 @@ class TransactionExecutor(Executor):
             actor.key,
             is_recursive(actor.cls),
             keeps_key,
+            actor.is_created_explicitly,
         )
 
     def targets(self) -> dict[int, tuple[Any, ...]]:
@@ -253,4 +254,5 @@ def _describe_route(target: Target, actors_number: int) -> tuple[Any, ...]:
         kind == "query",
         kind == "handler",
         is_boxed_reply,
+        route.method.creates,
     )

@@ -6,6 +6,7 @@ mentions.py      finds the events and effects that an actor's code names
 unsent.py        refuses statements that build a message and drop it
 indexes.py       `index`, and the order-preserving encoding of values; index.c keeps them sorted
 lookups.py       `all` and `find`
+missing_actor.py what `at` returns for an actor that has to be created explicitly
 proxy.py         what a client's `at` returns
 
 Each method gets a message class, so the machine, the clients and the tools see no second kind of

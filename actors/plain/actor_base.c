@@ -66,9 +66,14 @@ static PyObject *actor_at(PyObject *class, PyObject *key)
     PyObject *new_key = encode_key(transaction, actors, key);
     if (!new_key)
         new_key = PyObject_CallMethod(transaction->context, "_encode_key", "OO", actors->actor, key);
-    PyObject *instance = new_key ? reach_actor(transaction, actors, new_key, NULL) : NULL;
-    Py_XDECREF(new_key);
-    return Py_XNewRef(instance);
+    if (!new_key)
+        return NULL;
+    int is_missing = actors->is_created_explicitly &&
+                     !table_object(actors->instances, (uint8_t *)PyBytes_AsString(new_key), (uint32_t)Py_SIZE(new_key));
+    PyObject *new_actor = is_missing ? PyObject_CallMethod(transaction->context, "_missing", "OO", class, key)
+                                     : Py_XNewRef(reach_actor(transaction, actors, new_key, NULL));
+    Py_DECREF(new_key);
+    return new_actor;
 }
 
 static void actor_end(PyObject *self)
@@ -78,7 +83,7 @@ static void actor_end(PyObject *self)
 }
 
 static PyMethodDef methods[] = {
-    {"at", actor_at, METH_O | METH_CLASS, "The actor with this key. It is created if there is none."},
+    {"at", actor_at, METH_O | METH_CLASS, "The actor with this key; see actor_class.py."},
     {NULL, NULL, 0, NULL},
 };
 

@@ -148,9 +148,10 @@ class Actor(_native.ActorBase, Generic[K], metaclass=ActorClass):
         fold = Folded(App(actors=[Counter]))
         assert fold.at(Counter, "visits").add(2) == 2
 
-    The first command for a key creates its actor, with the defaults of the fields. Options go after
-    the base class: `was="OldName"` after a rename; `id=` to keep the data of an `@actor` class;
-    `version=` and `oldest=` with upcasters; `emits=` for events that the code does not name.
+    The first command for a key creates its actor, with the defaults of the fields, unless the class
+    has a `@command(creates=True)`. Options go after the base class: `was="OldName"` after a rename;
+    `id=` to keep the data of an `@actor` class; `version=` and `oldest=` with upcasters; `emits=`
+    for events that the code does not name.
     """
 
     __slots__ = ()
@@ -170,7 +171,8 @@ class Actor(_native.ActorBase, Generic[K], metaclass=ActorClass):
 
         @classmethod
         def at(cls, key: K, /) -> Self:
-            """The actor with this key. It is created if there is none."""
+            """The actor with this key. It is created if there is none, unless the class has a
+            `@command(creates=True)`: then any other use of a missing actor raises `Rejected`."""
             ...
 
     @classmethod

@@ -20,14 +20,19 @@ struct method {
     int is_query;
 };
 
+static int is_running(const struct transaction *transaction, const struct actors *actors, PyObject *key)
+{
+    return actors == transaction->current && PyObject_RichCompareBool(key, *context_slot(transaction, transaction->key_at), Py_EQ) == 1;
+}
+
 /* A command on an actor that is gone would succeed, and its writes would be lost. One that has deleted itself may finish. */
 static int check_in_state(struct transaction *transaction, struct actors *actors, PyObject *instance)
 {
     if (!items_of(actors->instances)->keeps_places && !transaction->has_rolled_back) /* no actor has been removed */
         return 1;
-    PyObject *key = ((struct keyed_actor *)instance)->key, *current = *context_slot(transaction, transaction->key_at);
+    PyObject *key = ((struct keyed_actor *)instance)->key;
     if (table_object(actors->instances, (uint8_t *)PyBytes_AsString(key), (uint32_t)Py_SIZE(key)) == instance ||
-        (actors == transaction->current && PyObject_RichCompareBool(key, current, Py_EQ) == 1))
+        is_running(transaction, actors, key))
         return 1;
     Py_XDECREF(PyObject_CallMethod(transaction->context, "_is_gone", "OO", actors->actor, key));
     return 0;
@@ -46,8 +51,11 @@ static PyObject *call_method(PyObject *object, PyObject *const *arguments, size_
     if (!self->is_query && !check_in_state(transaction, actors, arguments[0]))
         return NULL;
     const struct route *route = route_for(transaction, self->message); /* there is none for a base class */
+    PyObject *key = ((struct keyed_actor *)arguments[0])->key;
+    if (route && route->creates && !is_running(transaction, actors, key)) /* through `self`, it is an ordinary method */
+        return PyObject_CallMethod(transaction->context, "_exists_already", "OO", actors->actor, key);
     struct savepoint savepoint;
-    if (!begin_call(transaction, &savepoint, actors, ((struct keyed_actor *)arguments[0])->key, self->is_query))
+    if (!begin_call(transaction, &savepoint, actors, key, self->is_query))
         return NULL;
     PyObject *new_reply = route ? call_handler(transaction->times, route->row, self->function, arguments, count, names)
                                 : PyObject_Vectorcall(self->function, arguments, count, names);

@@ -95,6 +95,7 @@ def command(function: Callable[P, R], /) -> Callable[P, Command[R]]: ...
 @overload
 def command(
     *,
+    creates: bool = False,
     internal: bool = False,
     web: bool = False,
     was: str | Iterable[str] = (),
@@ -104,6 +105,7 @@ def command(
     function: Any = None,
     /,
     *,
+    creates: bool = False,
     internal: bool = False,
     web: bool = False,
     was: str | Iterable[str] = (),
@@ -122,10 +124,13 @@ def command(
         assert Folded(App(actors=[Jar])).at(Jar, "bar").tip(50) == 50
 
     It runs as a transaction. `internal`: only other actors may call it. `web`: browsers may.
+    `creates`: it creates its actor, and is rejected if that exists; the class's other commands are
+    then rejected if it does not.
     `was`: its former name, after a rename. `id`: that of the message class which it replaces.
     A function has no key, and gets the context if its first parameter is a `Context`.
     """
-    return _decorator(function, Mark("handler", internal, True, web, former_names(was), id))
+    mark = Mark("handler", internal, True, web, former_names(was), id, creates=creates)
+    return _decorator(function, mark)
 
 
 @overload
@@ -205,6 +210,8 @@ def _decorator(function: Any, mark: Mark) -> Any:
             return function
         if mark.kind == "on_timer":
             raise DefinitionError(f"{function.__name__}: a @timer is a method of an actor")
+        if mark.creates:
+            raise DefinitionError(f"{function.__name__}: `creates` is for a method of an actor")
         return make_method(None, function.__name__, function, mark, (), bytes)
 
     return decorate if function is None else decorate(function)
@@ -254,7 +261,7 @@ def make_method(
     )
     update_wrapper(made, function, updated=())
     made.declared = Method(
-        mark.kind, mark.internal, message, function, takes_context, where, as_handler
+        mark.kind, mark.internal, message, function, takes_context, where, as_handler, mark.creates
     )
     return made
 

@@ -84,6 +84,8 @@ class ActorType:
     """An `IndexedField` (plain/indexes.py) for each field that has an index."""
     is_keyless: bool = attrs.field(default=False, repr=False)
     """Whether it stands in for the actor of the app's functions."""
+    is_created_explicitly: bool = attrs.field(default=False, repr=False)
+    """Whether only a `@command(creates=True)` creates its actors."""
     audience: DefaultAudience | None = attrs.field(
         default=attrs.Factory(lambda self: default_audience(self.cls), takes_self=True),
         init=False,

@@ -17,16 +17,18 @@ def test_a_transfer_to_a_closed_account_is_rejected_and_interest_is_paid_daily()
     ann, bob = (fold.at(interest_bank.Account, key) for key in ("ann", "bob"))
     ann.open()
     bob.open()
+    with pytest.raises(Rejected, match="already exists"):
+        ann.open()
     ann.deposit(1_000_000)
     bob.close()
-    with pytest.raises(Rejected, match="no such account"):
+    with pytest.raises(Rejected, match="there is no Account 'bob'"):
         ann.transfer("bob", 30)
     fold.advance(seconds=DAY_S)
     assert fold.query(interest_bank.richest()) == [("ann", 1_000_100)]
     assert ann.withdraw(100) == 1_000_000, "a day later, the test's session still works"
     with pytest.raises(NoSuchActor):
         bob.balance()
-    assert len([line for line in inspect.getsourcelines(interest_bank)[0] if line.strip()]) <= 50
+    assert len(inspect.getsource(interest_bank).splitlines()) <= 50
     fold.check_replay()
 
 

@@ -1,0 +1,47 @@
+"""What `at` returns for an actor that does not exist, if its class has a `@command(creates=True)`.
+
+Calling such a command creates the actor, and from then on this object forwards to it. Any other use
+raises `Rejected`. It is not part of the state, so `at` alone changes nothing.
+"""
+
+from typing import Any
+
+from .. import _native
+from ..errors import Rejected
+
+
+class MissingActor:
+    """Stands for the actor with this key."""
+
+    __slots__ = ("__target",)
+    __target: tuple[Any, object]
+
+    def __init__(self, cls: type, key: object) -> None:
+        object.__setattr__(self, "_MissingActor__target", (cls, key))
+
+    def __getattr__(self, name: str) -> Any:
+        cls, key = self.__target
+        if name == "key":
+            return key
+        method = getattr(cls, name, None)
+        if not (isinstance(method, _native.Method) and vars(method)["declared"].creates):
+            return getattr(self.__actor(), name)
+
+        def create(*arguments: object, **named: object) -> Any:
+            context: Any = _native.active_context()
+            return context.ask(key, method.message(*arguments, **named))
+
+        return create
+
+    def __setattr__(self, name: str, value: object) -> None:
+        setattr(self.__actor(), name, value)
+
+    def __actor(self) -> object:
+        cls, key = self.__target
+        if not cls.exists(key):
+            raise Rejected(f"there is no {cls.__qualname__} {key!r}")
+        return cls.at(key)
+
+    def __repr__(self) -> str:
+        cls, key = self.__target
+        return f"<{cls.__qualname__} {key!r}>"
