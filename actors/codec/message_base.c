@@ -4,18 +4,19 @@
  * call (fields by name, defaults, a wrong number of them) goes to the __init__ that attrs has written, under the name
  * __attrs_init__. message.py says which classes are made in this way.
  *
- * Most messages live for one command. So each class keeps one unreferenced instance and reuses it for
- * the next message.
+ * Most messages live for one command. So each class keeps two unreferenced instances for reuse: a send needs one
+ * for the sender and one for the receiver.
  */
 #include "message_codec.h"
 #include "type_object.h"
 
-enum { RECENT_CLASSES = 61 };
+enum { RECENT_CLASSES = 509, SPARES_MAX = 2 };
 
 struct message_class {
     PyTypeObject *type;
-    PyObject *spare; /* an instance without values, or NULL */
-    int has_spare;   /* whether one may be kept */
+    PyObject *spares[SPARES_MAX]; /* instances without values */
+    size_t spares_count;
+    int keeps_spares;
     size_t count, offsets[CODEC_FIELDS_MAX];
 };
 
@@ -41,9 +42,7 @@ static PyObject **field_of(PyObject *message, const struct message_class *class,
 
 static inline PyObject *take_spare(struct message_class *class)
 {
-    PyObject *spare = class->spare;
-    class->spare = NULL;
-    return spare ? spare : PyType_GenericAlloc(class->type, 0);
+    return class->spares_count ? class->spares[--class->spares_count] : PyType_GenericAlloc(class->type, 0);
 }
 
 PyObject *empty_message(PyTypeObject *type)
@@ -55,11 +54,11 @@ PyObject *empty_message(PyTypeObject *type)
 void release_message(PyObject *message)
 {
     struct message_class *class = Py_REFCNT(message) == 1 ? find_class(Py_TYPE(message)) : NULL;
-    if (class && class->has_spare && !((struct type_object *)class->type)->finalize) {
+    if (class && class->keeps_spares && !((struct type_object *)class->type)->finalize) {
         for (size_t at = 0; at < class->count; at++)
             Py_CLEAR(*field_of(message, class, at));
-        if (!class->spare) {
-            class->spare = message;
+        if (class->spares_count < SPARES_MAX) {
+            class->spares[class->spares_count++] = message;
             return;
         }
     }
@@ -128,33 +127,33 @@ PyObject *set_by_position(PyObject *module, PyObject *arguments)
 {
     (void)module;
     PyObject *names;
-    struct message_class found = {0};
-    if (!PyArg_ParseTuple(arguments, "O!O!", &PyType_Type, &found.type, &PyTuple_Type, &names))
+    struct message_class parsed = {0};
+    if (!PyArg_ParseTuple(arguments, "O!O!", &PyType_Type, &parsed.type, &PyTuple_Type, &names))
         return NULL;
-    found.count = (size_t)PyTuple_Size(names);
-    if (found.count > CODEC_FIELDS_MAX) {
+    parsed.count = (size_t)PyTuple_Size(names);
+    if (parsed.count > CODEC_FIELDS_MAX) {
         PyErr_SetString(PyExc_ValueError, "too many fields");
         return NULL;
     }
-    for (size_t at = 0; at < found.count; at++) {
+    for (size_t at = 0; at < parsed.count; at++) {
         const char *name = PyUnicode_AsUTF8AndSize(PyTuple_GetItem(names, (Py_ssize_t)at), NULL);
-        if (!name || !(found.offsets[at] = slot_offset(found.type, name)))
+        if (!name || !(parsed.offsets[at] = slot_offset(parsed.type, name)))
             return NULL;
     }
     struct message_class *class = malloc(sizeof *class);
     PyObject *new_address = class ? PyLong_FromVoidPtr(class) : PyErr_NoMemory();
     int failed = !new_address || (!classes && !(classes = PyDict_New())) ||
-                 PyDict_SetItem(classes, (PyObject *)found.type, new_address) < 0;
+                 PyDict_SetItem(classes, (PyObject *)parsed.type, new_address) < 0;
     Py_XDECREF(new_address);
     if (failed) {
         free(class);
         return NULL;
     }
-    *class = found;
-    if (is_layout_known(found.type)) {
-        struct type_object *parts = (struct type_object *)found.type;
+    *class = parsed;
+    if (is_layout_known(parsed.type)) {
+        struct type_object *parts = (struct type_object *)parsed.type;
         parts->call = call_class;
-        class->has_spare = (size_t)parts->instance_bytes == sizeof(PyObject) + found.count * sizeof(PyObject *);
+        class->keeps_spares = (size_t)parts->instance_bytes == sizeof(PyObject) + parsed.count * sizeof(PyObject *);
     }
     Py_RETURN_NONE;
 }

@@ -44,6 +44,12 @@ static Py_ssize_t count_buffered(const struct transaction *self) { return (Py_ss
 
 static int has_room(const struct transaction *self) { return Py_SIZE(self->outputs) + count_buffered(self) < self->outputs_max; }
 
+static void reuse_later(struct transaction *self, PyObject *message)
+{
+    if (self->spent_count < SPENT_MAX)
+        self->spent[self->spent_count++] = Py_NewRef(message);
+}
+
 /* The message as its receiver would decode it; NULL, without an exception: it is left to Python. */
 static PyObject *copy_message(const struct transaction *self, const struct route *route, PyObject *message)
 {
@@ -79,16 +85,21 @@ static const struct route *prepare_call(struct transaction *self, PyObject *cons
     if (!route || !route->is_command || self->is_read_only || PyDict_Size(self->quarantined) ||
         !(*new_key = encode_key(self, route->actors, arguments[0])))
         return NULL;
-    if ((*new_message = copy_message(self, route, arguments[1])))
+    if ((*new_message = copy_message(self, route, arguments[1]))) {
+        reuse_later(self, arguments[1]);
         return route;
+    }
     Py_DECREF(*new_key);
     return NULL;
 }
 
 static PyObject *add_send(struct transaction *self, const struct route *route, PyObject *key, PyObject *message)
 {
-    struct visit send = {.route = route, .key = key, .object = message, .depth = self->send_depth + 1};
-    return add_visit(&self->sends, send) ? Py_NewRef(Py_None) : NULL;
+    struct visit *send = add_visit(&self->sends, route, key, message);
+    if (!send)
+        return NULL;
+    send->depth = self->send_depth + 1;
+    Py_RETURN_NONE;
 }
 
 static PyObject *send_message(PyObject *context, PyObject *const *arguments, Py_ssize_t count, PyObject *names)
@@ -183,6 +194,7 @@ static PyObject *emit(PyObject *context, PyObject *const *arguments, Py_ssize_t 
     const struct buffered_event *event = is_common ? encode_event(self, arguments[0]) : NULL;
     if (!event)
         return call_python(self, "_emit", arguments, count, names);
+    reuse_later(self, arguments[0]);
     if (!Py_SIZE(self->outputs)) {
         fifo_grow(&self->events, slot_padded(event->length));
         Py_RETURN_NONE;

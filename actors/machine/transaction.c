@@ -80,8 +80,13 @@ PyObject *reach_actor(struct transaction *self, struct actors *actors, PyObject 
         ((struct keyed_actor *)instance)->key = Py_NewRef(key);
     self->inspects |= actors->is_inspected;
     struct visits *touched = &self->touched;
-    int is_known = touched->count && touched->all[touched->count - 1].object == instance;
-    return is_known || add_visit(touched, (struct visit){.actors = actors, .key = key, .object = instance}) ? instance : NULL;
+    if (touched->count && touched->all[touched->count - 1].object == instance)
+        return instance;
+    struct visit *visit = add_visit(touched, NULL, key, instance);
+    if (!visit)
+        return NULL;
+    visit->actors = actors;
+    return instance;
 }
 
 /* [(actor type, key, instance), ...], with repetitions. */
@@ -212,11 +217,11 @@ static PyObject *run_checked(struct transaction *self, const struct route *route
 static int deliver_sends(struct transaction *self)
 {
     for (size_t at = 0; at < self->sends.count; at++) { /* it grows meanwhile */
-        struct visit send = self->sends.all[at];
-        self->delivering = send.route;
-        self->send_depth = send.depth;
+        const struct visit *send = &self->sends.all[at];
+        self->delivering = send->route;
+        self->send_depth = send->depth;
         copy_decimal_settings(self, decimal_settings(self), self->decimal_settings);
-        PyObject *new_reply = run_checked(self, send.route, send.key, send.object);
+        PyObject *new_reply = run_checked(self, send->route, send->key, send->object);
         if (!new_reply)
             return 0;
         release_message(new_reply);
@@ -254,6 +259,8 @@ static inline void end_transaction(struct transaction *self)
 {
     drop_visits(&self->sends, 0);
     drop_visits(&self->touched, 0);
+    while (self->spent_count)
+        release_message(self->spent[--self->spent_count]);
     copy_decimal_settings(self, decimal_settings(self), self->decimal_settings);
     self->current = NULL;
 }

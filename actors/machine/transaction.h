@@ -9,7 +9,7 @@
 #include "shape.h"
 
 /* The limit on nested calls. It is replicated state, and far below Python's own limit, which is not. */
-enum { CALL_DEPTH_MAX = 64, DECIMAL_BYTES_MAX = 112, LOOKUP_CACHE_BITS = 8 };
+enum { CALL_DEPTH_MAX = 64, DECIMAL_BYTES_MAX = 112, LOOKUP_CACHE_BITS = 8, SPENT_MAX = 4 };
 
 /* The actors of one type. */
 struct actors {
@@ -76,6 +76,8 @@ struct transaction {
     struct actors *current;
     const struct route *delivering;
     struct visits touched, sends;
+    PyObject *spent[SPENT_MAX]; /* references to messages that were sent or emitted, so that they can be reused at the end */
+    size_t spent_count;
     struct fifo events; /* the events that were emitted while `outputs` was empty, which precede all of those */
     PyObject *decimal_context; /* a reference */
     size_t decimal_bytes;
@@ -139,14 +141,16 @@ int roll_back_transaction(struct transaction *self);
 PyObject *reach_actor(struct transaction *self, struct actors *actors, PyObject *key, PyObject *instance);
 int grow_visits(struct visits *visits);
 
-static inline int add_visit(struct visits *visits, struct visit visit)
+/* The caller sets the other fields in place: copying a struct that was just stored would stall the CPU. */
+static inline struct visit *add_visit(struct visits *visits, const struct route *route, PyObject *key, PyObject *object)
 {
     if (visits->count == visits->capacity && !grow_visits(visits))
-        return 0;
-    Py_INCREF(visit.key);
-    Py_INCREF(visit.object);
-    visits->all[visits->count++] = visit;
-    return 1;
+        return NULL;
+    struct visit *visit = &visits->all[visits->count++];
+    visit->route = route;
+    visit->key = Py_NewRef(key);
+    visit->object = Py_NewRef(object);
+    return visit;
 }
 
 /* Around a call of a handler of this actor. `end_call` takes and returns the reply, which is NULL after a failure. */

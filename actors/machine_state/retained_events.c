@@ -6,7 +6,7 @@
 #include "objects.h"
 
 #define NO_HOLD UINT64_MAX
-enum { MARK_BYTES = 16 * 1024 };
+enum { MARK_BYTES = 16 * 1024, PREFETCH_BYTES = 512 };
 
 struct mark {
     uint32_t length, unused; /* as in every slot of a fifo */
@@ -59,6 +59,7 @@ static void drop_oldest(struct retained_events *events)
         fifo_drop_first(kept);
     }
     fifo_trim(kept);
+    __builtin_prefetch(fifo_first(kept) + PREFETCH_BYTES); /* the oldest events left the CPU cache long ago */
 }
 
 static int keep(struct retained_events *events, const uint8_t *slot, size_t length)

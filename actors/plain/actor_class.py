@@ -72,6 +72,7 @@ class ActorClass(type):
         names = (name, *former_names(was))
         methods = tuple(_methods(made, names, key))
         made.__key_type__ = key
+        made.at = vars(_native.ActorBase)["at"].__get__(None, made)  # Bound once, not at each call.
         versions = versions_of(made, version, oldest)
         made.__actor__ = Declaration(id, key or object, tuple(emits), methods, versions, names)
         return made

@@ -162,7 +162,9 @@ def _refuse(reason: str) -> None:
 
 def is_nan(value: object) -> bool:
     """Whether it is a float or a Decimal that has no order, and does not equal itself."""
-    return value.is_nan() if isinstance(value, Decimal) else isinstance(value, float) and isnan(value)
+    return (
+        value.is_nan() if isinstance(value, Decimal) else isinstance(value, float) and isnan(value)
+    )
 
 
 def sortable_key(kind: type, key: bytes) -> bytes:

@@ -1,9 +1,27 @@
-"""The machine reuses messages and fetches from tables ahead; no handler can tell."""
+"""The machine reuses messages, buffers events and fetches from tables ahead; no handler can tell."""
 
+from contextlib import suppress
+
+import pytest
 from attrs import Factory
 from domain_logs import entries, fold
 
-from leftfold import App, Command, Context, Table, actor, handler, message, state
+from leftfold import (
+    Actor,
+    App,
+    Command,
+    Context,
+    Folded,
+    Rejected,
+    Table,
+    actor,
+    command,
+    event,
+    handler,
+    message,
+    state,
+    timer,
+)
 
 
 @message(id=2)
@@ -63,6 +81,73 @@ def test_a_message_that_an_actor_keeps_stays_as_it_was():
     keeper = keeper_after(map(Note, range(100)))
     assert [one.number for one in keeper.notes] == [*range(0, 100, 3)]
     assert [one.number for one in keeper.replies] == [*range(0, 100, 4)]
+
+
+@event
+class Counted:
+    number: int
+
+
+class Sender(Actor[str]):
+    emitted: list[Counted] = Factory(list)
+    received: list[int] = Factory(list)
+
+    @command
+    def count(self, number: int) -> None:
+        message, counted = Sender.receive(number), Counted(number)
+        self.context.send(self.key, message)
+        self.context.emit(counted)
+        message.number = -1
+        if number % 2:
+            self.emitted.append(counted)
+
+    @command
+    def receive(self, number: int) -> None:
+        self.received.append(number)
+
+
+def test_messages_that_were_sent_or_emitted_stay_as_they_were():
+    folded = Folded(App(actors=[Sender]), strict=False)
+    for number in range(10):
+        folded.at(Sender, "a").count(number)
+    sender = folded.actor(Sender, "a")
+    assert sender.received == [event.message.number for event in folded.events] == [*range(10)]
+    assert sender.emitted == [*map(Counted, range(1, 10, 2))]
+
+
+class Emitter(Actor[str]):
+    @command
+    def emit(self, steps: str) -> None:
+        """A digit is an event, `t` a timer, `!` a rejection; the steps after `(` are a nested call."""
+        outer, _, inner = steps.partition("(")
+        for step in outer:
+            if step == "!":
+                raise Rejected("on purpose")
+            if step == "t":
+                self.context.set_timer(Emitter.ring(), after_ns=10**12)
+            else:
+                self.context.emit(Counted(int(step)))
+        if inner:
+            with suppress(Rejected):
+                Emitter.at("other").emit(inner)
+            self.context.emit(Counted(9))
+
+    @timer
+    def ring(self) -> None: ...
+
+
+@pytest.mark.parametrize("strict", [False, True])
+def test_buffered_events_keep_their_order_among_other_outputs_and_roll_back(strict):
+    folded = Folded(App(actors=[Emitter]), strict=strict)
+    emitter = folded.at(Emitter, "a")
+    cases = {"12": "12", "1t2": "12", "1(2": "129", "1(2!": "19", "1(2t3!": "19", "1t(2!": "19"}
+    for steps, expected in cases.items():
+        with pytest.raises(Rejected):
+            emitter.emit("8!")
+        before = len(folded.events)
+        emitter.emit(steps)
+        assert "".join(str(event.message.number) for event in folded.events[before:]) == expected
+    folded.check_replay()
 
 
 def test_a_table_may_be_freed_while_its_records_are_being_fetched():
