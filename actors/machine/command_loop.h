@@ -87,7 +87,7 @@ struct target *target_of(struct command_loop *self, uint16_t id);
 
 /* prefetch.c */
 
-enum { PREFETCH_COMMANDS = 4, PREFETCH_STAGES = 3, PREFETCH_LOOKUPS_MAX = 4 * PREFETCH_COMMANDS };
+enum { PREFETCH_COMMANDS = 4, PREFETCH_STAGES = 4, PREFETCH_LOOKUPS_MAX = 4 * PREFETCH_COMMANDS };
 
 struct lookups {
     size_t count;
@@ -95,6 +95,7 @@ struct lookups {
         const struct hash_table *table;
         uint64_t hash;
         const struct record *record;
+        const struct actors *actors; /* NULL: the table is not one of actors */
     } all[PREFETCH_LOOKUPS_MAX];
 };
 

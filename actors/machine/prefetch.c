@@ -1,15 +1,16 @@
 /* Prefetches into the CPU cache what the next commands of an entry will most likely read.
  *
  * With a million keys a handler spends most of its time waiting for memory, one cache line after the other: the cell
- * of the index, the record, the object that it refers to. Here each step asks for the cells of four commands, for the
- * records of the four before them, and for the objects of the four before those. The lines arrive while handlers run.
+ * of the index, the record, the object that it refers to, the values of its fields. Here each step asks for the cells of
+ * four commands, for the records of the four before them, and so on. The lines arrive while handlers run.
  *
  * The guess is simple: a command reads its actor, and its fields are keys, either of other actors of that type or in the
  * actor's tables. Nothing is changed and no Python runs, so a wrong guess only costs time.
  */
 #include "command_loop.h"
+#include "type_object.h"
 
-enum { SLOTS_AHEAD_BYTES = 1024, LINE_BYTES = 64, OTHER_ACTORS_MAX = 2 };
+enum { SLOTS_AHEAD_BYTES = 1024, LINE_BYTES = 64, OTHER_ACTORS_MAX = 2, FIELDS_MAX = 3 };
 
 /* The large tables of the actor that the last command was for. */
 struct actor_tables {
@@ -39,25 +40,26 @@ static void find_tables(struct actor_tables *tables, const struct target *target
     }
 }
 
-static void add_lookup(struct lookups *lookups, const struct hash_table *table, uint64_t hash)
+static void add_lookup(struct lookups *lookups, const struct hash_table *table, uint64_t hash, const struct actors *actors)
 {
     if (lookups->count < PREFETCH_LOOKUPS_MAX)
-        lookups->all[lookups->count++] = (struct lookup){table, hash, NULL};
+        lookups->all[lookups->count++] = (struct lookup){table, hash, NULL, actors};
 }
 
 /* The command's actor, and the actors that it may call or send to. */
 static void add_actors(struct lookups *lookups, const struct target *target, const struct command *command, const uint8_t *key)
 {
+    const struct actors *actors = target->route ? target->route->actors : NULL;
     struct key actor_key;
     make_key(&actor_key, KEY_BYTES, key, command->key_length);
-    add_lookup(lookups, items_of(target->instances), actor_key.hash);
+    add_lookup(lookups, items_of(target->instances), actor_key.hash, actors);
     if (!target->may_name_actors)
         return;
     uint64_t hashes[CODEC_FIELDS_MAX];
     size_t count = codec_hashes(target->codec, key + command->key_length, command->length - COMMAND_BYTES - command->key_length,
                                 target->key_kind, KEY_BYTES, hashes);
     for (size_t number = 0; number < count && number < OTHER_ACTORS_MAX; number++)
-        add_lookup(lookups, items_of(target->instances), hashes[number]);
+        add_lookup(lookups, items_of(target->instances), hashes[number], actors);
 }
 
 static void add_lookups(struct lookups *lookups, struct actor_tables *tables, const struct target *target,
@@ -77,7 +79,7 @@ static void add_lookups(struct lookups *lookups, struct actor_tables *tables, co
         size_t count = codec_hashes(target->codec, key + command->key_length,
                                     command->length - COMMAND_BYTES - command->key_length, kind, kind, hashes);
         for (size_t number = 0; number < count; number++)
-            add_lookup(lookups, table, hashes[number]);
+            add_lookup(lookups, table, hashes[number], NULL);
     }
 }
 
@@ -136,6 +138,20 @@ static inline __attribute__((always_inline)) void fetch_objects(const struct loo
     }
 }
 
+/* The values in an actor's first slots. */
+static inline __attribute__((always_inline)) void fetch_fields(const struct lookups *lookups)
+{
+    for (const struct lookup *lookup = lookups->all; lookup < lookups->all + lookups->count; lookup++) {
+        PyObject *actor = lookup->actors && lookup->record ? object_in(lookup->record->value) : NULL;
+        if (!actor)
+            continue;
+        void **slot = (void **)(actor + 1) + lookup->actors->keeps_key;
+        void **end = (void **)((char *)actor + ((struct type_object *)Py_TYPE(actor))->instance_bytes);
+        for (int count = 0; count < FIELDS_MAX && slot < end; count++, slot++)
+            __builtin_prefetch(*slot);
+    }
+}
+
 void prefetch(struct command_loop *self, struct prefetch *ahead, const uint8_t *slots, size_t bytes)
 {
     struct lookups *stages = ahead->stages;
@@ -144,8 +160,9 @@ void prefetch(struct command_loop *self, struct prefetch *ahead, const uint8_t *
     ahead->released = large_tables_released;
     do {
         size_t step = ahead->steps++;
-        fetch_objects(&stages[(step + 1) % PREFETCH_STAGES]);
-        fetch_records(&stages[(step + 2) % PREFETCH_STAGES]);
+        fetch_fields(&stages[(step + 1) % PREFETCH_STAGES]);
+        fetch_objects(&stages[(step + 2) % PREFETCH_STAGES]);
+        fetch_records(&stages[(step + 3) % PREFETCH_STAGES]);
         ahead->at = fetch_cells(self, &stages[step % PREFETCH_STAGES], slots, ahead->at, bytes);
     } while (ahead->steps <= PREFETCH_STAGES);
 }

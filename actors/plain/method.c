@@ -51,7 +51,7 @@ static PyObject *call_method(PyObject *object, PyObject *const *arguments, size_
     if (!self->is_query && !check_in_state(transaction, actors, arguments[0]))
         return NULL;
     const struct route *route = route_for(transaction, self->message); /* there is none for a base class */
-    PyObject *key = ((struct keyed_actor *)arguments[0])->key;
+    PyObject *key = key_of_actor(transaction, arguments[0]);
     if (route && route->creates && !is_running(transaction, actors, key)) /* through `self`, it is an ordinary method */
         return PyObject_CallMethod(transaction->context, "_exists_already", "OO", actors->actor, key);
     struct savepoint savepoint;

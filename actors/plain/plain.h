@@ -12,10 +12,13 @@ int add_index_functions(PyObject *module);
 /* The actors of this one's type, if it is in the state of the running transaction or was; NULL without an exception. */
 struct actors *actors_of(struct transaction *transaction, PyObject *instance);
 
-/* An actor's key. For the actor that was reached last it is the transaction's equal copy, which is already in the CPU cache. */
+/* An actor's key. For the first and the last actor that were reached it is the transaction's equal copy, which is already in the CPU cache. */
 static inline PyObject *key_of_actor(const struct transaction *transaction, PyObject *instance)
 {
     const struct visits *touched = &transaction->touched;
-    return touched->count && touched->all[touched->count - 1].object == instance ? touched->all[touched->count - 1].key
-                                                                                 : ((struct keyed_actor *)instance)->key;
+    if (touched->count && touched->all[0].object == instance)
+        return touched->all[0].key;
+    if (touched->count && touched->all[touched->count - 1].object == instance)
+        return touched->all[touched->count - 1].key;
+    return ((struct keyed_actor *)instance)->key;
 }
