@@ -65,7 +65,7 @@ def _incomparable(field: str, value: object, error: Exception) -> ContextMisuse:
 
 def _check_has_order(field: str, value: object) -> None:
     """Python compares NaN and sets without an error, but not in a total order."""
-    if is_nan(value) or isinstance(value, set | frozenset):
+    if is_nan(value) or issubclass(type(value), set | frozenset):
         raise ContextMisuse(
             f"find: {shown(value)} has no place in an order by {field}: use another field, or store "
             "None for an unknown number"
