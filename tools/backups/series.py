@@ -90,13 +90,13 @@ class Retention:
 
     def expired(self, backups: Sequence[StoredBackup]) -> list[StoredBackup]:
         """The backups of one cluster that no rule keeps."""
-        kept = set[StoredBackup]() if self.rules else set(backups)
+        retained = set[StoredBackup]() if self.rules else set(backups)
         for count, unit in self.rules:
             newest: dict[str, StoredBackup] = {}
             for backup in sorted(backups, key=_log_order, reverse=True):
                 newest.setdefault(backup.taken.strftime(PERIODS[unit]), backup)
-            kept.update(list(newest.values())[:count])
-        return [backup for backup in backups if backup not in kept]
+            retained.update(list(newest.values())[:count])
+        return [backup for backup in backups if backup not in retained]
 
 
 def choose(backups: Sequence[StoredBackup], moment: int | datetime | None) -> StoredBackup:

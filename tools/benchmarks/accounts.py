@@ -1,10 +1,10 @@
 """Durable transfers between random pairs of 1,000 to a million accounts, and recovery time.
 
     python -m leftfold.tools.benchmarks.accounts [--accounts N ...] [--commands N] [--runs N]
-    [--beside DIR] [--json]
+    [--baseline DIR] [--json]
 
 Each run opens the accounts in a new replica, takes a snapshot, sends the transfers, kills the
-replica and restarts it. `--beside` names a directory with another release of leftfold, such as an
+replica and restarts it. `--baseline` names a directory with another release of leftfold, such as an
 unpacked wheel: both get the same commands, in alternating runs.
 """
 
@@ -37,13 +37,15 @@ def run(
     sizes: Annotated[Sequence[int], Flag("numbers of accounts", "--accounts")] = SIZES,
     commands: int = 2_000_000,
     runs: int = 3,
-    beside: Annotated[Path | None, Flag("an unpacked release to compare with")] = None,
+    baseline: Annotated[
+        Path | None, Flag("an unpacked release to compare with", alias="--beside")
+    ] = None,
     directory: Directory = None,
 ) -> dict[str, Any]:
     """Return the results of every run, by number of accounts."""
     releases: dict[str, dict[str, str]] = {"this": {}}
-    if beside is not None:
-        releases["other"] = {"PYTHONPATH": str(beside.absolute())}
+    if baseline is not None:
+        releases["other"] = {"PYTHONPATH": str(baseline.absolute())}
     rows: list[dict[str, Any]] = []
     for accounts in sizes:
         print(f"Measuring {accounts:,} accounts.", file=sys.stderr)

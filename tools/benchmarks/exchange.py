@@ -54,13 +54,13 @@ def measure(orders: Sequence[traffic.Order]) -> tuple[Results, dict[str, Spent]]
         try:
             pids = read_status(child.directory)["pids"]
             before = {name: processor_s(pid) for name, pid in pids.items()}
-            own_s = time.process_time()
+            client_s = time.process_time()
             sent = asyncio.run(traffic.send("127.0.0.1", child.port, orders, lambda done: None))
-            own_s = time.process_time() - own_s
+            client_s = time.process_time() - client_s
             spent = {name: processor_s(pid) - before[name] for name, pid in pids.items()}
         finally:
             child.kill()
-        results = {"orders_per_s": sent.orders / sent.seconds, "client_us": own_s}
+        results = {"orders_per_s": sent.orders / sent.seconds, "client_us": client_s}
         results |= {f"{name}_us": seconds for name, seconds in spent.items()}
         for name in results.keys() - {"orders_per_s"}:
             results[name] *= 1e6 / sent.orders
@@ -142,8 +142,8 @@ def cost_of_clock_ns(calls: int = 200_000) -> tuple[int, int]:
         return (time.perf_counter_ns() - began_ns) // calls
 
     plain_ns = loop(nothing)
-    whole_ns = loop(timed(nothing, spent)) - plain_ns
-    return max(0, spent.ns // calls - plain_ns), max(0, whole_ns)
+    total_ns = loop(timed(nothing, spent)) - plain_ns
+    return max(0, spent.ns // calls - plain_ns), max(0, total_ns)
 
 
 def processor_s(pid: int) -> float:
@@ -186,15 +186,15 @@ def show(results: dict[str, Any]) -> None:
     """Print the table."""
     table = Table("for each order", "median", "runs", title=str(results["machine"]))
     for name, values in results["runs"].items():
-        shown = " ".join(f"{value:,.1f}" for value in values)
-        table.add_row(name, f"{results['median'][name]:,.1f}", shown)
+        runs_text = " ".join(f"{value:,.1f}" for value in values)
+        table.add_row(name, f"{results['median'][name]:,.1f}", runs_text)
     Console().print(table)
     table = Table("handler", "calls", "us each", "us for each order")
     orders = sum(results["calls"] for results in results["handlers"].values())
     for name, handler in results["handlers"].items():
-        whole = handler["us_each"] * handler["calls"]
+        total_us = handler["us_each"] * handler["calls"]
         table.add_row(
-            name, f"{handler['calls']:,}", f"{handler['us_each']:.2f}", f"{whole / orders:.2f}"
+            name, f"{handler['calls']:,}", f"{handler['us_each']:.2f}", f"{total_us / orders:.2f}"
         )
     Console().print(table)
 

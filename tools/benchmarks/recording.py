@@ -97,15 +97,15 @@ def pair(
     return with_recording, without
 
 
-def _measure_pairs(place: Path, wanted: range, commands: int) -> list[tuple[Results, Results]]:
+def _measure_pairs(directory: Path, wanted: range, commands: int) -> list[tuple[Results, Results]]:
     """Measure several pairs on the same two replicas."""
     results: list[tuple[Results, Results]] = []
     children: dict[bool, Child] = {}
-    place.mkdir()
+    directory.mkdir()
     try:
         for recording in (True, False):
             children[recording] = started(
-                place / ("on" if recording else "off"), recording=recording
+                directory / ("on" if recording else "off"), recording=recording
             )
         for number in wanted:
             order = (True, False) if number % 2 else (False, True)

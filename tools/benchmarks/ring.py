@@ -125,10 +125,10 @@ def send_through_ring(name: str, count: int, ready: Event, go: Event) -> None:
 
 def measure_ring(count: int) -> float:
     """Return messages per second through a ring."""
-    place = RingPlace()
+    ring = RingPlace()
     try:
-        peer, own = bells(place.segment, place.name)
-        consumer = Consumer(place.segment.memory[RING_OFFSET:], own, peer)
+        peer, own = bells(ring.segment, ring.name)
+        consumer = Consumer(ring.segment.memory[RING_OFFSET:], own, peer)
         ends = (consumer,)
 
         def receive() -> None:
@@ -144,9 +144,9 @@ def measure_ring(count: int) -> float:
                 consumer.release(len(run))
             check(total, count)
 
-        return measure(receive, count, send_through_ring, place.name)
+        return measure(receive, count, send_through_ring, ring.name)
     finally:
-        place.remove()
+        ring.remove()
 
 
 def send_in_batches(queue: Any, count: int, ready: Event, go: Event) -> None:
@@ -173,9 +173,9 @@ def measure_in_batches(queue: Any, count: int) -> float:
     return measure(receive, count, send_in_batches, queue)
 
 
-def send_through_iceoryx(place: tuple[str, Event], count: int, ready: Event, go: Event) -> None:
+def send_through_iceoryx(channel: tuple[str, Event], count: int, ready: Event, go: Event) -> None:
     """Run the publisher's process, which owns the samples until they are received."""
-    name, received = place
+    name, received = channel
     service = iceoryx.open_service(name, CAPACITY // RUN_BYTES)
     publisher = iceoryx.publisher_of(service, RUN_BYTES)
     messages = messages_of(count)

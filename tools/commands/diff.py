@@ -279,7 +279,7 @@ def _print(report: dict[str, Any]) -> None:
         outputs = report["outputs"]
         if outputs:
             console.print(
-                f"The outputs differ first at {outputs['index']}.{outputs['ordinal']}: "
+                f"The outputs first differ at {outputs['index']}.{outputs['ordinal']}: "
                 f"{command_text(outputs['command'])}"
             )
             for name in ("a", "b"):
@@ -298,12 +298,12 @@ def _describe_side(side: dict[str, str]) -> str:
 def _print_log(console: Console, report: dict[str, Any]) -> None:
     log, compared = report["log"], report["compared"]
     if log and log["ordinal"] is not None:
-        console.print(f"The logs differ first at {log['index']}.{log['ordinal']}:")
+        console.print(f"The logs first differ at {log['index']}.{log['ordinal']}:")
         for name in ("a", "b"):
             line = log[name]
             console.print(f"  {name.upper()}  {command_text(line) if line else 'nothing'}")
     elif log:
-        console.print(f"The logs differ first at {log['index']}, in the log's time.")
+        console.print(f"The logs first differ at {log['index']}, in the log's time.")
     if compared["last_a"] != compared["last_b"]:
         console.print(
             f"A's log ends with {compared['last_a']}, B's with {compared['last_b']}; "

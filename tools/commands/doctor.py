@@ -182,15 +182,15 @@ def _time_of_day(directory: Path) -> Iterator[Finding]:
         if notes:
             yield Finding("time of day", False, f"wrong for {record.parent}", " ".join(notes))
         else:
-            yield Finding("time of day", True, f"right, as far as {record.parent} knows")
+            yield Finding("time of day", True, f"correct, according to {record.parent}")
 
 
 def _cores() -> Finding:
     cores = len(os.sched_getaffinity(0))
     if cores >= 2:
-        return Finding("cores", True, f"{cores} to run on")
+        return Finding("cores", True, f"{cores} available")
     remedy = "The replica's four processes have to share one core: give it two or more."
-    return Finding("cores", False, f"{cores} to run on", remedy)
+    return Finding("cores", False, f"{cores} available", remedy)
 
 
 def _memory() -> Finding:

@@ -41,7 +41,7 @@ def join(
 
     The new replica gets the next unused id, copies state and log from the leader, and votes once it
     has caught up. Start it with `leftfold run` from then on. A replica whose directory was lost
-    comes back in the same way: `--replace` with its old id removes the lost member first.
+    is replaced in the same way: `--replace` with its old id removes the lost member first.
 
     Parameters
     ----------

@@ -39,7 +39,7 @@ HELP = {
         "subscriptions": "Subscriptions to events.",
         "output_bytes": "Bytes waiting for clients to read them.",
         "accepted": "Connections that clients opened.",
-        "closed": "Connections of clients that were closed.",
+        "closed": "Client connections that were closed.",
         "errors": "Connections closed with an error.",
         "slow_readers": "Connections closed because the client did not read.",
         "turned_away": "Connections refused because there were too many.",
@@ -48,15 +48,15 @@ HELP = {
         "frames_out": "Messages to clients.",
         "bytes_out": "Bytes to clients.",
         "events_out": "Events to subscribers.",
-        "unrouted": "Replies whose client had gone.",
+        "unrouted": "Replies whose client had disconnected.",
         "peers_linked": "Other replicas that this one is connected to.",
         "peer_messages_in": "Messages from other replicas.",
         "peer_messages_out": "Messages to other replicas.",
         "peer_dropped_in": "Messages from other replicas dropped because a ring was full.",
         "peer_dropped_out": "Messages to other replicas dropped because a queue was full.",
-        "peer_refused": "Connections of other replicas that were refused.",
-        "bulk_pauses": "How often another replica had to wait with snapshots or old entries.",
-        "tls_failed": "TLS handshakes of clients that failed.",
+        "peer_refused": "Connections from other replicas that were refused.",
+        "bulk_pauses": "How often a transfer of snapshots or old entries had to pause.",
+        "tls_failed": "Failed TLS handshakes with clients.",
         "certificate_end_s": "When the TLS certificate expires, as a Unix timestamp; 0 without "
         "TLS.",
         "pauses": "How often clients had to wait because the replica was busy.",
@@ -109,7 +109,7 @@ COMMON_HELP = {
 }
 RING_HELP = {
     "wait_ns": "How long the oldest bytes in the ring had waited.",
-    "service_ns": "How long a batch of the ring was worked on.",
+    "service_ns": "How long a batch from the ring took to process.",
     "batch_bytes": "How much was taken from the ring at once.",
     "fill_bytes": "How much was in the ring when it was polled.",
     "used_bytes": "How much is in the ring.",
@@ -157,7 +157,7 @@ class Collector:
         if reading is None:
             return
         cpu = CounterMetricFamily(
-            "leftfold_cpu_seconds", "CPU time of the processes that run.", labels=["process"]
+            "leftfold_cpu_seconds", "CPU time of the running processes.", labels=["process"]
         )
         for name, spent_ns in reading.cpu_ns.items():
             cpu.add_metric([name], spent_ns / NS_PER_S)

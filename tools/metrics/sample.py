@@ -35,11 +35,11 @@ class Hop:
 
 HOPS = (
     Hop("gateway in", GATEWAY, None, "ingress_claim_ns", "sockets read, frames checked, copied"),
-    Hop("sequenced", CONSENSUS, "ingress_wait_ns", "ingress_service_ns", "made one entry"),
+    Hop("sequenced", CONSENSUS, "ingress_wait_ns", "ingress_service_ns", "batched into one entry"),
     Hop("journalled", JOURNAL, "persist_wait_ns", "persist_service_ns", "written and synced"),
     Hop("committed", CONSENSUS, "persisted_wait_ns", "persisted_service_ns", "known to be durable"),
     Hop("applied", LOGIC, "apply_wait_ns", "apply_service_ns", "handled"),
-    Hop("gateway out", GATEWAY, "egress_wait_ns", "egress_service_ns", "given to connections"),
+    Hop("gateway out", GATEWAY, "egress_wait_ns", "egress_service_ns", "queued on connections"),
 )
 """A command's path through the replica, in order. The times are per batch."""
 

@@ -204,7 +204,7 @@ def _unit_by_size(value: Decimal, text: str, column: str) -> int:
         if unit != DAY_NS and 10**18 <= value * unit < 5 * 10**18:
             return unit
     raise CellError(
-        f"{quoted(text)} does not tell its unit: name the column {column}_s, {column}_ms, "
+        f"{quoted(text)} has an ambiguous unit: name the column {column}_s, {column}_ms, "
         f"{column}_us or {column}_ns; or {column}_excel for the days of a spreadsheet"
     )
 
@@ -232,7 +232,7 @@ def days(text: str, order: DateOrder | None, column: str) -> int:
         order = order or date_order(text)
         if order is None:
             raise CellError(
-                f"{quoted(text)} begins with the day or with the month: name the column "
+                f"{quoted(text)} could be day first or month first: name the column "
                 f"{column}_dmy or {column}_mdy"
             )
         year = int(match[4]) + (2000 if len(match[4]) == 2 else 0)

@@ -82,7 +82,7 @@ def orders_of_file(path: Path, limit: int | None = None) -> OrderSource:
         source.scan(read(advance))
     source.notes = list(file.notes)
     if len(source) == limit:
-        source.notes.append(f"The file was read up to its order {limit}, as --orders says.")
+        source.notes.append(f"Only the first {limit} orders were read, because of --orders.")
     return source
 
 

@@ -124,7 +124,9 @@ class Columns:
                 columns.indices[column] = (exact or aliased)[0]
             if len(exact or aliased) > 1 and not columns.conflict:
                 both = " and ".join(cells.quoted(names[index]) for index in (exact or aliased)[:2])
-                columns.conflict = f"{both} could both be {column}: name the right one {column}"
+                columns.conflict = (
+                    f"{both} could both be {column}: rename the right one to {column}"
+                )
         for index, name in enumerate(bare):
             if index in columns.indices.values():
                 continue
@@ -188,10 +190,10 @@ class Rows:
                 return [cell.strip() for cell in row]
             except csv.Error as error:
                 _, more = next(lines, (0, ""))
-                ended = not more or len(row_lines) > CELL_LINES_MAX
-                if ended or "end of data" not in str(error) or self.is_row(more):
+                is_exhausted = not more or len(row_lines) > CELL_LINES_MAX
+                if is_exhausted or "end of data" not in str(error) or self.is_row(more):
                     raise self.error(
-                        number, "", "a quote is opened and not closed: look for a stray one"
+                        number, "", "a quote is never closed: look for a stray one"
                     ) from None
                 row_lines.append(more)
 
@@ -216,9 +218,9 @@ def parse_csv(
     number, header = sample[index]
     rows.width = len(columns.names)
     if title := [line for _, line in sample[:index] if re.search(r"\w", line)]:
-        note(f"Above the columns' names is a title of {len(title)} lines.")
+        note(f"Skipped a title of {len(title)} lines above the header.")
     if columns.unused:
-        note(f"Columns that no order needs: {', '.join(map(cells.label, columns.unused))}.")
+        note(f"Unused columns: {', '.join(map(cells.label, columns.unused))}.")
     following = (
         (at, line)
         for at, line in chain(sample[index + 1 :], numbered)
@@ -257,7 +259,7 @@ def find_header(rows: Rows, sample: list[tuple[int, str]]) -> tuple[int, Columns
     number = sample[best][0]
     if missing := [column for column in COLUMNS if column not in header.indices]:
         also = ", ".join(map(cells.label, header.unused[:UNUSED_SHOWN])) if header.indices else ""
-        remedy = f": give one of these its name: {also}" if also else ""
+        remedy = f": rename one of these: {also}" if also else ""
         raise rows.error(
             number, "", f"there is no column {', '.join(missing)}{remedy}.\n{FORMAT_HELP}"
         )
@@ -400,8 +402,8 @@ class RowReader:
         known = self.by_casefold.setdefault(symbol.casefold(), symbol)
         if known != symbol:
             raise cells.CellError(
-                f"{cells.quoted(symbol)} is written {cells.quoted(known)} before: write it in one "
-                "way"
+                f"{cells.quoted(symbol)} was spelled {cells.quoted(known)} earlier: use one "
+                "spelling"
             )
         self.symbols[text] = symbol
         return symbol

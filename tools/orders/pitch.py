@@ -200,7 +200,7 @@ def explain(source: SourceLine, line: str) -> FlowError:
     """The error for the first field that does not match its message's layout."""
     line = line.rstrip("\r\n")
     if line[:1] != "S":
-        return source.error(1, "a line begins with S")
+        return source.error(1, "a line must begin with S")
     start = 1
     for field in (TIME, None, *MESSAGES.get(line[9:10], ())):
         if field is None:
@@ -223,7 +223,7 @@ def refused_add(source: SourceLine, match: re.Match[str], is_open: bool) -> Flow
     if not match[5].strip():
         return source.error(30, "a symbol is missing")
     column = 24 if not int(match[4]) else match.start(6) + 1
-    return source.error(column, "shares and price are above zero")
+    return source.error(column, "shares and price must be above zero")
 
 
 def refused_change(source: SourceLine, match: re.Match[str], order: OpenOrder | None) -> FlowError:

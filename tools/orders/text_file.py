@@ -109,7 +109,7 @@ def _only_member(raw: IO[bytes], path: Path) -> IO[bytes]:
         if not name.endswith("/") and not name.startswith("__MACOSX/")
     ]
     if any(name.startswith("xl/") or name == "content.xml" for name in names):
-        raise FlowError(f"{path} is a workbook of a spreadsheet: save its sheet as CSV")
+        raise FlowError(f"{path} is a spreadsheet workbook: save its sheet as CSV")
     if len(names) != 1:
         raise FlowError(f"{path} holds {len(names)} files: unpack the one with the orders")
     return archive.open(names[0])

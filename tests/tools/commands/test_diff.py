@@ -190,7 +190,7 @@ def test_a_person_reads_the_command_both_answers_and_the_fields(
 
     shown = capsys.readouterr().out
     assert code == 3
-    assert "The outputs differ first at 4.1: Move(cents=500) to alice" in shown
+    assert "The outputs first differ at 4.1: Move(cents=500) to alice" in shown
     assert "A  Balance(cents=600)" in shown and "B  Balance(cents=599)" in shown
     assert "One actor differs at 4.1:" in shown
 

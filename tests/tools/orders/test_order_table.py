@@ -211,8 +211,8 @@ def test_what_is_no_order_is_told(tmp_path: Path) -> None:
 
     assert len(list(file.actions())) == 1
     assert file.notes == [
-        "Above the columns' names is a title of 1 lines.",
-        "Columns that no order needs: venue, note.",
+        "Skipped a title of 1 lines above the header.",
+        "Unused columns: venue, note.",
     ]
 
 
@@ -247,11 +247,11 @@ FIRST = "09:30:00,X,1,add,buy,1.5,1"
         ),
         (
             ["Uhrzeit;Symbol;Nummer;Action;Side;Price;Qty"],
-            "line 1: there is no column time_ns, order_id: give one of these its name: Uhrzeit, Nu",
+            "line 1: there is no column time_ns, order_id: rename one of these: Uhrzeit, Nu",
         ),
         (
             ["time,symbol,id,clordid,action,side,price,size"],
-            "line 1: 'id' and 'clordid' could both be order_id: name the right one order_id",
+            "line 1: 'id' and 'clordid' could both be order_id: rename the right one to order_id",
         ),
         ([HEADER, "1,X,1,ad,buy,1,1"], "line 2, column action: add, cancel, reduce or market, not"),
         ([HEADER, "1,X,1,D,buy,1,1"], "line 2, column action: add, cancel, reduce or market, not"),
@@ -259,7 +259,7 @@ FIRST = "09:30:00,X,1,add,buy,1.5,1"
         ([HEADER, "1,,1,add,buy,1,1"], "line 2, column symbol: printable characters, not ''"),
         (
             [HEADER, "1,X,1,add,buy,1,1", "1,x,1,add,buy,1,1"],
-            "line 3, column symbol: 'x' is written 'X' before: write it in one way",
+            "line 3, column symbol: 'x' was spelled 'X' earlier: use one spelling",
         ),
         ([HEADER, "1,X,1,add,buy,0,1"], "line 2, column price: a price above 0, not '0'"),
         ([HEADER, "1,X,1,add,buy,,1"], "line 2, column price: a number, not nothing"),
@@ -270,10 +270,10 @@ FIRST = "09:30:00,X,1,add,buy,1.5,1"
             [HEADER, "1,X,1,add,buy,1,1", "1,X,1,add,buy,1"],
             "line 3, column quantity: a number, not nothing",
         ),
-        ([HEADER, '1,X,1,add,buy,1,"1'], "line 2: a quote is opened and not closed"),
+        ([HEADER, '1,X,1,add,buy,1,"1'], "line 2: a quote is never closed"),
         (
             [HEADER, '1,"X,1,add,buy,1,1', '2,X",2,add,buy,1,1'],
-            "line 2: a quote is opened and not closed: look for a stray one",
+            "line 2: a quote is never closed: look for a stray one",
         ),
         ([HEADER, "1,X,1,add,buy,1,000,1"], "line 2: 8 cells, but there are 7 columns"),
         ([HEADER + ",", "1,X,1,add,buy,150,33,200"], "line 2: 8 cells, but there are 7 columns"),
@@ -311,7 +311,7 @@ FIRST = "09:30:00,X,1,add,buy,1.5,1"
         ),
         (
             [FOREIGN, "01/02/2024 09:30:00,X,1,add,buy,1.5,1"],
-            "line 2, column time: '01/02/2024' begins with the day or with the month: name the co",
+            "line 2, column time: '01/02/2024' could be day first or month first: name the co",
         ),
         (
             [FOREIGN, "31-Foo-24 09:30,X,1,add,buy,1.5,1"],
@@ -323,7 +323,7 @@ FIRST = "09:30:00,X,1,add,buy,1.5,1"
         ),
         (
             [FOREIGN, "34200000,X,1,add,buy,1.5,1"],
-            "line 2, column time: '34200000' does not tell its unit: name the column time_s, time_",
+            "line 2, column time: '34200000' has an ambiguous unit: name the column time_s, time_",
         ),
         (
             [FOREIGN, "30:00.5,X,1,add,buy,1.5,1"],
@@ -362,7 +362,7 @@ def test_a_missing_column_is_told_with_all_columns_and_an_example() -> None:
     [
         (f"{HEADER}\n1,\xff,1,add,buy,1,1".encode("latin-1"), "line 2, column symbol: printable"),
         (gzip.compress(SAVED.encode())[:-9], "is damaged or incomplete after line"),
-        (zipped("xl/workbook.xml", ""), "is a workbook of a spreadsheet: save its sheet as CSV"),
+        (zipped("xl/workbook.xml", ""), "is a spreadsheet workbook: save its sheet as CSV"),
         (b"\xd0\xcf\x11\xe0" * 9, "is an Excel workbook: save its sheet as CSV"),
         (b"PK\x03\x04", "is a damaged or incomplete zip"),
     ],

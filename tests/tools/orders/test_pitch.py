@@ -96,7 +96,7 @@ def test_an_order_id_may_come_again_once_its_order_is_gone() -> None:
 @pytest.mark.parametrize(
     ("lines", "text"),
     [
-        (["X"], "flow, line 1, column 1: a line begins with S"),
+        (["X"], "flow, line 1, column 1: a line must begin with S"),
         ([ADD, "S2880x"], "flow, line 2, column 2: a time in milliseconds has 8 digits"),
         ([ADD.replace("A", "Q", 1)], "flow, line 1, column 10: unknown message type 'Q'"),
         (["S28800011"], "flow, line 1, column 10: unknown message type ''"),
@@ -104,7 +104,7 @@ def test_an_order_id_may_come_again_once_its_order_is_gone() -> None:
         ([CANCEL], "flow, line 1, column 11: unknown order id AK27GA0000DT"),
         ([ADD.replace("DTS", "DTT")], "flow, line 1, column 23: the side is B or S, not 'T'"),
         ([ADD.replace("000100", "0001x0")], "flow, line 1, column 24: a number of shares has"),
-        ([ADD.replace("000100", "000000")], "flow, line 1, column 24: shares and price are"),
+        ([ADD.replace("000100", "000000")], "flow, line 1, column 24: shares and price must be"),
         ([ADD.replace("SH", "  ")], "flow, line 1, column 30: a symbol is missing"),
         ([ADD[:40]], "flow, line 1, column 36: a price has 10 digits, not '00006'"),
         ([ADD, CANCEL.replace("040", "101")], "flow, line 2, column 23: 101 shares of an order"),

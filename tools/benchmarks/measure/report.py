@@ -27,6 +27,8 @@ class Flag:
     name: str = ""
     """Default: the parameter's name, with dashes."""
     choices: Sequence[str] | None = None
+    alias: str = ""
+    """A released spelling that is still accepted."""
 
 
 Directory = Annotated[Path | None, Flag("a directory on the disk to measure", "--dir")]
@@ -100,7 +102,7 @@ def _add_flag(parser: argparse.ArgumentParser, parameter: inspect.Parameter) -> 
     if get_origin(kind) is Sequence:
         options |= {"nargs": "+", "action": "extend"}
     default = f"(default: {parameter.default})" if parameter.default else ""
-    parser.add_argument(name, help=f"{flag.help} {default}", **options)
+    parser.add_argument(*filter(None, (name, flag.alias)), help=f"{flag.help} {default}", **options)
 
 
 def machine() -> dict[str, Any]:
