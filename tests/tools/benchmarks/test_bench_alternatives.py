@@ -30,4 +30,4 @@ def test_it_compares_with_postgresql_and_names_what_is_absent(
 def test_a_system_that_loses_money_is_an_error() -> None:
     bank = Bank(lambda payer, payee: asyncio.sleep(0), lambda: asyncio.sleep(0, 7))
     with pytest.raises(OperatorError, match="leaky holds 7 cents"):
-        asyncio.run(alternatives._turn("leaky", bank, ["a"], 0.0))
+        asyncio.run(alternatives._measure_system("leaky", bank, ["a"], 0.0))

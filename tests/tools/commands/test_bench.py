@@ -106,7 +106,7 @@ def test_a_mistake_is_one_sentence(
 @pytest.mark.campaign
 @pytest.mark.parametrize("with_redis", [True, False])
 def test_without_a_subcommand_it_gives_an_overview(capsys, monkeypatch, tmp_path, with_redis):
-    little = {"ACCOUNTS": (50,), "TRANSFERS": 1_000, "TURN_S": 0.01, "TURNS": 1, "SINGLES": 10}
+    little = {"ACCOUNTS": (50,), "TRANSFERS": 1_000, "ROUND_S": 0.01, "ROUNDS": 1, "SINGLES": 10}
     little |= {"BANK_ACCOUNTS": 50, "BANK_S": 0.01}
     for name, value in little.items():
         monkeypatch.setattr(bench, name, value)
@@ -128,6 +128,8 @@ def test_without_a_subcommand_it_gives_an_overview(capsys, monkeypatch, tmp_path
         assert found["clients"]["rows"][0]["redis"][0] > 0
         assert found["cluster"]["latency"][0]["leftfold"]["p50_us"] > 0
     else:
+        assert shown.out.split()[:4] == ["Through", "the", "Python", "clients:"]
+        assert shown.out.index("ask_many") < shown.out.index("From a load generator")
         assert "transfers/s" in shown.out and "not measured: etcd" in shown.out
-        assert "not measured: it is not installed" in shown.err
+        assert "many-clients benchmark: it is not installed" in shown.err
     assert list(tmp_path.iterdir()) == []
