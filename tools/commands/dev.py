@@ -21,7 +21,6 @@ from typing import Annotated, Any
 from attrs import define, field
 from cyclopts import Parameter
 from rich.console import Console
-from rich.table import Table
 
 from ...runtime.errors import OperatorError
 from ...runtime.replica.settings_file import SettingsFile
@@ -214,19 +213,16 @@ class Session:
         if not count:
             self.console.print(f"The last {compared} commands are answered as before.")
             return
-        table = Table(box=None, pad_edge=False, header_style="bold")
-        for heading in ("at", "command", "was", "would be"):
-            table.add_column(heading, overflow="fold")
-        for answer in result["answers"][:REPLIES_SHOWN_MAX]:
-            cells = (
-                command_text(answer["command"]),
-                *map(outputs_text, (answer["old"], answer["new"])),
-            )
-            table.add_row(f"{answer['index']}.{answer['ordinal']}", *cells)
         self.console.print(
             f"Of the last {compared} commands, the new code answers {count} differently:"
         )
-        self.console.print(table)
+        # Not a table: one long reply would widen every row.
+        for answer in result["answers"][:REPLIES_SHOWN_MAX]:
+            self.console.print(
+                f"  {answer['index']}.{answer['ordinal']}  {command_text(answer['command'])}\n"
+                f"    was       {outputs_text(answer['old'])}\n"
+                f"    would be  {outputs_text(answer['new'])}"
+            )
         if count > REPLIES_SHOWN_MAX:
             self.console.print(f"and {count - REPLIES_SHOWN_MAX} more.")
 

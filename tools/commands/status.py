@@ -55,7 +55,12 @@ EXIT_NOT_RUNNING, EXIT_NOT_SERVING = 3, 4
 
 
 def status(
-    directory: Path = DEFAULT_DIRECTORY, /, *, json: bool = False, watch: bool = False
+    directory: Path = DEFAULT_DIRECTORY,
+    /,
+    *,
+    json: bool = False,
+    watch: bool = False,
+    verbose: bool = False,
 ) -> int:
     """Show what a replica is doing, or what a stopped one did last.
 
@@ -71,6 +76,8 @@ def status(
         Print one JSON object, or with --watch, one line of JSON per second.
     watch
         Refresh every second, until Ctrl-C.
+    verbose
+        Also show every histogram, and how full each ring is. --json always has them.
     """
     before = take_sample(directory)
     report = make_report(directory, before, before)
@@ -84,26 +91,29 @@ def status(
         else:
             console = stdout_console()
             console.print(_headline(report), soft_wrap=True)
-            console.print(_hops(report), _rings(report))
+            if verbose:
+                console.print(_hops(report), _rings(report))
         health = health_of(directory)
         return (
             0 if health.is_serving else EXIT_NOT_SERVING if health.is_running else EXIT_NOT_RUNNING
         )
-    _watch(directory, before, report, as_json=json)
+    _watch(directory, before, report, as_json=json, verbose=verbose)
     return 0
 
 
-def _watch(directory: Path, before: Sample, report: dict[str, Any], *, as_json: bool) -> None:
+def _watch(
+    directory: Path, before: Sample, report: dict[str, Any], *, as_json: bool, verbose: bool
+) -> None:
     console = stdout_console()
-    live = Live(show(report), console=console, auto_refresh=False)
+    live = Live(show(report, verbose=verbose), console=console, auto_refresh=False)
     with live:
         while True:
             if as_json:
                 print(json_module.dumps(report), flush=True)
             elif console.is_terminal:
-                live.update(show(report), refresh=True)
+                live.update(show(report, verbose=verbose), refresh=True)
             else:
-                console.print(show(report))
+                console.print(show(report, verbose=verbose))
             time.sleep(WATCH_S)
             after = take_sample(directory)
             report, before = make_report(directory, before, after), after
@@ -230,9 +240,10 @@ def _percentiles(histogram: HistogramSnapshot) -> dict[str, float]:
     }
 
 
-def show(report: dict[str, Any]) -> Group:
+def show(report: dict[str, Any], *, verbose: bool = False) -> Group:
     """The report in human-readable form."""
-    return Group(_headline(report), _hops(report), _rings(report))
+    tables = (_hops(report), _rings(report)) if verbose else ()
+    return Group(_headline(report), *tables)
 
 
 def _headline(report: dict[str, Any]) -> Text:

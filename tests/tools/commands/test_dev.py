@@ -120,9 +120,11 @@ def test_a_save_shows_what_changes_and_the_new_code_goes_on_with_the_state(
             after = client.ask("alice", bank.Move(1)).cents
 
         assert "the new code answers 2 differently" in shown
-        assert re.search(
-            r"Move\(cents=50\) to alice\s+Balance\(cents=150\)\s+Balance\(cents=148\)", shown
-        )
+        assert (
+            "  Move(cents=50) to alice\n"
+            "    was       Balance(cents=150)\n"
+            "    would be  Balance(cents=148)\n"
+        ) in shown
         assert after == 150  # What was answered before stays; the fee is taken from now on.
 
         (root / "bank.py").write_text("def broken(:\n")

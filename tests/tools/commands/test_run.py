@@ -121,6 +121,11 @@ def test_status_works_for_a_replica_that_was_killed(
     assert report["indices"]["durable"] == 1
     assert "dead (it was ready)" in shown
     assert "(gone)" in shown
+    assert len(shown.splitlines()) < 10 and "p99.9" not in shown
+
+    call(["status", str(directory), "--verbose"])
+    verbose = capsys.readouterr().out
+    assert verbose.startswith(shown) and "p99.9" in verbose and "in use" in verbose
 
 
 def test_with_json_every_event_is_an_object(directory: Path) -> None:
