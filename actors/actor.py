@@ -228,21 +228,21 @@ def state(cls: C, /) -> C:
     check_body(cls, "state")
     for name, _, _ in upcasters(cls):
         raise DefinitionError(
-            f"{cls.__qualname__}.{name}: a part has no version of its own; raise the version of the "
-            "actor or the message that holds it, and lift the part there"
+            f"{cls.__qualname__}.{name}: a @state class has no version of its own; increase the "
+            "version of the actor or message that contains it, and put the upcaster there"
         )
-    made = attrs.define(
+    defined = attrs.define(
         slots=True,
         auto_attribs=True,
         on_setattr=attrs.setters.NO_OP,
         weakref_slot=False,
         field_transformer=with_own_defaults,
     )(cls)
-    check_fields(made, made.__qualname__)
-    check_types(made)
-    check_factories(made)
-    made.__row_codec__ = row_codec(made)  # type: ignore[attr-defined]  # for table/rows.c
-    return made
+    check_fields(defined, defined.__qualname__)
+    check_types(defined)
+    check_factories(defined)
+    defined.__row_codec__ = row_codec(defined)  # type: ignore[attr-defined]  # for table/rows.c
+    return defined
 
 
 @dataclass_transform(field_specifiers=(attrs.field,))
@@ -280,10 +280,10 @@ def actor(
     check_version(version, oldest, f"@actor(id={id}, ")
 
     def decorate(cls: C) -> C:
-        made: Any = define_actor(cls, key, emits, eq=True)
-        versions = versions_of(made, version, oldest)
-        made.__actor__ = Declaration(id, key, emits, _methods(made, key), versions)
-        return made
+        defined: Any = define_actor(cls, key, emits, eq=True)
+        versions = versions_of(defined, version, oldest)
+        defined.__actor__ = Declaration(id, key, emits, _methods(defined, key), versions)
+        return defined
 
     return decorate
 
@@ -293,7 +293,7 @@ def define_actor(cls: C, key: type | None, emits: tuple[type, ...], *, eq: bool)
     if key is not None and key not in KEY_CLASSES:
         raise DefinitionError(f"{cls.__qualname__}: {KEY_RULE}")
     check_body(cls, "actor")
-    made = attrs.define(
+    defined = attrs.define(
         slots=True,
         auto_attribs=True,
         eq=None if eq else False,  # pyright: ignore[reportArgumentType]
@@ -301,14 +301,14 @@ def define_actor(cls: C, key: type | None, emits: tuple[type, ...], *, eq: bool)
         weakref_slot=False,
         field_transformer=_with_required_defaults,
     )(cls)
-    owner = made.__qualname__
-    check_fields(made, owner)
-    check_types(made)
-    check_factories(made)
+    owner = defined.__qualname__
+    check_fields(defined, owner)
+    check_types(defined)
+    check_factories(defined)
     for event in emits:
         if not is_message(event):
             raise DefinitionError(f"{owner}: emits {event!r}, which is not a @message class")
-    return made
+    return defined
 
 
 def _with_required_defaults(cls: type, fields: list[Any]) -> list[Any]:
@@ -316,20 +316,20 @@ def _with_required_defaults(cls: type, fields: list[Any]) -> list[Any]:
     for field in fields:
         if field.default is attrs.NOTHING:
             raise DefinitionError(
-                f"{cls.__qualname__}.{field.name} needs a default: an actor comes into being by itself "
-                "at the first command for its key"
+                f"{cls.__qualname__}.{field.name} needs a default: an actor is created "
+                "automatically by the first command for its key"
             )
     return with_own_defaults(cls, fields)
 
 
 def declaration(cls: type) -> Declaration:
     """What `@actor` recorded on this class."""
-    found = vars(cls).get("__actor__")
-    if not isinstance(found, Declaration):
+    declared = vars(cls).get("__actor__")
+    if not isinstance(declared, Declaration):
         raise DefinitionError(
             f"{cls!r} is not an actor; derive it from Actor[str], or decorate it with @actor(id=..., key=...)"
         )
-    return found
+    return declared
 
 
 def _methods(cls: type, key: type) -> tuple[Method, ...]:
@@ -340,10 +340,10 @@ def _methods(cls: type, key: type) -> tuple[Method, ...]:
             if isinstance(getattr(value, "__leftfold__", None), Mark):
                 marked[name] = value
     if not marked:
-        raise DefinitionError(f"{cls.__qualname__} handles nothing; mark a method with @handler")
+        raise DefinitionError(f"{cls.__qualname__} has no handlers; mark a method with @handler")
     return tuple(
-        checked_method(cls, name, one, vars(one)["__leftfold__"], key)
-        for name, one in marked.items()
+        checked_method(cls, name, function, vars(function)["__leftfold__"], key)
+        for name, function in marked.items()
     )
 
 
@@ -383,36 +383,36 @@ def checked_method(
         or not counts[0] - context_is_optional <= len(parameters) <= counts[-1]
     ):
         raise DefinitionError(f"{where} must take {expected}")
-    found = mark.message or _annotation(function, parameters[1], where)
-    if not isinstance(found, type) or not is_message(found):
+    message = mark.message or _annotation(function, parameters[1], where)
+    if not isinstance(message, type) or not is_message(message):
         raise DefinitionError(
-            f"{where}: annotate `{parameters[1].name}` with one @message class, not {found!r}"
+            f"{where}: annotate `{parameters[1].name}` with one @message class, not {message!r}"
         )
-    if is_effect(found) != (mark.kind == "on_result"):
+    if is_effect(message) != (mark.kind == "on_result"):
         raise DefinitionError(
-            f"{where} takes {found.__qualname__}: a class made with @effect goes to an @on_result "
-            "method, and no other class does"
+            f"{where} takes {message.__qualname__}: @on_result methods take @effect classes, and "
+            "only they do"
         )
     if mark.kind != "query":
         check_method(cls, function, where)
     if key is not None and mark.kind not in RESULT_KINDS:
-        note_key(found, key, cls.__qualname__)
-    return Method(mark.kind, mark.internal, found, function, len(parameters) == counts[-1], where)
+        note_key(message, key, cls.__qualname__)
+    return Method(mark.kind, mark.internal, message, function, len(parameters) == counts[-1], where)
 
 
 def _annotation(function: FunctionType, parameter: inspect.Parameter, where: str) -> object:
     """The annotation of a parameter, evaluated if it is a string."""
-    found = parameter.annotation
-    if found is parameter.empty:
+    annotation = parameter.annotation
+    if annotation is parameter.empty:
         raise DefinitionError(f"{where}: annotate `{parameter.name}` with its @message class")
-    if not isinstance(found, str):
-        return found
+    if not isinstance(annotation, str):
+        return annotation
     module = sys.modules.get(function.__module__)
     names = {**vars(module), **function.__globals__} if module else function.__globals__
     try:
-        return eval(found, names)
+        return eval(annotation, names)
     except NameError as error:
         raise DefinitionError(
-            f"{where}: {found} is not defined yet; define message classes at module level, "
+            f"{where}: {annotation} is not defined yet; define message classes at module level, "
             "above the actor"
         ) from error

@@ -194,8 +194,8 @@ class App:
             return None
         if version is not None and version != self.versions.get(id, 0):
             body = self.lift(id, version, bytes(body))
-        found = self._decoders[id](body)  # type: ignore[arg-type]
-        return found.value if is_boxed(self.messages[id]) else found
+        message = self._decoders[id](body)  # type: ignore[arg-type]
+        return message.value if is_boxed(self.messages[id]) else message
 
     def decode_whole(self, id: int, body: bytes, version: int) -> Any:
         """Like `decode`, but raises on an unknown field, which newer code must have written."""
@@ -260,10 +260,10 @@ class App:
 
     def actor_type(self, cls: type) -> ActorType:
         """The actor type of an actor class."""
-        found = self._types.get(cls)
-        if found is None:
+        actor = self._types.get(cls)
+        if actor is None:
             raise TypeError(f"{cls.__qualname__} is not an actor of App {self.name!r}")
-        return found
+        return actor
 
     def is_query(self, message: type) -> bool:
         """Whether messages of this class are queries, which are not logged."""
@@ -290,7 +290,7 @@ class App:
             ):
                 raise DefinitionError(
                     f"App(web=[{name}]): list commands, queries and events of its actors; replies "
-                    "pass with their commands"
+                    "need not be listed"
                 )
             if names.setdefault(cls.__name__, cls) is not cls:
                 raise DefinitionError(f"App(web=...): two classes are named {name}; rename one")
@@ -330,10 +330,10 @@ class App:
     def _add_result(self, actor: ActorType, method: Method) -> None:
         """Several actor classes may start the same effect, or post the same command."""
         id = self._add_message(method.message)
-        taken = self.results.get((actor.id, id))
-        if taken is not None:
+        existing = self.results.get((actor.id, id))
+        if existing is not None:
             raise DefinitionError(
-                f"{method.message.__qualname__} is taken by both {taken.method.name} and "
+                f"{method.message.__qualname__} is handled by both {existing.method.name} and "
                 f"{method.name}; make them one method"
             )
         if method.kind == "on_result":
@@ -344,10 +344,10 @@ class App:
         )
 
     def _add_route(self, actor: ActorType, method: Method) -> None:
-        taken = self._routes.get(method.message)
-        if taken is not None:
+        existing = self._routes.get(method.message)
+        if existing is not None:
             raise DefinitionError(
-                f"{method.message.__qualname__} is taken by both {taken.method.name} and "
+                f"{method.message.__qualname__} is handled by both {existing.method.name} and "
                 f"{method.name}; a message class belongs to one method of one actor"
             )
         id = self._add_message(method.message)

@@ -230,8 +230,8 @@ class Context:
 
     @property
     def secure_rng(self) -> Random:
-        """Random numbers that clients cannot predict, for games with stakes. They are the same on
-        every replica: a secret key in the replicated state seeds them."""
+        """Random numbers that clients cannot predict, for games with stakes. They are still
+        deterministic: a secret key in the replicated state seeds them."""
         if not self._rules.secure_random:
             raise self._needs_transactions("secure_rng")
         self._check_handler("secure_rng")
@@ -269,8 +269,8 @@ class Context:
     def ask(self, key: Any, command: Any = None) -> Any:
         """Run a command on the actor with this key now, and return its reply.
 
-        If it raises, what it did is rolled back and the exception comes here. Catching it keeps this
-        handler's own changes.
+        If it raises, its changes are rolled back and the exception propagates to this handler.
+        Catching it keeps this handler's own changes.
         """
         raise self._needs_transactions("ask")
 
@@ -387,8 +387,8 @@ class Context:
         zone: str | None = None,
         catch_up: bool = True,
     ) -> int:
-        """Like `set_timer`, but recurring: by a `cron` expression in a `zone` (default: UTC), or
-        `every` so often from now on. Returns an id for `cancel_timer`.
+        """Like `set_timer`, but recurring: by a `cron` expression in a `zone` (default: UTC), or at
+        the interval `every`, counted from now. Returns an id for `cancel_timer`.
 
         Runs that were missed while the cluster was down all happen, in order, and `due` tells them
         apart. With `catch_up=False`, only the first of them does.
@@ -424,7 +424,8 @@ class Context:
         self._put(CancelTimer(key, self._actor.id, self._key))
 
     def start(self, effect: Effect[Any]) -> str:
-        """Have a worker run the effect, and this actor's @on_result method get its result.
+        """Start an effect. A worker runs it, and this actor's @on_result method receives the
+        result.
 
         Returns the effect's key, which every attempt is given.
         """
@@ -434,9 +435,9 @@ class Context:
         # positions: their effects have to get the keys that they had. New commands reuse old
         # positions there, so the time gives their effects different keys.
         cause = self._cause or (*self.position, self.time_ns)
-        what = route.actor.id, self._key, route.message_id
-        self._count_start(what)
-        key = effect_key(self._state, (self._seed, cause, what, self._starts[what]))
+        origin = route.actor.id, self._key, route.message_id
+        self._count_start(origin)
+        key = effect_key(self._state, (self._seed, cause, origin, self._starts[origin]))
         after_s = options_of(route.message).retry.give_up_after_s
         end_ns = NEVER_NS if after_s is None else self.time_ns + round(after_s * SECOND_NS)
         version = route.versions.current
@@ -467,10 +468,10 @@ class Context:
         )
         self._put(Post(cluster, by_name(encoded, route.message), route.actor.id, self._key))
 
-    def _count_start(self, what: object) -> None:
+    def _count_start(self, origin: object) -> None:
         if self._starts_position != self.position:
             self._starts, self._starts_position = Counter(), self.position
-        self._starts[what] += 1
+        self._starts[origin] += 1
 
     def _encode_outgoing(self, message: object, kind: str) -> tuple[Route, bytes]:
         """The method that receives an outgoing message's outcome, and the message's bytes."""
@@ -500,9 +501,9 @@ class Context:
         self._put(SetTimer(id, deadline_ns, route.actor.id, self._key, message_id, body))
         return id
 
-    def _check_handler(self, what: str) -> None:
+    def _check_handler(self, operation: str) -> None:
         if self._mode == "query":
-            raise ContextMisuse(f"a query may not use {what}: it must leave no trace")
+            raise ContextMisuse(f"a query may not use {operation}: it must leave no trace")
 
     def _check_key(self, encoded: bytes) -> bytes:
         if len(encoded) > self._limits.key_bytes_max:

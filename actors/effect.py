@@ -7,10 +7,10 @@
     @runs(Charge)
     async def charge(effect: Charge, key: str) -> Charged | Declined: ...
 
-`context.start(Charge(100))` makes the effect a part of the state. A worker process runs it, as often
-as it takes and always with the same key, and the actor's `@on_result` method gets exactly one
-result. This file has the declarations; machine/effects.py has what happens in the log, and
-runtime/worker/ runs the functions.
+`context.start(Charge(100))` adds the effect to the state. A worker process runs it, retrying as
+needed and always with the same key, and the actor's `@on_result` method gets exactly one result.
+This file has the declarations; machine/effects.py has what happens in the log, and runtime/worker/
+runs the functions.
 """
 
 from collections.abc import Callable, Iterable
@@ -182,10 +182,12 @@ def effect(
     def decorate(cls: C) -> C:
         if Effect not in cls.__bases__:
             name = cls.__qualname__
-            raise DefinitionError(f"{name}: name its result, `class {name}(Effect[Result])`")
-        made: Any = as_message(cls)
-        made.__effect__ = EffectOptions(retry or Retry(), lease_s)
-        return made
+            raise DefinitionError(
+                f"{name}: declare its result type, `class {name}(Effect[Result])`"
+            )
+        defined: Any = as_message(cls)
+        defined.__effect__ = EffectOptions(retry or Retry(), lease_s)
+        return defined
 
     return decorate if cls is None else decorate(cls)
 
@@ -211,9 +213,9 @@ def runs(cls: type[Effect[Any]], /, *, concurrency: int | None = None) -> Callab
     this class one worker runs at once.
     """
     if concurrency is not None and (type(concurrency) is not int or concurrency < 1):
-        raise DefinitionError(f"@runs(concurrency={concurrency!r}): give a positive integer")
+        raise DefinitionError(f"@runs(concurrency={concurrency!r}): must be a positive integer")
     if not is_effect(cls):
-        raise DefinitionError(f"@runs({cls!r}): name a class that was made with @effect")
+        raise DefinitionError(f"@runs({cls!r}): pass a class decorated with @effect")
 
     def decorate(function: Any) -> Any:
         function.__runs__ = (*effects_run_by(function), cls)
@@ -235,4 +237,4 @@ def concurrency_of(function: object, cls: type) -> int | None:
 
 def _check_seconds(where: str, value: Any) -> None:
     if type(value) not in (int, float) or not isfinite(value) or not 0.001 <= value <= SECONDS_MAX:
-        raise DefinitionError(f"{where}{value!r}): give seconds, from 0.001 to ten years")
+        raise DefinitionError(f"{where}{value!r}): must be in seconds, from 0.001 to ten years")

@@ -47,11 +47,11 @@ def log(number: float) -> float:
     return _rounded(lambda context: context.ln(Decimal(number)), number)
 
 
-def _rounded(compute: Callable[[Context], Decimal], *given: float) -> float:
+def _rounded(compute: Callable[[Context], Decimal], *arguments: float) -> float:
     try:
-        found = float(compute(_context()))
+        result = float(compute(_context()))
     except InvalidOperation as error:
-        raise ValueError(f"there is no real result for {given}") from error
-    if math.isinf(found) and all(map(math.isfinite, given)):
-        raise OverflowError(f"the result for {given} is too large for a float")
-    return found
+        raise ValueError(f"there is no real result for {arguments}") from error
+    if math.isinf(result) and all(map(math.isfinite, arguments)):
+        raise OverflowError(f"the result for {arguments} is too large for a float")
+    return result

@@ -72,7 +72,7 @@ def invariant(function: F, /) -> F:
 def invariants_for(app: "App", module: Mapping[str, Any]) -> list[Invariant]:
     """The invariants among a module's globals, except those that are about another App's actors."""
     own = {actor.cls for actor in app.actor_types.values()}
-    return [one for one in _marked(module) if own.issuperset(_actors_named(one))]
+    return [function for function in _marked(module) if own.issuperset(_actors_named(function))]
 
 
 @cache
@@ -91,9 +91,9 @@ def _actors_named(function: Any) -> set[type]:
     for code in codes:  # Comprehensions and nested functions are appended during the loop.
         names.update(code.co_names)
         codes += filter(inspect.iscode, code.co_consts)
-    named = [function.__globals__.get(name) for name in names]
-    named += [part for hint in _hints(function).values() for part in get_args(hint)]
-    return {one for one in named if inspect.isclass(one) and "__actor__" in vars(one)}
+    referenced = [function.__globals__.get(name) for name in names]
+    referenced += [part for hint in _hints(function).values() for part in get_args(hint)]
+    return {value for value in referenced if inspect.isclass(value) and "__actor__" in vars(value)}
 
 
 def _marked(namespace: Mapping[str, Any]) -> list[Invariant]:
@@ -155,9 +155,11 @@ class Invariants:
         """Raises DefinitionError for one whose parameters cannot be filled."""
         actors = app.actor_types.values()
         modules = (sys.modules.get(actor.cls.__module__) for actor in actors)
-        homes = [app.namespace, *(vars(module) for module in modules if module)]
-        found = [function for home in homes for function in invariants_for(app, home)]
-        self._functions = {one: _parameters(one, app) for one in (*found, *more)}
+        namespaces = [app.namespace, *(vars(module) for module in modules if module)]
+        declared = [
+            function for namespace in namespaces for function in invariants_for(app, namespace)
+        ]
+        self._functions = {check: _parameters(check, app) for check in (*declared, *more)}
         self._methods = [(actor, method) for actor in actors for method in _methods_of(actor.cls)]
 
     def __len__(self) -> int:
@@ -205,7 +207,7 @@ def _parameters(function: Invariant, app: "App") -> list[ActorType]:
     by_class = {actor.cls: actor for actor in app.actor_types.values()}
     names = inspect.signature(function).parameters
     hints = _hints(function) if names else {}
-    found: list[ActorType] = []
+    actors: list[ActorType] = []
     for name in names:
         hint = hints.get(name)
         actor = by_class.get(get_args(hint)[-1]) if get_origin(hint) is Mapping else None
@@ -214,5 +216,5 @@ def _parameters(function: Invariant, app: "App") -> list[ActorType]:
                 f"@invariant {function.__name__}: annotate {name} as Mapping[KEY, CLASS], with an "
                 f"actor class of App {app.name!r}"
             )
-        found.append(actor)
-    return found
+        actors.append(actor)
+    return actors

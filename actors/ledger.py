@@ -93,14 +93,14 @@ class Ledger:
         if not 0 < cents <= CENTS_MAX:
             raise bad_amount()
         try:
-            held = self.accounts[command.account]
+            balance = self.accounts[command.account]
         except KeyError:
-            held = self.check_new(command.account)
-        held += cents
-        if held > CENTS_MAX:
+            balance = self.check_new(command.account)
+        balance += cents
+        if balance > CENTS_MAX:
             raise too_full()
-        self.accounts[command.account] = held
-        return Balance(held)
+        self.accounts[command.account] = balance
+        return Balance(balance)
 
     @handler
     def withdraw(self, command: Withdraw, context: Context) -> Balance:
@@ -108,14 +108,14 @@ class Ledger:
         cents = command.cents
         if not 0 < cents <= CENTS_MAX:
             raise bad_amount()
-        held = self.accounts.get(command.account)
-        if held is None:
+        balance = self.accounts.get(command.account)
+        if balance is None:
             raise Rejected("no such account")
-        if held < cents:
+        if balance < cents:
             raise Rejected("insufficient funds")
-        held -= cents
-        self.accounts[command.account] = held
-        return Balance(held)
+        balance -= cents
+        self.accounts[command.account] = balance
+        return Balance(balance)
 
     @handler
     def transfer(self, command: Transfer, context: Context) -> Transferred:

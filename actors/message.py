@@ -124,9 +124,9 @@ def event(
     """
 
     def decorate(cls: Any) -> Any:
-        made: Any = message(id=id, version=version, oldest=oldest, was=was)(cls)
-        made.__event__, made.__web__ = True, web
-        return made
+        defined: Any = message(id=id, version=version, oldest=oldest, was=was)(cls)
+        defined.__event__, defined.__web__ = True, web
+        return defined
 
     return decorate if cls is None else decorate(cls)
 
@@ -150,11 +150,11 @@ def make_message(
     for base in cls.__mro__[1:]:
         if is_message(base):
             raise DefinitionError(
-                f"{cls.__qualname__} inherits from the message {base.__qualname__}; "
-                "messages do not inherit: put shared fields into an attrs class and hold it"
+                f"{cls.__qualname__} inherits from the message {base.__qualname__}; messages do "
+                "not inherit: put shared fields into an attrs class and use it as a field"
             )
     inherits = _has_fields_only(cls)
-    made = attrs.define(
+    defined = attrs.define(
         init=not inherits,
         slots=True,
         auto_attribs=True,
@@ -164,21 +164,21 @@ def make_message(
         field_transformer=with_own_defaults,
     )(_inheriting(cls) if inherits else cls)
     if inherits:
-        _set_by_position(made)
-    made.__message_id__, made.__message_names__ = id, names  # type: ignore[attr-defined]
-    check_fields(made, made.__qualname__)
-    check_types(made)
-    made.__versions__ = versions_of(made, version, oldest)  # type: ignore[attr-defined]
-    return made
+        _set_by_position(defined)
+    defined.__message_id__, defined.__message_names__ = id, names  # type: ignore[attr-defined]
+    check_fields(defined, defined.__qualname__)
+    check_types(defined)
+    defined.__versions__ = versions_of(defined, version, oldest)  # type: ignore[attr-defined]
+    return defined
 
 
 def box_of(request: type, hint: object) -> type:
     """The message whose one field, `value`, carries a reply that is not a message with an id."""
     body = {"__module__": request.__module__, "__annotations__": {"value": hint}}
     names = tuple(f"{name}:reply" for name in message_names(request))
-    made: Any = make_message(type(names[0], (), body), None, names)
-    made.__boxed__ = True
-    return made
+    defined: Any = make_message(type(names[0], (), body), None, names)
+    defined.__boxed__ = True
+    return defined
 
 
 def is_boxed(cls: type) -> bool:
@@ -203,26 +203,26 @@ def _has_fields_only(cls: type) -> bool:
 def _inheriting(cls: C) -> C:
     if issubclass(cls, _native.Message):
         return cls
-    kept = {k: v for k, v in vars(cls).items() if k not in ("__dict__", "__weakref__")}
-    kept["__qualname__"] = cls.__qualname__
-    return cast(C, type(cls.__name__, (_native.Message,), kept))
+    namespace = {k: v for k, v in vars(cls).items() if k not in ("__dict__", "__weakref__")}
+    namespace["__qualname__"] = cls.__qualname__
+    return cast(C, type(cls.__name__, (_native.Message,), namespace))
 
 
 def _set_by_position(cls: Any) -> None:
-    by_attrs = cls.__attrs_init__
-    by_attrs.__qualname__ = f"{cls.__qualname__}.__init__"  # The name that its errors show.
-    signature = inspect.signature(by_attrs)
+    attrs_init = cls.__attrs_init__
+    attrs_init.__qualname__ = f"{cls.__qualname__}.__init__"  # The name that its errors show.
+    signature = inspect.signature(attrs_init)
     cls.__signature__ = signature.replace(parameters=[*signature.parameters.values()][1:])
     fields = attrs.fields(cls)
-    if len(fields) <= FIELDS_MAX and not any(one.kw_only or one.validator for one in fields):
-        _native.set_by_position(cls, tuple(one.name for one in fields))
+    if len(fields) <= FIELDS_MAX and not any(field.kw_only or field.validator for field in fields):
+        _native.set_by_position(cls, tuple(field.name for field in fields))
 
 
 def message_id(cls: type) -> int | None:
     """The id that a message class was given; None for one that has only a name, and for any other
     class. `App.id_of` knows the id of every message."""
-    found: Any = vars(cls).get("__message_id__")
-    return found
+    id: Any = vars(cls).get("__message_id__")
+    return id
 
 
 def is_message(cls: type) -> bool:
@@ -236,9 +236,9 @@ def message_names(cls: type) -> tuple[str, ...]:
     return vars(cls).get("__message_names__", ())
 
 
-def message_class(given: Any) -> type:
+def message_class(target: Any) -> type:
     """The class itself, or that of the messages of a plain method."""
-    return given.message if isinstance(given, _native.Method) else given
+    return target.message if isinstance(target, _native.Method) else target
 
 
 def note_key(cls: Any, key: type, actor: str) -> None:
@@ -254,9 +254,9 @@ def keys_of(cls: type) -> dict[type, str]:
 
 def message_versions(cls: type) -> Versions:
     """The versions of a message class."""
-    found = vars(cls).get("__versions__")
-    assert isinstance(found, Versions), f"{cls!r} is not a message"
-    return found
+    versions = vars(cls).get("__versions__")
+    assert isinstance(versions, Versions), f"{cls!r} is not a message"
+    return versions
 
 
 def message_version(cls: type) -> int:

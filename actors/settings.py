@@ -1,10 +1,10 @@
 """An application's own settings: `setting("limit", 1000)` gives a value of `[app]` in leftfold.toml.
 
-The values that an application asks for while it is imported are a part of its build. So the log keeps
-them with its sources, a replay sees the values of that time, and new values take effect at one
-entry on all replicas. Reading the file is left to runtime/logic/load_app.py, and changing between
-builds to runtime/logic/build_loader.py. A program that imports the application itself, such as a
-client or a test, gets the defaults.
+The values that an application reads at import time are part of its build. So the log keeps them
+with its sources, a replay sees the values of that time, and new values take effect at one entry on
+all replicas. Reading the file is left to runtime/logic/load_app.py, and switching between builds to
+runtime/logic/build_loader.py. A program that imports the application itself, such as a client or a
+test, gets the defaults.
 """
 
 import json
@@ -18,9 +18,9 @@ from .errors import DefinitionError
 T = TypeVar("T")
 KINDS: dict[type, str] = {
     bool: "true or false",
-    int: "a whole number",
+    int: "an integer",
     float: "a number",
-    str: "a text in quotes",
+    str: "a quoted string",
     list: "a list",
     dict: "a table",
 }

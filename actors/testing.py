@@ -7,9 +7,9 @@
     fold.finish(fold.effects[0], Charged())
     fold.check_replay()                 # the log again, restored from a snapshot at each entry
 
-Each call becomes one entry of a log that is kept. Commands end as they do on a replica. In
-addition, strict mode raises StrictViolation for a query that writes to the state, for a reply or an
-event that its receiver could not decode, and for a write that bypasses the undo log.
+Each call becomes one entry of a recorded log. Commands behave as they do on a replica. In addition,
+strict mode raises StrictViolation for a query that writes to the state, for a reply or an event
+that its receiver could not decode, and for a write that bypasses the undo log.
 """
 
 from datetime import datetime, timedelta
@@ -101,7 +101,7 @@ class Event:
 
 @define
 class LoggedEntry:
-    """One entry of the kept log, with what it put out."""
+    """One entry of the recorded log, with its outputs."""
 
     time_ns: int
     kind: EntryKind
@@ -138,7 +138,7 @@ class Folded:
         self.log: list[LoggedEntry] = []
         self.events: list[Event] = []
         self.posts: list[Post] = []
-        """What was posted to other clusters, and not given to `carry` yet."""
+        """Posts to other clusters that `carry` has not delivered yet."""
         self.time_ns = START_NS if now is None else instant_ns(now, "now")
         self._requests: dict[str, int] = {}
         """By caller, the last request of the caller's session."""
@@ -189,7 +189,7 @@ class Folded:
 
     @property
     def effects(self) -> list[Any]:
-        """The effects that wait for their result, oldest first."""
+        """The pending effects, oldest first."""
         return [message for _, message in self._effects()]
 
     def finish(self, effect: Effect[R], result: R | GaveUp) -> None:
@@ -197,9 +197,9 @@ class Folded:
 
         Raises CommandFailed if the @on_result method fails.
         """
-        key = next((one.key for one, message in self._effects() if message == effect), None)
+        key = next((pending.key for pending, message in self._effects() if message == effect), None)
         if key is None:
-            raise ValueError(f"{effect!r} does not wait for a result; these do: {self.effects}")
+            raise ValueError(f"{effect!r} is not pending; these are: {self.effects}")
         before, quarantined = self.machine.failures.counts.total(), self.machine.state.quarantined
         quarantined_before = len(quarantined)
         if isinstance(result, GaveUp):
@@ -209,8 +209,8 @@ class Folded:
             self.ask_system(requests.FinishEffect(key, self.app.encode_result(effect, result)))
         self._raise_if_failed_since(before)
         if len(quarantined) > quarantined_before:  # Under older rules.
-            why = next(reversed(quarantined.values()))
-            raise self._error(Status.FAILED, str(why), why.index, why.ordinal)
+            quarantine = next(reversed(quarantined.values()))
+            raise self._error(Status.FAILED, str(quarantine), quarantine.index, quarantine.ordinal)
 
     def _raise_if_failed_since(self, count: int) -> None:
         failures = self.machine.failures
@@ -222,9 +222,9 @@ class Folded:
         timers = self.machine.state.timers
         pending = (decode_effect(timers.by_id[id].body) for id in timers.effects.by_key.values())
         return [
-            (one, self.app.decode(one.message_id, one.body, one.version))
-            for one in pending
-            if one.outcome is None
+            (effect, self.app.decode(effect.message_id, effect.body, effect.version))
+            for effect in pending
+            if effect.outcome is None
         ]
 
     def ask_system(self, request: Command[R]) -> R:
@@ -260,9 +260,9 @@ class Folded:
         encoded = encode_key(self.app.route_for(type(command)).actor.key, key)
         type_, request, unanswered = SlotType.COMMAND, self._requests[caller] + 1, 1
         if self.app.is_query(type(command)):
-            named = caller.encode()
-            type_, request, unanswered = SlotType.QUERY, 1, CALLER_FOLLOWS + len(named)
-            body += named
+            caller_bytes = caller.encode()
+            type_, request, unanswered = SlotType.QUERY, 1, CALLER_FOLLOWS + len(caller_bytes)
+            body += caller_bytes
         version = message_version(type(command))
         return padded(
             pack_command(id, _session(caller), request, unanswered, encoded, body, version, type_)
@@ -289,7 +289,7 @@ class Folded:
         self.apply(EntryKind.TIME, b"")
 
     def apply(self, kind: EntryKind, body: bytes) -> bytes:
-        """Apply one entry at the present time; returns its outputs."""
+        """Apply one entry at the current time; returns its outputs."""
         egress = self.machine.apply_entry(self.machine.state.index + 1, self.time_ns, kind, body)
         self.app = self.machine.app
         self.log.append(LoggedEntry(self.time_ns, kind, body, egress))
@@ -309,11 +309,11 @@ class Folded:
     def quarantine(self, cls: type, key: Key) -> str | None:
         """Why this actor is quarantined; None if it is not."""
         actor = self.app.actor_type(cls)
-        found = self.machine.state.quarantined.get((actor.id, encode_key(actor.key, key)))
-        return None if found is None else self._explained(found)
+        quarantine = self.machine.state.quarantined.get((actor.id, encode_key(actor.key, key)))
+        return None if quarantine is None else self._describe(quarantine)
 
-    def _explained(self, why: Quarantine) -> str:
-        return f"{why}{self.machine.refused_line(why.index, why.ordinal)}"
+    def _describe(self, quarantine: Quarantine) -> str:
+        return f"{quarantine}{self.machine.refused_line(quarantine.index, quarantine.ordinal)}"
 
     def check_replay(self, every: int = 1) -> None:
         """Check determinism by replaying the log, through a snapshot every `every` entries.
@@ -324,7 +324,9 @@ class Folded:
         for index, entry in enumerate(self.log, 1):
             outputs = Outputs()
             machine.apply(index, entry.time_ns, entry.kind, entry.body, outputs=outputs)
-            assert bytes(outputs.egress) == entry.egress, f"entry {index} has other outputs"
+            assert bytes(outputs.egress) == entry.egress, (
+                f"entry {index} produced different outputs"
+            )
             if index % every == 0:
                 chunks = list(machine.snapshot())
                 machine = Machine.restore(self.app, machine.limits, machine.seed, chunks)
@@ -390,7 +392,7 @@ def _body(slot: bytes, start: int) -> bytes:
 
 @lru_cache(1_024)
 def _session(caller: str) -> bytes:
-    """The session of a caller; SESSION is that of nobody."""
+    """The session of a caller; SESSION is the anonymous one."""
     return blake2b(caller.encode(), digest_size=16).digest() if caller else SESSION
 
 

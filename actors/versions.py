@@ -146,7 +146,7 @@ def check_version(version: object, oldest: object, where: str) -> None:
         )
     if type(oldest) is not int or not 0 <= oldest <= version:
         raise DefinitionError(
-            f"{where}oldest={oldest!r}): the oldest version that is read is from 0 to {version}"
+            f"{where}oldest={oldest!r}): the oldest readable version must be from 0 to {version}"
         )
 
 
@@ -158,23 +158,23 @@ def versions_of(cls: type, version: int, oldest: int) -> Versions:
         where = f"{owner}.{name}"
         if step >= version:
             raise DefinitionError(
-                f"{where} lifts from version {step}, and {owner} has version {version}: raise it "
-                f"to {step + 1}, or remove the upcaster"
+                f"{where} upcasts from version {step}, but {owner} has version {version}: raise "
+                f"it to {step + 1}, or remove the upcaster"
             )
         if step < oldest:
             raise DefinitionError(
-                f"{where} lifts from version {step}, and {owner} is read from version {oldest} on: "
-                "remove the upcaster, or lower `oldest`"
+                f"{where} upcasts from version {step}, but the oldest readable version of {owner} "
+                f"is {oldest}: remove the upcaster, or lower `oldest`"
             )
         if step in steps:
             raise DefinitionError(
-                f"{where} and {owner}.{steps[step][0]} both lift from version {step}; keep one"
+                f"{where} and {owner}.{steps[step][0]} both upcast from version {step}; keep one"
             )
         steps[step] = name, lift
     missing = next((step for step in range(oldest, version) if step not in steps), None)
     if missing is not None:
         raise DefinitionError(
-            f"{owner} has version {version} and nothing lifts version {missing}: add a static "
+            f"{owner} has version {version} but no upcaster for version {missing}: add a static "
             f"method with @upcast(from_version={missing}), or `oldest={missing + 1}` if no log, "
             "snapshot or client holds older ones"
         )
@@ -191,12 +191,12 @@ def upcasters(cls: type) -> list[tuple[str, Lift, int]]:
                 marked[name] = value
             elif name in marked:
                 del marked[name]
-    found: list[tuple[str, Lift, int]] = []
+    checked: list[tuple[str, Lift, int]] = []
     for name, method in marked.items():
         where = f"{cls.__qualname__}.{name}"
         if not isinstance(method, staticmethod):
             raise DefinitionError(
-                f"{where}: there is no object yet that could be lifted; put @staticmethod below "
+                f"{where}: an upcaster runs before the object exists; put @staticmethod below "
                 "@upcast"
             )
         function: Any = method.__func__
@@ -208,8 +208,8 @@ def upcasters(cls: type) -> list[tuple[str, Lift, int]]:
         ]
         if len(parameters) != 1 or len(positional) != 1:
             raise DefinitionError(f"{where} must take one argument, the fields as a dict")
-        found.append((name, function, function.__upcasts__))  # type: ignore[attr-defined]
-    return found
+        checked.append((name, function, function.__upcasts__))  # type: ignore[attr-defined]
+    return checked
 
 
 def _is_plain(function: Callable[..., object]) -> bool:

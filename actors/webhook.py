@@ -20,8 +20,8 @@ class Response:
 
 @effect(id=65_001)
 class Webhook(Effect[Response]):
-    """An HTTP request. It is repeated while there is no answer, or one that asks for that: 408,
-    425, 429, or 500 and above."""
+    """An HTTP request. It is retried while there is no response, or one with a retryable status:
+    408, 425, 429, or 500 and above."""
 
     url: str
     body: str = ""

@@ -23,7 +23,7 @@ const struct shm_calls *shm_calls(void) {
         .wait = doorbell_wait,
         .used = ring_used,
         .want = ring_want,
-        .give_way = doorbell_yield,
+        .yield_core = doorbell_yield,
     };
     return &calls;
 }

@@ -29,7 +29,7 @@ struct shm_calls {
     int (*wait)(struct doorbell *bell, int64_t spin_ns, int64_t timeout_ns);
     uint64_t (*used)(struct ring_end *end);
     void (*want)(struct ring_end *end, uint64_t bytes);
-    int (*give_way)(struct doorbell *bell);
+    int (*yield_core)(struct doorbell *bell);
 };
 
 const struct shm_calls *shm_calls(void);

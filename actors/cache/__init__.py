@@ -185,7 +185,7 @@ class Cache:
         if not command.at:
             upload = Upload()
             for number in [
-                n for n, one in self.uploads.items() if now_ms - one.used_ms > UPLOAD_MS
+                n for n, pending in self.uploads.items() if now_ms - pending.used_ms > UPLOAD_MS
             ]:
                 del self.uploads[number]
         if upload is None or upload.size != command.at:
@@ -194,7 +194,10 @@ class Cache:
         upload.size += len(command.data)
         upload.used_ms = now_ms
         if not command.is_last:
-            if sum(one.size for one in self.uploads.values()) + upload.size > UPLOADS_BYTES_MAX:
+            if (
+                sum(pending.size for pending in self.uploads.values()) + upload.size
+                > UPLOADS_BYTES_MAX
+            ):
                 return Replies(1, TOO_MANY_UPLOADS)
             self.uploads[command.upload] = upload
             return Replies(0, b"")
@@ -217,8 +220,8 @@ class Cache:
     @query
     def more(self, query: More, context: Context) -> Replies:
         """The next part of a reply. `done` is 1 if nothing is left of it."""
-        found = RESTS.more(query.rest, max(query.time_ns, context.time_ns) // MS_NS)
-        return Replies(1, b"") if found is None else Replies(0, *found)
+        part = RESTS.more(query.rest, max(query.time_ns, context.time_ns) // MS_NS)
+        return Replies(1, b"") if part is None else Replies(0, *part)
 
     @on_timer
     def collect(self, timer: Collect, context: Context) -> None:
@@ -308,8 +311,8 @@ class Cache:
 
     def set_timer(self, context: Context) -> None:
         """Set the one timer to the time at which the next key expires."""
-        found = [space.next_deadline_ms() for space in self.databases()]
-        deadlines = [deadline_ms for deadline_ms in found if deadline_ms is not None]
+        earliest = [space.next_deadline_ms() for space in self.databases()]
+        deadlines = [deadline_ms for deadline_ms in earliest if deadline_ms is not None]
         if not deadlines:
             return
         due_ms = max(min(deadlines) + 1, self.collected_ms + COLLECT_PAUSE_MS)

@@ -24,8 +24,8 @@ def _text(space: Keyspace, key: bytes, now_ms: int) -> bytes | None:
     return b"" if value is None else text_of(value)
 
 
-def _offset(written: bytes) -> int | None:
-    offset = parse_integer(written)
+def _offset(argument: bytes) -> int | None:
+    offset = parse_integer(argument)
     return offset if offset is not None and 0 <= offset < BITS_MAX else None
 
 
@@ -42,13 +42,13 @@ def getbit(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
 
 def setbit(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
     """SETBIT key offset bit: returns the bit that was there."""
-    _, key, written, bit = arguments
-    offset = _offset(written)
+    _, key, argument, bit = arguments
+    offset = _offset(argument)
     if offset is None:
         return resp.BAD_BIT_OFFSET
     if bit not in (b"0", b"1"):
         return NOT_A_BIT
-    before = getbit(space, [b"GETBIT", key, written], now_ms)
+    before = getbit(space, [b"GETBIT", key, argument], now_ms)
     if before is resp.WRONG_TYPE:
         return before
     if space.take(key, now_ms) is None and not space.has_room():
@@ -74,8 +74,8 @@ def _bit_range(options: list[bytes], length: int) -> tuple[int, int] | bytes | N
     if unit not in (b"BYTE", b"BIT"):
         return resp.SYNTAX
     factor = 8 if unit == b"BYTE" else 1
-    found = range_of(start, end, length * 8 // factor)
-    return found and (found[0] * factor, found[1] * factor)
+    bounds = range_of(start, end, length * 8 // factor)
+    return bounds and (bounds[0] * factor, bounds[1] * factor)
 
 
 def _number(text: bytes, begin: int, end: int) -> int:
@@ -93,10 +93,10 @@ def bitcount(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
         return resp.ZERO
     if len(arguments) == 3:
         return resp.SYNTAX
-    found = _bit_range(arguments[2:], len(text))
-    if isinstance(found, bytes):
-        return found
-    return resp.integer(_number(text, *found).bit_count() if found else 0)
+    bounds = _bit_range(arguments[2:], len(text))
+    if isinstance(bounds, bytes):
+        return bounds
+    return resp.integer(_number(text, *bounds).bit_count() if bounds else 0)
 
 
 def bitpos(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
@@ -111,12 +111,12 @@ def bitpos(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
         return resp.WRONG_TYPE
     if not space.has(arguments[1], now_ms):
         return resp.integer(-bit)
-    found = _bit_range(arguments[3:], len(text))
-    if isinstance(found, bytes):
-        return found
-    if not found:
+    bounds = _bit_range(arguments[3:], len(text))
+    if isinstance(bounds, bytes):
+        return bounds
+    if not bounds:
         return resp.integer(-1)
-    begin, end = found
+    begin, end = bounds
     size = end - begin
     number = _number(text, begin, end)
     sought = number if bit else ~number & ((1 << size) - 1)
@@ -196,17 +196,17 @@ def _operations(words: Iterator[bytes]) -> Iterator[Operation | bytes]:
         if name not in (b"GET", b"SET", b"INCRBY"):
             yield resp.SYNTAX
             return
-        kind, written = next(words, b""), next(words, None)
+        kind, argument = next(words, b""), next(words, None)
         amount = b"0" if name == b"GET" else next(words, None)
-        if written is None or amount is None:
+        if argument is None or amount is None:
             yield resp.SYNTAX
             return
         signed, bits = kind[:1].lower() == b"i", parse_integer(kind[1:])
         if kind[:1].lower() not in (b"i", b"u") or bits is None or not 1 <= bits <= 63 + signed:
             yield BAD_TYPE
             return
-        offset = parse_integer(written.removeprefix(b"#"))
-        if offset is not None and written[:1] == b"#":
+        offset = parse_integer(argument.removeprefix(b"#"))
+        if offset is not None and argument[:1] == b"#":
             offset *= bits
         if offset is None or not 0 <= offset <= BITS_MAX - bits:
             yield resp.BAD_BIT_OFFSET
@@ -236,7 +236,7 @@ def bitfield(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
     if writes:
         if space.take(key, now_ms) is None and not space.has_room():
             return resp.FULL
-        length = max((one.offset + one.bits + 7) // 8 for one in operations if one.name != b"GET")
+        length = max((op.offset + op.bits + 7) // 8 for op in operations if op.name != b"GET")
         text = text.ljust(length, b"\0")
     changed = bytearray(text)
     replies = [_apply(operation, changed) for operation in operations]

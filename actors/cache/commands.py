@@ -149,7 +149,7 @@ EXACT: dict[tuple[bytes, int], Function] = {
     for name, entry in COMMANDS.items()
     if entry.function and not entry.wide
 }
-EXACT_READS = {place: function for place, function in EXACT.items() if COMMANDS[place[0]].reads}
+EXACT_READS = {key: function for key, function in EXACT.items() if COMMANDS[key[0]].reads}
 
 INFO = Entry(None, 1, True, databases.info)
 NOT_HERE = b"-ERR only a read can be asked as one\r\n"

@@ -55,16 +55,16 @@ def memory(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
 
 def debug(execution: Execution, arguments: list[bytes]) -> resp.Reply:
     """DEBUG DIGEST-VALUE key ... | SET-ACTIVE-EXPIRE 0|1."""
-    about, words = arguments[1].upper(), arguments[2:]
+    subcommand, words = arguments[1].upper(), arguments[2:]
     space, now_ms = execution.space, execution.now_ms
-    if about == b"DIGEST-VALUE":
+    if subcommand == b"DIGEST-VALUE":
         values = {key: space.values[key] for key in words if space.has(key, now_ms)}
         # Copies, since other commands may change a hash before it is digested.
         hashes = {key: value.copy() for key, value in values.items() if isinstance(value, dict)}
         values |= hashes
         parts = _digests([(values.get(key), key in space.deadlines) for key in words])
         return slow_reply(parts, len(words) + sum(map(len, hashes.values())))
-    if about == b"SET-ACTIVE-EXPIRE" and words in ([b"0"], [b"1"]):
+    if subcommand == b"SET-ACTIVE-EXPIRE" and words in ([b"0"], [b"1"]):
         until_ms = now_ms + (HOLD_MS if words == [b"0"] else 0)
         execution.cache.collect_after(until_ms, execution.context)
         return resp.OK
@@ -89,10 +89,10 @@ def _digests(values: list[tuple[Value | None, bool]]) -> Iterator[bytes]:
         if isinstance(value, dict):
             digest = _mixed(0, b"\0\0\0\4")
             names = iter(value)
-            for step, some in enumerate(in_steps(value.values())):
+            for step, batch in enumerate(in_steps(value.values())):
                 if step:
                     yield b""
-                for text in some:
+                for text in batch:
                     digest ^= _hashed(_mixed(_mixed(0, next(names)), text).to_bytes(20))
         elif value is not None:
             digest = _mixed(_mixed(0, b"\0\0\0\0"), text_of(value))

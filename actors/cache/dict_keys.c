@@ -23,20 +23,20 @@ static Py_ssize_t end_of(PyObject *dict)
 
 static PyObject *table_keys_before(const struct hash_table *table, Py_ssize_t end, Py_ssize_t count)
 {
-    PyObject *found = PyList_New(0);
+    PyObject *keys = PyList_New(0);
     if (end < 0 || end > table->end)
         end = table->end;
-    while (found && end > table->first && PyList_Size(found) < count) {
+    while (keys && end > table->first && PyList_Size(keys) < count) {
         if (!table->records[--end].value)
             continue;
         PyObject *new_key = key_object(&table->records[end].key);
-        if (!new_key || PyList_Append(found, new_key) < 0)
-            Py_CLEAR(found);
+        if (!new_key || PyList_Append(keys, new_key) < 0)
+            Py_CLEAR(keys);
         Py_XDECREF(new_key);
     }
-    if (found)
-        PyList_Reverse(found);
-    return found ? Py_BuildValue("Nn", found, end > table->first ? end : 0) : NULL;
+    if (keys)
+        PyList_Reverse(keys);
+    return keys ? Py_BuildValue("Nn", keys, end > table->first ? end : 0) : NULL;
 }
 
 /* (dict, end, count): about `count` keys at the positions before `end`, and the position of the
@@ -58,18 +58,18 @@ PyObject *keys_before(PyObject *module, PyObject *arguments)
         return PyErr_Format(PyExc_TypeError, "keys_before takes a dict or a Table");
     if (end < 0)
         end = end_of(dict);
-    PyObject *found = PyList_New(0);
+    PyObject *keys = PyList_New(0);
     /* Where nearly all keys were removed, the steps become longer. */
-    for (Py_ssize_t width = count; found && end > 0 && PyList_Size(found) == 0;) {
+    for (Py_ssize_t width = count; keys && end > 0 && PyList_Size(keys) == 0;) {
         Py_ssize_t start = end > width ? end - width : 0;
         for (Py_ssize_t at = start; PyDict_Next(dict, &at, &key, &value) && at <= end;) {
-            if (PyList_Append(found, key) != 0) {
-                Py_DECREF(found);
+            if (PyList_Append(keys, key) != 0) {
+                Py_DECREF(keys);
                 return NULL;
             }
         }
         end = start;
         width = width < WIDTH_MAX ? 2 * width : width;
     }
-    return found ? Py_BuildValue("Nn", found, end) : NULL;
+    return keys ? Py_BuildValue("Nn", keys, end) : NULL;
 }

@@ -44,10 +44,10 @@ class _Unreadable(Exception):
 
 @cache
 def _remainders() -> list[int]:
-    found = [*range(256)]
+    table = [*range(256)]
     for _ in range(8):
-        found = [bits >> 1 ^ (POLYNOMIAL if bits & 1 else 0) for bits in found]
-    return found
+        table = [bits >> 1 ^ (POLYNOMIAL if bits & 1 else 0) for bits in table]
+    return table
 
 
 def checksum(data: bytes, so_far: int = 0) -> int:
@@ -82,8 +82,8 @@ def _length(length: int) -> bytes:
 
 def _dumped(head: bytes, texts: Iterable[bytes]) -> Iterator[bytes]:
     parts, so_far = [head], checksum(head)
-    for some in in_steps(texts):
-        parts.append(b"".join([_length(len(text)) + text for text in some]))
+    for batch in in_steps(texts):
+        parts.append(b"".join([_length(len(text)) + text for text in batch]))
         for at in range(0, len(parts[-1]), STEP_BYTES):
             if at or len(parts) > 2:
                 yield b""
@@ -96,14 +96,14 @@ def _dumped(head: bytes, texts: Iterable[bytes]) -> Iterator[bytes]:
 def restore(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
     """RESTORE key ttl dump [REPLACE] [ABSTTL] [IDLETIME seconds | FREQ count]. The last two tell
     Redis what to evict first; nothing is evicted here."""
-    _, key, written, dumped, *words = arguments
+    _, key, ttl, dumped, *words = arguments
     options = _options(words)
     if isinstance(options, bytes):
         return options
     exists = space.take(key, now_ms) is not None
     if exists and b"REPLACE" not in options:
         return EXISTS
-    ttl_ms = parse_integer(written)
+    ttl_ms = parse_integer(ttl)
     if ttl_ms is None:
         return resp.NOT_INTEGER
     if ttl_ms < 0:
@@ -126,16 +126,20 @@ def restore(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
     return resp.OK
 
 
-def _options(written: list[bytes]) -> set[bytes] | bytes:
+def _options(arguments: list[bytes]) -> set[bytes] | bytes:
     """The names of RESTORE's options, or the error."""
-    found: set[bytes] = set()
-    words = map(bytes.upper, written)
+    options: set[bytes] = set()
+    words = map(bytes.upper, arguments)
     for option in words:
-        found.add(option)
+        options.add(option)
         if option in (b"REPLACE", b"ABSTTL"):
             continue
         word = next(words, None)
-        if word is None or option not in (b"IDLETIME", b"FREQ") or found >= {b"IDLETIME", b"FREQ"}:
+        if (
+            word is None
+            or option not in (b"IDLETIME", b"FREQ")
+            or options >= {b"IDLETIME", b"FREQ"}
+        ):
             return resp.SYNTAX
         number = parse_integer(word)
         if number is None:
@@ -144,7 +148,7 @@ def _options(written: list[bytes]) -> set[bytes] | bytes:
             return resp.error(b"Invalid FREQ value, must be >= 0 and <= 255")
         if number < 0:
             return resp.error(b"Invalid IDLETIME value, must be >= 0")
-    return found
+    return options
 
 
 def _value_of(dumped: bytes) -> Value:

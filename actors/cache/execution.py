@@ -45,9 +45,9 @@ class Execution:
             self.random = Random(self.seed)
         return self.random
 
-    def named(self, written: bytes) -> Keyspace | bytes:
+    def database_for(self, argument: bytes) -> Keyspace | bytes:
         """The database with this number, or the error."""
-        number = parse_integer(written)
+        number = parse_integer(argument)
         if number is None:
             return resp.NOT_INTEGER
         if not -1 << 31 <= number < 1 << 31:
@@ -59,7 +59,7 @@ class Execution:
 
 def select(execution: Execution, arguments: list[bytes]) -> bytes:
     """SELECT index."""
-    space = execution.named(arguments[1])
+    space = execution.database_for(arguments[1])
     if isinstance(space, bytes):
         return space
     execution.space, execution.database = space, int(arguments[1])
@@ -82,69 +82,69 @@ def flushall(execution: Execution, arguments: list[bytes]) -> bytes:
 def copy(execution: Execution, arguments: list[bytes]) -> bytes:
     """COPY source target [DB index] [REPLACE]."""
     _, source, target, *options = arguments
-    origin, place, replaces = execution.space, execution.space, False
+    origin, destination, replaces = execution.space, execution.space, False
     words = iter(options)
     for word in words:
         if word.upper() == b"REPLACE":
             replaces = True
-        elif word.upper() == b"DB" and (written := next(words, None)) is not None:
-            found = execution.named(written)
-            if isinstance(found, bytes):
-                return found
-            place = found
+        elif word.upper() == b"DB" and (argument := next(words, None)) is not None:
+            database = execution.database_for(argument)
+            if isinstance(database, bytes):
+                return database
+            destination = database
         else:
             return resp.SYNTAX
-    if origin is place and source == target:
+    if origin is destination and source == target:
         return resp.SAME_OBJECT
     now_ms = execution.now_ms
     value = origin.take(source, now_ms)
-    there = place.take(target, now_ms) is not None
-    if value is None or (there and not replaces):
+    exists = destination.take(target, now_ms) is not None
+    if value is None or (exists and not replaces):
         return resp.ZERO
-    if there:
-        place.remove(target)
-    elif not place.has_room():
+    if exists:
+        destination.remove(target)
+    elif not destination.has_room():
         return resp.FULL
-    place.put(target, value.copy() if isinstance(value, dict) else value)
+    destination.put(target, value.copy() if isinstance(value, dict) else value)
     deadline_ms = origin.deadlines.get(source)
     if deadline_ms is not None:
-        place.expire_at(target, deadline_ms)
+        destination.expire_at(target, deadline_ms)
     return resp.ONE
 
 
 def move(execution: Execution, arguments: list[bytes]) -> bytes:
     """MOVE key database."""
-    _, key, written = arguments
-    place = execution.named(written)
-    if isinstance(place, bytes):
-        return place
-    if place is execution.space:
+    _, key, argument = arguments
+    destination = execution.database_for(argument)
+    if isinstance(destination, bytes):
+        return destination
+    if destination is execution.space:
         return resp.SAME_OBJECT
-    answer = copy(execution, [b"COPY", key, key, b"DB", written])
-    if answer is resp.ONE:
+    reply = copy(execution, [b"COPY", key, key, b"DB", argument])
+    if reply is resp.ONE:
         execution.space.remove(key)
-    return answer
+    return reply
 
 
 def swapdb(execution: Execution, arguments: list[bytes]) -> bytes:
     """SWAPDB one other."""
-    found = [execution.named(written) for written in arguments[1:]]
-    if any(space is resp.NOT_INTEGER for space in found):
+    spaces = [execution.database_for(argument) for argument in arguments[1:]]
+    if any(space is resp.NOT_INTEGER for space in spaces):
         return resp.error(
             b"invalid first DB index"
-            if found[0] is resp.NOT_INTEGER
+            if spaces[0] is resp.NOT_INTEGER
             else b"invalid second DB index"
         )
-    one, other = found
-    if isinstance(one, bytes) or isinstance(other, bytes):
+    first, second = spaces
+    if isinstance(first, bytes) or isinstance(second, bytes):
         return resp.BAD_INDEX
-    for space in (one, other):
-        for key in [key for key in space.watched if key in one.values or key in other.values]:
+    for space in (first, second):
+        for key in [key for key in space.watched if key in first.values or key in second.values]:
             space.touch(key)
     for name in ("values", "deadlines", "queue"):
-        mine = getattr(one, name)
-        setattr(one, name, getattr(other, name))
-        setattr(other, name, mine)
+        saved = getattr(first, name)
+        setattr(first, name, getattr(second, name))
+        setattr(second, name, saved)
     return resp.OK
 
 

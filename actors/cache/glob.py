@@ -38,7 +38,7 @@ def _compiled(pattern: bytes) -> Callable[[bytes], object]:
         elif token is ANY:
             parts[-1] += b"."
         else:
-            characters = b"".join([b"\\x%02x" % one for one in range(256) if token[one]])
+            characters = b"".join([b"\\x%02x" % code for code in range(256) if token[code]])
             parts[-1] += b"[%b]" % characters if characters else b"(?!)"
     first, *between = parts
     last = b".*" + between.pop() if between else b""
@@ -64,11 +64,11 @@ def _tokens(pattern: bytes) -> list[Token]:
             if character == ord("\\") and at < len(pattern):
                 character = pattern[at]
                 at += 1
-            tokens.append(_one(character))
+            tokens.append(_literal(character))
     return tokens
 
 
-def _one(character: int) -> bytes:
+def _literal(character: int) -> bytes:
     flags = bytearray(256)
     flags[character] = 1
     return bytes(flags)
@@ -101,11 +101,11 @@ def _matches(tokens: list[Token], text: bytes) -> bool:
     star = -1
     star_at = 0
     while at < len(text):
-        found = tokens[token] if token < len(tokens) else b""
-        if found is None:
+        flags = tokens[token] if token < len(tokens) else b""
+        if flags is None:
             star, star_at = token, at
             token += 1
-        elif found and found[text[at]]:
+        elif flags and flags[text[at]]:
             token += 1
             at += 1
         elif star >= 0:

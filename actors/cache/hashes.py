@@ -153,8 +153,8 @@ def hincrby(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
 
 def hincrbyfloat(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
     """HINCRBYFLOAT key field amount."""
-    _, key, field, written = arguments
-    amount = parse_float(written)
+    _, key, field, argument = arguments
+    amount = parse_float(argument)
     if amount is None:
         return resp.NOT_FLOAT
     if not amount.is_finite():

@@ -41,10 +41,10 @@ def expire(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
     """EXPIRE, PEXPIRE, EXPIREAT, PEXPIREAT key time [NX | XX | GT | LT]."""
     name, key = arguments[0].upper(), arguments[1]
     conditions = {argument.upper(): argument for argument in arguments[3:]}
-    for word, written in conditions.items():
+    for word, original in conditions.items():
         if word not in CONDITIONS:
             return resp.error(
-                b"Unsupported option %b" % written.partition(b"\0")[0][: resp.QUOTED_BYTES_MAX]
+                b"Unsupported option %b" % original.partition(b"\0")[0][: resp.QUOTED_BYTES_MAX]
             )
     if b"NX" in conditions and len(conditions) > 1:
         return b"-ERR NX and XX, GT or LT options at the same time are not compatible\r\n"
@@ -132,12 +132,12 @@ def rename(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
     if value is None:
         return resp.NO_SUCH_KEY
     only_new = name.upper() == b"RENAMENX"
-    there = space.take(target, now_ms) is not None
-    if only_new and there:
+    exists = space.take(target, now_ms) is not None
+    if only_new and exists:
         return resp.ZERO
     if source != target:
         deadline_ms = space.deadlines.get(source)
-        if there:
+        if exists:
             space.remove(target)
         space.remove(source)
         space.put(target, value)
@@ -164,21 +164,21 @@ def object_(space: Keyspace, arguments: list[bytes], now_ms: int) -> resp.Reply:
     """OBJECT ENCODING | REFCOUNT | IDLETIME key: these do not exist here, so reply as Redis usually
     would.
     """
-    about = arguments[1].upper()
-    if about == b"HELP" and len(arguments) == 2:
+    subcommand = arguments[1].upper()
+    if subcommand == b"HELP" and len(arguments) == 2:
         return resp.array(HELP)
-    if about not in (b"ENCODING", b"REFCOUNT", b"IDLETIME") or len(arguments) != 3:
-        written = arguments[1][: resp.QUOTED_BYTES_MAX]
+    if subcommand not in (b"ENCODING", b"REFCOUNT", b"IDLETIME") or len(arguments) != 3:
+        argument = arguments[1][: resp.QUOTED_BYTES_MAX]
         return resp.error(
-            b"unknown subcommand or wrong number of arguments for '%b'. Try OBJECT HELP." % written
+            b"unknown subcommand or wrong number of arguments for '%b'. Try OBJECT HELP." % argument
         )
     value = space.find(arguments[2], now_ms)
     if value is None:
         return resp.NIL
-    if about == b"REFCOUNT":
+    if subcommand == b"REFCOUNT":
         number = None if isinstance(value, dict) else parse_integer(value)
         return resp.integer(SHARED if number is not None and 0 <= number < 10_000 else 1)
-    if about == b"IDLETIME":
+    if subcommand == b"IDLETIME":
         return resp.ZERO
     if isinstance(value, dict):
         is_short = len(value) <= 512 and all(

@@ -29,26 +29,26 @@ STEP_BYTES = 64 << 10
 
 def in_steps(texts: Iterable[bytes]) -> Iterator[list[bytes]]:
     """Split these strings into batches of one step's work each."""
-    some: list[bytes] = []
+    batch: list[bytes] = []
     size = 0
     for text in texts:
-        some.append(text)
+        batch.append(text)
         size += ITEM_BYTES + len(text)
         if size >= STEP_BYTES:
-            yield some
-            some, size = [], 0
-    if some:
-        yield some
+            yield batch
+            batch, size = [], 0
+    if batch:
+        yield batch
 
 
 def slow_reply(parts: Iterator[bytes], items: int, text_bytes: int = 0) -> Reply:
     """Build a reply from `parts`. Everything after its first pause is built later."""
-    made: list[bytes] = []
+    built: list[bytes] = []
     for part in parts:
-        made.append(part)
+        built.append(part)
         if not part:
-            return LongReply(chain(made, parts), STEP_BYTES + items * ITEM_BYTES + text_bytes)
-    return b"".join(made)
+            return LongReply(chain(built, parts), STEP_BYTES + items * ITEM_BYTES + text_bytes)
+    return b"".join(built)
 
 
 @define(eq=False)
@@ -59,26 +59,26 @@ class Rest:
     size: int
     used_ms: int
     parts: Iterator[bytes] = field(factory=lambda: iter(()))
-    begun: bytes = b""
+    current: bytes = b""
     """The reply that is being sent, from `at` on."""
     at: int = 0
     ended: bool = False
 
     def take(self) -> bytes:
         """The next part; empty if there was a pause, or at the end."""
-        taken: list[bytes] = []
+        chunks: list[bytes] = []
         room = PART_BYTES
         while room:
-            if self.at < len(self.begun):
-                some = self.begun[self.at : self.at + room]
-                self.at += len(some)
-                room -= len(some)
-                taken.append(some)
+            if self.at < len(self.current):
+                chunk = self.current[self.at : self.at + room]
+                self.at += len(chunk)
+                room -= len(chunk)
+                chunks.append(chunk)
                 continue
-            found = next(self.parts, None)
-            if found is not None:
-                self.begun, self.at = found, 0
-                if not found:
+            part = next(self.parts, None)
+            if part is not None:
+                self.current, self.at = part, 0
+                if not part:
                     break
                 continue
             reply = next(self.replies, None)
@@ -86,7 +86,7 @@ class Rest:
                 self.ended = True
                 break
             self.parts = reply.parts if isinstance(reply, LongReply) else iter((reply,))
-        return b"".join(taken)
+        return b"".join(chunks)
 
 
 @define(eq=False)

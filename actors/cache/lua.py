@@ -349,9 +349,9 @@ def new_state() -> Any:
 @cache
 def compiled(source: bytes, name: bytes) -> bytes:
     """Cached, because compiling the prelude takes longer than most scripts run."""
-    found = new_state().execute(b"return string.dump(loadstring(...), true)", source, name)
-    assert isinstance(found, bytes)
-    return found
+    bytecode = new_state().execute(b"return string.dump(loadstring(...), true)", source, name)
+    assert isinstance(bytecode, bytes)
+    return bytecode
 
 
 def run(
@@ -372,10 +372,10 @@ def run(
     try:
         limits = compiled(LIMITS, b"=limits"), STEPS_MAX, WORK_MAX
         main = lua.execute(compiled(PRELUDE, b"=redis"), call, cost, sha1, now_ms / 1000, *limits)
-        found = main(script, len(keys), *keys, *values)
+        reply = main(script, len(keys), *keys, *values)
     except lua51.LuaMemoryError:
         return resp.error(b"the script took more than %d MiB of memory" % (MEMORY_BYTES_MAX >> 20))
     except LuaError as error:
         return resp.error(str(error).partition("\n")[0].encode())
-    assert isinstance(found, bytes)
-    return found
+    assert isinstance(reply, bytes)
+    return reply

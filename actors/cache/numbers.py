@@ -79,13 +79,13 @@ def parse_float(text: bytes | int) -> Decimal | None:
         return Decimal("-inf" if text[:1] == b"-" else "inf")
     if len(text) > FLOAT_BYTES_MAX or not FLOAT.fullmatch(text):
         return None
-    found = DIGITS.create_decimal(text.decode())
-    return None if found and abs(found.adjusted()) > EXPONENT_MAX else found
+    number = DIGITS.create_decimal(text.decode())
+    return None if number and abs(number.adjusted()) > EXPONENT_MAX else number
 
 
-def sum_of(one: Decimal, other: Decimal) -> bytes | None:
+def sum_of(left: Decimal, right: Decimal) -> bytes | None:
     """The sum as text, with at most 17 decimals; None if it is infinite."""
-    total = DIGITS.add(one, other)
+    total = DIGITS.add(left, right)
     if not total.is_finite() or total.adjusted() > EXPONENT_MAX:
         return None
     if total.adjusted() < 20:
@@ -97,13 +97,13 @@ def sum_of(one: Decimal, other: Decimal) -> bytes | None:
 
 def incrbyfloat(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
     """INCRBYFLOAT key amount."""
-    _, key, written = arguments
+    _, key, argument = arguments
     value = space.take(key, now_ms)
     if isinstance(value, dict):
         return resp.WRONG_TYPE
     if value is None and not space.has_room():
         return resp.FULL
-    before, amount = parse_float(0 if value is None else value), parse_float(written)
+    before, amount = parse_float(0 if value is None else value), parse_float(argument)
     if before is None or amount is None:
         return resp.NOT_FLOAT
     total = sum_of(before, amount)

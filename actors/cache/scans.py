@@ -27,7 +27,7 @@ KEYS_STEP = 5_000
 DRAWN_MAX = 100_000
 """Random keys are drawn from at most this many, since a dict has no fast random access."""
 
-PLACE_BITS = 38
+POSITION_BITS = 38
 MARK_BITS = 24
 
 
@@ -43,27 +43,27 @@ def _page(
     if not execution.reads:
         return [*table], 0
     mark = _mark(table)
-    end = cursor & ((1 << PLACE_BITS) - 1) if cursor and cursor >> PLACE_BITS == mark else -1
+    end = cursor & ((1 << POSITION_BITS) - 1) if cursor and cursor >> POSITION_BITS == mark else -1
     keys, start = _native.keys_before(table, end, count)
-    return keys, start and mark << PLACE_BITS | start
+    return keys, start and mark << POSITION_BITS | start
 
 
 def _options(arguments: list[bytes], known: tuple[bytes, ...]) -> dict[bytes, bytes] | bytes:
     """The options by name, or the error."""
-    found: dict[bytes, bytes] = {}
+    options: dict[bytes, bytes] = {}
     for at in range(0, len(arguments), 2):
         option = arguments[at].upper()
         if option not in known or at + 1 == len(arguments):
             return resp.SYNTAX
-        found[option] = arguments[at + 1]
-    count = parse_integer(found.get(b"COUNT", b"%d" % SCAN_COUNT))
+        options[option] = arguments[at + 1]
+    count = parse_integer(options.get(b"COUNT", b"%d" % SCAN_COUNT))
     if count is None:
         return resp.NOT_INTEGER
-    return found if count > 0 else resp.SYNTAX
+    return options if count > 0 else resp.SYNTAX
 
 
-def _cursor(written: bytes) -> int | None:
-    cursor = parse_integer(written)
+def _cursor(argument: bytes) -> int | None:
+    cursor = parse_integer(argument)
     return cursor if cursor is not None and cursor >= 0 else None
 
 
@@ -72,14 +72,14 @@ def _count(options: dict[bytes, bytes]) -> int:
 
 
 def _scanned(cursor: int, items: list[Any]) -> resp.Reply:
-    found = resp.array(items)
+    reply = resp.array(items)
     head = b"*2\r\n" + resp.bulk(cursor)
-    if isinstance(found, bytes):
-        return head + found
-    return resp.LongReply(_behind(head, found.parts), found.size)
+    if isinstance(reply, bytes):
+        return head + reply
+    return resp.LongReply(_with_head(head, reply.parts), reply.size)
 
 
-def _behind(head: bytes, parts: Iterator[bytes]) -> Iterator[bytes]:
+def _with_head(head: bytes, parts: Iterator[bytes]) -> Iterator[bytes]:
     yield head
     yield from parts
 
@@ -101,14 +101,14 @@ def scan(execution: Execution, arguments: list[bytes]) -> resp.Reply:
     keys, cursor = _page(execution, space.values, cursor, _count(options))
     matches = matcher(options.get(b"MATCH", b"*"))
     kind = options.get(b"TYPE", b"").lower()
-    found = [
+    matching = [
         key
         for key in keys
         if matches(key)
         and space.has(key, now_ms)
         and (not kind or kind_of(space.values[key]) == kind)
     ]
-    return _scanned(cursor, found)
+    return _scanned(cursor, matching)
 
 
 def hscan(execution: Execution, arguments: list[bytes]) -> resp.Reply:
@@ -144,12 +144,14 @@ def _matching(
     space: Keyspace, names: Mapping[bytes, Value], pattern: bytes, now_ms: int
 ) -> Iterator[bytes]:
     matches = matcher(pattern)
-    found: list[bytes] = []
+    matching: list[bytes] = []
     rest = iter(names)
     for _ in range(0, len(names), KEYS_STEP):
-        found += [key for key in islice(rest, KEYS_STEP) if matches(key) and space.has(key, now_ms)]
+        matching += [
+            key for key in islice(rest, KEYS_STEP) if matches(key) and space.has(key, now_ms)
+        ]
         yield b""
-    reply = resp.array(found)
+    reply = resp.array(matching)
     yield from (reply,) if isinstance(reply, bytes) else reply.parts
 
 
@@ -163,8 +165,8 @@ def randomkey(execution: Execution, arguments: list[bytes]) -> bytes:
     for key in islice(space.values, at, at + KEYS_STEP):
         if space.has(key, now_ms):
             return resp.bulk(key)
-    living = (key for key in islice(space.values, at) if space.has(key, now_ms))
-    return resp.bulk(next(living, None))
+    live = (key for key in islice(space.values, at) if space.has(key, now_ms))
+    return resp.bulk(next(live, None))
 
 
 def hrandfield(execution: Execution, arguments: list[bytes]) -> resp.Reply:

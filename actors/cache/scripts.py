@@ -24,7 +24,7 @@ ITEM_WORK = 1_000
 
 READ_ONLY = resp.error(b"Write commands are not allowed from read-only scripts.")
 
-Do = Callable[[Execution, list[bytes]], resp.Reply]
+Dispatch = Callable[[Execution, list[bytes]], resp.Reply]
 Reads = Callable[[bytes], bool]
 
 
@@ -32,7 +32,7 @@ def _name(script: bytes) -> bytes:
     return sha1(script, usedforsecurity=False).hexdigest().encode()
 
 
-def _keep(execution: Execution, script: bytes) -> bytes:
+def _store(execution: Execution, script: bytes) -> bytes:
     scripts, name = execution.cache.scripts, _name(script)
     scripts.pop(name, None)
     scripts[name] = script
@@ -41,11 +41,13 @@ def _keep(execution: Execution, script: bytes) -> bytes:
     return name
 
 
-def evaluate(execution: Execution, arguments: list[bytes], do: Do, reads: Reads) -> bytes:
+def evaluate(
+    execution: Execution, arguments: list[bytes], dispatch: Dispatch, reads: Reads
+) -> bytes:
     """EVAL script | EVALSHA sha1, numkeys key ... value ..., and the same with _RO, which may only read.
     `reads` tells whether a command only reads."""
-    name, script, written, *words = arguments
-    count = parse_integer(written)
+    name, script, numkeys, *words = arguments
+    count = parse_integer(numkeys)
     if count is None:
         return resp.NOT_INTEGER
     if count > len(words):
@@ -53,12 +55,12 @@ def evaluate(execution: Execution, arguments: list[bytes], do: Do, reads: Reads)
     if count < 0:
         return resp.error(b"Number of keys can't be negative")
     if name.upper().startswith(b"EVALSHA"):
-        found = execution.cache.scripts.get(script.lower())
-        if found is None:
+        stored = execution.cache.scripts.get(script.lower())
+        if stored is None:
             return NO_SCRIPT
-        script = found
+        script = stored
     else:
-        _keep(execution, script)
+        _store(execution, script)
 
     only_reads = name.upper().endswith(b"_RO")
 
@@ -67,7 +69,7 @@ def evaluate(execution: Execution, arguments: list[bytes], do: Do, reads: Reads)
             return NOT_ALLOWED
         if only_reads and not reads(command[0].upper()):
             return READ_ONLY
-        reply = do(execution, [*command])
+        reply = dispatch(execution, [*command])
         if isinstance(reply, bytes):
             return reply
         if reply.size > REPLY_ITEMS_MAX * resp.ITEM_BYTES:
@@ -94,18 +96,18 @@ def evaluate(execution: Execution, arguments: list[bytes], do: Do, reads: Reads)
 
 def script_command(execution: Execution, arguments: list[bytes]) -> resp.Reply:
     """SCRIPT LOAD text | EXISTS sha1 ... | FLUSH [ASYNC | SYNC]"""
-    about, words = arguments[1].upper(), arguments[2:]
-    if about == b"LOAD" and len(words) == 1:
-        return lua.MISSING if lua.lua51 is None else resp.bulk(_keep(execution, words[0]))
-    if about == b"EXISTS" and words:
+    subcommand, words = arguments[1].upper(), arguments[2:]
+    if subcommand == b"LOAD" and len(words) == 1:
+        return lua.MISSING if lua.lua51 is None else resp.bulk(_store(execution, words[0]))
+    if subcommand == b"EXISTS" and words:
         known = [b":%d\r\n" % (name.lower() in execution.cache.scripts) for name in words]
         return b"*%d\r\n%b" % (len(known), b"".join(known))
-    if about == b"FLUSH" and [word.upper() for word in words] in ([], [b"ASYNC"], [b"SYNC"]):
+    if subcommand == b"FLUSH" and [word.upper() for word in words] in ([], [b"ASYNC"], [b"SYNC"]):
         execution.cache.scripts.clear()
         return resp.OK
-    if about == b"KILL" and not words:
+    if subcommand == b"KILL" and not words:
         return resp.error(b"NOTBUSY No scripts in execution right now.", b"")
-    written = arguments[1][: resp.QUOTED_BYTES_MAX]
+    quoted = arguments[1][: resp.QUOTED_BYTES_MAX]
     return resp.error(
-        b"unknown subcommand or wrong number of arguments for '%b'. Try SCRIPT HELP." % written
+        b"unknown subcommand or wrong number of arguments for '%b'. Try SCRIPT HELP." % quoted
     )

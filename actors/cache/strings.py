@@ -21,8 +21,8 @@ def get(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
 
 def mget(space: Keyspace, arguments: list[bytes], now_ms: int) -> resp.Reply:
     """MGET key ...: nil for a key that is missing or holds no string."""
-    found = [space.find(key, now_ms) for key in arguments[1:]]
-    return resp.array([None if isinstance(value, dict) else value for value in found])
+    values = [space.find(key, now_ms) for key in arguments[1:]]
+    return resp.array([None if isinstance(value, dict) else value for value in values])
 
 
 def strlen(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
@@ -39,7 +39,7 @@ def strlen(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
 class Options:
     """What follows the value in SET."""
 
-    when_there: bool | None = None
+    must_exist: bool | None = None
     wants_old: bool = False
     keeps_deadline: bool = False
     unit: bytes = b""
@@ -56,25 +56,25 @@ def set_(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
         return resp.SYNTAX
     deadline_ms: int | None = None
     if options.unit:
-        found = deadline_of(options.amount, options.unit, now_ms, b"set")
-        if isinstance(found, bytes):
-            return found
-        deadline_ms = found
+        deadline = deadline_of(options.amount, options.unit, now_ms, b"set")
+        if isinstance(deadline, bytes):
+            return deadline
+        deadline_ms = deadline
     old = space.take(key, now_ms)
     if options.wants_old and isinstance(old, dict):
         return resp.WRONG_TYPE
     before = resp.bulk(old) if options.wants_old else b""  # type: ignore[arg-type]
-    if options.when_there is not None and (old is not None) is not options.when_there:
+    if options.must_exist is not None and (old is not None) is not options.must_exist:
         return before or resp.NIL
     kept_ms = space.deadlines.get(key) if options.keeps_deadline else None
-    answer = _put(space, key, value, now_ms)
-    if answer is not resp.OK:
-        return answer
+    reply = _put(space, key, value, now_ms)
+    if reply is not resp.OK:
+        return reply
     if deadline_ms is not None:
         space.expire_at(key, deadline_ms)
     elif kept_ms is not None:
         space.deadlines[key] = kept_ms
-    return before or answer
+    return before or reply
 
 
 def _options(arguments: list[bytes]) -> Options | None:
@@ -83,8 +83,8 @@ def _options(arguments: list[bytes]) -> Options | None:
     while at < len(arguments):
         word = arguments[at].upper()
         at += 1
-        if word in (b"NX", b"XX") and options.when_there in (None, word == b"XX"):
-            options.when_there = word == b"XX"
+        if word in (b"NX", b"XX") and options.must_exist in (None, word == b"XX"):
+            options.must_exist = word == b"XX"
         elif word == b"GET":
             options.wants_old = True
         elif word == b"KEEPTTL" and not options.unit:
@@ -134,21 +134,21 @@ def setnx(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
     """SETNX key value."""
     if space.take(arguments[1], now_ms) is not None:
         return resp.ZERO
-    answer = _put(space, arguments[1], arguments[2], now_ms)
-    return resp.ONE if answer is resp.OK else answer
+    reply = _put(space, arguments[1], arguments[2], now_ms)
+    return resp.ONE if reply is resp.OK else reply
 
 
 def setex(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
     """SETEX key seconds value, PSETEX key milliseconds value."""
     name, key, amount, value = arguments
     unit = b"PX" if name[:1] in b"pP" else b"EX"
-    found = deadline_of(amount, unit, now_ms, name)
-    if isinstance(found, bytes):
-        return found
-    answer = _put(space, key, value, now_ms)
-    if answer is resp.OK:
-        space.expire_at(key, found)
-    return answer
+    deadline_ms = deadline_of(amount, unit, now_ms, name)
+    if isinstance(deadline_ms, bytes):
+        return deadline_ms
+    reply = _put(space, key, value, now_ms)
+    if reply is resp.OK:
+        space.expire_at(key, deadline_ms)
+    return reply
 
 
 def getset(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
@@ -157,8 +157,8 @@ def getset(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
     if isinstance(old, dict):
         return resp.WRONG_TYPE
     before = resp.bulk(old)
-    answer = _put(space, arguments[1], arguments[2], now_ms)
-    return before if answer is resp.OK else answer
+    reply = _put(space, arguments[1], arguments[2], now_ms)
+    return before if reply is resp.OK else reply
 
 
 def getdel(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
@@ -205,8 +205,8 @@ def msetnx(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
         return resp.wrong_arity(arguments[0])
     if any(space.take(key, now_ms) is not None for key in arguments[1::2]):
         return resp.ZERO
-    answer = mset(space, arguments, now_ms)
-    return resp.ONE if answer is resp.OK else answer
+    reply = mset(space, arguments, now_ms)
+    return resp.ONE if reply is resp.OK else reply
 
 
 def getex(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
@@ -217,8 +217,8 @@ def getex(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
         word = option.upper()
         if unit not in (b"", word if word == b"PERSIST" else b""):
             return resp.SYNTAX
-        if word in UNITS and (written := next(options, None)) is not None:
-            amount = written
+        if word in UNITS and (argument := next(options, None)) is not None:
+            amount = argument
         elif word != b"PERSIST":
             return resp.SYNTAX
         unit = word
@@ -266,8 +266,8 @@ def range_of(start: int, end: int, length: int) -> tuple[int, int] | None:
 
 def setrange(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
     """SETRANGE key offset value: a gap is filled with zero bytes."""
-    _, key, written, piece = arguments
-    offset = parse_integer(written)
+    _, key, argument, piece = arguments
+    offset = parse_integer(argument)
     if offset is None:
         return resp.NOT_INTEGER
     if offset < 0:
@@ -293,8 +293,8 @@ STEPS_MAX = 4_000_000
 
 def lcs(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
     """LCS key1 key2 [LEN] [IDX] [MINMATCHLEN n] [WITHMATCHLEN]: the longest common subsequence."""
-    found = [space.find(key, now_ms) for key in arguments[1:3]]
-    if any(isinstance(value, dict) for value in found):
+    values = [space.find(key, now_ms) for key in arguments[1:3]]
+    if any(isinstance(value, dict) for value in values):
         return resp.error(b"The specified keys must contain string values")
     flags: set[bytes] = set()
     least = 0
@@ -302,8 +302,8 @@ def lcs(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
     for option in options:
         flag = option.upper()
         flags.add(flag)
-        if flag == b"MINMATCHLEN" and (written := next(options, None)) is not None:
-            number = parse_integer(written)
+        if flag == b"MINMATCHLEN" and (argument := next(options, None)) is not None:
+            number = parse_integer(argument)
             if number is None:
                 return resp.NOT_INTEGER
             least = number
@@ -311,18 +311,18 @@ def lcs(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
             return resp.SYNTAX
     if {b"LEN", b"IDX"} <= flags:
         return resp.error(b"If you want both the length and indexes, please just use IDX.")
-    one, other = (b"" if value is None else text_of(value) for value in found)  # type: ignore[arg-type]
-    if len(one) * len(other) > STEPS_MAX:
+    left, right = (b"" if value is None else text_of(value) for value in values)  # type: ignore[arg-type]
+    if len(left) * len(right) > STEPS_MAX:
         return resp.error(
             b"Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len"
         )
-    lengths = _lengths(one, other)
+    lengths = _lengths(left, right)
     total = lengths[-1][-1]
     if b"LEN" in flags:
         return resp.integer(total)
-    runs = _runs(one, other, lengths)
+    runs = _runs(left, right, lengths)
     if b"IDX" not in flags:
-        return resp.bulk(b"".join([one[at : at + size] for at, _, size in reversed(runs)]))
+        return resp.bulk(b"".join([left[at : at + size] for at, _, size in reversed(runs)]))
     items: list[bytes] = []
     for at, to, size in runs:
         if size >= least:
@@ -339,23 +339,23 @@ def lcs(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
     )
 
 
-def _lengths(one: bytes, other: bytes) -> list[list[int]]:
+def _lengths(left: bytes, right: bytes) -> list[list[int]]:
     """The length of the longest common subsequence for each pair of prefixes."""
-    rows = [[0] * (len(other) + 1)]
-    for byte in one:
+    rows = [[0] * (len(right) + 1)]
+    for byte in left:
         above, row = rows[-1], [0]
-        for at, found in enumerate(other):
-            row.append(above[at] + 1 if found == byte else max(above[at + 1], row[at]))
+        for at, other_byte in enumerate(right):
+            row.append(above[at] + 1 if other_byte == byte else max(above[at + 1], row[at]))
         rows.append(row)
     return rows
 
 
-def _runs(one: bytes, other: bytes, lengths: list[list[int]]) -> list[tuple[int, int, int]]:
+def _runs(left: bytes, right: bytes, lengths: list[list[int]]) -> list[tuple[int, int, int]]:
     """The common runs, last first: the offset in each string, and the length."""
     runs: list[tuple[int, int, int]] = []
-    i, j = len(one), len(other)
+    i, j = len(left), len(right)
     while i and j:
-        if one[i - 1] == other[j - 1]:
+        if left[i - 1] == right[j - 1]:
             i, j = i - 1, j - 1
             if runs and runs[-1][:2] == (i + 1, j + 1):
                 runs[-1] = (i, j, runs[-1][2] + 1)

@@ -42,18 +42,18 @@ def watch(execution: "Execution", arguments: list[bytes]) -> bytes:
     if number is None:
         return resp.NOT_INTEGER
     cache, space, now_ms = execution.cache, execution.space, execution.now_ms
-    found = cache.watches.pop(number, None) or Watch()
-    if len(found.keys) + len(arguments) > KEYS_MAX:
+    entry = cache.watches.pop(number, None) or Watch()
+    if len(entry.keys) + len(arguments) > KEYS_MAX:
         return resp.error(b"a client can watch %d keys" % KEYS_MAX)
-    found.broken = found.broken or not _is_intact(cache, number, found, now_ms)
-    found.used_ms = now_ms
-    cache.watches[number] = found
+    entry.broken = entry.broken or not _is_intact(cache, number, entry, now_ms)
+    entry.used_ms = now_ms
+    cache.watches[number] = entry
     for key in arguments[2:]:
         space.take(key, now_ms)
         watching = space.watched.setdefault(key, [])
         if number not in watching:
             watching.append(number)
-            found.keys.append((execution.database, key))
+            entry.keys.append((execution.database, key))
     while len(cache.watches) > 1:
         oldest, other = next(iter(cache.watches.items()))
         if len(cache.watches) <= WATCHES_MAX and now_ms - other.used_ms < FORGOTTEN_MS:
@@ -70,8 +70,8 @@ def unwatch(execution: "Execution", arguments: list[bytes]) -> bytes:
     return resp.OK
 
 
-def _is_intact(cache: "Cache", number: int, found: Watch, now_ms: int) -> bool:
-    for database, key in found.keys:
+def _is_intact(cache: "Cache", number: int, entry: Watch, now_ms: int) -> bool:
+    for database, key in entry.keys:
         space = cache.database(database)
         has_expired = space.deadlines.get(key, now_ms) < now_ms
         if has_expired or number not in space.watched.get(key, ()):
@@ -81,11 +81,11 @@ def _is_intact(cache: "Cache", number: int, found: Watch, now_ms: int) -> bool:
 
 def end_watch(cache: "Cache", number: int, now_ms: int) -> bool:
     """Remove a watch. Returns whether all its keys are unchanged."""
-    found = cache.watches.pop(number, None)
-    if found is None:
+    entry = cache.watches.pop(number, None)
+    if entry is None:
         return False
-    intact = not found.broken and _is_intact(cache, number, found, now_ms)
-    for database, key in found.keys:
+    intact = not entry.broken and _is_intact(cache, number, entry, now_ms)
+    for database, key in entry.keys:
         watched = cache.database(database).watched
         others = [other for other in watched.get(key, ()) if other != number]
         if others:

@@ -63,7 +63,7 @@ PyObject *end_refused(PyObject *new_result)
 }
 
 /* Call Python with interception off. Steals the reference; returns NULL with an exception set. */
-static PyObject *call_plainly(PyObject *function, PyObject *new_arguments, PyObject *named)
+static PyObject *call_unintercepted(PyObject *function, PyObject *new_arguments, PyObject *named)
 {
     if (!new_arguments)
         return NULL;
@@ -88,7 +88,7 @@ static PyObject *substitute(struct intercepted *function, PyObject *self, PyObje
     PyObject *new_original = PyCFunction_New(&function->original, self);
     PyObject *new_named = NULL;
     PyObject *new_arguments = new_original ? pack_arguments(new_original, arguments, count, names, &new_named) : NULL;
-    PyObject *new_result = call_plainly(function->substitute, new_arguments, new_named);
+    PyObject *new_result = call_unintercepted(function->substitute, new_arguments, new_named);
     Py_XDECREF(new_named);
     Py_XDECREF(new_original);
     return new_result;
@@ -105,7 +105,7 @@ __attribute__((noinline)) static PyObject *call_simple(struct intercepted *funct
     PyObject *new_first = Py_BuildValue("(N)", PyCFunction_New(&function->original, self));
     PyObject *new_arguments = new_first ? PySequence_Concat(new_first, given) : NULL;
     Py_XDECREF(new_first);
-    return call_plainly(function->substitute, new_arguments, NULL);
+    return call_unintercepted(function->substitute, new_arguments, NULL);
 }
 
 typedef PyObject *(*fast_function)(PyObject *, PyObject *const *, Py_ssize_t);
@@ -175,12 +175,12 @@ static struct intercepted *find(const PyMethodDef *definition)
 static Py_hash_t hash_as_before(PyObject *object)
 {
     struct function_object *function = (struct function_object *)object;
-    struct intercepted *found = find(function->definition);
-    if (!found)
+    struct intercepted *entry = find(function->definition);
+    if (!entry)
         return original_hash(object);
-    function->definition = &found->original;
+    function->definition = &entry->original;
     Py_hash_t hash = original_hash(object);
-    function->definition = found->definition;
+    function->definition = entry->definition;
     return hash;
 }
 
@@ -230,10 +230,10 @@ static PyObject *power(PyObject *base, PyObject *exponent, PyObject *modulus)
         return PyFloat_FromDouble(x * x);
     if (y == 0.5 && x > 0)
         return PyFloat_FromDouble(sqrt(x));
-    return call_plainly(power_substitute, Py_BuildValue("dd", x, y), NULL);
+    return call_unintercepted(power_substitute, Py_BuildValue("dd", x, y), NULL);
 }
 
-static PyObject *intercept_power(PyObject *module, PyObject *instead)
+static PyObject *intercept_power(PyObject *module, PyObject *replacement)
 {
     (void)module;
     if (original_power)
@@ -242,7 +242,7 @@ static PyObject *intercept_power(PyObject *module, PyObject *instead)
     struct number_methods *methods = ((struct type_object *)type)->number;
     if (!methods || (void *)methods->power != PyType_GetSlot(type, Py_nb_power))
         return unknown_python(type);
-    power_substitute = Py_NewRef(instead);
+    power_substitute = Py_NewRef(replacement);
     original_power = methods->power;
     methods->power = power;
     Py_RETURN_NONE;
@@ -262,7 +262,7 @@ PyObject *sorted_members(PyObject *set)
     Py_XDECREF(new_iterator);
     if (!new_members || Py_SIZE(new_members) < 2)
         return new_members;
-    return call_plainly(sort_members, Py_BuildValue("(N)", new_members), NULL);
+    return call_unintercepted(sort_members, Py_BuildValue("(N)", new_members), NULL);
 }
 
 static PyObject *iterate_set(PyObject *set)
@@ -355,7 +355,7 @@ static PyObject *if_checked(PyObject *module, PyObject *const *arguments, Py_ssi
     PyObject *check = running.mode & CHECKED_CALLS ? PyDict_GetItem(arguments[0], arguments[1]) : NULL;
     if (!check)
         Py_RETURN_NONE;
-    return call_plainly(check, PyTuple_Pack(2, arguments[1], arguments[2]), NULL);
+    return call_unintercepted(check, PyTuple_Pack(2, arguments[1], arguments[2]), NULL);
 }
 
 static PyObject *swap_call_mode(PyObject *module, PyObject *arguments)

@@ -79,9 +79,9 @@ EXEMPT = frozenset({
     "bdb", "pdb", "pydevd", "_pydevd_bundle", "_pydevd_sys_monitoring", "coverage", "weakref",
 })  # fmt: skip
 """The packages that are exempt from the check."""
-ASKED_ONCE = frozenset({("tempfile", "_gettempdir"), ("uuid", "getnode")})
+CACHED_FUNCTIONS = frozenset({("tempfile", "_gettempdir"), ("uuid", "getnode")})
 """Functions that are also exempt, because the process caches their first result."""
-DOING_IO = frozenset({"tempfile", "subprocess", "urllib"})
+IO_PACKAGES = frozenset({"tempfile", "subprocess", "urllib"})
 """These packages make different calls on first use than later, so all of them count as I/O."""
 MACHINE = __name__.removesuffix("determinism.handler_calls") + "machine."
 """The package whose frames are below a handler's."""
@@ -158,11 +158,13 @@ def _portable_call() -> Callable[[Callable[..., float], tuple[Any, ...]], float]
     return call
 
 
-def _checked(source: Source, original: Callable[..., Any], /, *arguments: Any, **named: Any) -> Any:
+def _checked(
+    source: Source, original: Callable[..., Any], /, *arguments: Any, **keywords: Any
+) -> Any:
     name = original.__name__
     if len(arguments) != PURE_WITH.get(name) or arguments[-1] is None:
         _check(source, f"{name}()")
-    return original(*arguments, **named)
+    return original(*arguments, **keywords)
 
 
 def _audited(source: Source, event: str, details: tuple[Any, ...]) -> None:
@@ -181,27 +183,27 @@ def _check(source: Source, call: str) -> None:
     for frame in _frames():
         if _package(frame) in EXEMPT or _is_import(frame) or frame.f_code.co_name == "__del__":
             return
-        if (_package(frame), frame.f_code.co_name) in ASKED_ONCE:
+        if (_package(frame), frame.f_code.co_name) in CACHED_FUNCTIONS:
             return
-        if _package(frame) in DOING_IO:
+        if _package(frame) in IO_PACKAGES:
             source = OUTSIDE
         frames.append(frame)
     if call == "seed()" and any(_package(frame) == "copy" for frame in frames):
         return  # A copied generator has its state set right afterwards.
-    written = [frame for frame in frames if _package(frame) not in sys.stdlib_module_names]
-    if source.may_be_cached and (_is_library(written) or any(map(_may_keep, written))):
+    app_frames = [frame for frame in frames if _package(frame) not in sys.stdlib_module_names]
+    if source.may_be_cached and (_is_library(app_frames) or any(map(_may_cache, app_frames))):
         return
     if any(map(_is_bystander, frames)):
         return
-    ends = written[:1] + written[1:][-1:]
-    places = (f"{frame.f_code.co_filename}:{frame.f_lineno}" for frame in ends)
+    ends = app_frames[:1] + app_frames[1:][-1:]
+    locations = (f"{frame.f_code.co_filename}:{frame.f_lineno}" for frame in ends)
     # Lambdas and comprehensions count as their function: not every Python gives them a frame.
-    function = written[0].f_code.co_qualname.partition(".<locals>")[0] if written else "it"
+    function = app_frames[0].f_code.co_qualname.partition(".<locals>")[0] if app_frames else "it"
     refusal = RefusedCall(
         f"{function} uses {source.name}, which differs on each replica and at each replay: "
         f"{source.remedy}"
     )
-    refusal.line = f"{call} at {', called from '.join(places)}"
+    refusal.line = f"{call} at {', called from '.join(locations)}"
     if source is CLOCK and any(_package(frame) == "dateutil" for frame in frames):
         refusal.line += "; dateutil's parse asks for today's date: pass default=, or use isoparse"
     _native.fail_handler(refusal)
@@ -237,7 +239,7 @@ def _is_library(frames: list[FrameType]) -> bool:
     return _package(frames[0]) not in _application_packages
 
 
-def _may_keep(frame: FrameType) -> bool:
+def _may_cache(frame: FrameType) -> bool:
     """Whether this function can cache what it reads outside of the state. If so, a query may have
     filled the cache on one replica, and only the others would refuse.
     """

@@ -98,7 +98,7 @@ def check_factories(cls: type) -> None:
         where = f"{cls.__qualname__}.{field.name}"
         refused = _refused(factory)
         if refused is not None:
-            raise DefinitionError(_sentence(where, *refused))
+            raise DefinitionError(_refusal_message(where, *refused))
         if isinstance(factory, FunctionType):
             _check_function(cls, factory, where, set())
 
@@ -118,42 +118,45 @@ def _check_function(cls: type, function: FunctionType, where: str, seen: set[Cod
         if code in seen:
             continue
         seen.add(code)
-        codes += [one for one in code.co_consts if isinstance(one, CodeType)]
+        codes += [constant for constant in code.co_consts if isinstance(constant, CodeType)]
         for name, line in _assigned_globals(code):
-            place = f"{where} ({code.co_filename}:{line})"
+            location = f"{where} ({code.co_filename}:{line})"
             raise DefinitionError(
-                f"{place} changes the global {name}, which starts anew with each process: {STATE}"
+                f"{location} changes the global {name}, which is reset in each process: {STATE}"
             )
         # Disassembling is much slower than checking the names.
         if not any(
-            name in REFUSED or callable(vars(cls).get(name)) or _is_worth_reading(names.get(name))
+            name in REFUSED or callable(vars(cls).get(name)) or _needs_inspection(names.get(name))
             for name in (*code.co_names, *code.co_freevars)
         ):
             continue
         local = dict.fromkeys(own, cls) if code is function.__code__ else {}
-        for found, line in _named(code, names, local, cls):
-            refused = _refused(found)
+        for value, line in _referenced(code, names, local, cls):
+            refused = _refused(value)
             if refused is not None:
-                place = f"{where} ({code.co_filename}:{line})"
-                raise DefinitionError(_sentence(place, *refused))
-            if isinstance(found, FunctionType) and found.__module__ == function.__module__:
-                _check_function(cls, found, where, seen)
+                location = f"{where} ({code.co_filename}:{line})"
+                raise DefinitionError(_refusal_message(location, *refused))
+            if isinstance(value, FunctionType) and value.__module__ == function.__module__:
+                _check_function(cls, value, where, seen)
 
 
 def _assigned_globals(code: CodeType) -> Iterator[tuple[str, int | None]]:
     """The globals that the code assigns to, each with its line."""
     if STORE_GLOBAL not in code.co_code[::2]:  # Disassembling is much slower.
         return
-    for step in dis.get_instructions(code):
-        if step.opname == "STORE_GLOBAL":
-            yield str(step.argval), step.positions.lineno if step.positions else None
+    for instruction in dis.get_instructions(code):
+        if instruction.opname == "STORE_GLOBAL":
+            yield (
+                str(instruction.argval),
+                instruction.positions.lineno if instruction.positions else None,
+            )
 
 
-def _sentence(where: str, name: str, remedy: str) -> str:
+def _refusal_message(where: str, name: str, remedy: str) -> str:
     return f"{where} uses {name}, which differs on each replica and at each replay: {remedy}"
 
 
-def _is_worth_reading(value: object) -> bool:
+def _needs_inspection(value: object) -> bool:
     """Whether this global may lead to something that handlers may not use."""
     if isinstance(value, ModuleType):
         return value.__name__ in ("datetime", "urllib", *REFUSED)
@@ -166,15 +169,18 @@ def _is_calendar(value: object) -> bool:
     return isinstance(value, type) and value.__module__ == "datetime"
 
 
-def _named(
+def _referenced(
     code: CodeType, names: dict[str, Any], local: dict[str, Any], cls: type
 ) -> Iterator[tuple[object, int | None]]:
     """The objects that the code refers to, each with its line: `a`, `a.b` and `a.b.c`."""
     value: Any = UNKNOWN
-    for step in dis.get_instructions(code):
-        operation = step.opname
+    for instruction in dis.get_instructions(code):
+        operation = instruction.opname
         # Python 3.13 has operations for two variables at once.
-        both = cast(tuple[str, ...], step.argval if type(step.argval) is tuple else (step.argval,))
+        both = cast(
+            tuple[str, ...],
+            instruction.argval if type(instruction.argval) is tuple else (instruction.argval,),
+        )
         name = both[-1] if both else ""  # The constant () is a tuple too.
         if operation in ("LOAD_ATTR", "LOAD_METHOD", "IMPORT_FROM"):
             if value is cls:
@@ -198,7 +204,7 @@ def _named(
         else:
             value = UNKNOWN
         if value is not UNKNOWN:
-            yield value, step.positions.lineno if step.positions else None
+            yield value, instruction.positions.lineno if instruction.positions else None
 
 
 def _refused(value: object) -> tuple[str, str] | None:
@@ -247,12 +253,12 @@ def suspicion(function: Callable[..., object]) -> str:
 def _dependencies(code: CodeType, names: dict[str, Any]) -> Iterator[tuple[int, str, bool]]:
     """Yield (line, description, whether it is mutable) for each dependency of a method."""
     line = code.co_firstlineno
-    for step in dis.get_instructions(code):
-        line = (step.positions.lineno if step.positions else None) or line
-        name = str(step.argval)
-        if step.opname == "STORE_GLOBAL":
+    for instruction in dis.get_instructions(code):
+        line = (instruction.positions.lineno if instruction.positions else None) or line
+        name = str(instruction.argval)
+        if instruction.opname == "STORE_GLOBAL":
             yield line, f"changes the global {name}", True
-        elif step.opname != "LOAD_GLOBAL":
+        elif instruction.opname != "LOAD_GLOBAL":
             continue
         elif name in names:
             value = names[name]
@@ -265,12 +271,12 @@ def _dependencies(code: CodeType, names: dict[str, Any]) -> Iterator[tuple[int, 
 
 def _is_assigned(name: str, names: dict[str, Any]) -> bool:
     """Whether a function of this module assigns to the global."""
-    codes = [one.__code__ for one in names.values() if isinstance(one, FunctionType)]
+    codes = [value.__code__ for value in names.values() if isinstance(value, FunctionType)]
     codes += [
         method.__code__
-        for one in names.values()
-        if isinstance(one, type) and one.__module__ == names.get("__name__")
-        for method in vars(one).values()
+        for value in names.values()
+        if isinstance(value, type) and value.__module__ == names.get("__name__")
+        for method in vars(value).values()
         if isinstance(method, FunctionType)
     ]
-    return any(found == name for code in codes for found, _ in _assigned_globals(code))
+    return any(assigned == name for code in codes for assigned, _ in _assigned_globals(code))

@@ -67,15 +67,17 @@ def _odd_series(x: int, bits: int, sign: int) -> int:
 
 @cache
 def _pi(bits: int) -> int:
-    one, more = 1 << bits + 16, bits + 16
-    return 16 * _odd_series(one // 5, more, -1) - 4 * _odd_series(one // 239, more, -1) >> 16
+    one, wide_bits = 1 << bits + 16, bits + 16
+    return (
+        16 * _odd_series(one // 5, wide_bits, -1) - 4 * _odd_series(one // 239, wide_bits, -1) >> 16
+    )
 
 
 @lru_cache(maxsize=4096)
 def _table_log(top: int, bits: int) -> int:
     """log(top / 2 ** TABLE_BITS)."""
-    one, more = 1 << TABLE_BITS, bits + 16
-    return 2 * _odd_series((top - one << more) // (top + one), more, 1) >> 16
+    one, wide_bits = 1 << TABLE_BITS, bits + 16
+    return 2 * _odd_series((top - one << wide_bits) // (top + one), wide_bits, 1) >> 16
 
 
 def _log_of_2(bits: int) -> int:
@@ -94,8 +96,8 @@ def _log(number: int, scale: int, bits: int) -> int:
 
 def _log_of(x: float, bits: int = BITS + 53) -> int:
     """The default precision is enough for the floats next to 1."""
-    over, under = x.as_integer_ratio()
-    return _log(over, under.bit_length() - 1, bits)
+    numerator, denominator = x.as_integer_ratio()
+    return _log(numerator, denominator.bit_length() - 1, bits)
 
 
 def _exp(x: int, bits: int) -> tuple[int, int]:
@@ -170,8 +172,8 @@ def _log_gamma(x: int, bits: int) -> int:
     total = ((x - one // 2) * _log(x, bits, bits) >> bits) - x + _log(2 * pi, bits, bits) // 2
     term = (one << bits) // x
     square = term * term >> bits
-    for over, under in STIRLING:
-        total, term = total + term * over // under, term * square >> bits
+    for numerator, denominator in STIRLING:
+        total, term = total + term * numerator // denominator, term * square >> bits
     return total - _log(product, bits, bits)
 
 
@@ -180,11 +182,11 @@ def _log_gamma(x: int, bits: int) -> int:
 
 def _pow(x: float, y: float) -> float:
     if y.is_integer() and abs(y) <= EXACT_POWER_MAX:
-        over, under = x.as_integer_ratio()[:: 1 if y > 0 else -1]
-        return over ** int(abs(y)) / under ** int(abs(y))
+        numerator, denominator = x.as_integer_ratio()[:: 1 if y > 0 else -1]
+        return numerator ** int(abs(y)) / denominator ** int(abs(y))
     bits = BITS + max(0, math.frexp(y)[1])
-    over, under = y.as_integer_ratio()
-    result = _float(*_exp(_log_of(abs(x), bits) * over // under, bits))
+    numerator, denominator = y.as_integer_ratio()
+    result = _float(*_exp(_log_of(abs(x), bits) * numerator // denominator, bits))
     return -result if x < 0 and y % 2 else result
 
 

@@ -67,7 +67,7 @@ class SecureRandom(Random):
     def random(self) -> float:
         return self.getrandbits(FLOAT_BITS) / (1 << FLOAT_BITS)
 
-    def _refuse(self, *arguments: Any, **named: Any) -> NoReturn:
+    def _refuse(self, *arguments: Any, **keywords: Any) -> NoReturn:
         raise ContextMisuse("secure_rng cannot be seeded, saved or copied: its state is secret")
 
     seed = getstate = setstate = _refuse
@@ -78,7 +78,7 @@ def uses_secure_rng(actors: Iterable[type]) -> bool:
     modules that they refer to. Installed libraries are not searched."""
     roots = {base.__module__ for cls in actors for base in cls.__mro__}
     packages = {name.partition(".")[0] for name in roots} - {OWN}
-    waiting: list[object] = [*actors, *(sys.modules.get(name) for name in roots)]
+    pending: list[object] = [*actors, *(sys.modules.get(name) for name in roots)]
     seen: set[int] = set()
 
     def is_own(name: str) -> bool:
@@ -90,8 +90,8 @@ def uses_secure_rng(actors: Iterable[type]) -> bool:
         file = getattr(sys.modules.get(name), "__file__", None) or ""
         return top in packages or "-packages/" not in file
 
-    while waiting:
-        candidate = waiting.pop()
+    while pending:
+        candidate = pending.pop()
         if id(candidate) in seen or not isinstance(candidate, ModuleType | type | FunctionType):
             continue
         seen.add(id(candidate))
@@ -100,14 +100,14 @@ def uses_secure_rng(actors: Iterable[type]) -> bool:
         )
         if not is_own(name):
             continue
-        waiting.append(sys.modules.get(name))
+        pending.append(sys.modules.get(name))
         if isinstance(candidate, FunctionType):
             if _mentions(candidate.__code__):
                 return True
             inside = [*(candidate.__closure__ or ()), *vars(candidate).values()]
         else:
             inside = list(vars(candidate).values())
-        waiting += (one for value in inside for one in _unwrapped(value, WRAPPERS_MAX))
+        pending += (inner for value in inside for inner in _unwrapped(value, WRAPPERS_MAX))
     return False
 
 

@@ -227,10 +227,10 @@ class OrderBook:
         if old is None:
             raise Rejected("no such order")
         check_amounts(command.price, command.quantity)
-        less = book.quantity(order_id) - command.quantity
-        if command.price == abs(old) and less >= 0:
-            if less:
-                context.emit(level_changed(old, book.reduce(order_id, less)))
+        reduction = book.quantity(order_id) - command.quantity
+        if command.price == abs(old) and reduction >= 0:
+            if reduction:
+                context.emit(level_changed(old, book.reduce(order_id, reduction)))
             return Placed(0, command.quantity)
         level, _ = book.remove(order_id)
         context.emit(level_changed(old, level))
@@ -298,10 +298,10 @@ def trade(book: Book, order_id: int, rank: int, quantity: int, context: Context)
 
 def emit_taken(book: Book, rank: int, fills: list[Fill], context: Context) -> None:
     """Emit the new totals of each level that traded. The fills of one level are consecutive."""
-    told = 0
+    last_price = 0
     for _, price, _ in fills:
-        if price != told:
-            told = price
+        if price != last_price:
+            last_price = price
             opposite = -price if rank > 0 else price
             level = book.half(opposite).levels.get(opposite)
             context.emit(level_changed(opposite, level or Level()))

@@ -55,11 +55,11 @@ class Half:
 
     def depth(self, levels_max: int) -> list[tuple[int, int, int]]:
         """(price, quantity, orders) of the best levels, best first."""
-        found: list[tuple[int, int, int]] = []
+        rows: list[tuple[int, int, int]] = []
         for rank in self.ranks[: -levels_max - 1 : -1]:
             level = self.levels[rank]
-            found.append((abs(rank), level.quantity, len(level.orders)))
-        return found
+            rows.append((abs(rank), level.quantity, len(level.orders)))
+        return rows
 
 
 @state

@@ -38,7 +38,7 @@ def assign(
     """
     table, claims = dict(table), sorted(claims, key=lambda claim: (claim.id is None, claim.names))
     named = {(name.startswith(ACTOR), id): name for name, id in table.items()}
-    taken = {*named, *((one.is_actor, one.id) for one in (*claims, *retired))}
+    taken = {*named, *((known.is_actor, known.id) for known in (*claims, *retired))}
     owners: dict[str | tuple[bool, int], Claim] = {}
     for claim in claims:
         id = next((table[name] for name in claim.names if name in table), claim.id)
@@ -49,8 +49,8 @@ def assign(
         if id is None:
             id = _free_id(claim, taken)
             taken.add((claim.is_actor, id))
-        for mine in (claim.names[0], (claim.is_actor, id)):
-            other = owners.setdefault(mine, claim)
+        for identity in (claim.names[0], (claim.is_actor, id)):
+            other = owners.setdefault(identity, claim)
             if other is not claim:
                 raise DefinitionError(
                     f"{other.shown} and {claim.shown} have or had the same name: give one of them a "

@@ -52,15 +52,15 @@ def system_message(
     """Make the class a request with this number, or a reply. Logs keep a number forever."""
 
     def decorate(cls: C) -> C:
-        made: Any = message(id=1, version=number, oldest=number)(cls)
-        made.__message_id__ = SYSTEM
+        defined: Any = message(id=1, version=number, oldest=number)(cls)
+        defined.__message_id__ = SYSTEM
         if number:
-            assert REQUESTS.setdefault(number, made) is made
+            assert REQUESTS.setdefault(number, defined) is defined
         if since:
             FIRST_VERSIONS[number] = since
         if role is not None:
             ROLES[number] = role
-        return made
+        return defined
 
     return decorate
 

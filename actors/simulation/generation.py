@@ -64,8 +64,10 @@ class Generator:
     ) -> None:
         self.setup, self.callers = setup, callers
         self._seed = seed
-        self._strategies = {message_class(one): strategy for one, strategy in strategies.items()}
-        self._keys = {cls.__qualname__: some for cls, some in keys.items()}
+        self._strategies = {
+            message_class(target): strategy for target, strategy in strategies.items()
+        }
+        self._keys = {cls.__qualname__: values for cls, values in keys.items()}
         self._pools: dict[Any, list[Any]] = {}
         self._fields: dict[type, dict[str, Any]] = {}
         self._names: dict[type, list[str] | None] = {}
@@ -87,8 +89,10 @@ class Generator:
         self._seen = {}
         for at in range(length):
             is_old_client = rng.random() < 0.2
-            some = routes[scenario.apps[0 if is_old_client else -1]]
-            history.append(Upgrade() if at == upgrade_at else self._step(scenario, some, width))
+            candidates = routes[scenario.apps[0 if is_old_client else -1]]
+            history.append(
+                Upgrade() if at == upgrade_at else self._step(scenario, candidates, width)
+            )
             events = len(scenario.events)
             try:
                 self._remember(steps.run(history[-1], scenario, self.setup))
@@ -121,9 +125,9 @@ class Generator:
         commands = [route for route in app.commands.values() if not route.method.internal]
         if not commands:
             raise ValueError(f"App {app.name!r} has no command that a client may send")
-        kept = [route for route in commands if self._rng.random() < 0.75] or commands
+        chosen = [route for route in commands if self._rng.random() < 0.75] or commands
         queries = [route for route in app.queries.values() if not route.method.internal]
-        return kept * 4 + queries
+        return chosen * 4 + queries
 
     def _step(self, scenario: Scenario, routes: list[Route], width: int) -> Step:
         rng, timers = self._rng, scenario.machine.state.timers
@@ -182,7 +186,9 @@ class Generator:
     def _fields_of(self, cls: Any) -> dict[str, Any]:
         if cls not in self._fields:
             hints = get_type_hints(cls, include_extras=True)
-            self._fields[cls] = {one.name: hints[one.name] for one in fields_of(cls) if one.init}
+            self._fields[cls] = {
+                field.name: hints[field.name] for field in fields_of(cls) if field.init
+            }
         return self._fields[cls]
 
     def _pool(self, hint: Any) -> list[Any]:
@@ -199,14 +205,16 @@ class Generator:
         if hint in self._strategies:
             return self._strategies[hint]
         if is_tagged_union(hint):
-            return st.one_of([self._strategy(one, outer) for one in hint.alternatives])
+            return st.one_of(
+                [self._strategy(alternative, outer) for alternative in hint.alternatives]
+            )
         if (mapping := dict_hint(hint)) is not None:
             return self._strategy(mapping, outer).map(get_origin(hint))
         origin, arguments = get_origin(hint), get_args(hint)
         if origin is Annotated:
             return self._constrained(hint, outer)
         if hint in (int, str, bytes):
-            own = [key for some in self._keys.values() for key in some if type(key) is hint]
+            own = [key for values in self._keys.values() for key in values if type(key) is hint]
             return _mix(st.sampled_from([*own, *KEYS[hint]]), *LEAVES[hint])
         if hint in LEAVES:
             return _mix(*LEAVES[hint])
@@ -223,9 +231,11 @@ class Generator:
             if outer.count(hint) > 1:
                 return st.nothing()
             fields = self._fields_of(hint).items()
-            named = {name: self._strategy(part, (*outer, hint)) for name, part in fields}
+            by_name = {name: self._strategy(part, (*outer, hint)) for name, part in fields}
             return (
-                st.fixed_dictionaries(named).map(lambda some: _built(hint, some)).filter(_is_valid)
+                st.fixed_dictionaries(by_name)
+                .map(lambda values: _built(hint, values))
+                .filter(_is_valid)
             )
         return st.from_type(hint)
 
@@ -281,26 +291,26 @@ def _is_valid(value: object) -> bool:
 
 
 def _draw(strategy: Strategy, seed: int) -> list[Any]:
-    found: list[Any] = []
+    values: list[Any] = []
 
     @settings(database=None, deadline=None, suppress_health_check=cast(Any, list(HealthCheck)))
     @given(strategy)
     def collect(value: Any) -> None:
-        found.append(value)
+        values.append(value)
 
     fuzzed: Any = collect
     rng = Random(seed)
     for _ in range(DRAWS_MAX):
         fuzzed.hypothesis.fuzz_one_input(rng.randbytes(DRAW_BYTES))
-        if len(found) == POOL_SIZE:
+        if len(values) == POOL_SIZE:
             break
-    return found
+    return values
 
 
 def _simpler(value: Any, pool: list[Any]) -> list[Any]:
     limit = _complexity(value)
-    by_complexity = {_complexity(one): one for one in pool}
-    return [by_complexity[one] for one in sorted(by_complexity) if one < limit]
+    by_complexity = {_complexity(candidate): candidate for candidate in pool}
+    return [by_complexity[candidate] for candidate in sorted(by_complexity) if candidate < limit]
 
 
 def _complexity(value: Any) -> tuple[int, bytes]:

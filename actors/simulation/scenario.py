@@ -144,7 +144,8 @@ class Scenario(Folded):
         return self.apps[int(record.names or 0)]
 
     def check_invariants(self) -> None:
-        """Raise BrokenInvariant if one does not hold. Every other method does this by itself."""
+        """Raise BrokenInvariant if one does not hold. Every other method calls this
+        automatically."""
         if self._invariants:
             for broken in self._invariants.broken(self.machine.state, self.machine.read):
                 raise broken

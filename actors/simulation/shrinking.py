@@ -53,4 +53,4 @@ def _simpler(step: Step, generator: Generator) -> Iterator[Step]:
     if isinstance(step, Ask) and step.caller != generator.callers[0]:
         yield evolve(step, caller=generator.callers[0])
     if isinstance(step, Ask | Finish):
-        yield from (evolve(step, message=one) for one in generator.simpler(step.message))
+        yield from (evolve(step, message=message) for message in generator.simpler(step.message))

@@ -79,11 +79,11 @@ class Source:
     def arguments(self, value: Any) -> str:
         """The fields of an instance as keyword arguments."""
         return ", ".join(
-            f"{getattr(one, 'alias', one.name)}={self.of(item)}"
-            for one in fields_of(value.__class__)
-            if one.init
-            if (item := getattr(value, one.name)) != one.default
-            or type(item) is not type(one.default)
+            f"{getattr(attribute, 'alias', attribute.name)}={self.of(item)}"
+            for attribute in fields_of(value.__class__)
+            if attribute.init
+            if (item := getattr(value, attribute.name)) != attribute.default
+            or type(item) is not type(attribute.default)
         )
 
     def function(self, name: str) -> str:
@@ -93,7 +93,10 @@ class Source:
             by_module.setdefault(module, []).append(imported)
         imports = [
             *(f"import {module}" for module in sorted(self._modules)),
-            *(f"from {one} import {', '.join(by_module[one])}" for one in sorted(by_module)),
+            *(
+                f"from {origin} import {', '.join(by_module[origin])}"
+                for origin in sorted(by_module)
+            ),
         ]
         body = (f"    {line}" for line in self.lines)
         return "\n".join([*imports, "", "", f"def {name}():", *body, ""])

@@ -133,10 +133,10 @@ def write_test(history: History, setup: Setup, name_of: Callable[[App, Source], 
     def write(step: Step, scenario: Scenario) -> None:
         match step:
             case Ask(key, message, caller):
-                named = f", caller={source.of(caller)}" if caller else ""
+                caller_argument = f", caller={source.of(caller)}" if caller else ""
                 is_keyless = getattr(message, "__is_keyless__", False)
                 to = "" if is_keyless else f"{source.of(key)}, "
-                call = f"attempt({to}{source.of(message)}{named})"
+                call = f"attempt({to}{source.of(message)}{caller_argument})"
             case Advance(seconds):
                 call = f"advance(seconds={seconds})"
             case Finish():
@@ -160,5 +160,5 @@ def _effect_at(step: Finish, scenario: Scenario) -> int | None:
 
 
 def _invariants_argument(invariants: Iterable[Invariant], source: Source) -> str:
-    names = [source.name(one.__module__, one.__qualname__) for one in invariants]
+    names = [source.name(invariant.__module__, invariant.__qualname__) for invariant in invariants]
     return f", invariants=[{', '.join(names)}]" if names else ""

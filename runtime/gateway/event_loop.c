@@ -37,7 +37,7 @@ static void note_busy(struct loop *loop, uint64_t bytes)
 static int should_spin(const struct loop *loop)
 {
     uint64_t idle_ns = loop->now_ns - loop->busy_ns;
-    return idle_ns < loop->spin_ns && (!idle_ns || loop->calls->give_way(loop->doorbell));
+    return idle_ns < loop->spin_ns && (!idle_ns || loop->calls->yield_core(loop->doorbell));
 }
 
 /* Sleep if there is no work. Returns reasons, or a negative errno. */

@@ -43,7 +43,7 @@ class EntryTimes(Histogram):
 
 
 def follow(counters: Counters) -> None:
-    """Make the histograms in FOLLOWED write their tables from now on."""
+    """Make the histograms in TRACED_HISTOGRAMS write their tables from now on."""
     histograms = cast("dict[str, Histogram]", counters.histograms)
     for name in TRACED_HISTOGRAMS:
         plain = histograms[name]

@@ -62,7 +62,7 @@ class OpenField:
 
 REFUSED = {
     "A, SameId": "share id 1",
-    "A, SameMessage": "taken by both A.add and SameMessage.open",
+    "A, SameMessage": "handled by both A.add and SameMessage.open",
     "A, SameMessageId": "Add and Twin share id 1",
     "A, LostReply": "the reply Nowhere is not defined",
     "A, OddReply": "a reply is a @message class or None",

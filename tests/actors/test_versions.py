@@ -55,22 +55,22 @@ REFUSED = {
     "missing link": (
         "@message(id=1, version=2)\nclass M:\n    a: int\n" + GOOD,
         (
-            r"M has version 2 and nothing lifts version 1: add a static method with "
+            r"M has version 2 but no upcaster for version 1: add a static method with "
             r"@upcast\(from_version=1\), or `oldest=2` if no log, snapshot or client holds older ones"
         ),
     ),
-    "none at all": ("@message(id=1, version=1)\nclass M:\n    a: int", "nothing lifts version 0"),
+    "none at all": ("@message(id=1, version=1)\nclass M:\n    a: int", "no upcaster for version 0"),
     "not below": (
         "@message(id=1)\nclass M:\n    a: int\n" + GOOD,
-        r"M.lift lifts from version 0, and M has version 0: raise it to 1, or remove the upcaster",
+        r"M.lift upcasts from version 0, but M has version 0: raise it to 1, or remove the upcaster",
     ),
     "below the oldest": (
         "@message(id=1, version=1, oldest=1)\nclass M:\n    a: int\n" + GOOD,
-        "M is read from version 1 on: remove the upcaster, or lower `oldest`",
+        "version of M is 1: remove the upcaster, or lower `oldest`",
     ),
     "two": (
         "@message(id=1, version=1)\nclass M:\n    a: int\n" + GOOD + GOOD.replace("lift", "other"),
-        "M.other and M.lift both lift from version 0; keep one",
+        "M.other and M.lift both upcast from version 0; keep one",
     ),
     "not static": (
         "@message(id=1, version=1)\nclass M:\n    a: int\n"
@@ -93,18 +93,18 @@ REFUSED = {
     "version text": ("@message(id=1, version='1')\nclass M: ...", "integer from 0 to 255"),
     "version bool": ("@message(id=1, version=True)\nclass M: ...", "integer from 0 to 255"),
     "version large": ("@actor(id=1, key=str, version=256)\nclass A: ...", "integer from 0 to 255"),
-    "oldest": ("@message(id=1, version=1, oldest=2)\nclass M: ...", "is from 0 to 1"),
+    "oldest": ("@message(id=1, version=1, oldest=2)\nclass M: ...", "must be from 0 to 1"),
     "upcast number": ("upcast(from_version=-1)", "integer from 0 to 254"),
     "state": (
         "@state\nclass S:\n    a: int = 0\n" + GOOD,
-        "S.lift: a part has no version of its own; raise the version of the actor or the message",
+        "S.lift: a @state class has no version of its own; increase the version of the actor or message",
     ),
     "actor": (
         (
             "@actor(id=1, key=str, version=1)\nclass A:\n    a: int = 0\n"
             "    @handler\n    def go(self, c: Go, context: Context) -> None: ..."
         ),
-        "A has version 1 and nothing lifts version 0",
+        "A has version 1 but no upcaster for version 0",
     ),
 }
 

@@ -110,7 +110,7 @@ def test_folded_finishes_effects_in_each_way():
     fold.finish(Ship(), None)
     fold.ask("a", Buy(6))
     fold.finish(Charge("a", 6), GaveUp())
-    with pytest.raises(ValueError, match="does not wait"):
+    with pytest.raises(ValueError, match="is not pending"):
         fold.finish(Ship(), None)
     fold.ask("a", Buy(7))
     with pytest.raises(CommandFailed, match=r"Order\.charged"):
@@ -252,17 +252,17 @@ def test_mistakes_in_declarations_are_named():
     def of_command(self, command: Buy, result, context): ...
 
     for mark, method, why in [
-        (handler, of_effect, "goes to an @on_result"),
-        (on_result, of_command, "no other class does"),
+        (handler, of_effect, "@on_result methods take"),
+        (on_result, of_command, "and only they do"),
         (on_result, of_effect, "self, effect, result, context"),
     ]:
         with pytest.raises(DefinitionError, match=why):
             actor(id=1, key=str)(type("Wrong", (), {"method": mark(method)}))
-    with pytest.raises(DefinitionError, match="name its result"):
+    with pytest.raises(DefinitionError, match="declare its result type"):
         effect(id=1)(type("Bare", (), {}))
-    with pytest.raises(DefinitionError, match="give seconds"):
+    with pytest.raises(DefinitionError, match="must be in seconds"):
         Retry(first_s=0)
-    with pytest.raises(DefinitionError, match="made with @effect"):
+    with pytest.raises(DefinitionError, match="decorated with @effect"):
         runs(charging.Buy)
 
 

@@ -115,10 +115,10 @@ def test_the_names_that_a_log_gives_one_build_add_up() -> None:
 
 
 SHIPPED_CODE = {
-    "ledger": "a03ca2e022b80db3",
-    "tickets": "98b88bde0b85fff7",
-    "exchange": "c5b79c564aeb90fa",
-    "cache": "8928ff843e5a7f06",
+    "ledger": "4ad1c1c5870a0bb9",
+    "tickets": "c9c8f414cfbdf46f",
+    "exchange": "b58a6db99a37b133",
+    "cache": "6b24a622ed2d6bdd",
 }
 
 
