@@ -5,20 +5,20 @@
  * a value, and this file repeats that for integers and strings.
  *
  * In a large index, moving an entry mostly waits for memory. So a small transaction leaves the moves of a non-unique
- * index in a queue, and they are applied two commits later, or before the index is next read.
+ * index in a queue, and they are applied three commits later, or before the index is next read.
  */
 #include "plain.h"
 #include "sorted_entries.h"
 #include "tracked.h"
 
 enum { SHORT_BYTES = 128, PRESENT = 0x01 };
-/* The queue holds the moves of three transactions: two that have committed, and the running one. */
-enum { SMALL_TRANSACTION_CHANGES = 16, DEFERRED_MAX = 4 * SMALL_TRANSACTION_CHANGES };
+/* The queue holds the moves of one committed transaction for each step, and those of the running one. */
+enum { SMALL_TRANSACTION_CHANGES = 16, DEFERRED_MAX = (GUESS_STEPS + 1) * SMALL_TRANSACTION_CHANGES };
 
 /* An entry to remove, and one to add. */
 struct move {
     struct entry entries[2];
-    struct place guesses[2];
+    size_t guesses[2];
     int has_entry[2];
 };
 
@@ -29,7 +29,8 @@ struct index {
     size_t offset;
     unsigned int holds; /* HOLDS_INT or HOLDS_STR, if that is the field's type */
     int is_unique, has_int_keys;
-    size_t applied, refined, committed, end; /* how many deferred moves have reached each step, in ascending order */
+    /* How many moves were ever deferred, have passed each step of the guess, and are applied. A commit takes step 0. */
+    size_t end, guessed[GUESS_STEPS], applied;
     struct move deferred[DEFERRED_MAX];
 };
 
@@ -106,14 +107,15 @@ static PyObject *key_of_entry(const struct index *self, const struct entry *entr
 }
 
 /* Whether two entries have the same value, other than None. */
-static int are_duplicates(const struct entry *one, const struct entry *other)
+static int are_duplicates(const struct entry *entry, const struct entry *neighbor)
 {
     uint8_t buffers[2][ENTRY_INLINE_BYTES];
-    size_t length, left, right;
-    if (!one || !other)
+    size_t length, value_lengths[2];
+    if (!entry || !neighbor)
         return 0;
-    const uint8_t *first = entry_bytes(one, buffers[0], &length, &left), *second = entry_bytes(other, buffers[1], &length, &right);
-    return first[0] && left == right && memcmp(first, second, left) == 0;
+    const uint8_t *first = entry_bytes(entry, buffers[0], &length, &value_lengths[0]);
+    const uint8_t *second = entry_bytes(neighbor, buffers[1], &length, &value_lengths[1]);
+    return first[0] && value_lengths[0] == value_lengths[1] && memcmp(first, second, value_lengths[0]) == 0;
 }
 
 /* Moves */
@@ -125,21 +127,15 @@ static int apply_half(struct index *self, struct move *move, int adds)
     struct entry *entry = &move->entries[adds];
     if (!move->has_entry[adds])
         return 0;
-    struct place place = find_place(&self->tree, entry, move->guesses[adds]);
-    const struct entry *present = entry_at(&self->tree, place);
-    int is_there = present && compare_entries(present, entry) == 0;
-    if (adds && !is_there && !insert_entry(&self->tree, place, *entry)) {
+    int changed = (adds ? add_entry : remove_entry)(&self->tree, entry, move->guesses[adds]);
+    if (changed < 0) {
         PyErr_NoMemory();
         return -1;
     }
-    if (!adds || is_there)
+    if (!adds || !changed)
         free_entry(entry);
-    if (!adds && is_there) {
-        struct entry removed = remove_entry(&self->tree, place);
-        free_entry(&removed);
-    }
     move->has_entry[adds] = 0;
-    return adds != is_there;
+    return changed;
 }
 
 static void free_move(struct move *move)
@@ -182,18 +178,26 @@ static int apply_deferred(struct index *self, size_t end)
 }
 
 /* It must precede every other use of the tree. */
-static int catch_up(struct index *self) { return apply_deferred(self, self->refined = self->committed); }
+static int catch_up(struct index *self)
+{
+    for (int step = 1; step < GUESS_STEPS; step++)
+        self->guessed[step] = self->guessed[0];
+    return apply_deferred(self, self->guessed[0]);
+}
 
 /* Each commit takes the moves one step further, so the memory for the next step arrives while a handler runs. */
 static int commit_deferred(struct change *change)
 {
     struct index *self = (struct index *)change->owner;
-    if (!apply_deferred(self, self->refined))
+    if (!apply_deferred(self, self->guessed[GUESS_STEPS - 1]))
         return 0;
-    for (; self->refined < self->committed; self->refined++)
-        refine_guesses(&self->tree, deferred_move(self, self->refined)->entries, deferred_move(self, self->refined)->guesses);
-    for (; self->committed < self->end; self->committed++)
-        guess_groups(&self->tree, deferred_move(self, self->committed)->entries, deferred_move(self, self->committed)->guesses);
+    for (int step = GUESS_STEPS - 1; step >= 0; step--) {
+        for (; self->guessed[step] < (step ? self->guessed[step - 1] : self->end); self->guessed[step]++) {
+            struct move *move = deferred_move(self, self->guessed[step]);
+            if (move->has_entry[0] && move->has_entry[1])
+                guess_leaves(&self->tree, step, move->entries, move->guesses);
+        }
+    }
     return 1;
 }
 
@@ -205,14 +209,14 @@ static void drop_deferred(struct index *self, size_t first)
 
 static int undo_deferred(struct change *change)
 {
-    drop_deferred((struct index *)change->owner, ((struct index *)change->owner)->committed);
+    drop_deferred((struct index *)change->owner, ((struct index *)change->owner)->guessed[0]);
     return 1;
 }
 
 static int defer_move(struct undo_log *log, struct index *self, PyObject *key, PyObject *const values[2])
 {
     static const struct change_kind deferred = {.undo = undo_deferred, .finish = commit_deferred};
-    if (self->end == self->committed && !log_change(log, &deferred, (PyObject *)self))
+    if (self->end == self->guessed[0] && !log_change(log, &deferred, (PyObject *)self))
         return 0;
     int done = make_move(log, self, key, values, deferred_move(self, self->end));
     self->end += (size_t)done;
@@ -222,7 +226,8 @@ static int defer_move(struct undo_log *log, struct index *self, PyObject *key, P
 static void clear_index(struct index *self)
 {
     drop_deferred(self, self->applied);
-    self->refined = self->committed = self->end;
+    for (int step = 0; step < GUESS_STEPS; step++)
+        self->guessed[step] = self->end;
     clear_entries(&self->tree);
 }
 
@@ -247,10 +252,8 @@ static int apply_move(struct undo_log *log, struct index *self, PyObject *key, P
     struct move move;
     if (!catch_up(self) || !make_move(log, self, key, values, &move))
         return 0;
-    if (move.has_entry[0] && move.has_entry[1]) {
-        guess_groups(&self->tree, move.entries, move.guesses);
-        refine_guesses(&self->tree, move.entries, move.guesses);
-    }
+    for (int step = 0; move.has_entry[0] && move.has_entry[1] && step < GUESS_STEPS; step++)
+        guess_leaves(&self->tree, step, move.entries, move.guesses);
     int changed = 0;
     for (int adds = 0; changed >= 0 && adds < 2; adds++) {
         changed = grow_log(log) ? apply_half(self, &move, adds) : -1; /* so that logging cannot fail afterwards */
@@ -328,7 +331,7 @@ static int check_entry(struct index *self, PyObject *value, PyObject *key)
         free_entry(&entry);
         return 1;
     }
-    struct place place = find_place(&self->tree, &entry, NO_GUESS), before = place;
+    struct place place = find_place(&self->tree, &entry), before = place;
     const struct entry *present = entry_at(&self->tree, place);
     int is_there = present && compare_entries(present, &entry) == 0;
     free_entry(&entry);
@@ -407,7 +410,7 @@ int add_index_functions(PyObject *module)
 
 /* The class */
 
-static int by_bytes(const void *one, const void *other) { return compare_entries(one, other); }
+static int by_bytes(const void *left, const void *right) { return compare_entries(left, right); }
 
 static PyObject *index_fill(PyObject *object, PyObject *instances)
 {
@@ -438,7 +441,7 @@ static PyObject *index_fill(PyObject *object, PyObject *instances)
         Py_XDECREF(new_pair);
     }
     for (size_t at = 0; at < count; at++) {
-        if (new_duplicates && !insert_entry(&self->tree, (struct place){self->tree.count, 0}, entries[at])) {
+        if (new_duplicates && add_entry(&self->tree, &entries[at], self->tree.count - 1) < 0) {
             PyErr_NoMemory();
             Py_CLEAR(new_duplicates);
         }
@@ -463,7 +466,7 @@ static PyObject *index_keys(PyObject *object, PyObject *arguments)
     PyObject *new_keys = make_entry(&low, (uint8_t *)start, (size_t)start_length, 0) && make_entry(&high, (uint8_t *)end, (size_t)end_length, 0)
                              ? PyList_New(0)
                              : PyErr_NoMemory();
-    struct place place = find_place(&self->tree, is_backward ? &high : &low, NO_GUESS);
+    struct place place = find_place(&self->tree, is_backward ? &high : &low);
     while (new_keys && Py_SIZE(new_keys) < count && (!is_backward || step_back(&self->tree, &place))) {
         const struct entry *entry = entry_at(&self->tree, place);
         if (!entry || compare_entries(entry, &low) < 0 || compare_entries(entry, &high) >= 0)

@@ -52,131 +52,195 @@ const uint8_t *entry_bytes(const struct entry *entry, uint8_t buffer[ENTRY_INLIN
     return buffer;
 }
 
-static inline int compare(const struct entry *one, const struct entry *other)
+static inline int compare(const struct entry *left, const struct entry *right)
 {
     for (int at = 0; at < 3; at++)
-        if (one->words[at] != other->words[at])
-            return one->words[at] < other->words[at] ? -1 : 1;
-    size_t left = length_of(one), right = length_of(other);
-    int order = is_short(one) || is_short(other) ? 0
-                                                 : memcmp(((struct long_entry *)one->rest)->bytes,
-                                                          ((struct long_entry *)other->rest)->bytes, left < right ? left : right);
-    return order ? order : (left > right) - (left < right);
+        if (left->words[at] != right->words[at])
+            return left->words[at] < right->words[at] ? -1 : 1;
+    size_t left_length = length_of(left), right_length = length_of(right);
+    int order = is_short(left) || is_short(right)
+                    ? 0
+                    : memcmp(((struct long_entry *)left->rest)->bytes, ((struct long_entry *)right->rest)->bytes,
+                             left_length < right_length ? left_length : right_length);
+    return order ? order : (left_length > right_length) - (left_length < right_length);
 }
 
-int compare_entries(const struct entry *one, const struct entry *other) { return compare(one, other); }
+int compare_entries(const struct entry *left, const struct entry *right) { return compare(left, right); }
 
-/* Places */
-
-/* Load the rest of a leaf at once: a search would wait for one cache line after another, and a change moves them anyway. */
-static inline __attribute__((always_inline)) void prefetch_leaf(const struct leaf *leaf, size_t start)
+/* 0: no memory. */
+static int copy_entry(struct entry *copy, const struct entry *entry)
 {
-    for (size_t at = start; at <= leaf->count && at < LEAF_ENTRIES_MAX; at += 2)
-        __builtin_prefetch(&leaf->entries[at]);
+    uint8_t buffer[ENTRY_INLINE_BYTES];
+    size_t length, value_length;
+    const uint8_t *bytes = entry_bytes(entry, buffer, &length, &value_length);
+    return make_entry(copy, bytes, length, value_length);
 }
 
-/* The first leaf of the group to which this word belongs. It prefetches the group. */
+static inline uint8_t tag_of(const struct entry *entry)
+{
+    const uint64_t factor = UINT64_C(0x9e3779b97f4a7c15);
+    uint64_t tail = 0;
+    if (!is_short(entry)) /* the end of the key */
+        memcpy(&tail, ((struct long_entry *)entry->rest)->bytes + length_of(entry) - sizeof tail, sizeof tail);
+    uint64_t hash = (entry->words[0] ^ entry->words[1] * factor ^ entry->words[2] * 3 ^ tail * 5) * factor;
+    return (uint8_t)((hash ^ hash >> 32) * factor >> 56);
+}
+
+/* Leaves */
+
+/* The first position from `start` on that has this tag, or else the leaf's count. */
+static inline size_t find_tag(const struct leaf *leaf, uint8_t tag, size_t start)
+{
+    const uint8_t *match = memchr(leaf->tags + start, tag, leaf->count - start);
+    return match ? (size_t)(match - leaf->tags) : leaf->count;
+}
+
+/* The position of an equal entry, or else the leaf's count. */
+static size_t find_equal(const struct leaf *leaf, const struct entry *entry, uint8_t tag)
+{
+    size_t at = find_tag(leaf, tag, 0);
+    while (at < leaf->count && compare(&leaf->entries[at], entry) != 0)
+        at = find_tag(leaf, tag, at + 1);
+    return at;
+}
+
+/* An insertion sort, since few entries are out of place. */
+static void sort_leaf(struct leaf *leaf)
+{
+    if (leaf->sorted == leaf->count)
+        return;
+    for (size_t at = 0; at < leaf->count; at += 2)
+        __builtin_prefetch(&leaf->entries[at]);
+    for (size_t next = leaf->sorted; next < leaf->count; next++) {
+        struct entry entry = leaf->entries[next];
+        uint8_t tag = leaf->tags[next];
+        size_t at = next;
+        for (; at && compare(&leaf->entries[at - 1], &entry) > 0; at--) {
+            leaf->entries[at] = leaf->entries[at - 1];
+            leaf->tags[at] = leaf->tags[at - 1];
+        }
+        leaf->entries[at] = entry;
+        leaf->tags[at] = tag;
+    }
+    leaf->sorted = leaf->count;
+}
+
+/* Move the last entries of one leaf to the end of another. */
+static void move_entries(struct leaf *from, struct leaf *to, size_t count)
+{
+    from->count = (uint16_t)(from->count - count);
+    from->sorted = from->sorted < from->count ? from->sorted : from->count;
+    memcpy(to->entries + to->count, from->entries + from->count, count * sizeof(struct entry));
+    memcpy(to->tags + to->count, from->tags + from->count, count);
+    to->count = (uint16_t)(to->count + count);
+}
+
+/* The last leaf whose bound is not greater than this entry, or else the first leaf. */
+static size_t find_leaf(const struct sorted_entries *tree, const struct entry *entry, size_t guess)
+{
+    uint64_t word = entry->words[0];
+    if (guess < tree->count && tree->branches[guess].word < word && (guess + 1 == tree->count || word < tree->branches[guess + 1].word))
+        return guess;
+    size_t low = 0, high = tree->count;
+    while (high - low > 1) {
+        size_t middle = low + (high - low) / 2;
+        uint64_t first = tree->branches[middle].word;
+        int is_after = first == word ? compare(&tree->bounds[middle], entry) > 0 : first > word;
+        high = is_after ? middle : high;
+        low = is_after ? low : middle;
+    }
+    return low;
+}
+
+/* Guesses. They go by the first word alone, which needs no branch. */
+
 static inline size_t guess_group(const struct sorted_entries *tree, uint64_t word)
 {
     size_t group = 0;
     for (size_t count = (tree->count + GROUP_LEAVES - 1) / GROUP_LEAVES, half; (half = count / 2); count -= half)
         group += half & -(size_t)(tree->groups[group + half] < word);
     size_t first = group * GROUP_LEAVES;
-    for (size_t number = first; number <= first + GROUP_LEAVES && number < tree->count; number += 2)
-        __builtin_prefetch(&tree->leaves[number]);
+    for (size_t number = first; number <= first + GROUP_LEAVES && number < tree->count; number += 4)
+        __builtin_prefetch(&tree->branches[number]);
     return first;
 }
 
-/* Find the leaf, then interpolate between its word and the next leaf's. The margin covers the scatter of random values. */
-static inline struct place guess_in_group(const struct sorted_entries *tree, size_t number, uint64_t word)
+static inline size_t guess_in_group(const struct sorted_entries *tree, size_t number, uint64_t word)
 {
-    enum { MARGIN_ENTRIES = 6 };
     size_t remaining = tree->count - number;
     for (size_t count = remaining < GROUP_LEAVES ? remaining : GROUP_LEAVES, half; (half = count / 2); count -= half)
-        number += half & -(size_t)(tree->leaves[number + half].word < word);
-    uint64_t low = tree->leaves[number].word, high = number + 1 < tree->count ? tree->leaves[number + 1].word : low;
-    size_t at = low < word && word < high ? (word - low) / ((high - low) / tree->leaves[number].count + 1) : 0;
-    return (struct place){number, at > MARGIN_ENTRIES ? at - MARGIN_ENTRIES : 0};
+        number += half & -(size_t)(tree->branches[number + half].word < word);
+    __builtin_prefetch(tree->branches[number].leaf);
+    return number;
 }
 
-void guess_groups(const struct sorted_entries *tree, const struct entry entries[2], struct place guesses[2])
+/* GCC removes the call of a function that only prefetches. */
+static inline __attribute__((always_inline)) void prefetch_entries(const struct leaf *leaf, const struct entry *entry, int adds)
 {
-    guesses[0] = (struct place){guess_group(tree, entries[0].words[0]), 0};
-    guesses[1] = (struct place){guess_group(tree, entries[1].words[0]), 0};
+    __builtin_prefetch(&leaf->entries[leaf->count - !adds]);
+    uint8_t tag = tag_of(entry);
+    for (size_t at = find_tag(leaf, tag, 0); at < leaf->count; at = find_tag(leaf, tag, at + 1))
+        __builtin_prefetch(&leaf->entries[at]);
 }
 
-void refine_guesses(const struct sorted_entries *tree, const struct entry entries[2], struct place guesses[2])
+void guess_leaves(const struct sorted_entries *tree, int step, const struct entry entries[2], size_t guesses[2])
 {
-    if (guesses[0].leaf >= tree->count || guesses[1].leaf >= tree->count)
-        return;
-    guesses[0] = guess_in_group(tree, guesses[0].leaf, entries[0].words[0]);
-    guesses[1] = guess_in_group(tree, guesses[1].leaf, entries[1].words[0]);
-    __builtin_prefetch(tree->leaves[guesses[1].leaf].entries + guesses[1].at); /* so that the two TLB misses overlap too */
-    prefetch_leaf(&tree->leaves[guesses[0].leaf], guesses[0].at);
-    prefetch_leaf(&tree->leaves[guesses[1].leaf], guesses[1].at);
-}
-
-/* The last leaf whose first entry is not greater than this one, or else the first leaf. */
-static size_t find_leaf(const struct sorted_entries *tree, const struct entry *entry, size_t guess)
-{
-    uint64_t word = entry->words[0];
-    if (guess < tree->count && tree->leaves[guess].word < word && (guess + 1 == tree->count || word < tree->leaves[guess + 1].word))
-        return guess;
-    size_t low = 0, high = tree->count;
-    while (high - low > 1) {
-        size_t middle = low + (high - low) / 2;
-        uint64_t first = tree->leaves[middle].word;
-        int is_after = first == word ? compare(&tree->firsts[middle], entry) > 0 : first > word;
-        high = is_after ? middle : high;
-        low = is_after ? low : middle;
+    for (int adds = 0; adds < 2; adds++) {
+        if (step == 0)
+            guesses[adds] = guess_group(tree, entries[adds].words[0]);
+        else if (step == 1 && guesses[adds] < tree->count)
+            guesses[adds] = guess_in_group(tree, guesses[adds], entries[adds].words[0]);
+        else if (guesses[adds] < tree->count)
+            prefetch_entries(tree->branches[guesses[adds]].leaf, &entries[adds], adds);
     }
-    prefetch_leaf(&tree->leaves[low], 0);
-    return low;
 }
 
-struct place find_place(const struct sorted_entries *tree, const struct entry *entry, struct place guess)
+/* Reading */
+
+static struct place start_of(struct sorted_entries *tree, size_t number)
 {
+    if (number < tree->count)
+        sort_leaf(tree->branches[number].leaf);
+    return (struct place){number, 0};
+}
+
+struct place find_place(struct sorted_entries *tree, const struct entry *entry)
+{
+    struct place place = start_of(tree, find_leaf(tree, entry, NO_GUESS));
     if (!tree->count)
-        return (struct place){0, 0};
-    size_t number = find_leaf(tree, entry, guess.leaf), at = number == guess.leaf ? guess.at : 0;
-    const struct leaf *leaf = &tree->leaves[number];
-    if (at && (at >= leaf->count || leaf->entries[at].words[0] >= entry->words[0])) { /* the guess was too high */
-        at = 0;
-        prefetch_leaf(leaf, 0);
-    }
-    /* The first word usually decides, and comparing it needs no branch. */
-    for (size_t count = leaf->count - at, half; (half = count / 2); count -= half)
-        at += half & -(size_t)(leaf->entries[at + half].words[0] < entry->words[0]);
-    at += leaf->entries[at].words[0] < entry->words[0];
-    size_t end = at < leaf->count && compare(&leaf->entries[at], entry) < 0 ? leaf->count : at;
-    while (at < end) {
-        size_t middle = at + (end - at) / 2;
+        return place;
+    const struct leaf *leaf = tree->branches[place.leaf].leaf;
+    for (size_t end = leaf->count; place.at < end;) {
+        size_t middle = place.at + (end - place.at) / 2;
         int is_less = compare(&leaf->entries[middle], entry) < 0;
-        at = is_less ? middle + 1 : at;
+        place.at = is_less ? middle + 1 : place.at;
         end = is_less ? end : middle;
     }
-    return at < leaf->count ? (struct place){number, at} : (struct place){number + 1, 0};
+    return place.at < leaf->count ? place : start_of(tree, place.leaf + 1);
 }
 
-void step_forward(const struct sorted_entries *tree, struct place *place)
+void step_forward(struct sorted_entries *tree, struct place *place)
 {
-    if (++place->at == tree->leaves[place->leaf].count)
-        *place = (struct place){place->leaf + 1, 0};
+    if (++place->at == tree->branches[place->leaf].leaf->count)
+        *place = start_of(tree, place->leaf + 1);
 }
 
-int step_back(const struct sorted_entries *tree, struct place *place)
+int step_back(struct sorted_entries *tree, struct place *place)
 {
     if (!place->at && !place->leaf)
         return 0;
-    if (!place->at)
-        place->at = tree->leaves[--place->leaf].count;
+    if (!place->at) {
+        *place = start_of(tree, place->leaf - 1);
+        place->at = tree->branches[place->leaf].leaf->count;
+    }
     place->at--;
     return 1;
 }
 
 /* Memory */
 
-enum { LEAF_BYTES = LEAF_ENTRIES_MAX * sizeof(struct entry), HUGE_PAGE_BYTES = 2 << 20 };
+enum { LEAF_BYTES = sizeof(struct leaf), LINE_BYTES = 64, HUGE_PAGE_BYTES = 2 << 20 };
+_Static_assert(LEAF_BYTES % LINE_BYTES == 0, "the tags of a leaf are in one cache line");
 
 static void release_leaf(struct sorted_entries *tree, void *memory)
 {
@@ -193,18 +257,18 @@ static int add_block(struct sorted_entries *tree)
     tree->blocks = blocks;
     int is_large = tree->count * LEAF_BYTES >= HUGE_PAGE_BYTES;
     size_t bytes = is_large ? HUGE_PAGE_BYTES : LEAF_BYTES;
-    char *block = is_large ? aligned_alloc(bytes, bytes) : malloc(bytes);
+    char *block = aligned_alloc(is_large ? HUGE_PAGE_BYTES : LINE_BYTES, bytes);
     if (!block)
         return 0;
     if (is_large)
         (void)madvise(block, bytes, MADV_HUGEPAGE);
     blocks[tree->blocks_count++] = block;
-    for (; bytes; bytes -= LEAF_BYTES)
-        release_leaf(tree, block + bytes - LEAF_BYTES);
+    for (size_t count = bytes / LEAF_BYTES; count--;)
+        release_leaf(tree, block + count * LEAF_BYTES);
     return 1;
 }
 
-static struct entry *allocate_leaf(struct sorted_entries *tree)
+static struct leaf *allocate_leaf(struct sorted_entries *tree)
 {
     void *memory = tree->unused || add_block(tree) ? tree->unused : NULL;
     if (memory)
@@ -221,42 +285,47 @@ static void free_blocks(struct sorted_entries *tree)
 
 /* Changes */
 
-static void note_first(struct sorted_entries *tree, size_t number)
+static const struct entry NO_BOUND = {.rest = 1};
+
+/* Takes ownership of the bound. */
+static void set_bound(struct sorted_entries *tree, size_t number, struct entry bound)
 {
-    struct leaf *leaf = &tree->leaves[number];
-    tree->firsts[number] = leaf->entries[0];
-    leaf->word = leaf->entries[0].words[0];
+    free_entry(&tree->bounds[number]);
+    tree->bounds[number] = bound;
+    tree->branches[number].word = bound.words[0];
     if (number % GROUP_LEAVES == 0)
-        tree->groups[number / GROUP_LEAVES] = leaf->word;
+        tree->groups[number / GROUP_LEAVES] = bound.words[0];
 }
 
 /* The leaves from this one on have moved. */
 static void regroup(struct sorted_entries *tree, size_t number)
 {
     for (size_t group = number / GROUP_LEAVES; group * GROUP_LEAVES < tree->count; group++)
-        tree->groups[group] = tree->leaves[group * GROUP_LEAVES].word;
+        tree->groups[group] = tree->branches[group * GROUP_LEAVES].word;
 }
 
 static int add_leaf(struct sorted_entries *tree, size_t number)
 {
     if (tree->count == tree->capacity) {
         size_t capacity = tree->capacity ? 2 * tree->capacity : 4;
-        struct leaf *leaves = realloc(tree->leaves, capacity * sizeof *leaves);
-        tree->leaves = leaves ? leaves : tree->leaves;
-        struct entry *firsts = leaves ? realloc(tree->firsts, capacity * sizeof *firsts) : NULL;
-        tree->firsts = firsts ? firsts : tree->firsts;
-        uint64_t *groups = firsts ? realloc(tree->groups, (capacity / GROUP_LEAVES + 1) * sizeof *groups) : NULL;
+        struct branch *branches = realloc(tree->branches, capacity * sizeof *branches);
+        tree->branches = branches ? branches : tree->branches;
+        struct entry *bounds = branches ? realloc(tree->bounds, capacity * sizeof *bounds) : NULL;
+        tree->bounds = bounds ? bounds : tree->bounds;
+        uint64_t *groups = bounds ? realloc(tree->groups, (capacity / GROUP_LEAVES + 1) * sizeof *groups) : NULL;
         if (!groups)
             return 0;
         tree->groups = groups;
         tree->capacity = capacity;
     }
-    struct entry *entries = allocate_leaf(tree);
-    if (!entries)
+    struct leaf *leaf = allocate_leaf(tree);
+    if (!leaf)
         return 0;
-    memmove(tree->leaves + number + 1, tree->leaves + number, (tree->count - number) * sizeof *tree->leaves);
-    memmove(tree->firsts + number + 1, tree->firsts + number, (tree->count - number) * sizeof *tree->firsts);
-    tree->leaves[number] = (struct leaf){.entries = entries};
+    leaf->count = leaf->sorted = 0;
+    memmove(tree->branches + number + 1, tree->branches + number, (tree->count - number) * sizeof *tree->branches);
+    memmove(tree->bounds + number + 1, tree->bounds + number, (tree->count - number) * sizeof *tree->bounds);
+    tree->branches[number] = (struct branch){.leaf = leaf};
+    tree->bounds[number] = NO_BOUND;
     tree->count++;
     regroup(tree, number);
     return 1;
@@ -264,89 +333,103 @@ static int add_leaf(struct sorted_entries *tree, size_t number)
 
 static void drop_leaf(struct sorted_entries *tree, size_t number)
 {
-    release_leaf(tree, tree->leaves[number].entries);
-    if (!--tree->count)
-        free_blocks(tree);
-    memmove(tree->leaves + number, tree->leaves + number + 1, (tree->count - number) * sizeof *tree->leaves);
-    memmove(tree->firsts + number, tree->firsts + number + 1, (tree->count - number) * sizeof *tree->firsts);
+    release_leaf(tree, tree->branches[number].leaf);
+    free_entry(&tree->bounds[number]);
+    tree->count--;
+    memmove(tree->branches + number, tree->branches + number + 1, (tree->count - number) * sizeof *tree->branches);
+    memmove(tree->bounds + number, tree->bounds + number + 1, (tree->count - number) * sizeof *tree->bounds);
     regroup(tree, number);
+    if (tree->count)
+        set_bound(tree, 0, NO_BOUND);
+    else
+        free_blocks(tree);
 }
 
-/* Move entries from a full leaf to the next one, if that has room. A split would have to shift the whole array of leaves. */
-static int spill(struct sorted_entries *tree, size_t number)
+/* Move the highest entries of a full leaf to the next one if that has room, since a new leaf shifts all later branches.
+ * Entries that arrive in order leave the leaves three quarters full. 0: no memory. */
+static int make_room(struct sorted_entries *tree, size_t number)
 {
-    struct leaf *full = &tree->leaves[number];
-    size_t moved = number + 1 < tree->count ? (LEAF_ENTRIES_MAX - full[1].count) / 2 : 0;
-    if (moved < 2)
+    struct leaf *full = tree->branches[number].leaf;
+    int is_last = number + 1 == tree->count;
+    size_t moved = is_last ? 0 : (size_t)(LEAF_ENTRIES_MAX - tree->branches[number + 1].leaf->count) / 2;
+    int splits = moved < 2;
+    if (splits)
+        moved = is_last ? LEAF_ENTRIES_MAX / 4 : LEAF_ENTRIES_MAX / 2;
+    sort_leaf(full);
+    struct entry bound;
+    if (!copy_entry(&bound, &full->entries[LEAF_ENTRIES_MAX - moved]))
         return 0;
-    memmove(full[1].entries + moved, full[1].entries, full[1].count * sizeof(struct entry));
-    memcpy(full[1].entries, full->entries + (full->count -= moved), moved * sizeof(struct entry));
-    full[1].count += moved;
-    note_first(tree, number + 1);
+    if (splits && !add_leaf(tree, number + 1)) {
+        free_entry(&bound);
+        return 0;
+    }
+    move_entries(full, tree->branches[number + 1].leaf, moved);
+    set_bound(tree, number + 1, bound);
     return 1;
 }
 
-static int split(struct sorted_entries *tree, size_t number, size_t kept)
-{
-    if (!add_leaf(tree, number + 1))
-        return 0;
-    struct leaf *full = &tree->leaves[number];
-    full[1].count = LEAF_ENTRIES_MAX - kept;
-    memcpy(full[1].entries, full->entries + kept, full[1].count * sizeof(struct entry));
-    full->count = kept;
-    note_first(tree, number + 1);
-    return 1;
-}
-
-int insert_entry(struct sorted_entries *tree, struct place place, struct entry entry)
+int add_entry(struct sorted_entries *tree, const struct entry *entry, size_t guess)
 {
     if (!tree->count && !add_leaf(tree, 0))
+        return -1;
+    size_t number = find_leaf(tree, entry, guess);
+    struct leaf *leaf = tree->branches[number].leaf;
+    uint8_t tag = tag_of(entry);
+    if (find_equal(leaf, entry, tag) < leaf->count)
         return 0;
-    int is_last = place.leaf == tree->count;
-    if (is_last)
-        place = (struct place){place.leaf - 1, tree->leaves[place.leaf - 1].count};
-    if (tree->leaves[place.leaf].count == LEAF_ENTRIES_MAX) {
-        /* Entries that arrive in order leave the leaves three quarters full. */
-        if (!spill(tree, place.leaf) && !split(tree, place.leaf, is_last ? LEAF_ENTRIES_MAX * 3 / 4 : LEAF_ENTRIES_MAX / 2))
-            return 0;
-        size_t kept = tree->leaves[place.leaf].count;
-        if (place.at > kept)
-            place = (struct place){place.leaf + 1, place.at - kept};
+    if (leaf->count == LEAF_ENTRIES_MAX) {
+        if (!make_room(tree, number))
+            return -1;
+        leaf = tree->branches[number + (compare(&tree->bounds[number + 1], entry) <= 0)].leaf;
     }
-    struct leaf *leaf = &tree->leaves[place.leaf];
-    memmove(leaf->entries + place.at + 1, leaf->entries + place.at, (leaf->count++ - place.at) * sizeof entry);
-    leaf->entries[place.at] = entry;
-    if (!place.at)
-        note_first(tree, place.leaf);
+    leaf->tags[leaf->count] = tag;
+    leaf->entries[leaf->count++] = *entry;
     return 1;
 }
 
-struct entry remove_entry(struct sorted_entries *tree, struct place place)
+/* Merge a leaf with the next one, if both fit into three quarters of a leaf. */
+static int merge(struct sorted_entries *tree, size_t number)
 {
-    struct leaf *leaf = &tree->leaves[place.leaf];
-    struct entry entry = leaf->entries[place.at];
-    memmove(leaf->entries + place.at, leaf->entries + place.at + 1, (--leaf->count - place.at) * sizeof entry);
-    if (place.leaf + 1 < tree->count && leaf->count + leaf[1].count <= LEAF_ENTRIES_MAX / 2) {
-        memcpy(leaf->entries + leaf->count, leaf[1].entries, leaf[1].count * sizeof entry);
-        leaf->count += leaf[1].count;
-        drop_leaf(tree, place.leaf + 1);
-    }
+    struct leaf *leaf = tree->branches[number].leaf, *next = number + 1 < tree->count ? tree->branches[number + 1].leaf : NULL;
+    if (!next || leaf->count + next->count > LEAF_ENTRIES_MAX * 3 / 4)
+        return 0;
+    move_entries(next, leaf, next->count);
+    drop_leaf(tree, number + 1);
+    return 1;
+}
+
+int remove_entry(struct sorted_entries *tree, const struct entry *entry, size_t guess)
+{
+    if (!tree->count)
+        return 0;
+    size_t number = find_leaf(tree, entry, guess);
+    struct leaf *leaf = tree->branches[number].leaf;
+    size_t at = find_equal(leaf, entry, tag_of(entry));
+    if (at == leaf->count)
+        return 0;
+    free_entry(&leaf->entries[at]);
+    leaf->entries[at] = leaf->entries[--leaf->count];
+    leaf->tags[at] = leaf->tags[leaf->count];
+    leaf->sorted = leaf->sorted < at ? leaf->sorted : (uint16_t)at;
     if (!leaf->count)
-        drop_leaf(tree, place.leaf);
-    else if (!place.at)
-        note_first(tree, place.leaf);
-    return entry;
+        drop_leaf(tree, number);
+    else if (leaf->count <= LEAF_ENTRIES_MAX / 4 && !merge(tree, number) && number)
+        merge(tree, number - 1);
+    return 1;
 }
 
 void clear_entries(struct sorted_entries *tree)
 {
-    for (size_t number = 0; number < tree->count; number++)
-        for (size_t at = 0; at < tree->leaves[number].count; at++)
-            free_entry(&tree->leaves[number].entries[at]);
+    for (size_t number = 0; number < tree->count; number++) {
+        struct leaf *leaf = tree->branches[number].leaf;
+        for (size_t at = 0; at < leaf->count; at++)
+            free_entry(&leaf->entries[at]);
+        free_entry(&tree->bounds[number]);
+    }
     free_blocks(tree);
     free(tree->blocks);
-    free(tree->leaves);
-    free(tree->firsts);
+    free(tree->branches);
+    free(tree->bounds);
     free(tree->groups);
     *tree = (struct sorted_entries){0};
 }

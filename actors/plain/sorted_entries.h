@@ -1,14 +1,15 @@
-/* Byte strings in sorted order: a B+ tree without inner keys of its own, in two levels.
+/* Byte strings in sorted order: a B+ tree of two levels.
  *
  * An entry is a value followed by an actor's key, both in an encoding whose bytes sort as they do. Its first 24 bytes are
- * in the entry, so most comparisons read nothing else. Where the leaves are divided depends on the history, and cannot be
- * seen from outside. This file does not use Python.
+ * in the entry, so most comparisons read nothing else. A leaf is sorted only when it is read: a change finds its entry by a
+ * one-byte hash, and so touches three cache lines instead of shifting half of the leaf. Where the leaves are divided
+ * depends on the history, and cannot be seen from outside. This file does not use Python.
  */
 #pragma once
 #include <stddef.h>
 #include <stdint.h>
 
-enum { ENTRY_INLINE_BYTES = 24, LEAF_ENTRIES_MAX = 64, GROUP_LEAVES = 16 };
+enum { ENTRY_INLINE_BYTES = 24, LEAF_ENTRIES_MAX = 60, GROUP_LEAVES = 16 };
 
 struct entry {
     uint64_t words[3]; /* its first bytes, as big-endian numbers; zeros follow a shorter one */
@@ -21,15 +22,20 @@ struct long_entry {
 };
 
 struct leaf {
-    uint64_t word; /* the first word of its first entry */
-    struct entry *entries;
-    size_t count;
+    uint8_t tags[LEAF_ENTRIES_MAX]; /* a hash of each entry */
+    uint16_t count, sorted;         /* the first `sorted` entries are in order */
+    struct entry entries[LEAF_ENTRIES_MAX];
+};
+
+struct branch {
+    uint64_t word; /* the first word of its bound */
+    struct leaf *leaf;
 };
 
 struct sorted_entries {
-    struct leaf *leaves;  /* none is empty */
-    struct entry *firsts; /* a copy of each leaf's first entry, for when its word does not decide */
-    uint64_t *groups;     /* the word of the first leaf in each group: few enough to stay in the CPU cache */
+    struct branch *branches; /* no leaf is empty */
+    struct entry *bounds;    /* each leaf's lower bound, for when its word does not decide; the first leaf has none */
+    uint64_t *groups;        /* the word of the first leaf in each group: few enough to stay in the CPU cache */
     size_t count, capacity;
     void **blocks; /* the memory of the leaves, which is freed when the tree becomes empty */
     size_t blocks_count;
@@ -45,26 +51,30 @@ int make_entry(struct entry *entry, const uint8_t *bytes, size_t length, size_t 
 void free_entry(struct entry *entry);
 /* `buffer` is used for a short one. */
 const uint8_t *entry_bytes(const struct entry *entry, uint8_t buffer[ENTRY_INLINE_BYTES], size_t *length, size_t *value_length);
-int compare_entries(const struct entry *one, const struct entry *other);
+int compare_entries(const struct entry *left, const struct entry *right);
 
-#define NO_GUESS ((struct place){SIZE_MAX, 0})
-/* Guess a place shortly before each of two entries, in two steps that each prefetch what the next one reads. Two at a
- * time, so that their cache misses overlap. The tree may change between the steps. */
-void guess_groups(const struct sorted_entries *tree, const struct entry entries[2], struct place guesses[2]);
-void refine_guesses(const struct sorted_entries *tree, const struct entry entries[2], struct place guesses[2]);
-/* The position of the first entry that is not less than this one. A wrong guess only costs time. */
-struct place find_place(const struct sorted_entries *tree, const struct entry *entry, struct place guess);
+/* Reading. It sorts the leaves that it enters. A place is valid until the next change. */
+
+/* The position of the first entry that is not less than this one. */
+struct place find_place(struct sorted_entries *tree, const struct entry *entry);
 /* NULL: it is after the last. */
-static inline struct entry *entry_at(const struct sorted_entries *tree, struct place place)
+static inline const struct entry *entry_at(const struct sorted_entries *tree, struct place place)
 {
-    return place.leaf < tree->count ? &tree->leaves[place.leaf].entries[place.at] : NULL;
+    return place.leaf < tree->count ? &tree->branches[place.leaf].leaf->entries[place.at] : NULL;
 }
-void step_forward(const struct sorted_entries *tree, struct place *place);
+void step_forward(struct sorted_entries *tree, struct place *place);
 /* 0: it was the first. */
-int step_back(const struct sorted_entries *tree, struct place *place);
+int step_back(struct sorted_entries *tree, struct place *place);
 
-/* The tree takes ownership of the entry. 0: no memory. */
-int insert_entry(struct sorted_entries *tree, struct place place, struct entry entry);
-/* The caller takes ownership. */
-struct entry remove_entry(struct sorted_entries *tree, struct place place);
+/* Changes. `guess` is the number of the entry's leaf; a wrong one only costs time. */
+
+#define NO_GUESS SIZE_MAX
+enum { GUESS_STEPS = 3 };
+/* Take steps 0 to GUESS_STEPS - 1 in turn to guess the leaves of two entries. Each step prefetches what the next one
+ * reads, and the last what the change does. The tree may change between the steps. */
+void guess_leaves(const struct sorted_entries *tree, int step, const struct entry entries[2], size_t guesses[2]);
+/* 1: the tree has taken ownership of the entry; 0: it has an equal one; -1: no memory. */
+int add_entry(struct sorted_entries *tree, const struct entry *entry, size_t guess);
+/* Remove and free the entry that equals this one. 0: there is none. */
+int remove_entry(struct sorted_entries *tree, const struct entry *entry, size_t guess);
 void clear_entries(struct sorted_entries *tree);

@@ -2,6 +2,7 @@
 
 import itertools
 import operator
+from contextlib import nullcontext
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from enum import Enum
@@ -129,6 +130,54 @@ def test_every_index_equals_a_scan(seed, monkeypatch):
             )
             assert len(seats) == len(set(seats)) > 10
             fold.machine = Machine.restore(app, None, fold.machine.seed, fold.machine.snapshot())
+
+
+class Score(Actor[str]):
+    points: int = index(0, ordered=True)
+
+    @command
+    def set(self, points: int | None, others: list[str], fails: bool) -> None:
+        for score in self, *map(Score.at, others):
+            if points is None:
+                score.context.delete()
+            else:
+                score.points = points
+        if fails:
+            self.points = "none"  # Only the commit finds this.
+
+
+@pytest.mark.parametrize("prefix", ["", "a key that does not fit into an entry "])
+def test_an_index_that_is_rarely_read_stays_exact_while_it_grows_and_shrinks(prefix):
+    """Its moves wait in a queue, and its leaves are split and merged without being sorted."""
+    rng, fold, expected = Random(1), Folded(App(actors=[Score]), strict=False), {}
+    keys = [f"{prefix}{number}" for number in range(1500)]
+
+    def apply(points, chosen, fails=False):
+        with pytest.raises(ActorFailed) if fails else nullcontext():
+            fold.at(Score, chosen[0]).set(points, chosen[1:], fails)
+        for key in () if fails else chosen:
+            expected[key] = points
+
+    def check():
+        ranked = sorted((points, key) for key, points in expected.items() if points is not None)
+        for order in "points", "-points":
+            scores = fold.machine.read(lambda order=order: Score.find(order_by=order))
+            assert [(score.points, score.key) for score in scores] == ranked
+            ranked.reverse()
+
+    for span in 3, 10**6, 100:
+        for _ in range(700):
+            apply(
+                rng.randrange(span),
+                rng.sample(keys, rng.choice([1, 2, 16, 17])),
+                rng.random() < 0.05,
+            )
+        check()
+        rng.shuffle(keys)
+        for first in range(0, len(keys), 100):
+            apply(rng.randrange(span), keys[-1:])
+            apply(None, keys[first : first + 100])
+            check()
 
 
 @pytest.mark.parametrize(
