@@ -13,6 +13,7 @@ compares the two. The machine decides on order, sessions and digests.
 import sys
 from abc import ABC, abstractmethod
 from collections import deque
+from contextlib import suppress
 from collections.abc import Callable, Container
 from pathlib import PurePath
 from typing import Any, TypeVar
@@ -279,7 +280,7 @@ class Executor(ABC):
         except Exception as error:  # noqa: BLE001 (a validator may raise anything)
             return self.refuse_body(error)
         if key not in target.instances and not (actor.is_keyless and not key):
-            return Status.NO_SUCH_ACTOR, 0, b"no command has reached this actor"
+            return self._no_such_actor(actor, key)
         quarantine = self._state.quarantined.get((actor.id, key))
         if quarantine is not None:
             return self._text(Status.QUARANTINED, quarantine)
@@ -288,6 +289,13 @@ class Executor(ABC):
             return self._answer_query(target, key, message)
         finally:
             self.context._asking = nobody
+
+    def _no_such_actor(self, actor: ActorType, key: bytes) -> Answer:
+        if issubclass(actor.cls, _native.ActorBase):  # The other style keeps its released message.
+            with suppress(ValueError):
+                name = f"{actor.name} {decode_key(actor.key, key)!r}"
+                return self._text(Status.NO_SUCH_ACTOR, f"there is no {name}")
+        return Status.NO_SUCH_ACTOR, 0, b"no command has reached this actor"
 
     def end_query(self, error: BaseException, id: int) -> Answer:
         """The answer to a query that raised. Only one replica answers, so it may include the

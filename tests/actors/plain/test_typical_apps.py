@@ -26,7 +26,7 @@ def test_a_transfer_to_a_closed_account_is_rejected_and_interest_is_paid_daily()
     fold.advance(seconds=DAY_S)
     assert fold.query(interest_bank.richest()) == [("ann", 1_000_100)]
     assert ann.withdraw(100) == 1_000_000, "a day later, the test's session still works"
-    with pytest.raises(NoSuchActor):
+    with pytest.raises(NoSuchActor, match="there is no Account 'bob'"):
         bob.balance()
     assert len(inspect.getsource(interest_bank).splitlines()) <= 50
     fold.check_replay()
