@@ -13,8 +13,8 @@ compares the two. The machine decides on order, sessions and digests.
 import sys
 from abc import ABC, abstractmethod
 from collections import deque
-from contextlib import suppress
 from collections.abc import Callable, Container
+from contextlib import suppress
 from pathlib import PurePath
 from typing import Any, TypeVar
 
