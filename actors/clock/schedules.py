@@ -65,8 +65,8 @@ def take_run(timers: Timers, timer: Timer, now_ns: int) -> None:
 def _next_run_ns(schedule: Schedule, last_ns: int, after_ns: int) -> int | None:
     """The first run after `after_ns`; None if there is none before log time ends."""
     if schedule.every_ns:
-        found = after_ns + schedule.every_ns - (after_ns - last_ns) % schedule.every_ns
-        return found if found < NEVER_NS else None
+        next_ns = after_ns + schedule.every_ns - (after_ns - last_ns) % schedule.every_ns
+        return next_ns if next_ns < NEVER_NS else None
     from cronsim import CronSim, CronSimError  # Few applications need it.
 
     try:
@@ -75,8 +75,8 @@ def _next_run_ns(schedule: Schedule, last_ns: int, after_ns: int) -> int | None:
         raise ContextMisuse(f"{schedule.cron!r} is not a valid cron expression: {error}") from None
     for moment in moments:
         # In the hour that is repeated when clocks go back, the first match may be in the past.
-        if (found := instant_ns(moment, "cron")) > after_ns:
-            return found if found < NEVER_NS else None
+        if (next_ns := instant_ns(moment, "cron")) > after_ns:
+            return next_ns if next_ns < NEVER_NS else None
     return None
 
 

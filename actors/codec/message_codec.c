@@ -25,12 +25,12 @@ static const uint8_t *next(struct reader *reader, size_t bytes)
 /* A big-endian number. */
 static int next_number(struct reader *reader, size_t bytes, uint64_t *number)
 {
-    const uint8_t *found = next(reader, bytes);
-    if (!found)
+    const uint8_t *digits = next(reader, bytes);
+    if (!digits)
         return 0;
     *number = 0;
     for (size_t at = 0; at < bytes; at++)
-        *number = *number << 8 | found[at];
+        *number = *number << 8 | digits[at];
     return 1;
 }
 
@@ -96,8 +96,8 @@ static PyObject *read_str(struct reader *reader, uint8_t head)
 static PyObject *read_bytes(struct reader *reader, uint8_t head)
 {
     uint64_t length;
-    const uint8_t *found = next_bytes(reader, head, &length);
-    return found ? bytes_from(found, (size_t)length) : NULL;
+    const uint8_t *bytes = next_bytes(reader, head, &length);
+    return bytes ? bytes_from(bytes, (size_t)length) : NULL;
 }
 
 static inline PyObject *read_value(struct reader *reader, unsigned int holds)
@@ -112,14 +112,14 @@ static inline PyObject *read_value(struct reader *reader, unsigned int holds)
         return holds & HOLDS_BOOL ? PyBool_FromLong(head & 1) : NULL;
     if (head == 0xcb)
         return holds & HOLDS_FLOAT ? read_float(reader) : NULL;
-    PyObject *found = NULL;
+    PyObject *value = NULL;
     if (holds & HOLDS_STR)
-        found = read_str(reader, head);
-    if (!found && holds & HOLDS_INT)
-        found = read_int(reader, head);
-    if (!found && holds & HOLDS_BYTES)
-        found = read_bytes(reader, head);
-    return found;
+        value = read_str(reader, head);
+    if (!value && holds & HOLDS_INT)
+        value = read_int(reader, head);
+    if (!value && holds & HOLDS_BYTES)
+        value = read_bytes(reader, head);
+    return value;
 }
 
 /* A value nested in this many lists. */
@@ -161,14 +161,14 @@ static int read_fields(const struct message_codec *codec, struct reader *reader,
     const uint8_t *head = next(reader, 1);
     if (!head || *head < 0x80 || *head > (0x80 | codec->count))
         return 0;
-    size_t given = *head & 0x0f;
-    for (size_t at = 0; at < given; at++) {
+    size_t present = *head & 0x0f;
+    for (size_t at = 0; at < present; at++) {
         const struct codec_field *field = read_name(codec, reader, at);
         if (!field || *place_of(message, field) ||
             !(*place_of(message, field) = read_nested(reader, field->holds, field->lists)))
             return 0;
     }
-    for (size_t at = 0; given < codec->count && at < codec->count; at++) {
+    for (size_t at = 0; present < codec->count && at < codec->count; at++) {
         PyObject **place = place_of(message, &codec->fields[at]);
         if (!*place && !(*place = Py_XNewRef(codec->fields[at].default_value)))
             return 0;
@@ -197,19 +197,19 @@ size_t codec_hashes(const struct message_codec *codec, const uint8_t *body, size
     for (size_t at = 0; at < codec->count && next(&reader, codec->fields[at].name_bytes + 1); at++) {
         uint8_t head = reader.at[-1];
         uint64_t number, size = sizeof number;
-        unsigned int found;
+        unsigned int field_kind;
         const void *bytes = &number;
         if (head == 0xc0 || head == 0xc2 || head == 0xc3 || (head == 0xcb && next(&reader, 8)))
             continue;
         if (next_int(&reader, head, &number))
-            found = KEY_INT;
+            field_kind = KEY_INT;
         else if ((bytes = next_str(&reader, head, &size)))
-            found = KEY_STR;
+            field_kind = KEY_STR;
         else if ((bytes = next_bytes(&reader, head, &size)))
-            found = KEY_BYTES;
+            field_kind = KEY_BYTES;
         else
             break;
-        if (found == kind) {
+        if (field_kind == kind) {
             struct key key;
             make_key(&key, key_kind, bytes, (uint32_t)size);
             hashes[count++] = key.hash;

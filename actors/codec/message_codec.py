@@ -94,10 +94,10 @@ def state_fields(cls: type) -> tuple[tuple[str, int], ...]:
     hints = get_type_hints(cls, include_extras=True)
     names = [field.name for field in attrs.fields(cls) if _has_own_slot(cls, field.name)]
     holds = [(name, _set_of_kinds(hints[name])) for name in names]
-    found = [
+    fields = [
         (name, kinds) for name, kinds in holds if kinds and len(name.encode()) <= NAME_BYTES_MAX
     ]
-    return tuple(found[:FIELDS_MAX])
+    return tuple(fields[:FIELDS_MAX])
 
 
 FieldPath = tuple[tuple[type, type, str], ...]
@@ -108,27 +108,27 @@ def table_paths(cls: type, before: FieldPath = ()) -> list[FieldPath]:
     """The fields that lead from an actor class to each Table in it, shortest paths first."""
     if len(before) == TABLE_DEPTH_MAX:
         return []
-    found: list[FieldPath] = []
+    paths: list[FieldPath] = []
     for name, record in _tables_and_records(cls):
         slot = getattr(cls, name, None)  # Not cached: tracking a field may replace its slot.
         if isinstance(slot, MemberDescriptorType):
             path = (*before, (cls, slot.__objclass__, slot.__name__))
-            found += [path] if record is None else table_paths(record, path)
-    return sorted(found, key=len)
+            paths += [path] if record is None else table_paths(record, path)
+    return sorted(paths, key=len)
 
 
 @lru_cache(CLASSES_MAX)
 def _tables_and_records(cls: type) -> tuple[tuple[str, type | None], ...]:
     """The fields that hold a Table or an attrs instance: each name, with None or with that class."""
     hints = get_type_hints(cls)
-    found: list[tuple[str, type | None]] = []
+    fields: list[tuple[str, type | None]] = []
     for field in attrs.fields(cls):
         hint = hints.get(field.name)
         if dict_hint(hint):
-            found.append((field.name, None))
+            fields.append((field.name, None))
         elif isinstance(hint, type) and attrs.has(hint):
-            found.append((field.name, hint))
-    return tuple(found)
+            fields.append((field.name, hint))
+    return tuple(fields)
 
 
 def is_bare(cls: type) -> bool:
@@ -149,15 +149,15 @@ def is_bare(cls: type) -> bool:
 def kinds_of(hint: Any) -> int:
     """The kinds of values that a field of this type may hold, as a bit set. 0 if it may hold others
     too, or if only msgspec can tell which kind an encoded number is."""
-    found = _set_of_kinds(hint)
-    return 0 if found & KINDS[int] and found & KINDS[float] else found
+    kinds = _set_of_kinds(hint)
+    return 0 if kinds & KINDS[int] and kinds & KINDS[float] else kinds
 
 
 def _set_of_kinds(hint: Any) -> int:
     parts = get_args(hint) if get_origin(hint) in (Union, UnionType) else (hint,)
-    found = 0
+    kinds = 0
     for part in parts:
         if part is not None and part not in KINDS:
             return 0
-        found |= KINDS[NoneType if part is None else part]
-    return found
+        kinds |= KINDS[NoneType if part is None else part]
+    return kinds

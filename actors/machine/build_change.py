@@ -49,18 +49,19 @@ def convert(
         before, after = old.actor_types[id], new.actor_types[id]
         fields = shared_fields(before, after)
         if fields is not None:
-            found = as_written(before, instances, state)
+            written = as_written(before, instances, state)
             with suppress(
                 AttributeError
             ):  # A handler deleted a field, and the writer leaves it out.
-                moved[id] = _native.convert_instances(found, before.cls, after.cls, fields)
+                moved[id] = _native.convert_instances(written, before.cls, after.cls, fields)
     rest = attrs.evolve(
         state,
         sessions=writer.empty(limits).sessions,
         events=writer.empty(limits).events,
         receipts=writer.empty(limits).receipts,
         actors={
-            id: Table[bytes, Any]() if id in moved else found for id, found in state.actors.items()
+            id: Table[bytes, Any]() if id in moved else written
+            for id, written in state.actors.items()
         },
         build=build or state.build,
         ids=ids,

@@ -201,7 +201,7 @@ static int add_target(struct command_loop *self, PyObject *id, PyObject *tuple)
         return 0;
     }
     if (!has_handler_row((struct handler_times *)self->handlers, target.row)) {
-        PyErr_SetString(PyExc_ValueError, "a target names a row that the figures do not have");
+        PyErr_SetString(PyExc_ValueError, "a target names a row of metrics that does not exist");
         return 0;
     }
     target.codec = codec == Py_None ? NULL : (struct message_codec *)codec;

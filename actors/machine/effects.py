@@ -40,7 +40,7 @@ ROWS_MAX = 64
 LEASE_ENDED = "no worker reported a result before the lease ended"
 
 
-def _in_turns(groups: Iterable[Iterable[T]]) -> Iterator[T]:
+def _round_robin(groups: Iterable[Iterable[T]]) -> Iterator[T]:
     return (item for item in chain.from_iterable(zip_longest(*groups)) if item is not None)
 
 
@@ -60,10 +60,10 @@ class Effects:
         def hosts_of(id: int) -> Iterator[tuple[int, str]]:
             return ((id, host) for host in ready.get(id, ()) if host not in full)
 
-        chosen = list(islice(_in_turns(map(hosts_of, request.message_ids)), GROUPS_MAX))
+        chosen = list(islice(_round_robin(map(hosts_of, request.message_ids)), GROUPS_MAX))
         most = min(request.most, KEYS_MAX)
         if request.full_hosts is None:
-            keys = _in_turns(ready[id][host] for id, host in chosen)
+            keys = _round_robin(ready[id][host] for id, host in chosen)
             return requests.Keys(list(islice(keys, most)))
         most = min(most, KEYS_MAX // max(1, len(chosen)))
         groups = (
@@ -73,10 +73,10 @@ class Effects:
 
     def lease(self, request: requests.LeaseEffect) -> requests.Lease:
         """Begin an attempt."""
-        found, now_ns = self._find(request.key), self.state.time_ns
-        if found is None:
+        pending, now_ns = self._find(request.key), self.state.time_ns
+        if pending is None:
             return requests.Lease(None)
-        timer, effect = found
+        timer, effect = pending
         if effect.phase is not Phase.READY:
             return requests.Lease(None)
         if effect.give_up_ns <= now_ns:  # Its timer is late, or waits for a quarantined actor.
@@ -91,10 +91,10 @@ class Effects:
 
     def finish(self, request: requests.FinishEffect) -> Done:
         """Give the actor the result."""
-        found = self._find(request.key)
-        if found is None:
+        pending = self._find(request.key)
+        if pending is None:
             return Done(False)
-        timer, effect = found
+        timer, effect = pending
         outcome = request.outcome
         effect = evolve(effect, phase=Phase.FINISHED, outcome=outcome)
         try:
@@ -113,10 +113,10 @@ class Effects:
 
     def fail(self, request: requests.FailEffect) -> Done:
         """Start the backoff, unless another attempt has started meanwhile."""
-        found = self._find(request.key)
-        if found is None:
+        pending = self._find(request.key)
+        if pending is None:
             return Done(False)
-        timer, effect = found
+        timer, effect = pending
         is_current = effect.phase is Phase.RUNNING and effect.attempts == request.attempt
         error, now_ns = shortened(request.error), self.state.time_ns
         if request.permanent:
@@ -133,21 +133,21 @@ class Effects:
 
     def retry(self, request: requests.RetryEffect) -> Done:
         """Release the effect to the next worker."""
-        found = self._find(request.key)
-        if found is not None:
-            timer, effect = found
+        pending = self._find(request.key)
+        if pending is not None:
+            timer, effect = pending
             self._keep(timer, evolve(effect, phase=Phase.READY), effect.give_up_ns)
-        return Done(found is not None)
+        return Done(pending is not None)
 
     def give_up(self, request: requests.GiveUpEffect) -> Done:
         """Abandon the effect now, or when its running attempt fails."""
-        found, now_ns = self._find(request.key), self.state.time_ns
-        if found is not None:
-            timer, effect = found
+        pending, now_ns = self._find(request.key), self.state.time_ns
+        if pending is not None:
+            timer, effect = pending
             deadline_ns = timer.deadline_ns if effect.phase is Phase.RUNNING else now_ns
             give_up_ns = CANCELLED_NS if effect.give_up_ns == CANCELLED_NS else now_ns
             self._keep(timer, evolve(effect, give_up_ns=give_up_ns), deadline_ns)
-        return Done(found is not None)
+        return Done(pending is not None)
 
     def rows(self, request: requests.ListEffects) -> requests.EffectRows:
         """A page for operators."""

@@ -74,17 +74,17 @@ int refuse(struct command_loop *self, const struct execution *execution, enum st
 }
 
 /* Answer with (status, id, text), as Python gives it. Steals the reference; NULL: an exception is set. */
-static int answer_with(struct command_loop *self, const struct execution *execution, PyObject *new_found)
+static int answer_with(struct command_loop *self, const struct execution *execution, PyObject *new_parts)
 {
-    if (!new_found)
+    if (!new_parts)
         return 0;
     int done = 0;
     unsigned short status, id;
     const char *text;
     Py_ssize_t length;
-    if (PyArg_ParseTuple(new_found, "HHy#", &status, &id, &text, &length))
+    if (PyArg_ParseTuple(new_parts, "HHy#", &status, &id, &text, &length))
         done = answer(self, execution, status, id, (const uint8_t *)text, (size_t)length);
-    Py_DECREF(new_found);
+    Py_DECREF(new_parts);
     return done;
 }
 
@@ -180,9 +180,9 @@ static int is_quarantined(const struct command_loop *self, const struct target *
     if (!PyDict_Size(self->quarantined))
         return 0;
     PyObject *new_name = Py_BuildValue("HO", target->actor_type, self->context_key);
-    int found = new_name ? PyDict_Contains(self->quarantined, new_name) : -1;
+    int contains = new_name ? PyDict_Contains(self->quarantined, new_name) : -1;
     Py_XDECREF(new_name);
-    return found;
+    return contains;
 }
 
 static inline struct event event_head(const struct command_loop *self, const struct execution *execution, uint32_t number,
@@ -306,9 +306,9 @@ static int answer_encoded(struct command_loop *self, const struct execution *exe
 {
     if (encoded->length <= self->reply_bytes_max)
         return answer(self, execution, STATUS_OK, encoded->id, encoded->text, encoded->length);
-    char sentence[64];
-    int written = snprintf(sentence, sizeof sentence, "the reply has %zu bytes", encoded->length);
-    return answer(self, execution, STATUS_REPLY_TOO_LARGE, 0, (const uint8_t *)sentence, (size_t)written);
+    char text[64];
+    int written = snprintf(text, sizeof text, "the reply has %zu bytes", encoded->length);
+    return answer(self, execution, STATUS_REPLY_TOO_LARGE, 0, (const uint8_t *)text, (size_t)written);
 }
 
 /* The message in the body; NULL: an exception is set. */

@@ -80,7 +80,7 @@ class Executor(ABC):
         position: memoryview,
         slots: _native.Slots,
         watch: Watch | None,
-        figures: memoryview | None,
+        metrics: memoryview | None,
         system: AnswerSystem | None,
         skips: Container[tuple[int, int]],
         checks_calls: bool,
@@ -111,15 +111,15 @@ class Executor(ABC):
         self.encode = self.context._encode_body
         if self._call_mode:
             handler_calls.install(app)
-        self.handlers = _native.HandlerTimes(figures, self._call_mode)
-        self._query_handlers = _native.HandlerTimes(figures, query_mode)
+        self.handlers = _native.HandlerTimes(metrics, self._call_mode)
+        self._query_handlers = _native.HandlerTimes(metrics, query_mode)
         self.refused_lines = deque[tuple[tuple[int, int], str]](maxlen=REFUSED_LINES_MAX)
         """Position and line of the last refused calls."""
         self.last_error: BaseException | None = None
         """In strict mode: the exception of the last handler that failed."""
         # Strict mode checks the whole actor, and a transaction checks every write.
         checks_nested = checks_calls and not strict and not rules.transactions
-        targets = Targets(app, state, rules, figures, checks_nested)
+        targets = Targets(app, state, rules, metrics, checks_nested)
         self._sends = targets.of(app.commands)
         # What clients may send.
         self.commands = targets.of(
@@ -128,7 +128,9 @@ class Executor(ABC):
         )
         self._all_queries = targets.of(app.queries)
         self._queries = {
-            id: one for id, one in self._all_queries.items() if not one.route.method.internal
+            id: target
+            for id, target in self._all_queries.items()
+            if not target.route.method.internal
         }
         self._query_codecs = {
             (id, target.route.versions.current): codec_for(target.route.message)

@@ -29,10 +29,10 @@ static void add(uint64_t *word, uint64_t amount) { __atomic_store_n(word, *word 
 /* xorshift: any generator without a short period will do. */
 static uint32_t distance(struct handler_times *self)
 {
-    self->chance ^= self->chance << 13;
-    self->chance ^= self->chance >> 17;
-    self->chance ^= self->chance << 5;
-    return 1 + self->chance % DISTANCES;
+    self->random ^= self->random << 13;
+    self->random ^= self->random >> 17;
+    self->random ^= self->random << 5;
+    return 1 + self->random % DISTANCES;
 }
 
 static inline PyObject *call_untimed(struct handler_times *self, PyObject *call, PyObject *const *arguments,
@@ -91,7 +91,7 @@ static PyObject *handlers_new(PyTypeObject *type, PyObject *arguments, PyObject 
         return NULL;
     self->mode = mode;
     self->until = 1;
-    self->chance = 2463534242;
+    self->random = 2463534242;
     if (words == Py_None)
         return (PyObject *)self;
     if (PyObject_GetBuffer(words, &self->words, PyBUF_WRITABLE | PyBUF_C_CONTIGUOUS) < 0) {

@@ -57,7 +57,7 @@ def check_name(name: str) -> None:
         raise Rejected(f"a name has 1 to {STREAM_NAME_BYTES_MAX} bytes")
 
 
-def _set_aside(source: Source, position: str, reason: str) -> None:
+def _dead_letter(source: Source, position: str, reason: str) -> None:
     source.set_aside += 1
     source.dead_letters.append(DeadLetter(position, shortened(reason)))
     del source.dead_letters[:-DEAD_LETTERS_MAX]
@@ -123,9 +123,9 @@ class Imports:
         source.position, source.checksum = request.position, request.checksum
         source.taken += 1
         cause = request.source, request.position, request.checksum, streams.forgotten
-        failure = self._carry_out(request, source, cause)
+        failure = self._execute(request, source, cause)
         if failure is not None:
-            _set_aside(source, request.position, failure)
+            _dead_letter(source, request.position, failure)
         return Done(True)
 
     def note_stored(self, request: StoredDeadLetters) -> Done:
@@ -143,9 +143,9 @@ class Imports:
             return Done(False)
         tracking.retried = request.number
         cause = request.source, request.series, request.number
-        failure = self._carry_out(request, source, cause)
+        failure = self._execute(request, source, cause)
         if failure is not None:
-            _set_aside(source, f"{RETRY_MARK}{request.number}", failure)
+            _dead_letter(source, f"{RETRY_MARK}{request.number}", failure)
         return Done(True)
 
     def discard(self, request: DiscardDeadLetters) -> Done:
@@ -161,7 +161,7 @@ class Imports:
             raise Rejected("the source of these dead letters was forgotten")
         return self.state.streams.sources[name], tracking
 
-    def _carry_out(
+    def _execute(
         self, request: ImportMessage | RetryDeadLetter, source: Source, cause: object
     ) -> str | None:
         """Returns the reason to dead-letter the message, or None."""
@@ -192,7 +192,7 @@ class Imports:
         cause = request.sender, post.stamp
         post = evolve(post, to=request.sender)
         if post.failure is not None:
-            return self._give_back(post, cause)
+            return self._return_post(post, cause)
         failure = self._run(post.command, cause)
         if failure is not None:
             source.returned += 1
@@ -221,7 +221,7 @@ class Imports:
         reason = text.decode()
         return reason if status == Status.REJECTED else f"{Status(status).name}: {reason}"
 
-    def _give_back(self, post: Post, cause: object) -> str | None:
+    def _return_post(self, post: Post, cause: object) -> str | None:
         """Return a failed post to its sender. Returns the reason if that is impossible."""
         state, command = self.state, by_id(post.command, self.state.ids)
         sender = post.sender_type, post.sender_key

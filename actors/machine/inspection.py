@@ -43,12 +43,12 @@ def describe(actor: ActorType, key: bytes, state: State) -> dict[str, Any]:
 
 def inspect(app: App, state: State, name: str, key: bytes, bytes_max: int) -> Answer:
     """The result of `describe`, as JSON. An actor type is named by its class or by its id."""
-    found = [a for a in app.actor_types.values() if name in (a.name, str(a.id))]
-    if len(found) != 1:
+    matches = [a for a in app.actor_types.values() if name in (a.name, str(a.id))]
+    if len(matches) != 1:
         names = ", ".join(f"{a.name} ({a.id})" for a in app.actor_types.values())
-        which = f"more than one actor type {name!r}" if found else f"no actor type {name!r}"
+        which = f"more than one actor type {name!r}" if matches else f"no actor type {name!r}"
         return _no_such_actor(f"there is {which}; the App has {names}")
-    actor = found[0]
+    actor = matches[0]
     try:
         shown = decode_key(actor.key, key)
     except ValueError as error:
@@ -95,8 +95,8 @@ def plain(value: Any, depth: int = 0) -> Any:
         return f"<{cls.__qualname__}>"
 
 
-def _plain_dict(found: dict[Any, Any], depth: int) -> dict[str, Any] | list[Any]:
-    pairs = [(plain(key, depth), plain(value, depth)) for key, value in found.items()]
+def _plain_dict(mapping: dict[Any, Any], depth: int) -> dict[str, Any] | list[Any]:
+    pairs = [(plain(key, depth), plain(value, depth)) for key, value in mapping.items()]
     names = {str(key): value for key, value in pairs if isinstance(key, str | int | float)}
     return names if len(names) == len(pairs) else [list(pair) for pair in pairs]
 

@@ -118,7 +118,7 @@ class Machine:
         self._position = memoryview(bytearray(24)).cast("Q") if position is None else position
         self._strict = strict
         self._watch = watch
-        self._figures = figures
+        self._metrics = figures
         self._load = load
         self._checks_calls: bool | None = None
         self._prepare()
@@ -146,7 +146,7 @@ class Machine:
             position=self._position,
             slots=self._slots,
             watch=self._watch,
-            figures=self._figures,
+            metrics=self._metrics,
             system=system.answer if rules.system_requests else None,
             skips=self._skips,
             checks_calls=checks_calls if self._checks_calls is None else self._checks_calls,
@@ -210,8 +210,8 @@ class Machine:
                 self.unsettled = quarantines.unsettled(self.app, self.state)
         elif kind == EntryKind.QUARANTINE:
             self._executor.change_log.forget()
-            found = quarantines.carry_out(self.app, state, bytes(body))
-            self.unsettled = [] if found is None else [found]
+            record = quarantines.apply(self.app, state, bytes(body))
+            self.unsettled = [] if record is None else [record]
             self._adopt_replaced(quarantines.QuarantineRecord.read(bytes(body)))
         state = self.state  # Another build has another one.
         if state.streams.holds:
@@ -261,28 +261,30 @@ class Machine:
         withdrawn = ""
         if kind == EntryKind.UPGRADE and not body and before is not None:
             body, withdrawn = former.previous_build, before.name
-        found = BuildRecord.read(body)
-        if found is None or body == former.build:
+        record = BuildRecord.read(body)
+        if record is None or body == former.build:
             return
-        if kind == EntryKind.TERM_START and found.is_called(former.withdrawn_build):
+        if kind == EntryKind.TERM_START and record.is_called(former.withdrawn_build):
             return
         self.refused_name = self.refused_build = ""
         if self._load is not None:
-            app = self._load(found)
+            app = self._load(record)
             if app.written is not self.app.written:
                 try:
                     self.state = build_change.convert(
                         self.app, app, self.state, self.limits, self.seed, body
                     )
                 except ActorsError as refused:
-                    self.refused_name = found.name
+                    self.refused_name = record.name
                     self.refused_build = str(refused)[:REFUSAL_MAX]
                     # Handlers import from the modules of the build that was loaded last.
                     self._load(before or BuildRecord("", FIRST))
                     return
                 self.app = app
         state = self.state
-        is_same = before is not None and (before.name == found.name or found.is_called(before.name))
+        is_same = before is not None and (
+            before.name == record.name or record.is_called(before.name)
+        )
         if not is_same:
             state.previous_build = b"" if withdrawn else former.build
             state.withdrawn_build = withdrawn
@@ -290,9 +292,9 @@ class Machine:
         # A new release alone may change the name: of an app that includes the cache, or in a log
         # that has named no build so far.
         has_run = is_same or state.actors_count > 0
-        old, new = self.active_rules, Rules(found.rules)
+        old, new = self.active_rules, Rules(record.rules)
         if has_run and new.calls_checked and not old.calls_checked:
-            state.unchecked_build = found.name
+            state.unchecked_build = record.name
         if new.differences_settled:
             if not old.differences_settled:
                 quarantines.keep_all(state)

@@ -58,18 +58,20 @@ def checked(method: Method, cls: type, shapes: dict[str, Shape] | None) -> Metho
 def _shape(info: inspect.Type, parts: dict[type, dict[str, Shape]]) -> Shape:
     """`parts`: the classes seen so far, which may be recursive."""
     if hint := table_hint(info):
-        return {Table: tuple(_shape(inspect.type_info(one), parts) for one in get_args(hint))}
+        return {
+            Table: tuple(_shape(inspect.type_info(argument), parts) for argument in get_args(hint))
+        }
     match info:
         case inspect.UnionType():
-            shapes = [_shape(one, parts) for one in info.types]
-            merged = {cls: inside for one in shapes if one for cls, inside in one.items()}
+            shapes = [_shape(member, parts) for member in info.types]
+            merged = {cls: inside for shape in shapes if shape for cls, inside in shape.items()}
             return merged if all(shapes) else None
         case inspect.ListType():
             return {list: (_shape(info.item_type, parts),)}
         case inspect.VarTupleType():
             return {tuple: (_shape(info.item_type, parts),)}
         case inspect.TupleType():
-            return {tuple: [_shape(one, parts) for one in info.item_types]}
+            return {tuple: [_shape(item, parts) for item in info.item_types]}
         case inspect.DictType():
             return {dict: (_shape(info.key_type, parts), _shape(info.value_type, parts))}
         case inspect.DataclassType() if not get_args(info.cls):

@@ -36,7 +36,7 @@ class ParkedTimers:
         recent = self.executor._failures.recent.values()  # pyright: ignore[reportPrivateUsage]
         explained = {failure.replicated: str(failure) for failure in recent if failure.is_parked}
         page = islice(islice(parked.values(), request.skip, None), ROWS_MAX)
-        rows = [self._row(one, explained.get(one.failure, one.failure)) for one in page]
+        rows = [self._row(parked, explained.get(parked.failure, parked.failure)) for parked in page]
         return requests.ParkedRows(rows, len(parked))
 
     def retry(self, request: requests.RetryParked) -> requests.Affected:

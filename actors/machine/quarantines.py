@@ -82,7 +82,7 @@ class QuarantineRecord:
 _decode = msgspec.msgpack.Decoder(QuarantineRecord).decode
 
 
-def carry_out(app: App, state: State, body: bytes) -> QuarantineRecord | None:
+def apply(app: App, state: State, body: bytes) -> QuarantineRecord | None:
     """Apply a QUARANTINE entry. Returns the record with the actor's state, if the leader has
     to put that into the log."""
     record = QuarantineRecord.read(body)
@@ -92,7 +92,7 @@ def carry_out(app: App, state: State, body: bytes) -> QuarantineRecord | None:
     if actor is None or record.quarantine is None:
         return None
     if record.writes_anew:
-        _write_anew(actor, state, record.key, record.quarantine)
+        _rewrite(actor, state, record.key, record.quarantine)
         return None
     instances, name = state.actors.setdefault(actor.id, Table()), (actor.id, record.key)
     quarantine = record.quarantine
@@ -104,7 +104,7 @@ def carry_out(app: App, state: State, body: bytes) -> QuarantineRecord | None:
     if record.state:
         try:
             [instance] = actor.decode_states(record.version, record.state)
-            _give_timers(state, record)
+            _replace_timers(state, record)
         except MemoryError:
             raise
         except Exception:  # noqa: BLE001 (another build has come into force, and cannot read it)
@@ -115,7 +115,7 @@ def carry_out(app: App, state: State, body: bytes) -> QuarantineRecord | None:
     return with_state(actor, state, record.key) if record.is_first else None
 
 
-def _write_anew(actor: ActorType, state: State, key: bytes, why: Quarantine) -> None:
+def _rewrite(actor: ActorType, state: State, key: bytes, why: Quarantine) -> None:
     """Give an actor the state that it would have after a snapshot."""
     instances = state.actors[actor.id]
     if key not in instances or (actor.id, key) in state.quarantined:
@@ -145,24 +145,24 @@ def with_state(actor: ActorType, state: State, key: bytes) -> QuarantineRecord |
         return None
     if not survives_serialization(stored, instance):
         return None
-    found = encode_body([instance])
-    if len(found) > STATE_BYTES_MAX:
+    encoded = encode_body([instance])
+    if len(encoded) > STATE_BYTES_MAX:
         return None
     quarantine = evolve(quarantine, code=str(Code.DIFFERENT))
     timers = tuple(_timers_of(state, actor.id, key))
     schedules = tuple(filter(None, (state.timers.schedules.get(timer.id) for timer in timers)))
-    record = QuarantineRecord(actor.id, key, quarantine, actor.version, found, timers, schedules)
+    record = QuarantineRecord(actor.id, key, quarantine, actor.version, encoded, timers, schedules)
     return record if len(record.encode()) <= STATE_BYTES_MAX else None
 
 
 def unsettled(app: App, state: State) -> list[QuarantineRecord]:
     """The records that an earlier leader has not put into the log."""
-    found = [
+    records = [
         with_state(app.actor_types[id], state, key)
         for (id, key), quarantine in state.quarantined.items()
         if quarantine.code == Code.DIFFERENT_STATES
     ]
-    return [record for record in found if record is not None]
+    return [record for record in records if record is not None]
 
 
 def _timers_of(state: State, actor_type: int, key: bytes) -> list[Timer]:
@@ -170,7 +170,7 @@ def _timers_of(state: State, actor_type: int, key: bytes) -> list[Timer]:
     return [timer for timer in timers if (timer.actor_type, timer.key) == (actor_type, key)]
 
 
-def _give_timers(state: State, record: QuarantineRecord) -> None:
+def _replace_timers(state: State, record: QuarantineRecord) -> None:
     """Replace the actor's timers with those in the record."""
     for timer in _timers_of(state, record.actor_type, record.key):
         state.timers.take(timer.id)
@@ -190,7 +190,7 @@ def marked(quarantine: Quarantine, actor: ActorType, instance: Any) -> Quarantin
 
 def end_all(state: State) -> int:
     """Release quarantined actors after a new build takes effect. Returns how many."""
-    ended = [name for name, found in state.quarantined.items() if found.code not in STAYS]
+    ended = [name for name, quarantine in state.quarantined.items() if quarantine.code not in STAYS]
     for name in ended:
         del state.quarantined[name]
     if ended:
@@ -201,5 +201,5 @@ def end_all(state: State) -> int:
 def keep_all(state: State) -> None:
     """Called when this file's rules take effect: it is unknown whether older quarantines may
     end."""
-    for name, found in state.quarantined.items():
-        state.quarantined[name] = evolve(found, code=str(Code.BEFORE_RULES))
+    for name, quarantine in state.quarantined.items():
+        state.quarantined[name] = evolve(quarantine, code=str(Code.BEFORE_RULES))

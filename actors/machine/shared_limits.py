@@ -91,5 +91,7 @@ def sets_timers(cls: type) -> bool:
         return True
     functions = (value for base in cls.__mro__ for value in vars(base).values())
     return any(
-        "set_timer" in one.__code__.co_names for one in functions if isinstance(one, FunctionType)
+        "set_timer" in function.__code__.co_names
+        for function in functions
+        if isinstance(function, FunctionType)
     )

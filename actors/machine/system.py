@@ -48,15 +48,15 @@ def answer(
     app: App, state: State, executor: Executor, number: int, body: bytes, *, is_query: bool = False
 ) -> Answer:
     """Execute the request with this number."""
-    found = (QUERIES if is_query else COMMANDS).get(requests.REQUESTS.get(number, object))
+    handler = (QUERIES if is_query else COMMANDS).get(requests.REQUESTS.get(number, object))
     version = executor.context._rules.version  # pyright: ignore[reportPrivateUsage]
-    if found is None or version < requests.FIRST_VERSIONS.get(number, 0):
+    if handler is None or version < requests.FIRST_VERSIONS.get(number, 0):
         return Status.UNKNOWN_MESSAGE, 0, b"there is no system request %d" % number
     try:
         request = _decoder(number, version)(body)
     except (msgspec.MsgspecError, ValueError, RecursionError):
         return Status.BAD_REQUEST, 0, b"system request %d does not decode" % number
-    owner, method = found
+    owner, method = handler
     try:
         reply = method(state if owner is None else owner(app, state, executor), request)
     except Rejected as rejected:
@@ -73,7 +73,7 @@ def _decoder(number: int, version: int) -> Callable[[bytes], Any]:
     known = [field for field in fields(cls) if field.metadata.get("since", 0) <= version]
     if len(known) == len(fields(cls)):
         return DECODERS[number]
-    older = {one.name: attrs.field(type=one.type, default=one.default) for one in known}
+    older = {field.name: attrs.field(type=field.type, default=field.default) for field in known}
     decode = msgspec.msgpack.Decoder(attrs.make_class(cls.__name__, older)).decode
     return lambda body: cls(**attrs.asdict(decode(body), recurse=False))
 
@@ -136,7 +136,10 @@ def _overview(state: State, _: requests.ReadOverview) -> requests.Overview:
         len(state.timers.effects.by_key),
         holds,
         {name: state.events.kept.bytes_after(hold.position) for name, hold in holds.items()},
-        {name: evolve(one, dead_letters=one.dead_letters[-1:]) for name, one in sources.items()},
+        {
+            name: evolve(source, dead_letters=source.dead_letters[-1:])
+            for name, source in sources.items()
+        },
         state.events.floor,
         {
             name: source.set_aside - tracking.retried

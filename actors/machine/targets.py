@@ -52,7 +52,7 @@ class Targets:
     """Makes the targets of an App's routes."""
 
     def __init__(
-        self, app: App, state: State, rules: Rules, figures: memoryview | None, checks_nested: bool
+        self, app: App, state: State, rules: Rules, metrics: memoryview | None, checks_nested: bool
     ) -> None:
         self._shapes = {
             id: nested_values.shapes_of(actor.cls)
@@ -61,7 +61,7 @@ class Targets:
         }
         self._actors = state.actors
         self._rules = rules
-        self._rows = _rows(app, figures)
+        self._rows = _rows(app, metrics)
         self._states = {
             id: state_codec(actor.cls) if rules.fields_checked and not rules.transactions else None
             for id, actor in app.actor_types.items()
@@ -88,20 +88,20 @@ class Targets:
         return targets
 
 
-def _rows(app: App, figures: memoryview | None) -> dict[int, int]:
+def _rows(app: App, metrics: memoryview | None) -> dict[int, int]:
     """Each message's row of metrics. If there are too few rows, the rest share the last one."""
     ids = sorted({*app.commands, *app.queries, *app.timers, *(id for _, id in app.results)})
-    if figures is None:
+    if metrics is None:
         return dict.fromkeys(ids, 0)
-    rows = len(figures) // HANDLER_WORDS
+    rows = len(metrics) // HANDLER_WORDS
     # A new build's rows come after those of the previous build, whose counts are kept.
-    found = {figures[row * HANDLER_WORDS]: row for row in range(rows)}
-    free = (row for row in range(rows) if not any(figures[row * HANDLER_WORDS :][:2]))
+    row_by_id = {metrics[row * HANDLER_WORDS]: row for row in range(rows)}
+    free = (row for row in range(rows) if not any(metrics[row * HANDLER_WORDS :][:2]))
     taken: dict[int, int] = {}
     for id in ids:
-        row = found.get(id)
+        row = row_by_id.get(id)
         taken[id] = next(free, rows - 1) if row is None else row
-        figures[taken[id] * HANDLER_WORDS] = id
+        metrics[taken[id] * HANDLER_WORDS] = id
     if len({*taken.values()}) < len(ids):
-        figures[(rows - 1) * HANDLER_WORDS] = 0
+        metrics[(rows - 1) * HANDLER_WORDS] = 0
     return taken

@@ -50,7 +50,7 @@ class TransactionContext(Context):
     """The same for the transactions that change something."""
     _creations: CreationLog = field(factory=CreationLog, init=False)
     _depths: dict[tuple[int, bytes], int] = field(factory=dict[tuple[int, bytes], int], init=False)
-    """For actors of a recursive type: no less than their depth. It only saves looking at them."""
+    """For actors of a recursive type: no less than their depth. It only saves checking them."""
     _before: dict[tuple[ActorType, bytes], bytes] = field(
         default=Factory(dict[tuple[ActorType, bytes], bytes]), init=False
     )
@@ -62,7 +62,9 @@ class TransactionContext(Context):
         self._has_reserve, self._asking = False, None
         actors, results = self._app.actor_types, self._app.results
         self._indexes = {id: indexes.build(actor, self._state) for id, actor in actors.items()}
-        self._posting = {id for (id, _), one in results.items() if one.method.kind == "on_returned"}
+        self._posting = {
+            id for (id, _), route in results.items() if route.method.kind == "on_returned"
+        }
 
     def __repr__(self) -> str:
         return f"<Context at {self.position}>"
@@ -81,9 +83,10 @@ class TransactionContext(Context):
         instance = state.actors[actor.id].get(key)
         if instance is None:
             return
-        started = (one for one in self._outputs if type(one) is SetTimer)
+        started = (output for output in self._outputs if type(output) is SetTimer)
         if any(
-            (one.actor_type, one.key, one.message_id) == (actor.id, key, EFFECT) for one in started
+            (timer.actor_type, timer.key, timer.message_id) == (actor.id, key, EFFECT)
+            for timer in started
         ):
             raise self._effect_would_be_lost()
         self._put(Lifetime(actor.id, key, begins=False))
@@ -224,19 +227,19 @@ class TransactionContext(Context):
         try:
             shape.check(instance)
         except TypeError:
-            # A default is wrong. The handler may still replace it, so the commit has to look.
+            # A default is wrong. The handler may still replace it, so the commit has to check it.
             for name in field_names(actor.cls):
                 value = getattr(instance, name)
                 object.__setattr__(instance, name, object())
                 object.__setattr__(instance, name, value)
 
     def _check_actors(self, touched: Touched, growth: int, has_wrong_write: bool) -> None:
-        """Look at whole actors: at all of them after a wrong write, and otherwise at those that may
+        """Check whole actors: all of them after a wrong write, and otherwise those that may
         have become too deep."""
         shapes, depths = self._app.shapes, self._depths
         if len(depths) > DEPTHS_KEPT_MAX:
             depths.clear()
-        for (actor, key), instance in {(one[0], one[1]): one[2] for one in touched}.items():
+        for (actor, key), instance in {(visit[0], visit[1]): visit[2] for visit in touched}.items():
             name, is_recursive = (actor.id, key), shapes.is_recursive(actor.cls)
             if self._state.actors[actor.id].get(key) is not instance:
                 continue  # It was deleted, or its creation was rolled back.

@@ -79,7 +79,7 @@ class TransactionExecutor(Executor):
             app.shapes.classes,
             tuple(map(self._describe_actors, actors)),
             {actor.cls: number for number, actor in enumerate(actors)},
-            tuple(_describe_route(one, actors.index(one.actor)) for one in self._routes),
+            tuple(_describe_route(target, actors.index(target.actor)) for target in self._routes),
             {target.route.message: number for number, target in enumerate(called)},
             limits.outputs_per_command_max,
             limits.message_bytes_max,

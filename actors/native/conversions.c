@@ -5,8 +5,8 @@
 
 const uint8_t *bytes_of(PyObject *object, Py_ssize_t *length)
 {
-    char *found;
-    return PyBytes_AsStringAndSize(object, &found, length) < 0 ? NULL : (const uint8_t *)found;
+    char *bytes;
+    return PyBytes_AsStringAndSize(object, &bytes, length) < 0 ? NULL : (const uint8_t *)bytes;
 }
 
 const uint8_t *id_of(PyObject *object)
@@ -27,11 +27,11 @@ PyObject *bytes_from(const uint8_t *bytes, size_t length)
 
 const uint8_t *slot_of(PyObject *object, size_t head_bytes, size_t *length)
 {
-    Py_ssize_t found;
-    const uint8_t *slot = bytes_of(object, &found);
+    Py_ssize_t size;
+    const uint8_t *slot = bytes_of(object, &size);
     if (!slot)
         return NULL;
-    *length = (size_t)found;
+    *length = (size_t)size;
     if (*length < head_bytes || slot_length(slot) < head_bytes || slot_padded(slot_length(slot)) != *length) {
         PyErr_SetString(PyExc_ValueError, "these bytes are not one padded slot");
         return NULL;

@@ -24,7 +24,7 @@ struct handler_times {
     Py_buffer words;
     size_t rows;     /* 0: nothing is counted */
     uint32_t until;  /* calls until one is timed again */
-    uint32_t chance;
+    uint32_t random;
     int mode;        /* in which handlers are called: see call_in_mode */
     struct handler_thread thread; /* while the commands of an entry run */
 };

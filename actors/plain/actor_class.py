@@ -62,20 +62,22 @@ class ActorClass(type):
         check_version(version, oldest, where)
         _check_no_hidden_state(written)
         key = _key_type(written)
-        made: Any = define_actor(written, key, tuple(emits), eq=False)
-        for reserved in set(RESERVED) & {*namespace, *attrs.fields_dict(made)}:
+        defined: Any = define_actor(written, key, tuple(emits), eq=False)
+        for reserved in set(RESERVED) & {*namespace, *attrs.fields_dict(defined)}:
             raise DefinitionError(
                 f"{name}.{reserved}: every Actor has this name already; choose another"
             )
         if "__classcell__" in namespace:
-            namespace["__classcell__"].cell_contents = made
+            namespace["__classcell__"].cell_contents = defined
         names = (name, *former_names(was))
-        methods = tuple(_methods(made, names, key))
-        made.__key_type__ = key
-        made.at = vars(_native.ActorBase)["at"].__get__(None, made)  # Bound once, not at each call.
-        versions = versions_of(made, version, oldest)
-        made.__actor__ = Declaration(id, key or object, tuple(emits), methods, versions, names)
-        return made
+        methods = tuple(_methods(defined, names, key))
+        defined.__key_type__ = key
+        defined.at = vars(_native.ActorBase)["at"].__get__(
+            None, defined
+        )  # Bound once, not at each call.
+        versions = versions_of(defined, version, oldest)
+        defined.__actor__ = Declaration(id, key or object, tuple(emits), methods, versions, names)
+        return defined
 
 
 def _check_no_hidden_state(cls: type) -> None:

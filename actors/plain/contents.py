@@ -36,20 +36,25 @@ class Contents:
         self.keyless: type | None = None
         modules = [sys.modules.get(cls.__module__) for cls in classes]
         nearby = [
-            one
+            value
             for module in filter(None, modules)
-            for one in vars(module).values()
-            if _is_function(one)
+            for value in vars(module).values()
+            if _is_function(value)
         ]
         if functions := list(dict.fromkeys((*functions, *nearby))):
             self._add_functions(functions)
         self.messages = list(
-            dict.fromkeys(one for _, each in self.actors for one in _messages(each))
+            dict.fromkeys(message for _, declared in self.actors for message in _messages(declared))
         )
         self.claims = [
             *(
-                Claim(tuple(ACTOR + name for name in one.names), one.id, True, cls.__qualname__)
-                for cls, one in self.actors
+                Claim(
+                    tuple(ACTOR + name for name in declared.names),
+                    declared.id,
+                    True,
+                    cls.__qualname__,
+                )
+                for cls, declared in self.actors
             ),
             *(
                 Claim(message_names(cls), message_id(cls), False, cls.__qualname__)
@@ -67,7 +72,9 @@ class Contents:
         cls = self.keyless = new_class(
             KEYLESS, (Actor[bytes],), exec_body=lambda body: body.update(module)
         )
-        declared = evolve(declaration(cls), methods=tuple(one.declared for one in functions))
+        declared = evolve(
+            declaration(cls), methods=tuple(function.declared for function in functions)
+        )
         self.actors.append((cls, _with_mentions(declared, functions)))
 
 

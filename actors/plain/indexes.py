@@ -93,25 +93,25 @@ class IndexedField:
 
 def indexed_fields(cls: type) -> dict[str, IndexedField]:
     """The indexes that a class declares; DefinitionError for a type that has no order."""
-    declared = {one.name: one.metadata.get(Options) for one in attrs.fields(cls)}
+    declared = {field.name: field.metadata.get(Options) for field in attrs.fields(cls)}
     if not any(declared.values()):
         return {}
     if not issubclass(cls, _native.ActorBase):
         raise DefinitionError(f"{cls.__qualname__}: index() is for the fields of an Actor subclass")
-    found: dict[str, IndexedField] = {}
+    indexed: dict[str, IndexedField] = {}
     for field in cast(inspect.DataclassType, inspect.type_info(cls)).fields:
         if options := declared[field.name]:
             where, info = f"{cls.__qualname__}.{field.name}", field.type
             members = info.types if isinstance(info, inspect.UnionType) else (info,)
-            kinds = {kind for one in members for kind in _kinds(one)} - {NoneType}
+            kinds = {kind for member in members for kind in _kinds(member)} - {NoneType}
             if len(kinds) != 1 or not kinds <= ENCODERS.keys():
                 raise DefinitionError(
                     f"{where}: an index needs a single type that has an order, such as int, str, "
                     "datetime or an enum, with or without `| None`"
                 )
             convert = converter(hint_of(info))
-            found[field.name] = IndexedField(field.name, options, kinds.pop(), convert, where)
-    return found
+            indexed[field.name] = IndexedField(field.name, options, kinds.pop(), convert, where)
+    return indexed
 
 
 def _kinds(info: inspect.Type) -> set[type]:
@@ -127,7 +127,7 @@ def build(actor: ActorType, state: State, *, checks: bool = False) -> dict[str, 
     instances = state.actors.get(actor.id) or Table[bytes, object]()
     if actor.indexes and any(id == actor.id for id, _ in state.quarantined):
         in_service = (
-            one for one in instances.items() if (actor.id, one[0]) not in state.quarantined
+            item for item in instances.items() if (actor.id, item[0]) not in state.quarantined
         )
         instances = Table(in_service)  # Replicas may disagree about the others.
     built: dict[str, _native.Index] = {}
@@ -144,9 +144,9 @@ def build(actor: ActorType, state: State, *, checks: bool = False) -> dict[str, 
             raise IndexViolated(f"{error}: correct the data with the present build") from error
         if duplicates and checks:
             pairs = [
-                f"{decode_key(actor.key, one)!r} and {decode_key(actor.key, other)!r} both have "
-                f"{shown(getattr(instances[one], name))}"
-                for one, other in duplicates[:DUPLICATES_SHOWN_MAX]
+                f"{decode_key(actor.key, first)!r} and {decode_key(actor.key, second)!r} both have "
+                f"{shown(getattr(instances[first], name))}"
+                for first, second in duplicates[:DUPLICATES_SHOWN_MAX]
             ]
             more = len(duplicates) - len(pairs)
             raise IndexViolated(

@@ -19,16 +19,16 @@ OWN = __name__.partition(".")[0]
 
 def messages_named_by(roots: Iterable[object]) -> list[type]:
     """The message classes that these classes and functions lead to, without those of methods."""
-    found: dict[int, object] = {id(root): root for root in roots}
-    waiting = list(found.values())
+    reached: dict[int, object] = {id(root): root for root in roots}
+    waiting = list(reached.values())
     packages = {_package(base) for root in waiting for base in getattr(root, "__mro__", (root,))}
     while waiting:
         for named in _named_by(waiting.pop(), packages - {OWN, *sys.stdlib_module_names}):
             is_other_actor = _native.ActorBase in getattr(named, "__mro__", ())
-            if id(named) not in found and not is_other_actor:
-                found[id(named)] = named
+            if id(named) not in reached and not is_other_actor:
+                reached[id(named)] = named
                 waiting.append(named)
-    return [one for one in found.values() if isinstance(one, type) and is_message(one)]
+    return [value for value in reached.values() if isinstance(value, type) and is_message(value)]
 
 
 def _package(thing: object) -> str:
@@ -59,7 +59,7 @@ def _named_by(thing: object, packages: set[str]) -> Iterator[object]:
     elif type(thing) in (dict, list, tuple):  # Such as a table of event classes.
         items = cast("dict[object, object] | list[object]", thing)
         values = items.values() if isinstance(items, dict) else items
-        yield from (one for one in values if isinstance(one, type | FunctionType))
+        yield from (value for value in values if isinstance(value, type | FunctionType))
     elif isinstance(thing, FunctionType):
         yield getattr(thing, "__wrapped__", None)
         if not _is_library(thing, packages):
@@ -75,7 +75,9 @@ def _named_by_function(function: FunctionType) -> Iterator[object]:
     for value in values:  # The loop appends whatever `module.name` may refer to.
         if isinstance(value, ModuleType):
             inside = (vars(value)[name] for name in names if name in vars(value))
-            values += [one for one in inside if not any(one is known for known in values)]
+            values += [
+                candidate for candidate in inside if not any(candidate is known for known in values)
+            ]
     yield from values
 
 

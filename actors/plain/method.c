@@ -153,17 +153,17 @@ struct unpacking {
     int takes_actor, takes_context;
 };
 
-static PyObject *call_unpacked(PyObject *self, PyObject *const *given, size_t flagged_count, PyObject *names)
+static PyObject *call_unpacked(PyObject *self, PyObject *const *passed, size_t flagged_count, PyObject *names)
 {
     const struct unpacking *unpacking = (struct unpacking *)self;
-    if ((flagged_count & (SIZE_MAX >> 1)) != 3 || names || Py_TYPE(given[1]) != unpacking->message)
+    if ((flagged_count & (SIZE_MAX >> 1)) != 3 || names || Py_TYPE(passed[1]) != unpacking->message)
         return PyErr_Format(PyExc_TypeError, "it takes an actor, its message and a context");
     PyObject *arguments[ARGUMENTS_MAX + 1];
     size_t total = 0;
     if (unpacking->takes_actor || unpacking->takes_context)
-        arguments[total++] = given[unpacking->takes_actor ? 0 : 2];
+        arguments[total++] = passed[unpacking->takes_actor ? 0 : 2];
     for (size_t at = 0; at < unpacking->count; at++)
-        if (!(arguments[total++] = *(PyObject **)((char *)given[1] + unpacking->offsets[at])))
+        if (!(arguments[total++] = *(PyObject **)((char *)passed[1] + unpacking->offsets[at])))
             return PyErr_Format(PyExc_TypeError, "the message lacks a field");
     total -= unpacking->keywords ? (size_t)Py_SIZE(unpacking->keywords) : 0;
     PyObject *new_reply = PyObject_Vectorcall(unpacking->function, arguments, total, unpacking->keywords);

@@ -227,7 +227,10 @@ def make_method(
 ) -> _native.Method:
     """A method of this class, or a function without one. `owners`: the names that the class has had,
     the current one first."""
-    names = [f"{owner}.{one}" for owner in owners for one in (name, *mark.was)] or [name, *mark.was]
+    names = [f"{owner}.{method_name}" for owner in owners for method_name in (name, *mark.was)] or [
+        name,
+        *mark.was,
+    ]
     where = names[0]
     check_plain_function(function, where)
     signature = _signature(function)
@@ -237,7 +240,7 @@ def make_method(
     takes_context = cls is None and bool(parameters) and _is_context(parameters[0].annotation)
     parameters = parameters[cls is not None or takes_context :]
     body: dict[str, Any] = {"__module__": function.__module__, "__doc__": function.__doc__}
-    body["__annotations__"] = {one.name: one.annotation for one in parameters}
+    body["__annotations__"] = {parameter.name: parameter.annotation for parameter in parameters}
     for parameter in parameters:
         _check_parameter(parameter, where, len(parameters))
         default = attrs.NOTHING if parameter.default is parameter.empty else parameter.default
@@ -256,29 +259,33 @@ def make_method(
         note_key(message, key, where.partition(".")[0])
     if mark.kind != "query":
         check_method(cls or object, function, where)
-    made: Any = _native.Method(
+    method: Any = _native.Method(
         _with_own_defaults(function, signature), message, mark.kind == "query", MethodType
     )
-    update_wrapper(made, function, updated=())
-    made.declared = Method(
+    update_wrapper(method, function, updated=())
+    method.declared = Method(
         mark.kind, mark.internal, message, function, takes_context, where, as_handler, mark.creates
     )
-    return made
+    return method
 
 
 def _with_own_defaults(function: FunctionType, signature: inspect.Signature) -> Callable[..., Any]:
     """Gives each call a copy of a default such as `[]`, as a message has. A shared one would keep what
     calls do to it, and no snapshot holds that."""
-    mutable = [one for one in signature.parameters.values() if can_change(one.default)]
+    mutable = [
+        parameter for parameter in signature.parameters.values() if can_change(parameter.default)
+    ]
     if not mutable:
         return function
 
     @wraps(function)
     def call(*arguments: Any, **named: Any) -> Any:
         bound = signature.bind(*arguments, **named)
-        missing = [one for one in mutable if one.name not in bound.arguments]
+        missing = [parameter for parameter in mutable if parameter.name not in bound.arguments]
         bound.apply_defaults()
-        bound.arguments.update({one.name: deepcopy(one.default) for one in missing})
+        bound.arguments.update(
+            {parameter.name: deepcopy(parameter.default) for parameter in missing}
+        )
         return function(*bound.args, **bound.kwargs)
 
     return call

@@ -48,20 +48,20 @@ def prepare_annotations(root: type) -> None:
             fields[cls] = _prepare(cls)
             store_defaults_in_instances(cls)
             waiting += (inner for field in fields[cls].values() for inner in field.classes)
-    all_fields = [field for found in fields.values() for field in found.values()]
+    all_fields = [field for by_name in fields.values() for field in by_name.values()]
     if any(field.has_set for field in all_fields):
         cast(Any, root).__holds_sets__ = True
         set_order.install()
     holders: dict[type, frozenset[str]] = {}
     while True:
-        found = {
+        reaching = {
             cls: frozenset(names)
             for cls, held in fields.items()
             if (names := [name for name, contents in held.items() if _reaches(contents, holders)])
         }
-        if found == holders:
+        if reaching == holders:
             break
-        holders = found
+        holders = reaching
     for cls, names in holders.items():
         cast(Any, cls).__union_fields__ = names
 
@@ -95,7 +95,9 @@ def _annotations(cls: type) -> dict[str, Any]:
 def _evaluated(owner: type, name: str) -> Any:
     """One annotation, with the names that msgspec would see."""
     module = getattr(sys.modules.get(owner.__module__), "__dict__", {})
-    parameters = {one.__name__: one for one in getattr(owner, "__type_params__", ())}
+    parameters = {
+        parameter.__name__: parameter for parameter in getattr(owner, "__type_params__", ())
+    }
     holder = type("Holder", (), {"__annotations__": {name: _annotations(owner)[name]}})
     names = {**vars(owner), **parameters}
     return typing.get_type_hints(holder, names, module, include_extras=True)[name]
@@ -154,19 +156,19 @@ def _count_classes(hint: Any) -> int:
 
 
 def _union(parts: tuple[Any, ...], where: str) -> type[TaggedUnion]:
-    flat = [one for part in parts for one in getattr(part, "alternatives", (part,))]
+    flat = [member for part in parts for member in getattr(part, "alternatives", (part,))]
     classes = list(dict.fromkeys(filter(_count_classes, flat)))
     if len({cls.__name__ for cls in classes}) < len(classes):
         raise DefinitionError(f"{where}: two classes of this union have the same name; rename one")
-    if any(dict_hint(one) or (get_origin(one) or one) is dict for one in flat):
+    if any(dict_hint(member) or (get_origin(member) or member) is dict for member in flat):
         raise DefinitionError(f"{where}: a union cannot hold classes and a dict; wrap the dict")
     return _tagged_union(tuple(dict.fromkeys(flat)))
 
 
 @cache
 def _tagged_union(alternatives: tuple[Any, ...]) -> type[TaggedUnion]:
-    classes = {one.__name__: one for one in alternatives if _count_classes(one)}
-    others = tuple(one for one in alternatives if not _count_classes(one))
+    classes = {member.__name__: member for member in alternatives if _count_classes(member)}
+    others = tuple(member for member in alternatives if not _count_classes(member))
     for tag, cls in classes.items():
         cls.__union_tag__ = tag
     TaggedUnion.exists = True

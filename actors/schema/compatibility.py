@@ -90,8 +90,8 @@ def _revived(old: Schema, new: Schema, kind: str, table: str) -> Iterator[Incomp
 
 def retired(schema: Schema) -> dict[str, dict[str, str]]:
     """The ids and names of removed classes, as a saved schema lists them."""
-    found = schema.get("retired", {})
-    return {table: dict(found.get(table, {})) for table in ("messages", "actors")}
+    listed = schema.get("retired", {})
+    return {table: dict(listed.get(table, {})) for table in ("messages", "actors")}
 
 
 def kept(old: Schema | None, new: Schema) -> Schema:

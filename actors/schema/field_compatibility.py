@@ -75,7 +75,10 @@ class FieldComparison:
         for field, held in before.items():
             where = f"{path}{name}.{field}"
             if field not in after:
-                heir = next((one["name"] for one in added if self._may_be(held, one)), None)
+                heir = next(
+                    (candidate["name"] for candidate in added if self._may_be(held, candidate)),
+                    None,
+                )
                 if heir is None:
                     yield Fault(
                         f"{where} is gone, and what was written in it is dropped",
@@ -122,7 +125,7 @@ class FieldComparison:
         """The values of the old type that the new type rejects or misreads."""
         olds, news = alternatives(self.old, old), alternatives(self.new, new)
         if len(olds) == len(news) == 1:
-            yield from self._one(olds[0], news[0], where)
+            yield from self._alternative(olds[0], news[0], where)
             return
         old_classes, new_classes = _classes(olds), _classes(news)
         if len(old_classes) == 1 and len(new_classes) > 1:
@@ -131,18 +134,20 @@ class FieldComparison:
                 f"their class in `{TAG}`, and old bytes lack it"
             )
             return
-        for one in olds:
-            is_tagged = len(old_classes) > 1 and one in old_classes.values()
-            other = new_classes.get(_tag(one)) if is_tagged else self._taker(one, news)
+        for old_type in olds:
+            is_tagged = len(old_classes) > 1 and old_type in old_classes.values()
+            other = (
+                new_classes.get(_tag(old_type)) if is_tagged else self._reader_of(old_type, news)
+            )
             if other is None:
                 yield _changed(where, old, new)
                 return
-            yield from self._one(one, other, where)
+            yield from self._alternative(old_type, other, where)
 
-    def _taker(self, one: Type, news: list[Type]) -> Type | None:
+    def _reader_of(self, old_type: Type, news: list[Type]) -> Type | None:
         """The alternative that would read the bytes of this one."""
         groups = {group_of(self.new, other): other for other in news}
-        group = group_of(self.old, one)
+        group = group_of(self.old, old_type)
         reader = groups.get(group)
         if reader is None and group == "number":
             reader = groups.get("float", groups.get("text"))
@@ -150,7 +155,7 @@ class FieldComparison:
                 return None
         return reader
 
-    def _one(self, old: Type, new: Type, where: str) -> Iterator[Fault]:
+    def _alternative(self, old: Type, new: Type, where: str) -> Iterator[Fault]:
         kind, inner, limits = split_type(old)
         other, others, wider = split_type(new)
         changed = _changed(where, old, new)
@@ -163,7 +168,7 @@ class FieldComparison:
             case "enum", "enum":
                 yield from self._enum(inner, others, where)
             case "literal", "literal":
-                if not all(_among(value, others) for value in inner):
+                if not all(_is_among(value, others) for value in inner):
                     yield changed
             case "literal", "int" | "str":
                 if not all(_fits(value, other, wider) for value in inner):
@@ -177,14 +182,14 @@ class FieldComparison:
                     yield changed
                 yield from self.types(inner, others, where)
             case "tuple", "tuple" if len(inner) == len(others):
-                for one, another in zip(inner, others, strict=True):
-                    yield from self.types(one, another, where)
+                for old_part, new_part in zip(inner, others, strict=True):
+                    yield from self.types(old_part, new_part, where)
             case "tuple", "sequence":
                 length = {"min_length": len(inner), "max_length": len(inner)}
                 if not within(length, wider, other):
                     yield changed
-                for one in inner:
-                    yield from self.types(one, others, where)
+                for old_part in inner:
+                    yield from self.types(old_part, others, where)
             case "dict", "dict":
                 if not within(limits, wider, other):
                     yield changed
@@ -205,7 +210,7 @@ class FieldComparison:
     def _enum(self, old: str, new: str, where: str) -> Iterator[Fault]:
         before, after = self.old["enums"][old], self.new["enums"][new]
         for member, value in before.items():
-            if not _among(value, after.values()):
+            if not _is_among(value, after.values()):
                 yield Fault(f"{where}: {old}.{member} ({value!r}) is gone", remedy="keep it, or")
             elif member in after and after[member] != value:
                 yield Fault(
@@ -225,14 +230,14 @@ def _tag(cls: Type) -> str:
 
 
 def _classes(types: list[Type]) -> dict[str, Type]:
-    return {_tag(one): one for one in types if split_type(one)[0] == "class"}
+    return {_tag(member): member for member in types if split_type(member)[0] == "class"}
 
 
 def alternatives(schema: Schema, type_: Type) -> list[Type]:
     """The members of a union. A literal with both numbers and strings counts as two."""
     kind, inner, _ = split_type(type_)
     if kind == "union":
-        return [each for one in inner for each in alternatives(schema, one)]
+        return [alternative for member in inner for alternative in alternatives(schema, member)]
     if kind != "literal":
         return [type_]
     members: list[Type] = ["None"] if None in inner else []
@@ -253,8 +258,8 @@ def group_of(schema: Schema, type_: Type) -> str:
     return GROUPS.get(kind, kind)
 
 
-def _among(value: Any, values: Iterable[Any]) -> bool:
-    return any(value == one and type(value) is type(one) for one in values)
+def _is_among(value: Any, values: Iterable[Any]) -> bool:
+    return any(value == allowed and type(value) is type(allowed) for allowed in values)
 
 
 def _fits(value: Any, kind: str, limits: Limits) -> bool:

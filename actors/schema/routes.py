@@ -156,34 +156,34 @@ def reply_types(message: type) -> tuple[type, ...]:
         for base in getattr(message, "__orig_bases__", ())
         if get_origin(base) in (Command, Effect)
     ]
-    found = vars(message).get("__returns__", declared[0] if declared else None)
-    if isinstance(found, ForwardRef):
-        found = found.__forward_arg__
-    if isinstance(found, str):
+    hint = vars(message).get("__returns__", declared[0] if declared else None)
+    if isinstance(hint, ForwardRef):
+        hint = hint.__forward_arg__
+    if isinstance(hint, str):
         try:
-            found = eval(found, vars(sys.modules[message.__module__]))
+            hint = eval(hint, vars(sys.modules[message.__module__]))
         except NameError as error:
             raise DefinitionError(
-                f"{message.__qualname__}: the reply {found} is not defined at module level"
+                f"{message.__qualname__}: the reply {hint} is not defined at module level"
             ) from error
-    parts = get_args(found) if get_origin(found) in (Union, UnionType) else (found,)
+    parts = get_args(hint) if get_origin(hint) in (Union, UnionType) else (hint,)
     replies = tuple(NoneType if part is None else part for part in parts)
     wrong = [
-        one
-        for one in replies
-        if one is not NoneType and not (isinstance(one, type) and is_message(one))
+        reply
+        for reply in replies
+        if reply is not NoneType and not (isinstance(reply, type) and is_message(reply))
     ]
     named = [
-        one
-        for one in replies
-        if one not in wrong and one is not NoneType and message_id(one) is None
+        reply
+        for reply in replies
+        if reply not in wrong and reply is not NoneType and message_id(reply) is None
     ]
     # Clients distinguish replies by id, and treat an unknown id as the one named reply.
     is_ambiguous = len(named) > 1 and not is_effect(message)
     if not wrong and not is_ambiguous:
         return replies
     if "__returns__" in vars(message) or (is_effect(message) and message_names(message)):
-        message.__box__ = box_of(message, found)  # type: ignore[attr-defined]
+        message.__box__ = box_of(message, hint)  # type: ignore[attr-defined]
         return reply_types(message)
     if wrong:
         raise DefinitionError(
@@ -202,13 +202,13 @@ def known_fields_only(message: type, decode: Decode) -> Decode:
     names = frozenset(field.name for field in attrs.fields(message))
 
     def decode_known(body: bytes) -> Any:
-        found = decode(body)
+        decoded = decode(body)
         unknown = _decode_names(body).keys() - names
         if unknown:
             raise UnreadableVersion(
                 f"{message.__qualname__} has no field {min(unknown)} here: the sender's class is "
                 "newer, or names it otherwise"
             )
-        return found
+        return decoded
 
     return decode_known

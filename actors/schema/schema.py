@@ -79,12 +79,12 @@ def schema_of(
     described = Description()
     messages: dict[str, Any] = {}
     for id, cls in sorted(message_classes.items()):
-        found = _head(cls, message_versions(cls)) | described.body(infos[cls])
+        entry = _head(cls, message_versions(cls)) | described.body(infos[cls])
         if is_boxed(cls):
-            found["boxed"] = True
+            entry["boxed"] = True
         if id in routes:
-            found |= _taken(routes[id])
-        messages[str(id)] = found
+            entry |= _taken(routes[id])
+        messages[str(id)] = entry
     actors: dict[str, Any] = {}
     for id, actor in sorted(actor_types.items()):
         actors[str(id)] = {
@@ -178,7 +178,9 @@ class Description:
             case msgspec.inspect.DictType():
                 return {"dict": [self.type(info.key_type), self.type(info.value_type)], **limits}
             case msgspec.inspect.UnionType():
-                return {"union": sorted((self.type(one) for one in info.types), key=_canonical)}
+                return {
+                    "union": sorted((self.type(member) for member in info.types), key=_canonical)
+                }
             case msgspec.inspect.LiteralType():
                 return {"literal": sorted(info.values, key=_canonical)}
             case msgspec.inspect.EnumType():
@@ -192,7 +194,7 @@ class Description:
         name, is_new = self._name(info.cls, info.cls.__name__, self.enums)
         if is_new:
             members = info.cls.__members__
-            self.enums[name] = {member: one.value for member, one in members.items()}
+            self.enums[name] = {member: constant.value for member, constant in members.items()}
         return name
 
     def _class(self, info: msgspec.inspect.DataclassType) -> str:

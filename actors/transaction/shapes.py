@@ -123,18 +123,18 @@ class Shapes:
         place = self._known[Kind.PLACE, hint] = Shape()
         holds, values = 0, list[Shape]()
         info = expanded(info)
-        for one in map(expanded, info.types) if isinstance(info, inspect.UnionType) else (info,):
-            cls = SCALARS.get(type(one))
-            if isinstance(one, inspect.DateTimeType) or (cls is not None and _limits(one)):
+        for member in map(expanded, info.types) if isinstance(info, inspect.UnionType) else (info,):
+            cls = SCALARS.get(type(member))
+            if isinstance(member, inspect.DateTimeType) or (cls is not None and _limits(member)):
                 continue  # Each value is converted, which checks it.
             if cls in KINDS:
                 holds |= KINDS[cls]
-            elif isinstance(one, inspect.LiteralType):
-                for kind in dict.fromkeys(map(type, one.values)):
-                    allowed = frozenset(value for value in one.values if type(value) is kind)
+            elif isinstance(member, inspect.LiteralType):
+                for kind in dict.fromkeys(map(type, member.values)):
+                    allowed = frozenset(value for value in member.values if type(value) is kind)
                     values.append(self._define(Shape(), Kind.LEAF, kind, holds=1, function=allowed))
             else:
-                values.append(self._value(one))
+                values.append(self._value(member))
         parts: list[Part] = [(value, "", None) for value in values]
         return self._define(place, Kind.PLACE, None, parts, holds, converter(hint))
 
@@ -155,7 +155,7 @@ class Shapes:
             # `holds` says here whether equal values are indistinguishable.
             return self._define(shape, Kind.LEAF, cls, holds=cls is not Decimal)
         kind, cls, inside = _container(info)
-        parts: list[Part] = [(self._place(one), "", None) for one in inside]
+        parts: list[Part] = [(self._place(inner), "", None) for inner in inside]
         lengths = getattr(info, "min_length", None) or 0, getattr(info, "max_length", None)
         if kind is Kind.TUPLE:
             lengths = len(parts), len(parts)
@@ -192,12 +192,12 @@ class Shapes:
             shape.set_flags(self._flags[shape])
 
     def _below(self, shape: Shape) -> set[Shape]:
-        found, waiting = set[Shape](), [shape]
+        reached, waiting = set[Shape](), [shape]
         while waiting:
-            new = set(self._inside[waiting.pop()]) - found
-            found |= new
+            new = set(self._inside[waiting.pop()]) - reached
+            reached |= new
             waiting += new
-        return found
+        return reached
 
 
 def _define(
@@ -210,9 +210,11 @@ def _define(
     lengths: tuple[int, int | None] = (0, None),
 ) -> Shape:
     least, most = lengths
-    made = shape.define(kind, holds, cls, function, least, maxsize if most is None else most, parts)
-    if made is not None and cls is not None:
-        tracked.complete(made, cls)
+    defined = shape.define(
+        kind, holds, cls, function, least, maxsize if most is None else most, parts
+    )
+    if defined is not None and cls is not None:
+        tracked.complete(defined, cls)
     return shape
 
 
@@ -335,9 +337,9 @@ def _validator(cls: type) -> Callable[[Any], None] | None:
 def slot_owner(cls: type, name: str) -> type | None:
     """The class that has the slot of this field; None if the field is in a `__dict__`."""
     for base in cls.__mro__:
-        found = vars(base).get(name)
-        if isinstance(found, MemberDescriptorType):
-            return found.__objclass__
+        attribute = vars(base).get(name)
+        if isinstance(attribute, MemberDescriptorType):
+            return attribute.__objclass__
         if name in vars(base).get("__watched_slots__", {}):
             return vars(base)["__watched_slots__"][name]
     return None
@@ -345,8 +347,8 @@ def slot_owner(cls: type, name: str) -> type | None:
 
 def track_field(cls: type, name: str, owner: type | None, is_watched: bool = False) -> None:
     """Log the writes to a field; if it is watched, its reads too."""
-    found = vars(cls).get(name)
-    if isinstance(found, _native.TrackedAttribute):
+    attribute = vars(cls).get(name)
+    if isinstance(attribute, _native.TrackedAttribute):
         return
     if owner is not None and not is_watched:
         slot = next(vars(base)[name] for base in cls.__mro__ if name in vars(base))

@@ -3,14 +3,14 @@
     python -m leftfold.tools.benchmarks.machine [--commands N] [--runs N] [--accounts N] [--json]
 
 Eight sessions send transfers, each with up to 1,024 requests unanswered, in entries of 2,500
-commands. Measured is all that the machine does: looking up the session and the handler, decoding,
-the handler, encoding, keeping the reply, the digest, and counting calls.
+commands. This measures everything that the machine does: looking up the session and the handler,
+decoding, the handler, encoding, keeping the reply, the digest, and counting calls.
 
 The same entries also go through a machine that counts no calls, which shows what counting costs,
-and through the Python code that runs commands while a machine is watched. Then decoder, handler and
-encoder are measured alone; what they leave of the whole is the rest. All of these alternate, so
-that a disturbance meets all of them. The figures are CPU time per transfer: the least of the runs,
-which was disturbed least, and their median. Garbage collection is off. No threshold decides.
+and through the Python code that runs commands while a machine is watched. Then the decoder, the
+handler and the encoder are measured alone, and the remainder is reported as the rest. The variants
+alternate, so that noise hits all of them. Results are CPU time per transfer: the minimum over the
+runs, which has the least noise, and the median. Garbage collection is off. Nothing passes or fails.
 """
 
 import gc
@@ -42,9 +42,9 @@ UNANSWERED_MAX = 1_024
 ENTRY_COMMANDS = 2_500
 KEY = b"ledger"
 SEED = 1
-FIGURES = 512
+METRIC_WORDS = 512
 """Words of memory for the counts of calls."""
-Figures = dict[str, float]
+Timings = dict[str, float]
 
 
 @define
@@ -57,9 +57,9 @@ class Work:
 
     def machine(self, watched: bool, counted: bool = True, rules: int = NEWEST) -> Machine:
         """A machine with the accounts and the sessions, before the first transfer."""
-        figures = memoryview(bytearray(8 * FIGURES)).cast("Q") if counted else None
+        metrics = memoryview(bytearray(8 * METRIC_WORDS)).cast("Q") if counted else None
         watch = _ignore if watched else None
-        machine = Machine(ledger, None, SEED, watch=watch, figures=figures)
+        machine = Machine(ledger, None, SEED, watch=watch, figures=metrics)
         actor = ledger.actor_type(Ledger)
         machine.state.actors[actor.id][KEY] = self.ledger()
         machine.state.actors_count = 1
@@ -103,9 +103,9 @@ def work_of(commands: int, accounts: int) -> Work:
     return Work(entries, bodies, accounts)
 
 
-def measure(work: Work, rotation: int = 0) -> Figures:
+def measure(work: Work, rotation: int = 0) -> Timings:
     """Nanoseconds per transfer, once: the whole machine in each variant, and each part."""
-    found: Figures = {}
+    timings: Timings = {}
     digests: set[int] = set()
     variants = (
         ("machine_ns", False, True),
@@ -114,22 +114,22 @@ def measure(work: Work, rotation: int = 0) -> Figures:
     )
     for name, watched, counted in variants if rotation % 2 else variants[::-1]:
         machine = work.machine(watched, counted)
-        found[name] = timed(lambda machine=machine: fold(machine, work.entries))
+        timings[name] = timed(lambda machine=machine: fold(machine, work.entries))
         digests.add(machine.digest)
     assert len(digests) == 1, "the variants answer differently"
     reads, writes = codec_for(Transfer), codec_for(Transferred)
     assert reads is not None and writes is not None
     by_msgspec = ledger.route_for(Transfer).decode
-    found["decode_ns"] = timed(lambda: exhaust(map(reads.decode, work.bodies)))
-    found["msgspec_decode_ns"] = timed(lambda: exhaust(map(by_msgspec, work.bodies)))
+    timings["decode_ns"] = timed(lambda: exhaust(map(reads.decode, work.bodies)))
+    timings["msgspec_decode_ns"] = timed(lambda: exhaust(map(by_msgspec, work.bodies)))
     messages: list[Any] = list(map(reads.decode, work.bodies))
     handler: Callable[..., Transferred] = Ledger.transfer
     actors, contexts = repeat(work.ledger()), repeat(None)  # A transfer asks its context nothing.
-    found["handler_ns"] = timed(lambda: exhaust(map(handler, actors, messages, contexts)))
+    timings["handler_ns"] = timed(lambda: exhaust(map(handler, actors, messages, contexts)))
     reply, times = Transferred(10**9 - 5_000, 10**9 + 5_000), len(messages)
-    found["encode_ns"] = timed(lambda: exhaust(map(writes.encode, repeat(reply, times))))
-    found["msgspec_encode_ns"] = timed(lambda: exhaust(map(encode_body, repeat(reply, times))))
-    return {name: elapsed / len(work.bodies) for name, elapsed in found.items()}
+    timings["encode_ns"] = timed(lambda: exhaust(map(writes.encode, repeat(reply, times))))
+    timings["msgspec_encode_ns"] = timed(lambda: exhaust(map(encode_body, repeat(reply, times))))
+    return {name: elapsed / len(work.bodies) for name, elapsed in timings.items()}
 
 
 def checked_by_unchecked(work: Work) -> Iterator[float]:
@@ -175,7 +175,7 @@ def timed(call: Callable[[], None]) -> float:
 
 
 def run(commands: int = 200_000, runs: int = 5, accounts: int = 1_000) -> dict[str, Any]:
-    """All figures."""
+    """All measurements."""
     work = work_of(commands, accounts)
     measured: dict[str, list[float]] = {}
     for at in range(runs):
@@ -187,7 +187,7 @@ def run(commands: int = 200_000, runs: int = 5, accounts: int = 1_000) -> dict[s
     def ratio(over: str, under: str) -> float:
         """By run, since the variants of one run met the same disturbances."""
         pairs = zip(measured[over], measured[under], strict=True)
-        return statistics.median(one / other for one, other in pairs)
+        return statistics.median(first / second for first, second in pairs)
 
     return {
         "machine": machine(),
@@ -198,24 +198,24 @@ def run(commands: int = 200_000, runs: int = 5, accounts: int = 1_000) -> dict[s
         "python_by_machine": ratio("python_ns", "machine_ns"),
         "counted_by_uncounted": ratio("machine_ns", "uncounted_ns"),
         "checked_by_unchecked": statistics.median(
-            one for _ in range(runs) for one in checked_by_unchecked(work)
+            ratio for _ in range(runs) for ratio in checked_by_unchecked(work)
         ),
         "runs": measured,
     }
 
 
-def with_rest(figures: Figures) -> Figures:
-    """The figures, and what the parts leave of the whole."""
-    parts = figures["decode_ns"] + figures["handler_ns"] + figures["encode_ns"]
-    return {**figures, "rest_ns": figures["machine_ns"] - parts}
+def with_rest(timings: Timings) -> Timings:
+    """The timings, and the remainder after subtracting the parts."""
+    parts = timings["decode_ns"] + timings["handler_ns"] + timings["encode_ns"]
+    return {**timings, "rest_ns": timings["machine_ns"] - parts}
 
 
-def show(found: dict[str, Any]) -> None:
+def show(results: dict[str, Any]) -> None:
     """Print the table."""
     console = Console()
-    machine = found["machine"]
+    machine = results["machine"]
     console.print(
-        f"{found['commands']:,} transfers between {found['accounts']:,} accounts; "
+        f"{results['commands']:,} transfers between {results['accounts']:,} accounts; "
         f"{machine['cores']} cores, Linux {machine['kernel']}, Python {machine['python']}"
     )
     table = Table("CPU time per transfer", "least", "median")
@@ -231,15 +231,15 @@ def show(found: dict[str, Any]) -> None:
         "msgspec_encode_ns": "  msgspec's encoder",
     }
     for name, title in names.items():
-        least, median = found["least"][name], found["median"][name]
+        least, median = results["least"][name], results["median"][name]
         table.add_row(title, f"{least / 1e3:.3f} us", f"{median / 1e3:.3f} us")
     console.print(table)
-    console.print(f"the Python code takes {found['python_by_machine']:.2f} times as long")
+    console.print(f"the Python code takes {results['python_by_machine']:.2f} times as long")
     console.print(
-        f"counting calls takes {found['counted_by_uncounted'] - 1:+.1%}, the median of the runs; "
-        f"{found['least']['machine_ns'] / found['least']['uncounted_ns'] - 1:+.1%} of the least"
+        f"counting calls takes {results['counted_by_uncounted'] - 1:+.1%}, the median of the runs; "
+        f"{results['least']['machine_ns'] / results['least']['uncounted_ns'] - 1:+.1%} of the least"
     )
-    console.print(f"checking what handlers call takes {found['checked_by_unchecked'] - 1:+.1%}")
+    console.print(f"checking what handlers call takes {results['checked_by_unchecked'] - 1:+.1%}")
 
 
 def _ignore(ordinal: int) -> None:

@@ -106,7 +106,7 @@ def replay(
             return
     else:
         machine = fold(history, builds.app, index, ordinal, builds.load)
-        builds.tell(machine.build)
+        builds.warn_if_not_local(machine.build)
     if json:
         sys.stdout.buffer.write(
             json_for_terminals(msgspec.json.encode(state_of(machine, ordinal))) + b"\n"
@@ -201,7 +201,7 @@ def _debug(history: History, builds: Builds, index: int, ordinal: int | None) ->
         if entry.index != index:
             apply(machine, entry, body, outputs)
             continue
-        builds.tell(machine.build)
+        builds.warn_if_not_local(machine.build)
         stop.codes = _codes_of(machine.app)
         sys.settrace(stop.trace)
         try:

@@ -124,7 +124,7 @@ def _replay(directory: Path, actor: str, key: str, at: str | None, app: str | No
     if expected is not None:  # Reject a wrong name now, not after a long replay.
         parse_key(actor_named(expected, actor), key)
     machine = fold(history, builds.app, index, ordinal, builds.load)
-    builds.tell(machine.build)
+    builds.warn_if_not_local(machine.build)
     type_ = actor_named(machine.app, actor)
     parsed = parse_key(type_, key)
     try:

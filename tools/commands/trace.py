@@ -131,7 +131,7 @@ def describe_command(
     reply: Line | None = None
     can_replay = history.earliest is not None and entry.index > history.earliest
     if decoders is not None and app is not None and can_replay:
-        decoders.tell(decoders.record_at(entry.index))
+        decoders.warn_if_not_local(decoders.record_at(entry.index))
         applied = [msgspec.json.decode(line) for line in commands(history, decoders, entry.index)]
         reply = next(line for line in applied if line.get("ordinal") == ordinal)["outputs"][-1]
         reply = {name: value for name, value in (reply or {}).items() if name != "raw"}

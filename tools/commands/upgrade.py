@@ -200,7 +200,7 @@ def _print(report: dict[str, Any]) -> None:
 
 def _print_check(result: UpgradeCheck) -> None:
     console = stdout_console(soft_wrap=True, markup=False)
-    console.print(f"active    {result.in_force or 'unknown'}\nnew       {result.new}")
+    console.print(f"active    {result.active or 'unknown'}\nnew       {result.new}")
     for finding in sorted(result.findings, key=lambda finding: not finding.breaks):
         console.print(f"{'error' if finding.breaks else 'warning'}: {finding.sentence}")
     if result.refused:
@@ -227,7 +227,7 @@ def _print_check(result: UpgradeCheck) -> None:
         f"differently{':' if result.answers else '.'}"
     )
     for difference in result.shown[:SHOWN_MAX]:
-        console.print(difference.sentence())
+        console.print(difference.summary())
     if result.answers > SHOWN_MAX:
         console.print(f"  and {result.answers - SHOWN_MAX} more.")
     if not result.state.actors:

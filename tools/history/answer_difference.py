@@ -33,7 +33,7 @@ class Difference:
     old: list[Line] | None
     new: list[Line]
 
-    def sentence(self) -> str:
+    def summary(self) -> str:
         """A human-readable line."""
         was = "" if self.old is None else f"was {outputs_text(self.old)}, "
         command = command_text(self.command)
@@ -56,18 +56,18 @@ def read_answers(lines: Iterable[bytes]) -> Iterator[Answer]:
 def differences(old: Iterator[Answer], new: Iterator[Answer]) -> Iterator[Difference]:
     """The commands whose answers differ, in the order of the log."""
     answers = old, new
-    heads = [next(each, None) for each in answers]
+    heads = [next(side, None) for side in answers]
     while present := [head for head in heads if head is not None]:
         # A timer may have outputs on one side alone.
         place = min(head.place for head in present)
-        here = [head for head in present if head.place == place]
+        at_place = [head for head in present if head.place == place]
         was, now = (
             head.outputs if head is not None and head.place == place else b"[]" for head in heads
         )
         if was != now:
-            yield Difference(*place, *map(_decoded, (here[0].command, was, now)))
+            yield Difference(*place, *map(_decoded, (at_place[0].command, was, now)))
         heads = [
-            next(each, None) if head in here else head
+            next(each, None) if head in at_place else head
             for each, head in zip(answers, heads, strict=True)
         ]
 
@@ -77,9 +77,9 @@ def unanswered(new: Iterator[Answer]) -> Iterator[Difference]:
     the old code.
     """
     for answer in new:
-        given = _decoded(answer.outputs)
-        if any(output.get("status", "OK") != "OK" for output in given):
-            yield Difference(*answer.place, _decoded(answer.command), None, given)
+        outputs = _decoded(answer.outputs)
+        if any(output.get("status", "OK") != "OK" for output in outputs):
+            yield Difference(*answer.place, _decoded(answer.command), None, outputs)
 
 
 def _decoded(text: bytes) -> Any:

@@ -83,8 +83,10 @@ class Manifest:
                     "Restore it with the version that wrote it, or a later one."
                 )
             members = [
-                Member(str(one["path"]), int(one["size"]), tuple(map(int, one["block_crcs"])))
-                for one in fields.pop("members")
+                Member(
+                    str(member["path"]), int(member["size"]), tuple(map(int, member["block_crcs"]))
+                )
+                for member in fields.pop("members")
             ]
             return cls(**fields, members=tuple(members))
         except (KeyError, TypeError, ValueError, AttributeError, RecursionError) as error:

@@ -57,23 +57,25 @@ def report_differences(
         return
     new = Side("this code", history, name, Path.cwd())
     if old_sources is None:
-        _say(foreign, unanswered(_answers(new, foreign)), json, compared=False)
+        _print_differences(foreign, unanswered(_answers(new, foreign)), json, compared=False)
         return
     if not old_sources.is_dir():
         raise OperatorError(f"{old_sources} is not a directory with the sources of an app.")
     old = Side("the old code", history, name, old_sources.resolve())
     _check_build(old, foreign)
-    _say(foreign, differences(_answers(old, foreign), _answers(new, foreign)), json, compared=True)
+    _print_differences(
+        foreign, differences(_answers(old, foreign), _answers(new, foreign)), json, compared=True
+    )
 
 
 def other_build(history: History, app: App, own: Build) -> ForeignEntries | None:
     """The first entries after the newest snapshot that another build wrote and applied, and whose
     sources the log does not have."""
-    builds = Builds(app, in_force=named_builds(history, app))
+    builds = Builds(app, activations=named_builds(history, app))
     newest = max(history.snapshots, default=0)
     build = Build.read(read_header(history.snapshots[newest].now).build if newest else "")
     first = last = more = 0
-    found = Build()
+    foreign = Build()
     for entry, body in history.entries(newest + 1, history.last):
         recorded = builds.record_at(entry.index)
         if recorded.sources:
@@ -85,11 +87,11 @@ def other_build(history: History, app: App, own: Build) -> ForeignEntries | None
             and build
             and not build.is_same_as(own)
         ):
-            if build.is_same_as(found or build) and not more:
-                first, last, found = first or entry.index, entry.index, build
+            if build.is_same_as(foreign or build) and not more:
+                first, last, foreign = first or entry.index, entry.index, build
             else:
                 more += 1
-    return ForeignEntries(first, last, found, more) if found else None
+    return ForeignEntries(first, last, foreign, more) if foreign else None
 
 
 def _check_build(old: Side, foreign: ForeignEntries) -> None:
@@ -107,15 +109,15 @@ def _answers(side: Side, foreign: ForeignEntries) -> Iterator[Answer]:
         yield from read_answers(trace.lines())
 
 
-def _say(
-    foreign: ForeignEntries, found: Iterator[Difference], json: bool, *, compared: bool
+def _print_differences(
+    foreign: ForeignEntries, all_differences: Iterator[Difference], json: bool, *, compared: bool
 ) -> None:
     """Print the first differences, and how many there are."""
     shown: list[Difference] = []
     count = 0
     first, last = foreign.first, foreign.last
     with progress("comparing answers", last - first + 1, "entries") as advance:
-        for difference in found:
+        for difference in all_differences:
             count += 1
             if count <= SHOWN_MAX:
                 shown.append(difference)
@@ -126,7 +128,7 @@ def _say(
             "compared": compared,
             "commands": count,
         }
-        facts |= {"event": "accepted", "shown": [asdict(one) for one in shown]}
+        facts |= {"event": "accepted", "shown": [asdict(difference) for difference in shown]}
         print(msgspec.json.encode(facts).decode(), flush=True)
         return
     commands = f"{count or 'no'} command{'' if count == 1 else 's'}"
@@ -134,7 +136,7 @@ def _say(
     of = f"Of entries {first} to {last}, written under build {foreign.build}, this code {what}"
     lines = [
         of + (":" if count else "."),
-        *(one.sentence() for one in shown),
+        *(difference.summary() for difference in shown),
     ]
     if count > len(shown):
         lines.append(f"  and {count - len(shown)} more.")

@@ -49,7 +49,7 @@ class Builds:
     """Why the current directory does not have the app; empty if it does."""
     start: BuildRecord = NO_BUILD
     """The build that replays the entries before the first one that the log names."""
-    in_force: list[tuple[int, BuildRecord]] = field(factory=list[tuple[int, BuildRecord]])
+    activations: list[tuple[int, BuildRecord]] = field(factory=list[tuple[int, BuildRecord]])
     """The entry at which each build becomes active. Builds that could not read the state are listed
     too, until refused_builds.py removes them."""
     stored_ids: tuple[int, dict[str, int]] = field(factory=lambda: (0, dict[str, int]()))
@@ -81,28 +81,28 @@ class Builds:
         imported."""
         return self._decoder(self.record_at(index))
 
-    def _decoder(self, found: BuildRecord) -> App | None:
-        if found.names not in self._apps:
+    def _decoder(self, record: BuildRecord) -> App | None:
+        if record.names not in self._apps:
             try:
-                app = self.app_of(found)
+                app = self.app_of(record)
                 if app.ids and self.only is None:
                     table = self.stored_ids[1]
                     if not app.ids.keys() <= table.keys():
                         table = self.ids()
-                    app = _numbered(self.app_of(found), table)
-                self._apps[found.names] = app
+                    app = _numbered(self.app_of(record), table)
+                self._apps[record.names] = app
             except OperatorError as error:
-                self._apps[found.names] = None
+                self._apps[record.names] = None
                 print(f"leftfold: showing numbers and hex: {error}", file=sys.stderr)
-        return self._apps[found.names]
+        return self._apps[record.names]
 
     def ids(self) -> dict[str, int]:
         """The log's table of ids at its end. It imports the builds since the newest snapshot, so
         get an App that is to run handlers afterwards. It runs no handler, so it also counts refused
-        builds that are still in `in_force`."""
+        builds that are still in `activations`."""
         stored, table = self.stored_ids
         previous: list[Claim] = []
-        records = [record for index, record in self.in_force if index > stored]
+        records = [record for index, record in self.activations if index > stored]
         if records and stored:
             records.insert(0, self.record_at(stored))
         for record in records:
@@ -113,8 +113,8 @@ class Builds:
 
     def record_at(self, index: int) -> BuildRecord:
         """The build that is active at entry `index`."""
-        at = bisect_right(self.in_force, index, key=lambda known: known[0])
-        return self.in_force[at - 1][1] if at else self.start
+        at = bisect_right(self.activations, index, key=lambda known: known[0])
+        return self.activations[at - 1][1] if at else self.start
 
     def apps(self) -> Iterator[App]:
         """The Apps of all builds that the log names, the newest first."""
@@ -125,22 +125,22 @@ class Builds:
 
     def newest_first(self) -> Iterator[BuildRecord]:
         """All builds that the log names, and the one with which a replay begins."""
-        named = {record.names: record for _, record in reversed(self.in_force)}
+        named = {record.names: record for _, record in reversed(self.activations)}
         yield from (named | {self.start.names: self.start}).values()
 
-    def tell(self, found: BuildRecord | None) -> None:
+    def warn_if_not_local(self, record: BuildRecord | None) -> None:
         """Warn on stderr if this build, which replays the log, is not the code in the current
         directory."""
-        if self.loader is None or found is None or self.missing:
+        if self.loader is None or record is None or self.missing:
             return
-        here = Build.read(self.loader.offered.names)
-        if here.is_same_as(Build.read(found.names)):
+        local = Build.read(self.loader.offered.names)
+        if local.is_same_as(Build.read(record.names)):
             return
-        if found.sources:
-            message = f"replayed with build {found.name} of the app, which was active there; the code in this directory is build {here}."
+        if record.sources:
+            message = f"replayed with build {record.name} of the app, which was active there; the code in this directory is build {local}."
         else:
             message = (
-                f"replayed with the code in this directory, build {here} of the app: build {found.name} was active there, "
+                f"replayed with the code in this directory, build {local} of the app: build {record.name} was active there, "
                 "and the log does not have its sources."
             )
         print(f"leftfold: {message}", file=sys.stderr)
@@ -160,10 +160,10 @@ def builds_of(
     name: str | None = None,
     sources: Path = Path("."),
     *,
-    here: str | None = None,
+    local_name: str | None = None,
 ) -> Builds:
     """The code that replays this log: the app of this name, or the builds that the log names.
-    `here` is the app in `sources`, if the directory names another one.
+    `local_name` is the app in `sources`, if the directory names another one.
 
     Raises OperatorError if neither the log nor the directory `sources` has the code.
     """
@@ -171,14 +171,14 @@ def builds_of(
         with code_of_a_log():
             app = load_app(name, sources)
         if app.ids:
-            logged = builds_of(history, None, sources, here=name)
+            logged = builds_of(history, None, sources, local_name=name)
             table = logged.ids()
             app = _numbered(logged.own, table)
         return Builds(app)
     before, builds = _before(history)
     bodies = [builds[0], *(bytes(body) for _, body in history.build_entries())]
     known = [record for body in bodies if (record := BuildRecord.read(body)) is not None]
-    own = here or history.identity.app
+    own = local_name or history.identity.app
     if not known:
         with code_of_a_log():
             app = load_app(own, sources)
@@ -190,7 +190,7 @@ def builds_of(
         with code_of_a_log():
             loader = BuildLoader.of(load_app(own, sources), own, sources.resolve(), tried=False)
     except OperatorError as error:
-        if here is not None or not any(record.sources for record in known):
+        if local_name is not None or not any(record.sources for record in known):
             raise
         missing = str(error)
         # No build is the offered one, so its App is never asked for.
@@ -198,10 +198,10 @@ def builds_of(
     first = next((record for record in known if record.sources), known[0])
     is_other = before and not missing and not before.is_same_as(Build.read(first.names))
     start = loader.first_record(before) if is_other else None
-    found = Builds(None, loader, missing, start or (loader.offered if is_other else first))
-    found.in_force = named_builds(history, found.app)
-    found.stored_ids = _stored_ids(history)
-    return found
+    result = Builds(None, loader, missing, start or (loader.offered if is_other else first))
+    result.activations = named_builds(history, result.app)
+    result.stored_ids = _stored_ids(history)
+    return result
 
 
 def _numbered(app: App, table: dict[str, int]) -> App:
@@ -242,14 +242,14 @@ def with_repeated_upgrades(
     last = history.last if is_alone else history.log_index.commit
     new = set(skips) - set(history.skips)
     skipped: set[str] = set()
-    found = dict.fromkeys(skips)
+    extended = dict.fromkeys(skips)
     for entry, body in history.build_entries():
         record = BuildRecord.read(bytes(body))
         if record is not None and (entry.index, 0) in new:
             skipped.add(record.names)
         elif record is not None and record.names in skipped and entry.index <= last:
-            found[entry.index, 0] = None
-    return tuple(found)
+            extended[entry.index, 0] = None
+    return tuple(extended)
 
 
 def _before(history: History) -> tuple[Build, tuple[bytes, bytes, str]]:
@@ -279,12 +279,12 @@ def named_builds(
     machine = Machine(app, state=state)
     for place in (*history.skips, *((index, 0) for index in ignored)):
         machine.skip(*place)
-    found: list[tuple[int, BuildRecord]] = []
+    activations: list[tuple[int, BuildRecord]] = []
     if machine.build is not None:
-        found.append((history.first, machine.build))
+        activations.append((history.first, machine.build))
     for entry, body in history.build_entries():
         state.index = entry.index - 1
         machine.apply_entry(entry.index, entry.time_ns, entry.kind, body)
-        if machine.build is not None and (not found or found[-1][1] != machine.build):
-            found.append((entry.index, machine.build))
-    return found
+        if machine.build is not None and (not activations or activations[-1][1] != machine.build):
+            activations.append((entry.index, machine.build))
+    return activations

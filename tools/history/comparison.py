@@ -39,13 +39,13 @@ class Side:
     def trace(self, verb: str, *numbers: int | None) -> Generator["WorkerOutput"]:
         """Start a worker for this side and yield its output. The worker is stopped when the block
         exits."""
-        given = [str(number) for number in numbers if number is not None]
+        arguments = [str(number) for number in numbers if number is not None]
         directory = str(self.history.directory.resolve())
         with tempfile.TemporaryFile() as errors:
             process = worker.start(
                 *("fold_worker", self.history.identity, self.sources, errors.fileno()),
                 *(verb, directory, FROM_LOG if self.is_from_log else self.app),
-                *(str(self.sources), *given),
+                *(str(self.sources), *arguments),
             )
             trace = WorkerOutput(self, process, errors)
             try:
@@ -103,8 +103,8 @@ class WorkerOutput:
 
 def decode(line: bytes) -> Line:
     """One JSON line."""
-    found: Line = msgspec.json.decode(line)
-    return found
+    decoded: Line = msgspec.json.decode(line)
+    return decoded
 
 
 Actor = tuple[str, str]
@@ -114,19 +114,19 @@ Actor = tuple[str, str]
 def pairs(a: Iterable[bytes], b: Iterable[bytes]) -> Iterator[tuple[Line | None, Line | None]]:
     """The actors whose bytes differ, side by side; None where a side does not have the actor."""
     left, right = iter(a), iter(b)
-    one, other = _next(left), _next(right)
-    while one is not None or other is not None:
-        if other is None or (one is not None and one[0] < other[0]):
-            assert one is not None
-            yield decode(one[1]), None
-            one = _next(left)
-        elif one is None or other[0] < one[0]:
-            yield None, decode(other[1])
-            other = _next(right)
+    head_a, head_b = _next(left), _next(right)
+    while head_a is not None or head_b is not None:
+        if head_b is None or (head_a is not None and head_a[0] < head_b[0]):
+            assert head_a is not None
+            yield decode(head_a[1]), None
+            head_a = _next(left)
+        elif head_a is None or head_b[0] < head_a[0]:
+            yield None, decode(head_b[1])
+            head_b = _next(right)
         else:
-            if one[1] != other[1]:
-                yield decode(one[1]), decode(other[1])
-            one, other = _next(left), _next(right)
+            if head_a[1] != head_b[1]:
+                yield decode(head_a[1]), decode(head_b[1])
+            head_a, head_b = _next(left), _next(right)
 
 
 def _next(lines: Iterator[bytes]) -> tuple[Actor, bytes] | None:

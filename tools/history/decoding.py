@@ -137,7 +137,7 @@ def describe(
     except (msgspec.DecodeError, ValueError, ActorsError) as error:
         return raw | {"message": route.message.__name__, "undecoded": str(error)}
     if message_names(route.message):  # A call reads best in the order of its parameters.
-        fields = {one.name: fields[one.name] for one in attrs.fields(route.message)}
+        fields = {field.name: fields[field.name] for field in attrs.fields(route.message)}
     return {
         "message": route.message.__name__,
         "actor": actor_name(route.actor),

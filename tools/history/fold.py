@@ -133,10 +133,10 @@ def with_watch(
 ) -> Machine:
     """A machine that takes over this one's state, with another watch."""
     app, limits, seed, state = machine.app, machine.limits, machine.seed, machine.state
-    found = Machine(app, limits, seed, strict=strict, state=state, watch=watch, load=load)
+    watched = Machine(app, limits, seed, strict=strict, state=state, watch=watch, load=load)
     for place in skips:
-        found.skip(*place)
-    return found
+        watched.skip(*place)
+    return watched
 
 
 def entries_between(

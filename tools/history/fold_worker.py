@@ -65,7 +65,7 @@ def main() -> int:
     try:
         history = open_history(Path(directory))
         if operation in ("kept", "upgraded"):
-            builds = builds_of(history, None, Path(sources), here=name)
+            builds = builds_of(history, None, Path(sources), local_name=name)
         else:
             builds = builds_of(history, None if name == FROM_LOG else name, Path(sources))
         numbers = [int(number) for number in rest]
@@ -150,8 +150,8 @@ def answers_of(
     for line, slots in _outputs_of(machine, history, first, last):
         if slots:
             shown = msgspec.json.encode([describe(slot, machine.app, renamed) for slot in slots])
-            said = msgspec.json.encode(line)
-            yield b"%d %d\t%b\t%b\n" % (line["index"], line["ordinal"], said, shown)
+            command = msgspec.json.encode(line)
+            yield b"%d %d\t%b\t%b\n" % (line["index"], line["ordinal"], command, shown)
 
 
 def _outputs_of(
@@ -162,13 +162,13 @@ def _outputs_of(
     for entry, body in entries_between(history, first, last):
         apply(machine, entry, body, outputs)
         lines = {line.get("ordinal", 0): line for line in lines_of(entry, body, machine.app)}
-        found = by_ordinal(entry, body, bytes(machine.failures.explain(outputs.egress)))
+        slots = by_ordinal(entry, body, bytes(machine.failures.explain(outputs.egress)))
         outputs.egress.clear()
         if entry.kind != EntryKind.COMMANDS:
             whole = lines.pop(0)
-            lines = {ordinal: whole | {"ordinal": ordinal} for ordinal in found or (0,)}
+            lines = {ordinal: whole | {"ordinal": ordinal} for ordinal in slots or (0,)}
         for ordinal, line in lines.items():
-            yield line, found.get(ordinal, [])
+            yield line, slots.get(ordinal, [])
 
 
 def actors(
@@ -208,23 +208,23 @@ def kept(history: History, builds: Builds, first: int, last: int) -> Iterator[by
     own = None
     with suppress(ActorsError):  # The other side reports it.
         own = builds.own.numbered(before.state.ids)
-    for record in _in_force_first(before, history, builds, first, last):
+    for record in _active_first(before, history, builds, first, last):
         try:  # The active build may be unable to read an older one's state.
-            machine = _taken_up(before, history, builds.app_of(record))
+            machine = _take_over(before, history, builds.app_of(record))
             break
         except OperatorError:
             continue
     else:
         raise OperatorError("no build that the log names can load its state.")
-    yield from _going_on(machine, record, history, first, last, own)
-    yield from actors_of(_taken_up(machine, history, builds.own))
+    yield from _continue(machine, record, history, first, last, own)
+    yield from actors_of(_take_over(machine, history, builds.own))
 
 
 def _with_all_ids(history: History, builds: Builds, first: int) -> Machine:
     """The machine before `first`, for a build that takes over there: it has to know the ids that
     later entries use."""
     table: dict[str, int] = {}
-    named = builds.in_force[-1][0] if builds.in_force else 0
+    named = builds.activations[-1][0] if builds.activations else 0
     if named >= first and builds.own.ids:  # Only a replay shows which builds were refused.
         table = _before(history, builds, named + 1).state.ids
     machine = _before(history, builds, first)
@@ -232,13 +232,13 @@ def _with_all_ids(history: History, builds: Builds, first: int) -> Machine:
     return machine
 
 
-def _in_force_first(
+def _active_first(
     before: Machine, history: History, builds: Builds, first: int, last: int
 ) -> Iterator[BuildRecord]:
     """The build that is active at `last`, then all builds that the log names. Only a replay can
     identify the former, since the log also names builds that could not read the state."""
     machine = before
-    if builds.load is not None and any(index >= first for index, _ in builds.in_force):
+    if builds.load is not None and any(index >= first for index, _ in builds.activations):
         machine = _before(history, builds, last + 1)
     if machine.build is not None:
         yield machine.build
@@ -248,34 +248,34 @@ def _in_force_first(
 def upgraded(history: History, builds: Builds, first: int, last: int) -> Iterator[bytes]:
     """The answers and the final state of the app in `sources`, if it takes over at entry
     `first`."""
-    machine = _taken_up(_with_all_ids(history, builds, first), history, builds.own)
-    in_force = builds.record_at(history.last)
-    if in_force.sources and in_force.rules < NEWEST:
-        machine = _under_newest_rules(machine, in_force, history, first, last)
-    if not builds.own_record.is_called(in_force.name):
+    machine = _take_over(_with_all_ids(history, builds, first), history, builds.own)
+    active = builds.record_at(history.last)
+    if active.sources and active.rules < NEWEST:
+        machine = _under_newest_rules(machine, active, history, first, last)
+    if not builds.own_record.is_called(active.name):
         machine.check_calls(True)  # As they will be for a new build.
-    yield from _going_on(machine, builds.own_record, history, first, last)
+    yield from _continue(machine, builds.own_record, history, first, last)
     yield from actors_of(machine)
 
 
 def _under_newest_rules(
-    machine: Machine, in_force: BuildRecord, history: History, first: int, last: int
+    machine: Machine, active: BuildRecord, history: History, first: int, last: int
 ) -> Machine:
     """The machine as a cluster of this release would continue it. The entries that name a build
     are skipped, since they would bring the older rules back."""
     state = machine.state
-    state.build = attrs.evolve(in_force, rules=NEWEST).encode()
-    if not Rules(in_force.rules).calls_checked:
-        state.unchecked_build = in_force.name
+    state.build = attrs.evolve(active, rules=NEWEST).encode()
+    if not Rules(active.rules).calls_checked:
+        state.unchecked_build = active.name
     adopt_all(machine.app, state)
-    machine = _taken_up(machine, history, machine.app)
+    machine = _take_over(machine, history, machine.app)
     for entry, _ in history.entries(first, last):
         if entry.kind in BUILD_KINDS:
             machine.skip(entry.index, 0)
     return machine
 
 
-def _going_on(
+def _continue(
     machine: Machine,
     record: BuildRecord,
     history: History,
@@ -289,20 +289,20 @@ def _going_on(
     yield b"\n"
 
 
-def _taken_up(machine: Machine, history: History, app: App) -> Machine:
+def _take_over(machine: Machine, history: History, app: App) -> Machine:
     """A machine of this app that continues from another one's state, whichever build the log
     names."""
     limits, seed, state = machine.limits, machine.seed, machine.state
     try:
         if app.written is not machine.app.written:
             state = convert(machine.app, app, state, limits, seed)
-        found = Machine(app, limits, seed, state=state)
+        successor = Machine(app, limits, seed, state=state)
     except ActorsError as refused:
         why = str(refused).removesuffix(".")
         raise OperatorError(f"it cannot load the state of entry {state.index}: {why}.") from None
     for place in history.skips:
-        found.skip(*place)
-    return found
+        successor.skip(*place)
+    return successor
 
 
 def _keys(machine: Machine, by_id: bool) -> Iterator[tuple[str, bytes, int]]:

@@ -156,7 +156,7 @@ def read_history(directory: Path, identity: Identity, segments: dict[int, OpenFi
             held.path, block, segment_id, identity.cluster_id, identity.replica_id
         )
         if header.restarts_log:  # The log was discarded when a snapshot was received.
-            for before in [one for one in headers if one < segment_id]:
+            for before in [earlier for earlier in headers if earlier < segment_id]:
                 del headers[before]
     history.segments = {segment_id: segments[segment_id] for segment_id in headers}
     if headers:

@@ -49,13 +49,13 @@ def index_at(history: History, moment: int | datetime) -> int:
         return moment
     first = max(1, history.earliest or 0)
     indexes, until_ns = range(first, history.last + 1), int(moment.timestamp() * NS_PER_S)
-    found = bisect_right(indexes, until_ns, key=lambda index: time_ns_of(history, index))
-    if not found:
+    count = bisect_right(indexes, until_ns, key=lambda index: time_ns_of(history, index))
+    if not count:
         begins = time_text(time_ns_of(history, first))
         raise OperatorError(
             f"{history.directory} begins later than {moment:%Y-%m-%d %H:%M:%S}, at {begins}: use an older backup."
         )
-    return indexes[found - 1]
+    return indexes[count - 1]
 
 
 def time_ns_of(history: History, index: int) -> int:

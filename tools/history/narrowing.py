@@ -42,9 +42,9 @@ def narrow(
     else:
         return first, last
     start, interval = first, None
-    while found := _first_interval(history, app, holds, first, last, load, interval):
-        is_narrower = found[:2] != (first, last)
-        first, last, commands, actors = found
+    while hit := _first_interval(history, app, holds, first, last, load, interval):
+        is_narrower = hit[:2] != (first, last)
+        first, last, commands, actors = hit
         if commands * actors <= EXACT_WORK or not is_narrower:
             if first > start:
                 note = (

@@ -22,21 +22,21 @@ def by_ordinal(entry: EntryHeader, body: memoryview, egress: bytes) -> dict[int,
     sent again carries the position of the first time.
     """
     if entry.kind != EntryKind.COMMANDS:
-        found: dict[int, list[memoryview]] = {}
+        grouped: dict[int, list[memoryview]] = {}
         for _, _, slot in slots_of(memoryview(egress)):
-            found.setdefault(EVENT.unpack_from(slot)[4], []).append(slot)
-        return found
+            grouped.setdefault(EVENT.unpack_from(slot)[4], []).append(slot)
+        return grouped
     answered = [at for at, (kind, _, _) in enumerate(slots_of(body)) if kind in ANSWERED]
     ordinals = iter(answered)
-    found = {ordinal: [] for ordinal in answered}
+    grouped = {ordinal: [] for ordinal in answered}
     waiting: list[memoryview] = []
     for kind, _, slot in slots_of(memoryview(egress)):
         waiting.append(slot)
         if kind == SlotType.REPLY:
-            found[next(ordinals)] = waiting
+            grouped[next(ordinals)] = waiting
             waiting = []
     assert not waiting, "an event without a reply after it"
-    return found
+    return grouped
 
 
 def describe(slot: memoryview, app: App, renamed: App | None = None) -> Line:

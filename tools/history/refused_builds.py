@@ -26,8 +26,8 @@ MARKER = b"unchanged "
 
 
 def leave_out_refused(builds: Builds, history: History) -> None:
-    """Correct `builds.in_force`. If the replay fails, say so on stderr and change nothing."""
-    first = _first_unconfirmed(builds.in_force, history)
+    """Correct `builds.activations`. If the replay fails, say so on stderr and change nothing."""
+    first = _first_unconfirmed(builds.activations, history)
     if first is None:
         return
     later = (entry.index for entry, _ in history.build_entries() if entry.index >= first)
@@ -43,7 +43,7 @@ def leave_out_refused(builds: Builds, history: History) -> None:
         return
     lines = (line for line in output.splitlines() if line.startswith(MARKER))
     unchanged = [int(line.removeprefix(MARKER)) for line in lines]
-    builds.in_force = named_builds(history, builds.app, unchanged)
+    builds.activations = named_builds(history, builds.app, unchanged)
 
 
 def _first_unconfirmed(changes: list[tuple[int, BuildRecord]], history: History) -> int | None:

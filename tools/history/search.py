@@ -110,18 +110,18 @@ def find_broken(
     Raises OperatorError if there is none, or if one is broken where the search begins.
     """
     checked: dict[App, Invariants] = {}
-    found: list[BrokenInvariant] = []
+    violations: list[BrokenInvariant] = []
 
     def is_broken(machine: Machine) -> bool:
         if machine.app not in checked:
             checked[machine.app] = Invariants(machine.app)
-        found[:] = islice(checked[machine.app].broken(machine.state, machine.read), 1)
-        return bool(found)
+        violations[:] = islice(checked[machine.app].broken(machine.state, machine.read), 1)
+        return bool(violations)
 
     before = max(history.earliest or 0, first[0] - 1)
     if before and is_broken(fold(history, app, before, load=load)):
         raise OperatorError(
-            f"Before entry {before + 1}, where the search begins, {found[0]}. The command that is "
+            f"Before entry {before + 1}, where the search begins, {violations[0]}. The command that is "
             "to blame is older: search from an earlier position, or in a backup."
         )
     span = (
@@ -134,7 +134,7 @@ def find_broken(
         search = Search(condition, max(first, (span[0], 0)), is_broken)
         _search(search, history, app, index, ordinal, load)
         if search.found is not None:
-            return search.found, found[0]
+            return search.found, violations[0]
     if not any(checked.values()):
         raise OperatorError("The app has no invariants: mark a function with @invariant.")
     remedy = "" if exact else " One that was broken only briefly may be missed: add --exact."

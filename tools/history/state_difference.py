@@ -74,13 +74,13 @@ def actor_differences(a: Line | None, b: Line | None) -> Iterator[Difference]:
     assert known is not None
     name, key = known["actor"], known["key"]
     if a is None or b is None:
-        here = (None if one is None else one["state"] for one in (a, b))
-        yield Difference(name, key, "", *(ABSENT if one is None else one for one in here))
+        states = (None if line is None else line["state"] for line in (a, b))
+        yield Difference(name, key, "", *(ABSENT if state is None else state for state in states))
         return
     if a["quarantine"] != b["quarantine"]:
         yield Difference(name, key, "(quarantine)", a["quarantine"], b["quarantine"])
-    for path, one, other in field_differences("", a["state"], b["state"]):
-        yield Difference(name, key, path, one, other)
+    for path, value_a, value_b in field_differences("", a["state"], b["state"]):
+        yield Difference(name, key, path, value_a, value_b)
 
 
 def field_differences(path: str, a: Any, b: Any) -> Iterator[tuple[str, Any, Any]]:
@@ -100,14 +100,14 @@ def _of_dicts(path: str, a: dict[str, Any], b: dict[str, Any]) -> Iterator[tuple
             step.removeprefix("."), a.get(name, ABSENT), b.get(name, ABSENT)
         )
     if a.keys() == b.keys():  # The order of a dict is part of the state: a handler can see it.
-        for one, other in zip(a, b, strict=True):
-            if one != other:
-                yield f"{path} (order)".strip(), one, other
+        for key_a, key_b in zip(a, b, strict=True):
+            if key_a != key_b:
+                yield f"{path} (order)".strip(), key_a, key_b
                 break
 
 
 def _of_lists(path: str, a: list[Any], b: list[Any]) -> Iterator[tuple[str, Any, Any]]:
     for at in range(max(len(a), len(b))):
-        one = a[at] if at < len(a) else ABSENT
-        other = b[at] if at < len(b) else ABSENT
-        yield from field_differences(f"{path}[{at}]", one, other)
+        item_a = a[at] if at < len(a) else ABSENT
+        item_b = b[at] if at < len(b) else ABSENT
+        yield from field_differences(f"{path}[{at}]", item_a, item_b)

@@ -41,7 +41,7 @@ class UpgradeCheck:
     last: int
     commands: int
     """How many commands both sides replayed."""
-    in_force: str = ""
+    active: str = ""
     """The name of the active build; empty if the log names none."""
     is_known: bool = False
     """Whether the log has its sources. If not, the new code replayed in its place."""
@@ -60,25 +60,25 @@ class UpgradeCheck:
     @property
     def passes(self) -> bool:
         """Whether nothing breaks, and nothing differs."""
-        breaks = any(one.breaks for one in self.findings)
+        breaks = any(finding.breaks for finding in self.findings)
         return not (breaks or self.refused or self.answers or self.state.actors)
 
     def facts(self) -> Line:
         """As plain values."""
         return {
             "passes": self.passes,
-            "build": self.in_force or None,
+            "build": self.active or None,
             "build_has_sources": self.is_known,
             "new_build": self.new,
             "rules": self.rules,
             "new_rules": NEWEST,
-            "findings": [attrs.asdict(one) for one in self.findings],
+            "findings": [attrs.asdict(finding) for finding in self.findings],
             "refused": self.refused or None,
             "from": self.first,
             "to": self.last,
             "commands": self.commands,
             "different_answers": self.answers,
-            "answers": [attrs.asdict(one) for one in self.shown],
+            "answers": [attrs.asdict(difference) for difference in self.shown],
             "state": self.state.facts(),
         }
 
@@ -88,12 +88,12 @@ def check_upgrade(history: History, name: str, sources: Path, last: int) -> Upgr
     Raises OperatorError if the app cannot be imported."""
     new = build_of(load_app(name, sources), name.partition(":")[0])
     first, commands = last_commands(history, last)
-    found = UpgradeCheck(str(new), first, history.last, commands)
+    result = UpgradeCheck(str(new), first, history.last, commands)
     try:
-        _compare(Side("The new code", history, name, sources), found)
+        _compare(Side("The new code", history, name, sources), result)
     except OperatorError as error:
-        found.refused = str(error)
-    return found
+        result.refused = str(error)
+    return result
 
 
 def last_commands(history: History, count: int) -> tuple[int, int]:
@@ -111,25 +111,25 @@ def last_commands(history: History, count: int) -> tuple[int, int]:
     return (counts[0][0], total) if total else (history.last + 1, 0)
 
 
-def _compare(side: Side, found: UpgradeCheck) -> None:
-    first, last = found.first, found.last
+def _compare(side: Side, result: UpgradeCheck) -> None:
+    first, last = result.first, result.last
     with (
         side.trace("kept", first, last) as old,
         side.trace("upgraded", first, last) as new,
         progress("comparing", last - first + 1, "entries") as advance,
     ):
         lines = new.lines(), old.lines()
-        schema, facts = (decode(next(each, b"{}")) for each in lines)
-        found.in_force, found.is_known = facts["build"], facts["has_sources"]
-        found.rules = facts["rules"]
-        found.findings = compare(facts["schema"], schema["schema"])
+        schema, facts = (decode(next(side, b"{}")) for side in lines)
+        result.active, result.is_known = facts["build"], facts["has_sources"]
+        result.rules = facts["rules"]
+        result.findings = compare(facts["schema"], schema["schema"])
         now, was = (read_answers(takewhile(b"\n".__ne__, each)) for each in lines)
         for difference in differences(_counted(was, lambda at: advance(at - first + 1)), now):
-            found.answers += 1
-            if found.answers <= SHOWN_MAX:
-                found.shown.append(difference)
+            result.answers += 1
+            if result.answers <= SHOWN_MAX:
+                result.shown.append(difference)
         for old_line, new_line in pairs(*reversed(lines)):
-            found.state.add(old_line, new_line)
+            result.state.add(old_line, new_line)
 
 
 def _counted(answers: Iterator[Answer], advance: Advance) -> Iterator[Answer]:
