@@ -28,7 +28,7 @@ from ..metrics.sample import cpu_of
 from ..replicas.child_process import Child, tied_to_parent
 from ..terminal.console import stdout_console
 from ..terminal.progress_bar import progress
-from .measure.report import Directory, Flag, machine, program
+from .measure.report import Directory, Flag, check_baseline, machine, program
 
 LOADS = {
     "transfer 1": "transfers, 1 task",
@@ -110,8 +110,7 @@ def run(
     plain: Annotated[bool, Flag("this release runs the bank with plain methods")] = False,
 ) -> dict[str, Any]:
     """For each load and release, the results of each run."""
-    if baseline is not None and not (baseline / "leftfold").is_dir():
-        raise OperatorError(f"{baseline} has no leftfold package: unpack a wheel there.")
+    check_baseline(baseline)
     releases = {
         "this": bank_replica(directory, None, "bank_plain_app.py" if plain else "bank_app.py")
     }

@@ -25,7 +25,7 @@ from rich.table import Table
 from ...actors import ledger
 from ...runtime.errors import OperatorError
 from .load import plain_bank_app
-from .measure.report import Flag, machine, program
+from .measure.report import Flag, check_baseline, machine, program
 from .plain import Driver
 
 LOAD = Path(__file__).with_name("load")
@@ -126,8 +126,7 @@ def run(
     accounts: Annotated[int, Flag("for the memory and the rollback")] = 1_000_000,
 ) -> dict[str, Any]:
     """All measurements."""
-    if baseline is not None and not (baseline / "leftfold").is_dir():
-        raise OperatorError(f"{baseline} has no folder leftfold: unpack a wheel there.")
+    check_baseline(baseline)
     with tempfile.TemporaryDirectory(prefix="leftfold-bench-") as directory:
         releases = {"this": [_copy_apps(Path(ledger.__file__).parent, Path(directory, "this"))]}
         if baseline is not None:

@@ -105,6 +105,12 @@ def _add_flag(parser: argparse.ArgumentParser, parameter: inspect.Parameter) -> 
     parser.add_argument(*filter(None, (name, flag.alias)), help=f"{flag.help} {default}", **options)
 
 
+def check_baseline(baseline: Path | None) -> None:
+    """Refuse a `--baseline` without a release: this one would silently be compared with itself."""
+    if baseline is not None and not (baseline / "leftfold").is_dir():
+        raise OperatorError(f"{baseline} has no leftfold package: unpack a wheel there.")
+
+
 def machine() -> dict[str, Any]:
     """Describe the machine that the results come from."""
     return {
