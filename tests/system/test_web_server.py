@@ -55,7 +55,8 @@ def get(server: RunningWebServer, path: str) -> tuple[int, str]:
         with urllib.request.urlopen(server.url + path) as answer:
             return answer.status, answer.read().decode()
     except urllib.error.HTTPError as error:
-        return error.code, error.read().decode()
+        with error:
+            return error.code, error.read().decode()
 
 
 def refusal(browser: PlainBrowser) -> str:

@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from leftfold.runtime.replica.config import ReplicaConfig
+from leftfold.runtime.supervisor.forked_process import pidfd_open
 from leftfold.runtime.supervisor.supervisor import PRINTED_BYTES_MAX, Child, Supervisor
 
 PRINTS = "import os; os.write(1, b'one\\ntw\\xe9\\n' + b'x' * 20_000 + b'\\nhalf')"
@@ -24,7 +25,7 @@ def test_what_a_process_printed_is_passed_on_line_by_line_to_its_last_word(tmp_p
     process = subprocess.Popen([sys.executable, "-c", PRINTS], stdout=printing)
     os.close(printing)
     reports = os.open(os.devnull, os.O_RDONLY)
-    child = Child("logic", process, os.pidfd_open(process.pid), reports, output)
+    child = Child("logic", process, pidfd_open(process.pid), reports, output)
     supervisor.children["logic"] = child
     process.wait()
 
