@@ -15,7 +15,6 @@ from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable, Container
 from contextlib import suppress
-from pathlib import PurePath
 from typing import Any, TypeVar
 
 import attrs
@@ -312,7 +311,7 @@ class Executor(ABC):
         text = f"{Code.RAISED} {name}: {describe_error(error)}"
         if self._rules.transactions and (stack := stack_of(error)):
             file, line, _ = stack[-1]
-            text += f" (at {PurePath(file).name}:{line})"
+            text += f" (at {file.rpartition('/')[2]}:{line})"
         return self._text(Status.FAILED, text)
 
     def refuse_answer(self, length: int) -> Answer:
