@@ -2,7 +2,7 @@
 
     python -m leftfold.tools.benchmarks.live_queries [--idle N] [--clicks N] [--baseline DIR]
 
-Each case has its own replica and web server, and one logged-in client in Node.js clicks on them in
+Each case has its own replica, web server and /leftfold.js. One Node.js process clicks on them in
 turn, so that changes in the machine's speed affect all alike. Two equal servers still differ by a
 few percent, so the idle queries move to the other one halfway through. They belong to a separate
 client process, ten to each user.
@@ -33,8 +33,8 @@ PLAYERS, APP = LOAD / "live_players.js", "click_room:app"
 
 
 @contextlib.contextmanager
-def _server(release: Path | None) -> Generator[int]:
-    """The port of a new web server with its own replica."""
+def _server(release: Path | None) -> Generator[str]:
+    """A new web server with its own replica, as PORT:SCRIPT."""
     with contextlib.ExitStack() as stack:
         place = stack.enter_context(tempfile.TemporaryDirectory(prefix="leftfold-bench-"))
         shutil.copy(LOAD / "click_room.py", place)  # Another release has its own copy.
@@ -56,7 +56,10 @@ def _server(release: Path | None) -> Generator[int]:
         ready = next((line for line in web.stdout or () if "Ready on " in line), None)
         if ready is None:
             raise OperatorError("The web server exited early: see its error above.")
-        yield int(ready.partition(",")[0].rpartition(":")[2])
+        # Each case gets a copy of its release's script, so that the JIT warms all of them equally.
+        package = release / "leftfold" if release else Path(__file__).parents[2]
+        scripts = shutil.copytree(package / "runtime/web", Path(place) / "scripts")
+        yield f"{ready.partition(',')[0].rpartition(':')[2]}:{scripts}/leftfold.js"
 
 
 def run(
@@ -75,16 +78,16 @@ def run(
     cases = ["alone", f"with {idle:,} idle queries", *(["baseline, alone"] if baseline else [])]
     times: dict[str, list[list[float]]] = {case: [] for case in cases}
     with contextlib.ExitStack() as stack:
-        ports = [stack.enter_context(_server(None)) for _ in range(2)]
-        ports += [stack.enter_context(_server(baseline))] if baseline else []
+        servers = [stack.enter_context(_server(None)) for _ in range(2)]
+        servers += [stack.enter_context(_server(baseline))] if baseline else []
         for _ in range(2):
             with (
-                node.running(PLAYERS, "idle", idle, ports[1]),
-                node.running(PLAYERS, "active", clicks // 2, *ports) as line,
+                node.running(PLAYERS, "idle", idle, servers[1]),
+                node.running(PLAYERS, "active", clicks // 2, *servers) as line,
             ):
                 for case, pairs in zip(cases, json.loads(line), strict=True):
                     times[case] += pairs
-            ports[0], ports[1] = ports[1], ports[0]
+            servers[0], servers[1] = servers[1], servers[0]
     medians = {
         case: {
             "event_p50_ms": statistics.median(event for event, _ in pairs),
