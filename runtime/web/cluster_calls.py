@@ -140,7 +140,7 @@ class ClusterCalls:
             later = asyncio.get_running_loop().call_later
             call.retry = call.retry or later(RETRY_S, self._send_again, call)
             return
-        (response,) = frames.Decoder().receive(frame)
+        response = frames.decode(frame)
         assert isinstance(response, Response)
         if number or response.status:
             call.answer.set_result(response)

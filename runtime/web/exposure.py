@@ -77,11 +77,14 @@ class Exposure:
         except Exception as error:  # An upcaster or a validator may raise anything.
             raise Unreadable(self.name_of(id)) from error
 
+    def is_current(self, id: int, version: int) -> bool:
+        """Whether this build writes the message in this version. Id 0 is the reply None."""
+        return id == 0 or (version == self.app.versions.get(id, 0) and id in self.app.messages)
+
     def current(self, id: int, version: int, body: bytes, *, may_be_old: bool = False) -> bytes:
         """A body as this build writes it. One that `may_be_old` gets the defaults of the fields
         that were added since. Raises Unreadable."""
-        is_current = version == self.app.versions.get(id, 0) and id in self.app.messages
-        if id == 0 or (is_current and not may_be_old):
+        if id == 0 or (self.is_current(id, version) and not may_be_old):
             return body
         value, cls = self.decode(id, version, body), self.app.messages[id]
         return encode_body(cls(value) if is_boxed(cls) else value)

@@ -49,8 +49,10 @@ export class SessionStore {
     return id;
   }
 
+  /** Whether the page holds a session that can be stored. */
+  get isActive() { return Boolean(this.release); }
+
   save(state) {
-    if (!this.release) return;
     try {
       sessionStorage.setItem(this.name, JSON.stringify(state));
     } catch {

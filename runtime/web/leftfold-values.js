@@ -5,6 +5,29 @@
  * are exact. In a union of classes, `$type` is the name of the class.
  */
 
+// Creating one of these costs more than using it. A decoder would drop a leading U+FEFF by default.
+const encoder = new TextEncoder(), decoder = new TextDecoder("utf-8", { ignoreBOM: true });
+
+// Field names and most keys are short and ASCII. For those, a loop is faster than a call to the encoder or decoder.
+const SHORT_MAX = 31;
+
+function isShortAscii(text) {
+  if (text.length > SHORT_MAX) return false;
+  for (let at = 0; at < text.length; at++) if (text.charCodeAt(at) > 0x7f) return false;
+  return true;
+}
+
+function copyAscii(text, bytes, start) {
+  for (let at = 0; at < text.length; at++) bytes[start + at] = text.charCodeAt(at);
+  return bytes;
+}
+
+function decodeText(bytes, start, end) {
+  let text = "", at = start;
+  if (end - start <= SHORT_MAX) while (at < end && bytes[at] < 0x80) text += String.fromCharCode(bytes[at++]);
+  return at === end ? text : decoder.decode(bytes.subarray(start, end));
+}
+
 export class Writer {
   bytes = new Uint8Array(256);
   view = new DataView(this.bytes.buffer);
@@ -39,10 +62,20 @@ export class Writer {
   }
 
   int(value) {
-    const big = BigInt(value);
-    if (big >= 0n && big < 128n) this.u8(Number(big));
-    else if (big < 0n && big >= -32n) this.u8(256 + Number(big));
-    else { this.u8(0xd3); this.i64(big); }
+    if (value >= -32 && value < 128) this.u8(Number(value) & 0xff);
+    else { this.u8(0xd3); this.i64(BigInt(value)); }
+  }
+
+  string(value) {
+    if (isShortAscii(value)) {
+      const at = this.reserve(1 + value.length);
+      this.bytes[at] = 0xa0 | value.length;
+      copyAscii(value, this.bytes, at + 1);
+      return;
+    }
+    const bytes = encoder.encode(value);
+    this.head(bytes.length, 0xa0, 32, [0xd9, 0xda, 0xdb]);
+    this.put(bytes);
   }
 
   done() { return this.bytes.slice(0, this.length); }
@@ -56,6 +89,14 @@ const TAG = "$type";
 /** The names of a union's classes in the schema, by tag. */
 const classesOf = type => new Map(parts(type)[0] !== "union" ? [] :
   type.slice(1).filter(member => parts(member)[0] === "class").map(([, name]) => [name.split("~")[0], name]));
+
+const fieldTypes = new WeakMap();
+
+/** The types of a class's fields, by name. */
+function typesOf(fields) {
+  if (!fieldTypes.has(fields)) fieldTypes.set(fields, new Map(fields));
+  return fieldTypes.get(fields);
+}
 
 /** Write a value of this type, or throw what is wrong with it. `schema` has the classes and the enums. */
 function write(out, type, value, where, schema) {
@@ -83,9 +124,7 @@ function write(out, type, value, where, schema) {
     out.f64(value);
   } else if (TEXTS.has(kind)) {
     if (typeof value !== "string") throw mismatch();
-    const bytes = new TextEncoder().encode(value);
-    out.head(bytes.length, 0xa0, 32, [0xd9, 0xda, 0xdb]);
-    out.put(bytes);
+    out.string(value);
   } else if (kind === "bytes") {
     if (!(value instanceof Uint8Array)) throw mismatch();
     out.head(value.length, 0, 0, [0xc4, 0xc5, 0xc6]);
@@ -130,15 +169,15 @@ function write(out, type, value, where, schema) {
 }
 
 export function writeFields(out, fields, value, where, schema) {
-  const known = new Set(fields.map(([name]) => name));
+  const known = typesOf(fields);
   const extra = Object.keys(value).find(name => !known.has(name) && name !== TAG);
-  if (extra !== undefined) throw new TypeError(`${where} has no field ${extra}, but ${[...known].join(", ") || "none"}`);
+  if (extra !== undefined) throw new TypeError(`${where} has no field ${extra}, but ${[...known.keys()].join(", ") || "none"}`);
   const present = fields.filter(([name]) => value[name] !== undefined);
   const missing = fields.find(([name, , optional]) => !optional && value[name] === undefined);
   if (missing) throw new TypeError(`${where} needs ${missing[0]}`);
   out.head(present.length, 0x80, 16, [0xde, 0xdf]);
   for (const [name, type] of present) {
-    write(out, "str", name, where, schema);
+    out.string(name);
     write(out, type, value[name], `${where}.${name}`, schema);
   }
 }
@@ -162,6 +201,7 @@ export class Reader {
   }
 
   integer(big, type) {
+    if (typeof big === "number" && !this.bigint) return big;
     const kinds = parts(type)[0] === "union" ? parts(type).slice(1) : [type];
     if (this.bigint && kinds.includes("int")) return BigInt(big);
     const number = Number(big);
@@ -204,7 +244,7 @@ export class Reader {
 
   text(length) {
     const at = this.take(length);
-    return new TextDecoder().decode(this.bytes.subarray(at, at + length));
+    return decodeText(this.bytes, at, at + length);
   }
 
   /** MessagePack's timestamp, of 4, 8 or 12 bytes, as RFC 3339 text in UTC. */
@@ -243,7 +283,7 @@ export class Reader {
   }
 
   fields(length, fields, name) {
-    const types = new Map(fields.map(([field, type]) => [field, type]));
+    const types = typesOf(fields);
     const record = new (this.schema.constructors[name] ??= { [name]: class {} }[name])();
     for (let left = length; left > 0; left--) {
       const field = this.value("str");
@@ -264,7 +304,9 @@ export class Reader {
 }
 
 export function encodeKey(kind, key, actor) {
-  if (kind === "str" && typeof key === "string") return new TextEncoder().encode(key);
+  if (kind === "str" && typeof key === "string") {
+    return isShortAscii(key) ? copyAscii(key, new Uint8Array(key.length), 0) : encoder.encode(key);
+  }
   if (kind === "UUID" && /^[\da-f]{8}(-[\da-f]{4}){3}-[\da-f]{12}$/i.test(key)) return unhex(key.replaceAll("-", ""));
   if (kind === "bytes" && key instanceof Uint8Array) return key;
   if (kind === "int" && (typeof key === "bigint" || Number.isSafeInteger(key))) {
@@ -278,7 +320,7 @@ export function encodeKey(kind, key, actor) {
 export function decodeKey(kind, bytes, bigint) {
   if (kind === "bytes") return bytes.slice();
   if (kind === "UUID") return hex(bytes).replace(/(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-");
-  if (kind === "str") return new TextDecoder().decode(bytes);
+  if (kind === "str") return decodeText(bytes, 0, bytes.length);
   const big = new DataView(bytes.buffer, bytes.byteOffset).getBigInt64(0, true);
   return bigint ? big : Number(big);
 }

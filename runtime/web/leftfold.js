@@ -66,12 +66,14 @@ export class LeftfoldError extends Error {
 
 class Client {
   schema = null;
+  routes = null;                // the commands and queries of the schema, by kind, actor and name
   cluster = "";
   state = "reconnecting";
   why = "";
   watchers = new Set();
   early = [];                   // requests made before the schema was known
   session = null;               // { id, caller, opened, last, at }: `at` is the log position of the last reply
+  decoded = null;               // { id, bytes }: the session's id as frames have it
   commands = new Map();         // unanswered, by number, in order
   next = 1;                     // the next command to send on this connection
   queries = new Map();
@@ -287,6 +289,8 @@ class Client {
     this.window = message.window;
     this.bytes_max = message.frame_bytes_max - COMMAND.size - CALLER_BYTES_MAX;
     this.schema = { ...message.schema, constructors: {} };
+    this.routes = new Map(Object.entries(this.schema.messages)
+      .map(([id, description]) => [`${description.kind} ${description.actor} ${description.name}`, [id, description]]));
     this.ready = true;
     this.tries = 0;
     if (this.fresh) for (const subscription of [...this.subscriptions.values()]) this.start(subscription);
@@ -337,14 +341,16 @@ class Client {
   text(message) { this.socket.send(JSON.stringify(message)); }
   send(bytes) { if (this.socket?.readyState === WebSocket.OPEN) this.socket.send(bytes); }
 
-  request(type, id, number, { key = new Uint8Array(), body = key, version = 0, unanswered = 0 } = {}) {
+  request(type, id, number, { key = new Uint8Array(), body = key, version = 0 } = {}, unanswered = 0) {
     const frame = new Uint8Array(COMMAND.size + key.length + body.length);
     const view = new DataView(frame.buffer);
     view.setUint32(0, frame.length, true);
     view.setUint16(4, type, true);
     view.setUint16(6, id, true);
-    frame.set(unhex(this.session.id), COMMAND.session);
-    view.setBigUint64(COMMAND.request, BigInt(number), true);
+    if (this.decoded?.id !== this.session.id) this.decoded = { id: this.session.id, bytes: unhex(this.session.id) };
+    frame.set(this.decoded.bytes, COMMAND.session);
+    view.setUint32(COMMAND.request, number % 2 ** 32, true);
+    view.setUint32(COMMAND.request + 4, number / 2 ** 32, true);
     view.setUint32(COMMAND.unanswered, unanswered, true);
     view.setUint16(COMMAND.key_length, key.length, true);
     view.setUint16(COMMAND.version, version, true);
@@ -364,8 +370,7 @@ class Client {
   }
 
   encode(kind, actor, key, name, fields) {
-    const entry = Object.entries(this.schema.messages)
-      .find(([, message]) => message.name === name && message.actor === actor && message.kind === kind);
+    const entry = this.routes.get(`${kind} ${actor} ${name}`);
     if (!entry) throw new TypeError(`${actor} has no ${kind} ${name} for browsers: give it web=True, or list it in App(web=[...])`);
     const [id, { fields: types, version }] = entry;
     const out = new Writer();
@@ -385,7 +390,7 @@ class Client {
   ask(actor, key, name, fields = {}, type = TYPE.COMMAND) {
     return new Promise((resolve, reject) => this.whenIdentified(() => {
       if (type !== TYPE.COMMAND) this.require("onLeave");
-      this.enqueue({ ...this.encode("command", actor, key, name, fields), type, sent: 0, resolve, reject });
+      this.enqueue(Object.assign(this.encode("command", actor, key, name, fields), { type, sent: 0, resolve, reject }));
     }, reject, true));
   }
 
@@ -424,17 +429,17 @@ class Client {
 
   /** All commands up to this one are answered. */
   get answered() {
-    const [first] = this.commands.keys();
-    return (first ?? this.session.last + 1) - 1;
+    return (this.commands.keys().next().value ?? this.session.last + 1) - 1;
   }
 
   flushSoon() {
     if (this.flushing) return;
     this.flushing = true;
-    queueMicrotask(() => { this.flushing = false; this.flush(); });
+    Promise.resolve().then(() => { this.flushing = false; this.flush(); });
   }
 
   save() {
+    if (!this.store.isActive) return;
     const waiting = [...this.commands.values()].map(({ number, type, id, version, key, body }) =>
       ({ number, type, id, version, key: hex(key), body: hex(body) }));
     this.store.save({ ...this.session, cluster: this.cluster, waiting });
@@ -456,7 +461,7 @@ class Client {
     for (const command of this.commands.values()) {
       if (command.number < this.next || command.number > answered + this.window) continue;
       const unanswered = command.number - Math.min(answered, command.number - 1);
-      frames.push(this.request(command.type ?? TYPE.COMMAND, command.id, command.number, { ...command, unanswered }));
+      frames.push(this.request(command.type ?? TYPE.COMMAND, command.id, command.number, command, unanswered));
       command.sent++;
       this.next = command.number + 1;
       bytes += frames.at(-1).length;
@@ -495,8 +500,8 @@ class Client {
   replied(type, frame) {
     const view = new DataView(frame.buffer, frame.byteOffset);
     const id = view.getUint16(6, true);
-    const number = Number(view.getBigUint64(REPLY.request, true));
-    const at = [Number(view.getBigUint64(REPLY.index, true)), view.getUint32(REPLY.ordinal, true)];
+    const number = getUint64(view, REPLY.request);
+    const at = [getUint64(view, REPLY.index), view.getUint32(REPLY.ordinal, true)];
     const code = view.getUint16(REPLY.status, true);
     const status = code === TOO_MANY_REQUESTS ? "TooManyRequests" : STATUS[code] ?? "RequestRefused";
     const body = frame.subarray(REPLY.size);
@@ -555,7 +560,7 @@ class Client {
 
   refused(frame) {
     const view = new DataView(frame.buffer, frame.byteOffset);
-    const number = Number(view.getBigUint64(REFUSED.request, true));
+    const number = getUint64(view, REFUSED.request);
     const refused = view.getUint16(6, true) >> 8;
     if (refused === TYPE.QUERY) {
       const query = this.queries.get(number);
@@ -661,7 +666,7 @@ class Client {
     const view = new DataView(frames.buffer, frames.byteOffset, frames.byteLength);
     const subscription = this.subscriptions.get(view.getUint32(EVENTS.number, true));
     for (let at = EVENTS.size; subscription && at < frames.length; at += view.getUint32(at, true)) {
-      const position = [Number(view.getBigUint64(at + EVENT.index, true)), view.getUint32(at + EVENT.ordinal, true),
+      const position = [getUint64(view, at + EVENT.index), view.getUint32(at + EVENT.ordinal, true),
         view.getUint32(at + EVENT.number, true)];
       const body = at + EVENT.size + view.getUint16(at + EVENT.key_length, true);
       const key = frames.subarray(at + EVENT.size, body);
@@ -676,7 +681,11 @@ class Client {
   }
 }
 
+/** Without a detour through BigInt. Request numbers and log indexes stay below 2^53. */
+function getUint64(view, at) { return view.getUint32(at, true) + view.getUint32(at + 4, true) * 2 ** 32; }
+
 function joined(frames) {
+  if (frames.length === 1) return frames[0];
   const all = new Uint8Array(frames.reduce((size, frame) => size + frame.length, 0));
   frames.reduce((at, frame) => (all.set(frame, at), at + frame.length), 0);
   return all;

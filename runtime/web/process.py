@@ -41,9 +41,10 @@ from .routes import Routes
 
 POLL_MIN_S, POLL_STALE_S, POLL_IDLE_S = 0.004, 0.01, 0.25
 """The poll interval: its minimum, and its maximum with a stale live query and with no live query."""
-POLL_DELAY_S = 0.001
+POLL_DELAY_S = 0.002
 """From a reply or an event to the poll. The poll wakes the replica's processes, which on a small
-machine would take the CPU from the proxy or browser that is about to read that reply."""
+machine would take the CPU from the proxy or browser that is about to read that reply. uvloop
+may run a timer up to a millisecond early."""
 UNREADABLE = b"the web server cannot decode the reply: restart it with the active build of the app"
 
 
@@ -90,6 +91,7 @@ class WebServer:
         self._polled = asyncio.Event()
         self._warnings = Bucket(20, 1)
         self._to_flush: dict[BrowserConnection, None] = {}
+        self._is_flush_due = False
         self._routes = Routes(self)
 
     def warn(self, message: str) -> None:
@@ -126,12 +128,13 @@ class WebServer:
 
     def flush_soon(self, connection: BrowserConnection) -> None:
         """Send a browser's queued output at the end of this loop iteration."""
-        if not self._to_flush:
+        if not self._is_flush_due:
+            self._is_flush_due = True
             asyncio.get_running_loop().call_soon(self._flush)
         self._to_flush[connection] = None
 
     def _flush(self) -> None:
-        waiting, self._to_flush = self._to_flush, {}
+        waiting, self._to_flush, self._is_flush_due = self._to_flush, {}, False
         for connection in waiting:
             connection.flush()
 
@@ -241,17 +244,29 @@ class WebServer:
             self.writable.clear()
 
     def cluster_sent(self, received: list[tuple[int, bytes]]) -> None:
-        """Dispatch each frame to its recipient."""
-        loop = asyncio.get_running_loop()
-        now_s = loop.time()
+        """Pass each frame on to its recipient."""
+        # The batch is flushed as soon as it is complete: waiting for the loop would add latency.
+        self._is_flush_due = True
+        try:
+            has_changed, has_live_answers = self._dispatch(received)
+        finally:
+            self._flush()
+        if has_live_answers:
+            self._run_live()
+        if has_changed and self.live and self._delayed_poll is None:
+            later = asyncio.get_running_loop().call_later
+            self._delayed_poll = later(POLL_DELAY_S, self._end_poll_delay)
+
+    def _dispatch(self, received: list[tuple[int, bytes]]) -> tuple[bool, bool]:
+        """Returns whether there was an event or a reply, and whether a live query was answered."""
         has_changed = has_live_answers = False
         for kind, frame in received:
             session = frame[SESSION]
             has_changed |= kind in (SlotType.EVENT, SlotType.REPLY)
             if kind == SlotType.EVENT or session == self.feed.session:
-                self.feed.take(*frames.Decoder().receive(frame))
+                self.feed.take(frames.decode(frame))
             elif session == self.live.session:
-                self.live.take(frames.Decoder().receive(frame)[0], now_s)
+                self.live.take(frames.decode(frame), asyncio.get_running_loop().time())
                 has_live_answers = True
             elif (connection := self.browsers.get(session)) is None:
                 self.calls.take(kind, frame)
@@ -261,16 +276,15 @@ class WebServer:
                 self._send_reply(connection, kind, frame)
         for stream in self.feed.streams.values():
             stream.wake_readers()
-        self._flush()  # The batch is complete, so waiting for the loop would only add latency.
-        if has_live_answers:
-            self._run_live()
-        if has_changed and self.live and self._delayed_poll is None:
-            self._delayed_poll = loop.call_later(POLL_DELAY_S, self._end_poll_delay)
+        return has_changed, has_live_answers
 
     def _send_reply(self, connection: BrowserConnection, kind: int, frame: bytes) -> None:
         _, _, id, _, number, index, ordinal, status, version = REPLY.unpack_from(frame)
-        outcome = Outcome(status, id, version, frame[REPLY.size :])
-        if visible := self._visible(kind, number, (index, ordinal), outcome):
+        visible = frame
+        if status or not self.exposure.is_current(id, version):
+            outcome = Outcome(status, id, version, frame[REPLY.size :])
+            visible = self._visible(kind, number, (index, ordinal), outcome)
+        if visible:
             (connection.send_reply if kind == SlotType.REPLY else connection.send_frame)(visible)
 
     def _run_live(self) -> None:

@@ -352,3 +352,19 @@ def test_who_is_refused_is_told_and_no_call_waits_for_ever(
             f"new Promise(told => {{ const socket = new WebSocket({server.socket_url!r});"
             " socket.onmessage = ({ data }) => told(JSON.parse(data).why); })"
         ).startswith("Pages of null may not connect")
+
+
+def test_strings_and_integers_survive_at_the_edges_of_their_encodings(
+    chromium: Browser, server: RunningWebServer
+) -> None:
+    texts = ["", "\x7f", "\x80", "a" * 31, "a" * 32, "a" * 29 + "é", "\ufeffa"]
+    numbers = [-33, -32, -1, 0, 127, 128, 2**32]
+    cases = [{"text": text, "number": number} for text, number in zip(texts, numbers, strict=True)]
+    page = opened(chromium, server)
+    echoed = page.run(
+        f"Promise.all({json.dumps(cases)}.map(fields => echo.ask('Say', {{ ...{VALUES}, ...fields }})"
+        ".then(({ text, number }) => ({ text, number }))))"
+    )
+    chromium.close(page)
+
+    assert echoed == cases

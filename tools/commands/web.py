@@ -1,12 +1,14 @@
 """`leftfold web`: serve an app to browsers, as a client of its cluster (runtime/web/).
 
-Needs aiohttp, from the extra `web`.
+Needs aiohttp, and uses uvloop if it is installed. The extra `web` has both.
 """
 
+import asyncio
 import json as json_module
 import resource
 import sys
 import time
+from collections.abc import Callable
 from pathlib import Path
 from typing import Annotated
 
@@ -180,10 +182,19 @@ def web(
         report("ready", message, url=url, address=[host, port], http_port=http_port or None)
 
     try:
-        run_until_sigterm(server.run(ready))
+        run_until_sigterm(server.run(ready), _fastest_loop())
     except KeyboardInterrupt:
         report("stopped", "Stopped.")
     return 0
+
+
+def _fastest_loop() -> Callable[[], asyncio.AbstractEventLoop] | None:
+    """uvloop's constructor, or None for asyncio's own loop."""
+    try:
+        import uvloop
+    except ModuleNotFoundError:
+        return None
+    return uvloop.new_event_loop
 
 
 def _default_pages(app: str) -> Path | None:

@@ -32,7 +32,9 @@ def sigterm_as_interrupt() -> contextlib.AbstractContextManager[None]:
     return on_sigterm(interrupt)
 
 
-def run_until_sigterm(work: Coroutine[Any, Any, T]) -> T:
+def run_until_sigterm(
+    work: Coroutine[Any, Any, T], new_loop: Callable[[], asyncio.AbstractEventLoop] | None = None
+) -> T:
     """Like `asyncio.run`, but SIGTERM cancels the work and then raises KeyboardInterrupt.
 
     An exception from the signal handler would break whichever task or callback is running. A second
@@ -56,8 +58,8 @@ def run_until_sigterm(work: Coroutine[Any, Any, T]) -> T:
         return await work
 
     try:
-        with on_sigterm(cancel):
-            result = asyncio.run(main())
+        with on_sigterm(cancel), asyncio.Runner(loop_factory=new_loop) as runner:
+            result = runner.run(main())
         if not is_terminated:
             return result
     except asyncio.CancelledError:
