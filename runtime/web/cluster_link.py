@@ -62,7 +62,12 @@ class _Connection(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast(asyncio.Transport, transport)
         self.transport.set_write_buffer_limits(high=OUTPUT_BYTES_MAX)
-        self.transport.write(frames.hello(token=self.link.credentials.token))
+        self.write(frames.hello(token=self.link.credentials.token))
+
+    def write(self, data: bytes) -> None:
+        """Drop the data if the connection is closing: uvloop would raise."""
+        if self.transport is not None and not self.transport.is_closing():
+            self.transport.write(data)
 
     def data_received(self, data: bytes) -> None:
         data = self.partial + data
@@ -126,8 +131,8 @@ class ClusterLink:
 
     def send(self, data: bytes) -> None:
         """Send frames, or drop them if there is no connection."""
-        if self._connection is not None and self._connection.transport is not None:
-            self._connection.transport.write(data)
+        if self._connection is not None:
+            self._connection.write(data)
             self._waiting = True
 
     async def run(self) -> None:
@@ -167,8 +172,8 @@ class ClusterLink:
             if reason:
                 connection.leave(failover.TryNext(reason, timed_out=True))
                 return
-            if ping and connection.transport is not None:
-                connection.transport.write(frames.ping(0))
+            if ping:
+                connection.write(frames.ping(0))
             try:
                 async with asyncio.timeout(check_in_s):
                     await connection.ended.wait()

@@ -45,13 +45,13 @@ class WebSocket:
         if transport is None:
             raise ConnectionResetError
         writer = await response.prepare(request)
+        if transport.is_closing():
+            raise ConnectionResetError
         transport.set_write_buffer_limits(high=limits.output_bytes_max)
         return cls(response, transport, writer, limits)
 
     def send(self, kind: WSMsgType, message: bytes) -> None:
         """Queue a message, unless the connection is closing."""
-        if self.response.closed or self.transport.is_closing():
-            return
         first, length = FINAL | kind, len(message)
         if length < 126:
             head = bytes((first, length))
@@ -77,6 +77,8 @@ class WebSocket:
             self._write(corked)
 
     def _write(self, data: bytes | bytearray) -> None:
+        if self.response.closed or self.transport.is_closing():
+            return
         self.transport.write(data)
         is_full = self.transport.get_write_buffer_size() > self.limits.output_bytes_max
         if is_full and self.draining is None:

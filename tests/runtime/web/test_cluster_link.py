@@ -2,6 +2,7 @@
 
 import asyncio
 
+import uvloop
 from scripted_replicas import ScriptedCluster
 
 from leftfold.actors.ledger import app
@@ -55,3 +56,18 @@ def test_the_link_leaves_a_replica_that_stays_not_ready() -> None:
         starting.refuses = (NOT_READY, "")
         asyncio.run(run())
         assert len(starting.asked) > 3, "it is retried first"
+
+
+def test_under_uvloop_a_request_on_a_connection_that_has_just_ended_is_dropped() -> None:
+    async def run() -> None:
+        browser = Browser(cluster)
+        running = asyncio.create_task(browser.link.run())
+        await asyncio.wait_for(browser.opened.wait(), 30)
+        browser.opened.clear()
+        browser.link._connection.transport.abort()
+        browser.open()
+        await asyncio.wait_for(browser.opened.wait(), 30)
+        running.cancel()
+
+    with ScriptedCluster(app, 1) as cluster:
+        uvloop.run(run())
