@@ -20,7 +20,7 @@ import msgspec
 
 from .. import _native
 from ..table import Table, dict_hint
-from .set_order import SetOrder, sets_as_lists
+from .set_order import SetOrder, convert_sorted
 from .unions import TaggedUnion, decode_member, is_tagged_union, tagged
 
 T = TypeVar("T")
@@ -74,9 +74,13 @@ def _encode(value: object) -> bytes:
     try:
         return encode_64_bits(value)
     except OverflowError:
-        out, value = bytearray(), sets_as_lists(value)
-        _write(msgspec.to_builtins(value, builtin_types=NATIVE, enc_hook=_from_table), out)
+        out = bytearray()
+        _write(convert_sorted(_to_builtins, value), out)
         return bytes(out)
+
+
+def _to_builtins(value: object) -> Any:
+    return msgspec.to_builtins(value, builtin_types=NATIVE, enc_hook=_from_table)
 
 
 def decoder(cls: type[T]) -> Callable[[bytes], T]:

@@ -9,7 +9,7 @@ from typing import Any, TypeVar
 import msgspec
 
 from .. import _native
-from .set_order import sets_as_lists
+from .set_order import convert_sorted
 from .unions import decode_member, tagged
 
 T = TypeVar("T")
@@ -17,7 +17,7 @@ T = TypeVar("T")
 
 def to_builtins(value: object) -> Any:
     """As dicts, lists, strings and numbers."""
-    return msgspec.to_builtins(sets_as_lists(_native.with_sorted_sets(_with_tags, value)))
+    return convert_sorted(msgspec.to_builtins, _native.with_sorted_sets(_with_tags, value))
 
 
 def encode_json(value: object) -> bytes:

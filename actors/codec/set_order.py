@@ -6,7 +6,7 @@ runs or a value is encoded (determinism/handler_calls.c). Other apps, and other
 code in the process, are not affected.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from datetime import date, datetime, timedelta
 from enum import Enum
@@ -68,28 +68,34 @@ def _sort_key(value: Any) -> tuple[Any, ...]:
     return "datetime" if isinstance(value, datetime) else cls.__name__, value
 
 
-def sets_as_lists(value: Any) -> Any:
-    """What to give to `msgspec.to_builtins` in place of this value, with every set in sorted order.
+def convert_sorted(convert: Callable[[Any], Any], value: Any) -> Any:
+    """The result of `convert`, which is a `msgspec.to_builtins`, with every set in sorted order.
 
     It calls `list(a_set)`, which from Python 3.13 on reads the set's table without iterating it.
+    Only the sets are replaced: the order of fields is replicated state, and must not depend on
+    whether this process has seen a set.
     """
-    return _sets_as_lists(value) if SetOrder.is_encoded_sorted else value
 
+    def with_sorted_sets(part: Any, converted: Any) -> Any:
+        cls = cast(type[Any], type(part))
+        if cls in SELF_ORDERED or issubclass(cls, Enum):
+            return converted
+        if issubclass(cls, set | frozenset):
+            return [with_sorted_sets(member, convert(member)) for member in in_order(list(part))]
+        if issubclass(cls, list | tuple):
+            items = list(map(with_sorted_sets, part, converted))
+            return items if isinstance(converted, list) else tuple(items)
+        if issubclass(cls, dict | Table):
+            items = map(with_sorted_sets, part.values(), converted.values())
+            return dict(zip(converted, items, strict=True))
+        if is_record(cls):
+            return {
+                name: with_sorted_sets(getattr(part, name), item)
+                for name, item in converted.items()
+            }
+        return converted
 
-def _sets_as_lists(value: Any) -> Any:
-    cls = cast(type[Any], type(value))
-    if cls in SELF_ORDERED:
-        return value
-    if issubclass(cls, set | frozenset):
-        return list(map(_sets_as_lists, in_order(list(value))))
-    if issubclass(cls, list | tuple):
-        items = list(map(_sets_as_lists, value))
-        return items if issubclass(cls, list) else tuple(items)
-    if issubclass(cls, dict | Table):
-        return {key: _sets_as_lists(item) for key, item in value.items()}
-    if is_record(cls):
-        return {name: _sets_as_lists(getattr(value, name)) for name in field_names(cls)}
-    return value
+    return with_sorted_sets(value, convert(value)) if SetOrder.is_encoded_sorted else convert(value)
 
 
 def iterate(self: set[Any]) -> Iterator[Any]:
