@@ -222,7 +222,7 @@ DEPTH_MAX: int
 CALL_DEPTH_MAX: int
 
 def intercept(
-    function: object, mode: int, substitute: Callable[..., Any], only_self: object = ..., /
+    function: object, mode: int, substitute: Callable[..., Any] | None, only_self: object = ..., /
 ) -> None: ...
 def intercept_power(substitute: Callable[[float, float], float], /) -> None: ...
 def if_checked(

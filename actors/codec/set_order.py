@@ -37,7 +37,8 @@ def install() -> None:
     """Enable sorted iteration of sets in the call mode SORTED_SETS."""
     _native.intercept_set_iteration(in_order)
     # These read a set's table without iterating it.
-    _native.intercept(cast(Any, dict).fromkeys, _native.SORTED_SETS, _from_keys)
+    for function in (cast(Any, dict).fromkeys, sorted):
+        _native.intercept(function, _native.SORTED_SETS, None)  # C sorts their first argument.
     _native.intercept(set[object]().pop, _native.SORTED_SETS, _pop)
     _native.intercept(list[object]().extend, _native.SORTED_SETS, _extend)
     SetOrder.is_encoded_sorted = True
@@ -112,7 +113,3 @@ def _pop(original: Any) -> Any:
 
 def _extend(original: Any, members: set[Any]) -> None:
     original(in_order(list(members)))
-
-
-def _from_keys(original: Any, keys: set[Any], *value: Any) -> Any:
-    return original(in_order(list(keys)), *value)

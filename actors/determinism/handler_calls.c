@@ -112,16 +112,33 @@ typedef PyObject *(*fast_function)(PyObject *, PyObject *const *, Py_ssize_t);
 typedef PyObject *(*named_function)(PyObject *, PyObject *const *, Py_ssize_t, PyObject *);
 #define CAST(type, function) ((type)(void (*)(void))(function))
 
+static inline PyObject *call_original(const struct intercepted *function, PyObject *self, PyObject *const *arguments,
+                                      Py_ssize_t count, PyObject *names)
+{
+    if (function->original.ml_flags & METH_KEYWORDS)
+        return CAST(named_function, function->original.ml_meth)(self, arguments, count, names);
+    return CAST(fast_function, function->original.ml_meth)(self, arguments, count);
+}
+
 /* METH_FASTCALL, with and without METH_KEYWORDS */
 __attribute__((noinline)) static PyObject *call_fast(struct intercepted *function, PyObject *self,
                                                      PyObject *const *arguments, Py_ssize_t count, PyObject *names)
 {
-    /* dict.fromkeys is intercepted for sets only: a generator that it consumes is the handler's own code. */
-    if (applies(function, self) && (function->mode != SORTED_SETS || (count && PyAnySet_Check(arguments[0]))))
+    if (!applies(function, self))
+        return call_original(function, self, arguments, count, names);
+    if (function->mode != SORTED_SETS)
         return substitute(function, self, arguments, count, names);
-    if (function->original.ml_flags & METH_KEYWORDS)
-        return CAST(named_function, function->original.ml_meth)(self, arguments, count, names);
-    return CAST(fast_function, function->original.ml_meth)(self, arguments, count);
+    /* dict.fromkeys and sorted get a list in place of a set. Interception stays on: a sort key is the handler's own code. */
+    enum { ARGUMENTS_MAX = 3 };
+    Py_ssize_t total = count + (names ? Py_SIZE(names) : 0);
+    if (!count || total > ARGUMENTS_MAX || !PyAnySet_CheckExact(arguments[0]))
+        return call_original(function, self, arguments, count, names);
+    PyObject *replaced[ARGUMENTS_MAX] = {sorted_members(arguments[0])};
+    for (Py_ssize_t at = 1; at < total; at++)
+        replaced[at] = arguments[at];
+    PyObject *new_result = replaced[0] ? call_original(function, self, replaced, count, names) : NULL;
+    Py_XDECREF(replaced[0]);
+    return new_result;
 }
 
 /* A C function cannot tell which method it was called as, so each of `functions` has its own entry

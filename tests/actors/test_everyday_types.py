@@ -99,6 +99,7 @@ def test_a_naive_datetime_is_refused() -> None:
         dict.fromkeys,
         lambda numbers: numbers | {8},
         lambda numbers: list(numbers | {8}),
+        lambda numbers: sorted(numbers | {8}, key=lambda _: "a tie", reverse=True),
         lambda numbers: (items := [], items.extend(numbers | {8}))[0],
         lambda numbers: operator.iadd([], frozenset(numbers)),
         lambda numbers: dict.fromkeys({8} | numbers),
