@@ -64,14 +64,14 @@ class App:
         actors: Iterable[type],
         name: str = "app",
         build: str | None = None,
-        resp: Mapping[str, type] | None = None,
+        resp: Mapping[str, Callable[..., object]] | None = None,
         web: Iterable[Callable[..., object]] = (),
         imports: Iterable[Callable[..., object]] = (),
         functions: Iterable[Callable[..., object]] = (),
     ) -> None:
         """Check the actor types and build their routes. Besides `actors` and `name`, it accepts:
 
-        - `resp`: the messages that Redis clients may send, by command name.
+        - `resp`: the commands and queries that Redis clients may send, by name. Each needs an `id`.
         - `web`: the commands and queries that browsers may send, and the events that they may see.
         - `imports`: the internal commands that streams and other clusters may send.
         - `functions`: keyless commands and queries that are outside the modules of its actors.
@@ -89,7 +89,7 @@ class App:
         self._contents = Contents(actors, functions)
         if not self._contents.actors:
             raise DefinitionError(f"App {name!r} has no actors")
-        self._resp = dict(resp or {})
+        self._resp = {name: message_class(sent) for name, sent in (resp or {}).items()}
         listed = map(message_class, web)
         marked = (cls for cls in self._contents.messages if vars(cls).get("__web__"))
         self.web = tuple(dict.fromkeys((*listed, *marked)))

@@ -19,6 +19,7 @@ import attrs
 from attrs import frozen
 
 from ..errors import DefinitionError
+from ..message import message_id
 from .routes import Route
 
 Value = Literal["text", "bytes", "integer", "real", "boolean"]
@@ -82,6 +83,11 @@ def _resp_command(written: str, message: type, route_for: Callable[[type], Route
         raise DefinitionError(f"{where}: {error}") from error
     if route.method.kind == "on_timer" or route.method.internal:
         raise DefinitionError(f"{where}: clients may not send {message.__qualname__}")
+    if message_id(message) is None:  # The gateway does not know the ids that a log assigns.
+        raise DefinitionError(
+            f"{where}: {message.__qualname__} needs a fixed id for Redis clients; "
+            "give it an unused one, as in `@command(id=1)`"
+        )
     hints = get_type_hints(message)
     fields: list[tuple[str, Value]] = []
     required = 0

@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 from resp_client import encoded, replies_in
 from socketless_resp import SocketlessRespClients
 
-from leftfold.actors import App, DefinitionError
+from leftfold.actors import Actor, App, DefinitionError, command
 from leftfold.actors.cache import app as cache
 from leftfold.actors.ledger import Deposit, Ledger
 from leftfold.runtime.errors import OperatorError
@@ -440,3 +440,12 @@ def test_a_client_that_selects_resp3_gets_its_null_and_map_types() -> None:
     while clients.answer():
         clients.send(one, b"")
     assert clients.take(one).endswith(b"+QUEUED\r\n*2\r\n%1\r\n$1\r\nf\r\n$1\r\nv\r\n_\r\n_\r\n")
+
+
+def test_a_method_whose_id_the_log_assigns_is_refused_with_the_remedy() -> None:
+    class Counter(Actor[str]):
+        @command
+        def add(self) -> None: ...
+
+    with pytest.raises(DefinitionError, match=r"Counter.add needs a fixed id.*@command\(id=1\)"):
+        App(actors=[Counter], resp={"ADD": Counter.add})
