@@ -66,7 +66,10 @@ def programs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     """A ledger, and its clients in the current directory; `service` is that of the docs."""
     page = (ROOT / "docs/guides/clients.md").read_text()
     service = page.partition("# service.py\n")[2].partition("```")[0]
-    with replica(tmp_path / "data", "leftfold.actors.ledger:app") as served:
+    ledger = page.partition("# ledger.py\n")[2].partition("app = ")[0]
+    both = "from leftfold.actors.ledger import Ledger\napp = App(actors=[Account, Ledger])\n"
+    (tmp_path / "ledger.py").write_text(ledger + both)
+    with replica(tmp_path / "data", "ledger:app", app_directory=str(tmp_path)) as served:
         monkeypatch.chdir(tmp_path)
         monkeypatch.setenv("HOME", str(tmp_path))
         for name, source in (SOURCES | {"service": service}).items():

@@ -97,7 +97,7 @@ def test_an_operator_sees_a_failing_effect_retries_it_and_gives_it_up(tmp_path, 
 @pytest.mark.campaign
 def test_the_worker_of_the_manual(tmp_path):
     with (
-        page_module("effects", "store", tmp_path) as store,
+        page_module("message-classes", "store", tmp_path) as store,
         replica(tmp_path / "data", "store:app", app_directory=str(tmp_path)) as running,
         BlockingClient(port=running.port) as client,
         leftfold(
@@ -143,7 +143,7 @@ def test_the_webhook_of_the_manual_is_repeated_with_its_key(tmp_path):
         ) as worker,
     ):
         threading.Thread(target=server.serve_forever, daemon=True).start()
-        client.ask("a", alarms.Ring(f"http://127.0.0.1:{server.server_port}/"))
+        client.ask("a", alarms.Alarm.ring(f"http://127.0.0.1:{server.server_port}/"))
         wait_until(lambda: worker.check() and not overview(client).effects, "it is answered")
         server.shutdown()
 

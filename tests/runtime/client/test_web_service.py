@@ -5,10 +5,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from gateway_thread import Fold, RunningGateway
-from paths import ROOT
-
-from leftfold.actors.ledger import app as ledger
+from outside import page_module
+from replica import replica
 
 pytest.importorskip("fastapi", reason="FastAPI is not installed")
 
@@ -36,12 +34,6 @@ async def post(service: Any, state: dict[str, Any], path: str, query: bytes) -> 
 
 
 def test_the_service_of_the_docs_answers_with_what_the_cluster_says(tmp_path: Path) -> None:
-    (source,) = [
-        block
-        for block in (ROOT / "docs/guides/clients.md").read_text().split("```python\n")
-        if block.startswith("# service.py\n")
-    ]
-
     async def run(names: dict[str, Any]) -> None:
         service = names["service"]
         async with service.router.lifespan_context(service) as state:
@@ -51,10 +43,11 @@ def test_the_service_of_the_docs_answers_with_what_the_cluster_says(tmp_path: Pa
             status, body = await post(service, state, pay, b"cents=-5")
             assert status == 409 and b"the amount must be" in body
 
-    with RunningGateway(Fold(ledger)) as served:
-        source = source.partition("```")[0].replace(
-            "127.0.0.1:7700", f"{served.host}:{served.port}"
-        )
+    with (
+        page_module("clients", "ledger", tmp_path),
+        replica(tmp_path / "data", "ledger:app", app_directory=str(tmp_path)) as running,
+    ):
+        source = (tmp_path / "service.py").read_text().replace(":7700", f":{running.port}")
         names: dict[str, Any] = {"__name__": "service"}
         exec(compile(source, "service.py", "exec"), names)  # noqa: S102
         asyncio.run(run(names))

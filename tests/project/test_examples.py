@@ -1,0 +1,432 @@
+"""Every example in README.md and docs/ runs as a reader would type it, and prints what the page shows.
+
+tests/support/manual.py types them. Each test here follows some pages, and does what their prose asks
+of the reader in between. The only exceptions are in ELSEWHERE and CANNOT_RUN.
+"""
+
+import contextlib
+import json
+import re
+import shlex
+import shutil
+import sys
+from collections import deque
+from collections.abc import Iterator
+from datetime import datetime
+from pathlib import Path
+from urllib.request import urlopen
+
+import pytest
+from browser import browser
+from manual import PAGE, Reader, Step, assert_same, steps_of
+from outside import Nats, Postgresql, Redis
+from paths import ROOT
+from replica import leavings, wait_until
+
+from leftfold import Actor, ActorFailed, App, BlockingClient, Folded, command
+from leftfold.runtime.errors import OperatorError
+from leftfold.runtime.replica.token_file import read_token_file
+from leftfold.testing import Scenario
+from leftfold.tools.cli import cli
+from leftfold.tools.replicas.find_leader import find_leader, statuses
+from leftfold.tools.replicas.local_cluster import Layout, free_ports
+from leftfold.tools.terminal.spellings import respell
+
+ELSEWHERE = {
+    r"api: ": "project/test_docstrings.py::test_the_example_runs",
+    r"clients: # service.py": "runtime/client/test_web_service.py::test_the_service_of_the_docs",
+    r"message-classes: # (store|payments).py": "system/test_outside.py::test_the_worker_of_the",
+    r"message-classes: # branches.py": "actors/machine/test_imports.py::test_",
+    r"effects: # alarms.py": "system/test_outside.py::test_the_webhook_of_the_manual",
+    r"(order-files|cli): time_ns,": "tools/orders/test_order_table.py::test_the_example_is_right",
+    r"order-files: leftfold demo": "tools/commands/test_demo.py::test_orders_come_from_a_csv_file",
+    r"README: (make demo|kill -9 of)": "tools/commands/test_demo.py::test_of_three_replicas",
+    r"(determinism|field-types): ": "project/test_examples.py::test_the_sample_errors",
+    r"security: # The shop": "project/test_examples.py::test_the_sample_token_file",
+    r"browsers: (<!--|const )": "system/test_browsers_guide.py::test_",
+    r"browsers: import ": "runtime/web/test_npm_package.py::test_the_component_of_the_guide",
+    r"browsers: leftfold demo": "tools/commands/test_demo_web.py::test_",
+    (
+        r"deploy: (useradd|python3|/opt|cp|chown|systemctl|export)|membership: (sed|systemctl)"
+        r"|backup-restore: (cd /opt|venv/)"
+    ): "system/test_deployment.py::test_three_machines_by_the_manual",
+}
+"""Steps that another test runs, by a pattern for the page and the step's first line."""
+CANNOT_RUN = {
+    r"ARCHITECTURE: ": "a diagram and a list, not code",
+    r"inspection: The median of": "sample output, which is made of timings",
+    r"README: make test": "it is this suite",
+    r"\w+: pip install": "it compiles, or needs the wheels; `make wheel` tests an installation",
+    r"containers: (docker|kubectl|cd deploy)": "it needs a container engine",
+    r"backup-restore: .*s3://": "it needs an S3 service",
+    r"(browsers|deploy|membership|security): .*(bank-1:7[78]00|10\.0\.\d\.1|TOKEN=)": "it needs other hosts",
+}
+"""Steps that no test runs, and why. Those that call leftfold are checked against its parser."""
+
+STEPS = {name: steps_of(page) for name, page in PAGE.items()}
+FOLLOWED: set[str] = set()
+
+
+def is_exempt(step: Step) -> bool:
+    return any(re.match(pattern, str(step)) for pattern in ELSEWHERE | CANNOT_RUN)
+
+
+def follows(*pages: str) -> pytest.MarkDecorator:
+    """The test's reader has these pages ahead, and must finish them."""
+    FOLLOWED.update(pages)
+    return pytest.mark.parametrize("reader", [pages], indirect=True, ids=["+".join(pages)])
+
+
+@pytest.fixture
+def reader(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch) -> Iterator[Reader]:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.syspath_prepend(tmp_path)
+    monkeypatch.setenv("BROWSER", "true")
+    # A command that has replayed an old build leaves its importer installed, as it expects to exit.
+    monkeypatch.setattr(sys, "meta_path", list(sys.meta_path))
+    steps = [step for page in request.param for step in STEPS[page] if not is_exempt(step)]
+    reader = Reader(tmp_path, deque(steps))
+    for step in STEPS["README"] + STEPS["clients"]:  # Other pages use their apps.
+        if step.text.startswith(("# bank.py", "# ledger.py")):
+            reader.save(step.text)
+    reader.unused.clear()
+    failures = request.session.testsfailed
+    try:
+        yield reader
+        reader.stop()
+        if request.session.testsfailed == failures:
+            assert not reader.steps
+            assert reader.unused - sys.modules.keys() == set()
+    finally:
+        reader.kill()
+        for name, module in list(sys.modules.items()):
+            is_ours = str(tmp_path) in str(getattr(module, "__file__", ""))
+            if is_ours or (tmp_path / f"{name}.py").exists():
+                del sys.modules[name]
+    assert leavings(tmp_path / "leftfold-data") == []
+
+
+def connect(reader: Reader, port: str = "7700") -> BlockingClient:
+    return BlockingClient(port=int(reader.actual[port]))
+
+
+def state(reader: Reader, actor: str, key: str, directory: str = "leftfold-data") -> dict:
+    return json.loads(reader.run(f"leftfold state {actor} {key} --dir {directory}"))["state"]
+
+
+def wait_for_cluster() -> dict:
+    """Watch `leftfold up` until its three replicas are in step, and return the member list."""
+
+    def in_step() -> dict | None:
+        with contextlib.suppress(OperatorError):
+            leader, cluster = find_leader(Layout.load(Path("leftfold-cluster")).addresses)
+            matches = [member["match"] for member in cluster["members"] if member["heard"]]
+            if matches == [cluster["commit"]] * 3 and len(statuses(leader, cluster)) == 3:
+                return cluster
+        return None
+
+    return wait_until(in_step, "three replicas")
+
+
+def test_nothing_is_left_out():
+    steps = [step for page in STEPS.values() for step in page]
+
+    assert [str(s) for s in steps if s.page not in FOLLOWED and not is_exempt(s)] == []
+    for pattern in ELSEWHERE | CANNOT_RUN:
+        assert any(re.match(pattern, str(step)) for step in steps), f"{pattern} is obsolete"
+    for test in ELSEWHERE.values():
+        file, _, name = test.partition("::")
+        assert f"def {name}" in (ROOT / "tests" / file).read_text(), test
+
+
+def test_the_commands_that_are_not_typed_here_have_valid_options():
+    for step in (step for page in STEPS.values() for step in page if is_exempt(step)):
+        if step.language == "sh" and (typed := re.match(r"\S*leftfold (.*)", step.text)):
+            arguments = shlex.split(re.sub(r"--config \S+", "bank:app", typed[1]), comments=True)
+            cli.parse_args(respell(cli, arguments), exit_on_error=False, print_error=False)
+
+
+@follows("README", "inspection", "sql", "upgrades", "troubleshooting", "compatibility")
+def test_the_bank_and_its_history(reader: Reader):
+    reader.follow(until="leftfold sql")
+    reader.actual["14:00"] = f"{datetime.now():%F %T.%f}"
+    reader.follow(until="sed -i")
+    Path("old").mkdir()
+    reader.actual["../old"] = str(Path(shutil.copy("bank.py", "old")).parent)
+    reader.follow(until="leftfold run bank:app --accept-build")
+    reader.kill()
+    reader.follow()
+
+    assert state(reader, "Account", "alice") == {"cents": 70}
+    assert Path("my-app/leftfold.toml").exists()
+
+
+@pytest.mark.campaign
+@follows("tutorial")
+def test_the_tutorial(reader: Reader):
+    reader.follow(until="leftfold state Lot")
+    reader.kill()
+    reader.run("leftfold run auction:app")
+    reader.follow(until="leftfold up")
+    with browser() as chromium:
+        tabs = [chromium.open(f"http://127.0.0.1:{reader.actual['8080']}") for _ in range(2)]
+        tabs[0].wait("document.querySelector('output').value === '150'")
+        tabs[0].run("document.querySelector('button').click()")
+        for tab in tabs:
+            tab.wait("document.querySelector('output').value === '160'")
+            chromium.close(tab)
+        reader.stop()
+
+        reader.follow(until="sed -i 's/127")
+        wait_for_cluster()
+        for host, port in Layout.load(Path("leftfold-cluster")).addresses:
+            reader.actual[f"{host}:7700"] = f"{host}:{port}"
+        reader.follow(until="leftfold state Wallet")
+        wait_for_cluster()
+        reader.follow(until="leftfold replay")
+
+        page = chromium.open(f"http://127.0.0.1:{reader.actual['7780']}")
+        for rows, text in (("#actors .row", "ann"), ("#fields .row", "cents")):
+            row = f"[...document.querySelectorAll('{rows}')].find(r => /{text}/.test(r.innerText))"
+            page.wait(f"{row}.click() || true")
+        page.wait("document.querySelector('#detail h2').innerText.includes('bob')")
+        page.wait(
+            "[...document.querySelectorAll('.line.ran')].some(l => /refund/.test(l.innerText))"
+        )
+        reader.stop(1)
+
+    old_build = wait_for_cluster()["build"]
+    for replica in (1, 2, 3):
+        reader.follow(until=f"leftfold kill {replica}")
+        reader.take_step()
+        wait_for_cluster()
+    wait_until(lambda: wait_for_cluster()["build"] != old_build, "the new build is active")
+    reader.follow()
+
+
+@follows("actors", "testing", "large-state", "schedules")
+def test_plain_actors(reader: Reader):
+    reader.follow()
+
+
+@follows("message-classes", "schema-migration")
+def test_message_classes_and_versions(reader: Reader):
+    reader.follow()
+
+    class Account(Actor[str]):
+        euros: int = 0
+
+        @command
+        def deposit(self, euros: int) -> None:
+            self.euros += euros
+
+    import accounts
+
+    scenario = Scenario(App(actors=[Account]))
+    scenario.ask("ann", Account.deposit(2))
+    scenario.upgrade(accounts.app)
+    assert scenario.at(accounts.Account, "ann").balance() == 200
+
+
+@follows("simulation")
+def test_simulation(reader: Reader):
+    reader.follow()
+
+
+@follows("clients")
+def test_clients(reader: Reader):
+    reader.follow()
+
+
+@follows("import")
+def test_import(reader: Reader):
+    reader.follow()
+
+    assert state(reader, "Account", "ann") == {"cents": 7}
+
+
+@follows("redis")
+def test_redis_clients(reader: Reader):
+    reader.follow(until="from redis.sentinel")
+    reader.actual |= dict.fromkeys(("6380", "6381"), reader.actual["6379"])
+    reader.follow()
+
+
+@follows("configuration", "containers", "deploy")
+def test_settings_and_deployment_files(reader: Reader):
+    for start in ("leftfold deploy kubernetes", "leftfold deploy systemd"):
+        reader.follow(until=start)
+        shutil.rmtree("deploy")
+    reader.actual["/mnt/backups"] = str(reader.directory)
+    reader.follow()
+
+
+@pytest.mark.campaign
+@follows("browsers")
+def test_browsers(reader: Reader):
+    reader.follow(until="# lamps.py")
+    reader.stop()
+    shutil.rmtree("leftfold-data")
+    reader.follow(until="leftfold run leftfold.actors.game")
+    lamps = dict(reader.actual)
+    for start in ("leftfold run leftfold.actors.", "leftfold run leftfold.actors.", "leftfold web"):
+        reader.follow(until=start)
+        reader.take_step()
+        reader.stop(1)
+        reader.actual = dict(lamps)
+    reader.follow()
+
+    Path("dist").mkdir()
+    Path("dist/index.html").write_text("the only page")
+    reader.run("leftfold web lamps:app --port 8080")
+    assert reader.run("curl 127.0.0.1:8080/lots/lamp -H 'Accept: text/html'") == "the only page"
+
+
+@pytest.mark.campaign
+@follows("effects")
+def test_effects(reader: Reader):
+    reader.follow(until="leftfold effects")
+    from mailing import User
+
+    with connect(reader) as client:
+        client.at(User, "ann").register("ann@example.com")
+        wait_until(lambda: state(reader, "User", "ann")["receipt"], "the worker has sent it")
+        reader.stop(1)
+        client.at(User, "bob").register("bob@example.com")
+    reader.actual["KEY"] = re.search(r"[0-9a-f-]{36}", reader.run("leftfold effects --json"))[0]
+    reader.follow()
+
+    wait_until(lambda: state(reader, "User", "bob")["receipt"] == "not sent", "it is given up")
+
+
+@pytest.mark.campaign
+@follows("model")
+def test_parked_timers(reader: Reader):
+    reader.save(
+        "# alarm.py\n"
+        "from leftfold import Actor, App, command, timer\n"
+        "class Alarm(Actor[str]):\n"
+        "    @command\n"
+        "    def set(self) -> None: self.context.set_timer(Alarm.ring(), after_ns=0)\n"
+        "    @timer\n"
+        "    def ring(self) -> None: raise ValueError\n"
+        "app = App(actors=[Alarm])\n"
+    )
+    reader.run("leftfold run alarm:app")
+    from alarm import Alarm
+
+    def parked_ids() -> list[str]:
+        return re.findall(r'"id": ?(\d+)', reader.run("leftfold parked --json"))
+
+    with connect(reader) as client:
+        client.at(Alarm, "a").set()
+    wait_until(parked_ids, "the timer is parked")
+    reader.follow(until="leftfold parked --discard")
+    reader.actual["1476395008"] = wait_until(parked_ids, "it is parked again")[0]
+    reader.follow()
+
+    assert parked_ids() == []
+
+
+@pytest.mark.campaign
+@follows("export")
+def test_export(reader: Reader, tmp_path: Path, monkeypatch):
+    with Nats(tmp_path) as nats, Redis(tmp_path) as redis, Postgresql(tmp_path) as postgresql:
+        redis.call("config_set", "requirepass", "secret")
+        redis.url = redis.url.replace("//", "//:secret@")
+        monkeypatch.setenv("PASSWORD", "secret")
+        reader.actual |= {
+            "nats://127.0.0.1:4222": nats.url,
+            "redis://:$PASSWORD@127.0.0.1": redis.url.replace("secret", "$PASSWORD"),
+            "postgresql://bank@127.0.0.1/reports": postgresql.url,
+        }
+        reader.follow(until="# formats.py")
+        wait_until(lambda: nats.count("ledger_events") and redis.count("ledger_events"), "streams")
+        wait_until(lambda: postgresql.call("SELECT to_regclass('ledger_events')")[0][0], "a table")
+        query = re.search(r"`(SELECT .*?)`", PAGE["export"].read_text())[1]
+        assert wait_until(lambda: postgresql.call(query), "a row") == [("alice", 100)]
+        reader.stop(3)
+    reader.follow()
+
+
+@pytest.mark.campaign
+@follows("sharding")
+def test_sharding(reader: Reader):
+    reader.follow(until="nats-server")
+    (port,) = free_ports("127.0.0.1", 1)
+    program, *options = shlex.split(reader.steps.popleft().text)
+    program = shutil.which(program, path=Path(sys.executable).parent) or program
+    reader.start(program, [program, *options, "-p", str(port)]).wait_for("Server is ready")
+    reader.actual["nats://127.0.0.1"] = f"nats://127.0.0.1:{port}"
+    reader.follow()
+
+    account = reader.names["Account"]
+    with connect(reader, "7701") as east, connect(reader, "7702") as west:
+        west.at(account, "west/bob").open(0)
+        ann = east.at(account, "east/ann")
+        ann.open(100)
+        ann.wire("west/bob", 30)
+        ann.wire("west/nobody", 50)
+    wait_until(lambda: state(reader, "Account", "east/ann", "east")["cents"] == 70, "the refund")
+    assert state(reader, "Account", "west/bob", "west")["cents"] == 30
+
+
+@pytest.mark.campaign
+@follows("running", "backup-restore", "membership", "monitoring", "console")
+def test_operations(reader: Reader, tmp_path: Path):
+    reader.follow(until="leftfold members")
+    wait_for_cluster()
+    reader.follow(until="leftfold transfer")
+    transfer = reader.steps.popleft().text  # On a stalled machine, an election can overtake it.
+    wait_until(lambda: "leads, in term" in reader.run(transfer, must_succeed=False), "a transfer")
+    while reader.steps[0].page == "running":
+        wait_for_cluster()
+        reader.take_step()
+    reader.stop(1)
+    shutil.rmtree("leftfold-cluster")
+    now = f"{datetime.now():%F %T.%f}"
+    reader.actual |= {"/mnt/backups": "backups", "1h": "5s", "2026-12-23 14:00": now}
+    reader.follow(until="leftfold backup leftfold-data now.tar")
+    reader.stop(1)
+    reader.follow(until="leftfold backup data last.tar")
+    shutil.rmtree("restored")
+    reader.actual |= {"data": "leftfold-data", "10.0.0.1": "127.0.0.1"}
+    reader.follow()
+
+    with urlopen(f"http://127.0.0.1:{reader.actual['9464']}/metrics") as response:
+        assert b"leftfold_" in response.read()
+
+
+@follows()
+def test_the_sample_errors(reader: Reader):
+    reader.save("# helpers.py\nimport time\n\n\ndef stamp(): return time.time()\n")
+    reader.save(
+        "# shop.py\n"
+        "import helpers\n"
+        "from leftfold import Actor, App, command\n"
+        "class Ledger(Actor[str]):\n"
+        "    cents: dict[str, int] = {}\n"
+        "    @command\n"
+        "    def split(self) -> None: self.cents['ann'] = 25 / 2\n"
+        "    @command\n"
+        "    def stamp(self) -> float: return helpers.stamp()\n"
+        "app = App(actors=[Ledger])\n"
+    )
+    from shop import Ledger, app
+
+    for page, message in (("determinism", Ledger.stamp()), ("field-types", Ledger.split())):
+        with pytest.raises(ActorFailed) as failure:
+            Folded(app).ask("main", message)
+        (sample,) = STEPS[page]
+        printed = str(failure.value).replace(f"{reader.directory}/", "")
+        assert_same("..." + re.sub(r"(?<=index )\d+|(?<=:)\d+", "...", sample.text), f"{printed}\n")
+
+
+def test_the_sample_token_file(tmp_path: Path):
+    (tmp_path / "tokens").write_text(STEPS["security"][-1].text)
+    tokens = read_token_file(tmp_path / "tokens")
+
+    assert [(token.name, token.role) for token in tokens] == [
+        ("shop", "client"),
+        ("ann", "operator"),
+    ]
