@@ -49,7 +49,7 @@ def use_settings(settings: AppSettings) -> AppSettings:
 def setting(name: str, default: T) -> T:
     """The value of `name` under `[app]` in leftfold.toml, or the default, whose type it must have.
 
-    Call it at the top level of a module. Whoever may read the log may read the value.
+    Call it at the top level of a module. Anyone who can read the log can read the value.
 
         ORDER_LIMIT = setting("order-limit", 100)
     """

@@ -64,6 +64,7 @@ CANNOT_RUN = {
 """Steps that no test runs, and why. Those that call leftfold are checked against its parser."""
 
 STEPS = {name: steps_of(page) for name, page in PAGE.items()}
+MODULES = re.findall(r"^# (\w+)\.py$", "".join(map(Path.read_text, PAGE.values())), re.MULTILINE)
 FOLLOWED: set[str] = set()
 
 
@@ -84,6 +85,8 @@ def reader(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch) -> Itera
     monkeypatch.setenv("BROWSER", "true")
     # A command that has replayed an old build leaves its importer installed, as it expects to exit.
     monkeypatch.setattr(sys, "meta_path", list(sys.meta_path))
+    for name in {*MODULES, "alarm", "helpers"}:  # Other tests have apps of the same names.
+        monkeypatch.delitem(sys.modules, name, raising=False)
     steps = [step for page in request.param for step in STEPS[page] if not is_exempt(step)]
     reader = Reader(tmp_path, deque(steps))
     for step in STEPS["README"] + STEPS["clients"]:  # Other pages use their apps.
