@@ -253,7 +253,7 @@ def _states(a: Side, b: Side, at_a: Position, at_b: Position) -> dict[str, Any]:
         differences = StateDifferences()
         for line_a, line_b in pairs(left_lines, right_lines):
             differences.add(line_a, line_b)
-    return heads | differences.facts()
+    return heads | differences.to_dict()
 
 
 def _sides_of(a: Side, b: Side) -> dict[str, Any]:
@@ -325,7 +325,7 @@ def _print_states(console: Console, state: dict[str, Any]) -> None:
 
 
 def print_fields(console: Console, state: dict[str, Any], a: str, b: str) -> None:
-    """Print the differing fields from StateDifferences.facts(), under the headings `a` and `b`."""
+    """Print the differing fields from StateDifferences.to_dict(), under the headings `a` and `b`."""
     table = Table(box=None, pad_edge=False, header_style="bold")
     for heading in ("actor", "key", "field", a, b):
         table.add_column(heading, overflow="fold")

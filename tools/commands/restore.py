@@ -269,7 +269,9 @@ def _members(history: History) -> dict[int, str]:
     """The members of the backed-up cluster, with their peer addresses."""
     addresses = dict(history.identity.founders)
     newest = max(history.snapshots, default=None)
-    lists = [] if newest is None else [read_header(history.snapshots[newest].now).membership]
+    lists = (
+        [] if newest is None else [read_header(history.snapshots[newest].stable_path).membership]
+    )
     lists += [body for _, body in history.log_index.configurations]
     for body in filter(None, lists):
         try:
@@ -290,7 +292,7 @@ def _restore_snapshot(
         return None
     source = history.snapshots[at]
     header = attrs.evolve(
-        read_header(source.now),
+        read_header(source.stable_path),
         cluster_id=identity.cluster_id,
         replica_id=identity.replica_id,
         membership=b"",
@@ -311,7 +313,7 @@ def _restore_snapshot(
     sync_directory(path.parent)
     sync_directory(directory)
     check(path)
-    assert read_trailer(path).digest == read_trailer(source.now).digest
+    assert read_trailer(path).digest == read_trailer(source.stable_path).digest
     return header
 
 

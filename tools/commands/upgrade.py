@@ -73,7 +73,7 @@ def upgrade(
     if check is not None:
         result = check_upgrade(open_history(_replica_in(path)), check, Path.cwd(), last)
         if json:
-            print(msgspec.json.encode(result.facts()).decode())
+            print(msgspec.json.encode(result.to_dict()).decode())
         else:
             _print_check(result)
         return 0 if result.passes else 1
@@ -235,4 +235,4 @@ def _print_check(result: UpgradeCheck) -> None:
         return
     count = result.state.actors
     console.print(f"It leaves {count} actor{'' if count == 1 else 's'} in a different state:")
-    print_fields(console, result.state.facts(), "was", "would be")
+    print_fields(console, result.state.to_dict(), "was", "would be")

@@ -1,6 +1,6 @@
 """Finds the commands that two builds of an app answer differently.
 
-Both sides replay the same entries, each in a process of its own (fold_worker.py), and write a line
+Both sides replay the same entries, each in its own process (fold_worker.py), and write a line
 for each command and each timer entry that has outputs.
 """
 
@@ -18,7 +18,7 @@ from .outputs import command_text, output_text
 class Answer:
     """A command and its outputs, both as JSON."""
 
-    place: tuple[int, int]
+    position: tuple[int, int]
     command: bytes
     outputs: bytes
 
@@ -48,8 +48,8 @@ def outputs_text(outputs: list[Line]) -> str:
 def read_answers(lines: Iterable[bytes]) -> Iterator[Answer]:
     """The answers that a worker writes."""
     for line in lines:
-        place, command, outputs = line.rstrip(b"\n").split(b"\t")
-        index, ordinal = place.split()
+        position, command, outputs = line.rstrip(b"\n").split(b"\t")
+        index, ordinal = position.split()
         yield Answer((int(index), int(ordinal)), command, outputs)
 
 
@@ -58,17 +58,18 @@ def differences(old: Iterator[Answer], new: Iterator[Answer]) -> Iterator[Differ
     answers = old, new
     heads = [next(side, None) for side in answers]
     while present := [head for head in heads if head is not None]:
-        # A timer may have outputs on one side alone.
-        place = min(head.place for head in present)
-        at_place = [head for head in present if head.place == place]
+        # A timer may have outputs on only one side.
+        position = min(head.position for head in present)
+        at_position = [head for head in present if head.position == position]
         was, now = (
-            head.outputs if head is not None and head.place == place else b"[]" for head in heads
+            head.outputs if head is not None and head.position == position else b"[]"
+            for head in heads
         )
         if was != now:
-            yield Difference(*place, *map(_decoded, (at_place[0].command, was, now)))
+            yield Difference(*position, *map(_decoded, (at_position[0].command, was, now)))
         heads = [
-            next(each, None) if head in at_place else head
-            for each, head in zip(answers, heads, strict=True)
+            next(side, None) if head in at_position else head
+            for side, head in zip(answers, heads, strict=True)
         ]
 
 
@@ -79,7 +80,7 @@ def unanswered(new: Iterator[Answer]) -> Iterator[Difference]:
     for answer in new:
         outputs = _decoded(answer.outputs)
         if any(output.get("status", "OK") != "OK" for output in outputs):
-            yield Difference(*answer.place, _decoded(answer.command), None, outputs)
+            yield Difference(*answer.position, _decoded(answer.command), None, outputs)
 
 
 def _decoded(text: bytes) -> Any:

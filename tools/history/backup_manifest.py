@@ -10,7 +10,7 @@ A backup is a directory, or the same files in a tar:
     backup.json                        this manifest
 
 The manifest names every file with its size and a crc32 of each 256 KiB, and holds a crc32 of
-itself. Anything truncated, changed or swapped is therefore found, by file and offset, without
+itself. Anything truncated, changed or swapped is therefore detected, by file and offset, without
 parsing the files.
 """
 
@@ -101,13 +101,13 @@ def _encode(fields: dict[str, Any]) -> bytes:
 class Blocks:
     """Passes bytes through, and counts and checksums them by blocks."""
 
-    pieces: Iterable[bytes]
+    chunks: Iterable[bytes]
     size: int = field(default=0, init=False)
     crcs: list[int] = field(factory=list[int], init=False)
 
     def __iter__(self) -> Iterator[bytes]:
-        for piece in self.pieces:
-            view = memoryview(piece)
+        for chunk in self.chunks:
+            view = memoryview(chunk)
             while view:
                 room = BLOCK_BYTES - self.size % BLOCK_BYTES
                 part, view = view[:room], view[room:]
@@ -115,20 +115,19 @@ class Blocks:
                     self.crcs.append(0)
                 self.crcs[-1] = zlib.crc32(part, self.crcs[-1])
                 self.size += len(part)
-            yield piece
+            yield chunk
 
     def member(self, path: str) -> Member:
         """The manifest entry for the bytes that have passed through."""
         return Member(path, self.size, tuple(self.crcs))
 
 
-def verify(directory: Path, called: str | None = None) -> Manifest:
-    """Read all files of a backup and compare them with its manifest; `called` is its name in
-    messages.
+def verify(directory: Path, label: str | None = None) -> Manifest:
+    """Compare all files of a backup with its manifest; `label` is its name in messages.
 
     Raises OperatorError with file and offset.
     """
-    name = called or str(directory)
+    name = label or str(directory)
     manifest = read_manifest(directory, name)
     for member in manifest.members:
         if MEMBER.fullmatch(member.path) is None:
@@ -166,20 +165,20 @@ def verify_member(path: Path, name: str, member: Member) -> None:
 def verify_bytes(file: BinaryIO, name: str, member: Member) -> None:
     """The same for an open file."""
     for number, crc in enumerate(member.block_crcs):
-        at = number * BLOCK_BYTES
-        wanted = min(BLOCK_BYTES, member.size - at)
+        offset = number * BLOCK_BYTES
+        wanted = min(BLOCK_BYTES, member.size - offset)
         block = file.read(wanted)
         if len(block) < wanted:
-            raise damaged(name, at + len(block), f"it ends here, of {member.size} bytes")
+            raise damaged(name, offset + len(block), f"it ends here, of {member.size} bytes")
         if zlib.crc32(block) != crc:
-            why = f"the next {len(block)} bytes are not what was written"
-            raise damaged(name, at, why)
+            reason = f"the next {len(block)} bytes are not what was written"
+            raise damaged(name, offset, reason)
     if file.read(1):
         raise damaged(name, member.size, "something follows its end")
 
 
-def damaged(name: str, offset: int, why: str) -> OperatorError:
+def damaged(name: str, offset: int, reason: str) -> OperatorError:
     """The error for a backup that must not be used."""
     return OperatorError(
-        f"The backup is damaged: {name} at offset {offset}: {why}. Use another backup."
+        f"The backup is damaged: {name} at offset {offset}: {reason}. Use another backup."
     )

@@ -1,13 +1,13 @@
 """What `leftfold run --accept-build` accepts: log entries that another build wrote, and which of
 them this build answers differently.
 
-Where the log keeps the sources of that build, it applies them again, and there is nothing to accept.
-That concerns logs of older releases, and builds whose sources cannot be kept.
+If the log stores that build's sources, they replay its entries, and there is nothing to accept. So
+this only concerns logs of older releases, and builds whose sources cannot be stored.
 
 The log holds commands and not their answers, so the old answers are known only by replaying the
-same entries with the old code. Where its sources are at hand, both builds replay them, and every
-answer is compared; a check of the build makes sure that these are the right sources. Where they are
-not, only the commands that this build refuses or fails can be listed, and the output says so.
+same entries with the old code. If its sources are available, they are first checked against the
+recorded build; then both builds replay the entries, and every answer is compared. Otherwise only
+the commands that this build refuses or fails can be listed, and the output says so.
 """
 
 import sys
@@ -68,12 +68,12 @@ def report_differences(
     )
 
 
-def other_build(history: History, app: App, own: Build) -> ForeignEntries | None:
+def other_build(history: History, app: App, local: Build) -> ForeignEntries | None:
     """The first entries after the newest snapshot that another build wrote and applied, and whose
     sources the log does not have."""
     builds = Builds(app, activations=named_builds(history, app))
     newest = max(history.snapshots, default=0)
-    build = Build.read(read_header(history.snapshots[newest].now).build if newest else "")
+    build = Build.read(read_header(history.snapshots[newest].stable_path).build if newest else "")
     first = last = more = 0
     foreign = Build()
     for entry, body in history.entries(newest + 1, history.last):
@@ -85,7 +85,7 @@ def other_build(history: History, app: App, own: Build) -> ForeignEntries | None
         elif (
             entry.kind in (EntryKind.COMMANDS, EntryKind.TIME)
             and build
-            and not build.is_same_as(own)
+            and not build.is_same_as(local)
         ):
             if build.is_same_as(foreign or build) and not more:
                 first, last, foreign = first or entry.index, entry.index, build
@@ -99,8 +99,9 @@ def _check_build(old: Side, foreign: ForeignEntries) -> None:
         build = Build.read(b"".join(trace.lines()))
     if not build.is_same_as(foreign.build):
         raise OperatorError(
-            f"{old.sources} holds build {build} of the app, and entries {foreign.first} to {foreign.last} were written "
-            f"under build {foreign.build}: check out the sources that ran then."
+            f"{old.sources} holds build {build} of the app, and entries {foreign.first} to "
+            f"{foreign.last} were written under build {foreign.build}: check out the sources that "
+            "ran then."
         )
 
 
@@ -123,19 +124,21 @@ def _print_differences(
                 shown.append(difference)
             advance(difference.index - first + 1)
     if json:
-        facts = asdict(foreign) | {
+        fields = asdict(foreign) | {
             "build": str(foreign.build),
             "compared": compared,
             "commands": count,
         }
-        facts |= {"event": "accepted", "shown": [asdict(difference) for difference in shown]}
-        print(msgspec.json.encode(facts).decode(), flush=True)
+        fields |= {"event": "accepted", "shown": [asdict(difference) for difference in shown]}
+        print(msgspec.json.encode(fields).decode(), flush=True)
         return
     commands = f"{count or 'no'} command{'' if count == 1 else 's'}"
     what = f"answers {commands} differently" if compared else f"refuses or fails {commands}"
-    of = f"Of entries {first} to {last}, written under build {foreign.build}, this code {what}"
+    headline = (
+        f"Of entries {first} to {last}, written under build {foreign.build}, this code {what}"
+    )
     lines = [
-        of + (":" if count else "."),
+        headline + (":" if count else "."),
         *(difference.summary() for difference in shown),
     ]
     if count > len(shown):
@@ -144,7 +147,7 @@ def _print_differences(
         lines.append(f"{foreign.more} later entries, also from other builds, are not compared.")
     if not compared:
         lines.append(
-            "What was answered then is recorded nowhere, the log holds commands: give the sources of the old code, "
-            "--old-sources DIRECTORY, and every answer is compared."
+            "The log holds commands, not their answers. To compare every answer, give the old code "
+            "with --old-sources DIRECTORY."
         )
     print("\n".join(lines), file=sys.stderr, flush=True)

@@ -1,12 +1,13 @@
 """Selects the code that replays a log: for each entry, the build that was active.
 
 The log names the build that applies its entries, and keeps its sources
-(actors/protocol/build_record.py). So an old entry is replayed by the code of its time, whatever the
+(actors/protocol/build_record.py). So an old entry is replayed by the code that ran it, whatever the
 current directory holds now. The app in the current directory replays entries whose sources the log
 lacks, as in logs of older releases. An operator can also name one app that replays everything.
 
-The log also assigns the ids of plain actors and methods (actors/protocol/assigned_ids.py). An id never
-changes, so the newest snapshot's table holds for all entries before it, and later builds only add to it.
+The log also assigns the ids of plain actors and methods (actors/protocol/assigned_ids.py). An id
+never changes, so the newest snapshot's table is valid for all entries before it, and later builds
+only add to it.
 """
 
 import sys
@@ -67,12 +68,12 @@ class Builds:
         return None if self.loader is None else self.app_of
 
     @property
-    def own(self) -> App:
+    def local_app(self) -> App:
         """The App in the current directory, and not that of any build in the log."""
-        return self.app_of(self.own_record)
+        return self.app_of(self.local_record)
 
     @property
-    def own_record(self) -> BuildRecord:
+    def local_record(self) -> BuildRecord:
         """The build of the app in the current directory."""
         return self.start if self.loader is None else self.loader.offered
 
@@ -140,8 +141,8 @@ class Builds:
             message = f"replayed with build {record.name} of the app, which was active there; the code in this directory is build {local}."
         else:
             message = (
-                f"replayed with the code in this directory, build {local} of the app: build {record.name} was active there, "
-                "and the log does not have its sources."
+                f"replayed with the code in this directory, build {local} of the app: build "
+                f"{record.name} was active there, and the log does not have its sources."
             )
         print(f"leftfold: {message}", file=sys.stderr)
 
@@ -173,22 +174,24 @@ def builds_of(
         if app.ids:
             logged = builds_of(history, None, sources, local_name=name)
             table = logged.ids()
-            app = _numbered(logged.own, table)
+            app = _numbered(logged.local_app, table)
         return Builds(app)
     before, builds = _before(history)
     bodies = [builds[0], *(bytes(body) for _, body in history.build_entries())]
     known = [record for body in bodies if (record := BuildRecord.read(body)) is not None]
-    own = local_name or history.identity.app
+    app_name = local_name or history.identity.app
     if not known:
         with code_of_a_log():
-            app = load_app(own, sources)
-            loader = BuildLoader(app, NO_BUILD, sources.resolve(), own)
+            app = load_app(app_name, sources)
+            loader = BuildLoader(app, NO_BUILD, sources.resolve(), app_name)
             start = loader.first_record(before)
             return Builds(app) if start is None else Builds(None, loader, start=start)
     missing = ""
     try:
         with code_of_a_log():
-            loader = BuildLoader.of(load_app(own, sources), own, sources.resolve(), tried=False)
+            loader = BuildLoader.of(
+                load_app(app_name, sources), app_name, sources.resolve(), tried=False
+            )
     except OperatorError as error:
         if local_name is not None or not any(record.sources for record in known):
             raise
@@ -218,9 +221,9 @@ def _numbered(app: App, table: dict[str, int]) -> App:
 
 def _stored_ids(history: History) -> tuple[int, dict[str, int]]:
     """The index of the newest intact snapshot, and its table of ids."""
-    for index, held in sorted(history.snapshots.items(), reverse=True):
+    for index, file in sorted(history.snapshots.items(), reverse=True):
         with suppress(OperatorError):
-            content = snapshot_content(held, history.identity, index)
+            content = snapshot_content(file, history.identity, index)
             kind, _, payload = next(snapshot_format.split(content))
             is_build = kind == snapshot_format.Kind.BUILD
             return index, (snapshot_format.decode_builds(payload).ids if is_build else None) or {}
@@ -255,18 +258,18 @@ def with_repeated_upgrades(
 def _before(history: History) -> tuple[Build, tuple[bytes, bytes, str]]:
     """The build of the oldest retained entries, if it has a name, and the build records in the
     snapshot before them."""
-    nothing = b"", b"", ""
-    for index, held in history.snapshots.items() if history.first > 1 else ():
+    no_builds = b"", b"", ""
+    for index, file in history.snapshots.items() if history.first > 1 else ():
         try:
-            content = snapshot_content(held, history.identity, index)
+            content = snapshot_content(file, history.identity, index)
             kind, _, payload = next(snapshot_format.split(content))
-            build = Build.read(read_header(held.now).build)
+            build = Build.read(read_header(file.stable_path).build)
         except OperatorError:  # It is damaged; a replay uses the next one.
             continue
         is_build = kind == snapshot_format.Kind.BUILD
-        return build, snapshot_format.decode_builds(payload)[:3] if is_build else nothing
+        return build, snapshot_format.decode_builds(payload)[:3] if is_build else no_builds
     _, body = next(history.build_entries(), (None, b""))
-    return Build.read(body), nothing
+    return Build.read(body), no_builds
 
 
 def named_builds(
@@ -277,8 +280,8 @@ def named_builds(
     state = empty(Limits())
     _, (state.build, state.previous_build, state.withdrawn_build) = _before(history)
     machine = Machine(app, state=state)
-    for place in (*history.skips, *((index, 0) for index in ignored)):
-        machine.skip(*place)
+    for position in (*history.skips, *((index, 0) for index in ignored)):
+        machine.skip(*position)
     activations: list[tuple[int, BuildRecord]] = []
     if machine.build is not None:
         activations.append((history.first, machine.build))

@@ -51,7 +51,7 @@ class Side:
             try:
                 yield trace
             finally:
-                trace.end()
+                trace.close()
 
     def commands(self, index: int) -> dict[int, Line]:
         """The commands of one entry by ordinal, with their outputs."""
@@ -66,17 +66,17 @@ class WorkerOutput:
     side: Side
     process: "subprocess.Popen[bytes]"
     errors: BinaryIO
-    _over: bool = field(default=False, init=False)
+    _finished: bool = field(default=False, init=False)
 
     def marks(self) -> Iterator[Mark]:
         """The marks that the operation `outputs` writes."""
         assert self.process.stdout is not None
         rest = b""
-        while piece := os.read(self.process.stdout.fileno(), READ_BYTES):
-            piece = rest + piece
-            whole = len(piece) - len(piece) % MARK.size
-            yield from MARK.iter_unpack(piece[:whole])
-            rest = piece[whole:]
+        while chunk := os.read(self.process.stdout.fileno(), READ_BYTES):
+            chunk = rest + chunk
+            complete = len(chunk) - len(chunk) % MARK.size
+            yield from MARK.iter_unpack(chunk[:complete])
+            rest = chunk[complete:]
         self._finish()
 
     def lines(self) -> Iterator[bytes]:
@@ -86,17 +86,17 @@ class WorkerOutput:
         self._finish()
 
     def _finish(self) -> None:
-        self._over = True
+        self._finished = True
         if self.process.wait():
             self.errors.seek(0)
-            why = worker.error_text(self.process, self.errors.read())
-            raise OperatorError(f"{self.side.label} cannot be replayed: {why}")
+            reason = worker.error_text(self.process, self.errors.read())
+            raise OperatorError(f"{self.side.label} cannot be replayed: {reason}")
 
-    def end(self) -> None:
+    def close(self) -> None:
         """Stop the worker, whatever it is doing."""
         if self.process.stdout is not None:
             self.process.stdout.close()
-        if not self._over:
+        if not self._finished:
             self.process.kill()
         self.process.wait()
 

@@ -7,10 +7,10 @@
     isinstance(message, Account.deposit) and reply > 1000
 
 Names: every actor class of the app, which is a mapping from keys to live actors; every message
-class and plain method; and of the command just applied `index`, `ordinal`, `time_ns`, `actor`, `key`,
-`message`, `status`, `reply`, `reason`. Names that do not apply are None. An expression that asks for an
-actor that does not exist, or for a field that the message does not have, is false there; one that can
-be evaluated nowhere is refused. It can read the state and must not change it.
+class and plain method; and, for the command just applied, `index`, `ordinal`, `time_ns`, `actor`,
+`key`, `message`, `status`, `reply` and `reason`. Names that do not apply are None. An expression is
+false wherever it refers to a missing actor or field; one that can never be evaluated is refused. It
+may read the state but must not change it.
 """
 
 import ast
@@ -73,19 +73,19 @@ class Condition:
         try:
             tree = ast.parse(text.strip(), "--until", mode="eval")
         except (SyntaxError, ValueError) as error:
-            what = error.msg if isinstance(error, SyntaxError) else str(error)
+            reason = error.msg if isinstance(error, SyntaxError) else str(error)
             raise OperatorError(
-                f"--until {text!r} is not a Python expression: {what}. "
+                f"--until {text!r} is not a Python expression: {reason}. "
                 "Write, for example, 'Account[\"alice\"].cents < 0'."
             ) from None
         read = {node.id for node in ast.walk(tree) if isinstance(node, ast.Name)}
-        own = {
+        bound = {
             node.id
             for node in ast.walk(tree)
             if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store)
         } | {node.arg for node in ast.walk(tree) if isinstance(node, ast.arg)}
         known = names_of(app)
-        wanted = read - own - BUILTINS
+        wanted = read - bound - BUILTINS
         more = iter(others)
         while wanted - known and (other := next(more, None)) is not None:
             known |= names_of(other)
@@ -95,7 +95,7 @@ class Condition:
             raise OperatorError(
                 f"--until {text!r} uses {name}, which the app does not have: {remedy}"
             )
-        scans = not (read - own) & set(COMMAND_NAMES) and any(map(_walks, ast.walk(tree)))
+        scans = not (read - bound) & set(COMMAND_NAMES) and any(map(_walks, ast.walk(tree)))
         return cls(text, frozenset(read), compile(tree, "--until", "eval"), scans)
 
     def holds(self, names: dict[str, Any], position: tuple[int, int]) -> bool:

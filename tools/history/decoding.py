@@ -1,8 +1,8 @@
 """The entries of a log as plain values, for people and programs.
 
 With the app, a command has its message's name, its key and its fields. Without the app it has
-numbers, and bytes in hex. A body that cannot be decoded is shown in hex beside the reason, never
-left out.
+numbers, and bytes in hex. A body that cannot be decoded is shown in hex with the reason, never
+omitted.
 """
 
 import sys
@@ -64,7 +64,7 @@ def decoders_of(history: History, name: str | None) -> Builds | None:
 def lines_of(entry: EntryHeader, body: memoryview, app: App | None) -> Iterator[Line]:
     """One line for each command of an entry; one line for an entry that holds no commands."""
     if entry.kind != EntryKind.COMMANDS:
-        yield _whole(entry, body)
+        yield _entry_line(entry, body)
         return
     for ordinal, (slot_type, tag, slot) in enumerate(slots_of(body)):
         line: Line = {
@@ -83,7 +83,7 @@ def lines_of(entry: EntryHeader, body: memoryview, app: App | None) -> Iterator[
         yield line
 
 
-def _whole(entry: EntryHeader, body: memoryview) -> Line:
+def _entry_line(entry: EntryHeader, body: memoryview) -> Line:
     line: Line = {
         "index": entry.index,
         "term": entry.term,
@@ -96,8 +96,8 @@ def _whole(entry: EntryHeader, body: memoryview) -> Line:
     if entry.kind == EntryKind.QUARANTINE:
         record = QuarantineRecord.read(bytes(body))
         if record.quarantine is not None:
-            why = str(record.quarantine)
-            line |= {"actor_id": record.actor_type, "key": record.key.hex(), "quarantine": why}
+            reason = str(record.quarantine)
+            line |= {"actor_id": record.actor_type, "key": record.key.hex(), "quarantine": reason}
     build = BuildRecord.read(bytes(body)) if entry.kind in BUILD_KINDS else None
     if build is not None:
         line |= {"build": build.name, "rules": build.rules}

@@ -1,7 +1,7 @@
 """Replays a replica's log, and prints digests and counts as JSON, to compare two replays.
 
-The replay needs the replica's hash seed from the start of the interpreter, so it runs in a process
-of its own:
+The replay needs the replica's hash seed from the start of the interpreter, so it runs in its own
+process:
 
     python -P -m leftfold.tools.history.digest_worker DIRECTORY [INDEX]
 """
@@ -41,15 +41,15 @@ def digest_log(directory: Path, index: int | None = None) -> LogDigest:
     """Replay a directory's log in a separate process, up to an index or to its end."""
     identity = open_history(directory).identity
     arguments = [*command_for("digest_worker"), str(directory)]
-    ended = subprocess.run(
+    result = subprocess.run(
         [*arguments, *([] if index is None else [str(index)])],
         env=environment_of(identity),
         capture_output=True,
         check=False,
     )
-    if ended.returncode:
-        raise OperatorError(f"The log cannot be replayed: {ended.stderr.decode().strip()}")
-    return LogDigest(**json.loads(ended.stdout))
+    if result.returncode:
+        raise OperatorError(f"The log cannot be replayed: {result.stderr.decode().strip()}")
+    return LogDigest(**json.loads(result.stdout))
 
 
 def main() -> int:

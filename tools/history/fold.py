@@ -62,8 +62,9 @@ def check_index(history: History, index: int) -> None:
 
 def _nothing_before(history: History) -> str:
     return (
-        f"The log begins at {history.first}, and there is no snapshot that it continues from: the state "
-        "before it is lost, so nothing can be replayed. Use another replica's directory, or a backup."
+        f"The log begins at {history.first}, and there is no snapshot that it continues from: the "
+        "state before it is lost, so nothing can be replayed. Use another replica's directory, or "
+        "a backup."
     )
 
 
@@ -91,8 +92,8 @@ def begin(
         machine = None
     if machine is None:
         return new_machine(history, app, position, watch, load)
-    for place in history.skips:
-        machine.skip(*place)
+    for skipped in history.skips:
+        machine.skip(*skipped)
     return machine
 
 
@@ -119,8 +120,8 @@ def new_machine(
         watch=watch,
         load=load,
     )
-    for place in history.skips:
-        machine.skip(*place)
+    for skipped in history.skips:
+        machine.skip(*skipped)
     return machine
 
 
@@ -134,8 +135,8 @@ def with_watch(
     """A machine that takes over this one's state, with another watch."""
     app, limits, seed, state = machine.app, machine.limits, machine.seed, machine.state
     watched = Machine(app, limits, seed, strict=strict, state=state, watch=watch, load=load)
-    for place in skips:
-        watched.skip(*place)
+    for skipped in skips:
+        watched.skip(*skipped)
     return watched
 
 
@@ -180,8 +181,7 @@ def fold(
     load: LoadBuild | None = None,
 ) -> Machine:
     """The machine at a position of the log."""
-    # A snapshot is the state after a whole entry: a position within an entry needs the state before
-    # it.
+    # Snapshots hold whole entries, so a position within an entry needs the state before it.
     machine = begin(history, app, index if ordinal is None else index - 1, load=load)
     advance_to(machine, history, index, ordinal)
     return machine
@@ -190,9 +190,9 @@ def fold(
 def advance_to(machine: Machine, history: History, index: int, ordinal: int | None = None) -> None:
     """Continue the replay up to a position."""
     outputs = Outputs()
-    began = machine.state.index
-    with progress("folding", index - began, "entries") as advance:
-        for entry, body in entries_between(history, began + 1, index, ordinal):
+    start = machine.state.index
+    with progress("folding", index - start, "entries") as advance:
+        for entry, body in entries_between(history, start + 1, index, ordinal):
             apply(machine, entry, body, outputs)
             outputs.egress.clear()
-            advance(entry.index - began)
+            advance(entry.index - start)

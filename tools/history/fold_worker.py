@@ -9,14 +9,14 @@ python -P -m leftfold.tools.history.fold_worker answers DIRECTORY APP SOURCES FI
     for each command, and each entry of timers: INDEX ORDINAL, the command as JSON and its outputs
     as JSON, separated by tabs
 python -P -m leftfold.tools.history.fold_worker build DIRECTORY APP SOURCES
-    the names of the app's build, one on a line
+    the names of the app's build, one per line
 python -P -m leftfold.tools.history.fold_worker state DIRECTORY APP SOURCES INDEX [ORDINAL]
     a JSON line about the state, then one for each actor, sorted by type name and key
 python -P -m leftfold.tools.history.fold_worker state_by_id DIRECTORY APP SOURCES INDEX [ORDINAL]
     the same, sorted by type id, which a rename does not change
 python -P -m leftfold.tools.history.fold_worker unchanged DIRECTORY APP SOURCES FIRST LAST
     a line for each entry that could have changed the build, but did not (refused_builds.py)
-python -P -m leftfold.tools.history.fold_worker kept DIRECTORY APP SOURCES FIRST LAST
+python -P -m leftfold.tools.history.fold_worker baseline DIRECTORY APP SOURCES FIRST LAST
 python -P -m leftfold.tools.history.fold_worker upgraded DIRECTORY APP SOURCES FIRST LAST
     a JSON line about the build that runs: the one active at LAST, or APP; its answers from the
     state before FIRST on; an empty line, and each actor as APP reads it (upgrade_check.py)
@@ -54,7 +54,7 @@ from .refused_builds import MARKER
 
 MARK = struct.Struct("<QII")
 """The index, a crc of the entry (kind, log time and body), and the machine's digest of outputs."""
-ENTRY_HEAD = struct.Struct("<Hq")
+ENTRY_HEADER = struct.Struct("<Hq")
 FROM_LOG = "-"
 """In place of an app: the builds that the log names."""
 
@@ -64,7 +64,7 @@ def main() -> int:
     operation, directory, name, sources, *rest = sys.argv[1:]
     try:
         history = open_history(Path(directory))
-        if operation in ("kept", "upgraded"):
+        if operation in ("baseline", "upgraded"):
             builds = builds_of(history, None, Path(sources), local_name=name)
         else:
             builds = builds_of(history, None if name == FROM_LOG else name, Path(sources))
@@ -79,11 +79,11 @@ def main() -> int:
             "state": actors,
             "state_by_id": partial(actors, by_id=True),
             "unchanged": unchanged,
-            "kept": kept,
+            "baseline": baseline,
             "upgraded": upgraded,
         }
-        for piece in operations[operation](history, builds, *numbers):
-            sys.stdout.buffer.write(piece)
+        for chunk in operations[operation](history, builds, *numbers):
+            sys.stdout.buffer.write(chunk)
         sys.stdout.buffer.flush()
     except OperatorError as error:
         print(error, file=sys.stderr)
@@ -102,7 +102,7 @@ def marks(history: History, builds: Builds, first: int, last: int) -> Iterator[b
     for entry, body in entries_between(history, first, last):
         apply(machine, entry, body, outputs)
         outputs.egress.clear()
-        content = zlib.crc32(body, zlib.crc32(ENTRY_HEAD.pack(entry.kind, entry.time_ns)))
+        content = zlib.crc32(body, zlib.crc32(ENTRY_HEADER.pack(entry.kind, entry.time_ns)))
         yield MARK.pack(entry.index, content, machine.digest)
 
 
@@ -133,8 +133,8 @@ def commands(history: History, builds: Builds, index: int) -> Iterator[bytes]:
     """The commands of one entry with their outputs."""
     machine = _before(history, builds, index)
     for line, slots in _outputs_of(machine, history, index, index):
-        shown = [describe(slot, machine.app) | {"raw": bytes(slot).hex()} for slot in slots]
-        yield _line(line | {"outputs": shown})
+        described = [describe(slot, machine.app) | {"raw": bytes(slot).hex()} for slot in slots]
+        yield _line(line | {"outputs": described})
 
 
 def answers(history: History, builds: Builds, first: int, last: int) -> Iterator[bytes]:
@@ -149,9 +149,11 @@ def answers_of(
     that they have in `renamed`."""
     for line, slots in _outputs_of(machine, history, first, last):
         if slots:
-            shown = msgspec.json.encode([describe(slot, machine.app, renamed) for slot in slots])
+            described = msgspec.json.encode(
+                [describe(slot, machine.app, renamed) for slot in slots]
+            )
             command = msgspec.json.encode(line)
-            yield b"%d %d\t%b\t%b\n" % (line["index"], line["ordinal"], command, shown)
+            yield b"%d %d\t%b\t%b\n" % (line["index"], line["ordinal"], command, described)
 
 
 def _outputs_of(
@@ -165,8 +167,8 @@ def _outputs_of(
         slots = by_ordinal(entry, body, bytes(machine.failures.explain(outputs.egress)))
         outputs.egress.clear()
         if entry.kind != EntryKind.COMMANDS:
-            whole = lines.pop(0)
-            lines = {ordinal: whole | {"ordinal": ordinal} for ordinal in slots or (0,)}
+            entry_line = lines.pop(0)
+            lines = {ordinal: entry_line | {"ordinal": ordinal} for ordinal in slots or (0,)}
         for ordinal, line in lines.items():
             yield line, slots.get(ordinal, [])
 
@@ -202,12 +204,12 @@ def actors_of(machine: Machine, by_id: bool = False) -> Iterator[bytes]:
         yield f"{name}\t{encoded.hex()}\t".encode() + described
 
 
-def kept(history: History, builds: Builds, first: int, last: int) -> Iterator[bytes]:
+def baseline(history: History, builds: Builds, first: int, last: int) -> Iterator[bytes]:
     """The answers from `first` on, and the final state, of the build that is active at `last`."""
     before = _with_all_ids(history, builds, first)
-    own = None
+    local = None
     with suppress(ActorsError):  # The other side reports it.
-        own = builds.own.numbered(before.state.ids)
+        local = builds.local_app.numbered(before.state.ids)
     for record in _active_first(before, history, builds, first, last):
         try:  # The active build may be unable to read an older one's state.
             machine = _take_over(before, history, builds.app_of(record))
@@ -216,8 +218,8 @@ def kept(history: History, builds: Builds, first: int, last: int) -> Iterator[by
             continue
     else:
         raise OperatorError("no build that the log names can load its state.")
-    yield from _continue(machine, record, history, first, last, own)
-    yield from actors_of(_take_over(machine, history, builds.own))
+    yield from _continue(machine, record, history, first, last, local)
+    yield from actors_of(_take_over(machine, history, builds.local_app))
 
 
 def _with_all_ids(history: History, builds: Builds, first: int) -> Machine:
@@ -225,7 +227,7 @@ def _with_all_ids(history: History, builds: Builds, first: int) -> Machine:
     later entries use."""
     table: dict[str, int] = {}
     named = builds.activations[-1][0] if builds.activations else 0
-    if named >= first and builds.own.ids:  # Only a replay shows which builds were refused.
+    if named >= first and builds.local_app.ids:  # Only a replay shows which builds were refused.
         table = _before(history, builds, named + 1).state.ids
     machine = _before(history, builds, first)
     machine.state.ids = table | machine.state.ids
@@ -248,13 +250,13 @@ def _active_first(
 def upgraded(history: History, builds: Builds, first: int, last: int) -> Iterator[bytes]:
     """The answers and the final state of the app in `sources`, if it takes over at entry
     `first`."""
-    machine = _take_over(_with_all_ids(history, builds, first), history, builds.own)
+    machine = _take_over(_with_all_ids(history, builds, first), history, builds.local_app)
     active = builds.record_at(history.last)
     if active.sources and active.rules < NEWEST:
         machine = _under_newest_rules(machine, active, history, first, last)
-    if not builds.own_record.is_called(active.name):
+    if not builds.local_record.is_called(active.name):
         machine.check_calls(True)  # As they will be for a new build.
-    yield from _continue(machine, builds.own_record, history, first, last)
+    yield from _continue(machine, builds.local_record, history, first, last)
     yield from actors_of(machine)
 
 
@@ -283,8 +285,8 @@ def _continue(
     last: int,
     renamed: App | None = None,
 ) -> Iterator[bytes]:
-    facts = {"build": record.name, "has_sources": bool(record.sources), "rules": record.rules}
-    yield _line(facts | {"schema": machine.app.schema()})
+    build = {"build": record.name, "has_sources": bool(record.sources), "rules": record.rules}
+    yield _line(build | {"schema": machine.app.schema()})
     yield from answers_of(machine, history, first, last, renamed)
     yield b"\n"
 
@@ -298,10 +300,10 @@ def _take_over(machine: Machine, history: History, app: App) -> Machine:
             state = convert(machine.app, app, state, limits, seed)
         successor = Machine(app, limits, seed, state=state)
     except ActorsError as refused:
-        why = str(refused).removesuffix(".")
-        raise OperatorError(f"it cannot load the state of entry {state.index}: {why}.") from None
-    for place in history.skips:
-        successor.skip(*place)
+        reason = str(refused).removesuffix(".")
+        raise OperatorError(f"it cannot load the state of entry {state.index}: {reason}.") from None
+    for position in history.skips:
+        successor.skip(*position)
     return successor
 
 

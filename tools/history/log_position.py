@@ -12,7 +12,8 @@ def parse_position(text: str) -> tuple[int, int | None]:
     matched = POSITION.fullmatch(text)
     if matched is None or int(matched[1]) == 0:
         raise OperatorError(
-            f"{text!r} is not a position in the log: write INDEX or INDEX.ORDINAL, for example 1042.3."
+            f"{text!r} is not a position in the log: write INDEX or INDEX.ORDINAL, for example "
+            "1042.3."
         )
     index, ordinal = matched.groups()
     return int(index), None if ordinal is None else int(ordinal)

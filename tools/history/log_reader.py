@@ -100,7 +100,7 @@ class History:
                 index += 1
 
     def runs(self, first: int, last: int) -> Iterator[bytearray]:
-        """The same slots in pieces of about a megabyte, as they are in the journal."""
+        """The same slots in chunks of about a megabyte, as they are in the journal."""
         index, last = max(first, self.first), min(last, self.last)
         reader = Reader(self.log_index, self.extents.__getitem__)
         try:
@@ -110,29 +110,29 @@ class History:
                 index += sum(1 for _ in slots.slots_of(memoryview(run)))
         except JournalFailed as failure:
             raise OperatorError(failure.sentence) from None
-        except CorruptJournal as damage:
-            raise self._by_its_name(damage) from None
+        except CorruptJournal as error:
+            raise self._with_real_path(error) from None
         finally:
             reader.close()
 
     def records(self) -> Iterator[tuple[int, int, int]]:
         """(first index or 0, last index, body bytes) of every batch, overwritten ones included."""
-        for segment_id, held in self.segments.items():
+        for segment_id, file in self.segments.items():
             extent = self.extents[segment_id]
-            content = memoryview(held.read(extent.end))
+            content = memoryview(file.read(extent.end))
             offset = BLOCK_BYTES
             while offset < extent.end:
                 record = decode_record(content, offset, extent.seed, offset)
                 if record is None:
-                    raise CorruptJournal(held.path, offset, "there is no valid record header")
+                    raise CorruptJournal(file.path, offset, "there is no valid record header")
                 yield record.first, record.last, record.body_bytes
                 offset += RECORD_HEADER_BYTES + record.body_bytes
 
-    def _by_its_name(self, damage: CorruptJournal) -> CorruptJournal:
-        for held in self.segments.values():
-            if held.now == damage.file:
-                return CorruptJournal(held.path, damage.offset, damage.why)
-        return damage
+    def _with_real_path(self, error: CorruptJournal) -> CorruptJournal:
+        for file in self.segments.values():
+            if file.stable_path == error.file:
+                return CorruptJournal(file.path, error.offset, error.why)
+        return error
 
 
 def open_history(directory: Path) -> History:
@@ -141,7 +141,7 @@ def open_history(directory: Path) -> History:
     snapshots = open_snapshots(directory)  # Before the segments: see start_point.py.
     history = read_history(directory, identity, open_segments(directory / "journal"))
     history.snapshots = {
-        index: held for index, held in snapshots.items() if history.first - 1 <= index
+        index: file for index, file in snapshots.items() if history.first - 1 <= index
     }
     return history
 
@@ -150,10 +150,10 @@ def read_history(directory: Path, identity: Identity, segments: dict[int, OpenFi
     """Index the records of the open segments."""
     history = History(directory, identity)
     headers = history.headers
-    for segment_id, held in segments.items():
-        block = held.read(BLOCK_BYTES)
+    for segment_id, file in segments.items():
+        block = file.read(BLOCK_BYTES)
         header = headers[segment_id] = read_header(
-            held.path, block, segment_id, identity.cluster_id, identity.replica_id
+            file.path, block, segment_id, identity.cluster_id, identity.replica_id
         )
         if header.restarts_log:  # The log was discarded when a snapshot was received.
             for before in [earlier for earlier in headers if earlier < segment_id]:
@@ -164,7 +164,7 @@ def read_history(directory: Path, identity: Identity, segments: dict[int, OpenFi
         history.log_index.begin(oldest.first, oldest.last_term, oldest.last_time_ns)
     for segment_id, header in headers.items():
         following = headers.get(segment_id + 1)
-        _fold_segment(history, header, following.sealed if following else None)
+        _index_segment(history, header, following.sealed if following else None)
     return history
 
 
@@ -192,27 +192,27 @@ def _raise_descriptor_limit() -> None:
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
 
 
-def _fold_segment(history: History, header: SegmentHeader, sealed: int | None) -> None:
+def _index_segment(history: History, header: SegmentHeader, sealed: int | None) -> None:
     """Add the valid records of one segment to the index."""
-    held = history.segments[header.segment_id]
-    folded = BLOCK_BYTES
+    file = history.segments[header.segment_id]
+    indexed = BLOCK_BYTES
     for attempt in range(SCANS_MAX):
         # Read, not mapped: the replica truncates a full segment, and a mapping would then kill this
         # process.
-        scan = Scan(memoryview(held.read()), header.seed, sealed)
+        scan = Scan(memoryview(file.read()), header.seed, sealed)
         for record in scan:
-            if record.offset >= folded and record.body:
+            if record.offset >= indexed and record.body:
                 try:
                     history.log_index.fold(record.body, header.segment_id, record.offset)
-                except Inconsistent as wrong:
-                    raise CorruptJournal(held.path, record.offset, str(wrong)) from None
+                except Inconsistent as error:
+                    raise CorruptJournal(file.path, record.offset, str(error)) from None
                 history.build_indexes.update(_build_indexes(record.body))
-                folded = record.end
+                indexed = record.end
         if scan.verdict != CORRUPT:
             break
         if attempt + 1 == SCANS_MAX:
-            raise CorruptJournal(held.path, scan.bad_offset, scan.why)
-    history.extents[header.segment_id] = Extent(held.now, header.seed, folded)
+            raise CorruptJournal(file.path, scan.bad_offset, scan.why)
+    history.extents[header.segment_id] = Extent(file.stable_path, header.seed, indexed)
 
 
 def _build_indexes(run: memoryview) -> Iterator[int]:

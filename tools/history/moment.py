@@ -25,13 +25,14 @@ def parse_moment(text: str) -> int | datetime:
             return datetime.fromisoformat(text).astimezone()
         except (ValueError, OverflowError):
             raise OperatorError(
-                f"{text!r} is neither a position in the log nor a time: write an index such as 1042, or a time such as "
-                "'2026-12-23 14:00'."
+                f"{text!r} is neither a position in the log nor a time: write an index such as "
+                "1042, or a time such as '2026-12-23 14:00'."
             ) from None
     index, ordinal = parse_position(text)
     if ordinal is not None:
         raise OperatorError(
-            f"{text!r} names one command: a log is copied and restored to a whole entry, such as {index}."
+            f"{text!r} names one command: a log is copied and restored to a whole entry, such as "
+            f"{index}."
         )
     return index
 
@@ -53,7 +54,8 @@ def index_at(history: History, moment: int | datetime) -> int:
     if not count:
         begins = time_text(time_ns_of(history, first))
         raise OperatorError(
-            f"{history.directory} begins later than {moment:%Y-%m-%d %H:%M:%S}, at {begins}: use an older backup."
+            f"{history.directory} begins later than {moment:%Y-%m-%d %H:%M:%S}, at {begins}: use "
+            "an older backup."
         )
     return indexes[count - 1]
 
@@ -62,7 +64,7 @@ def time_ns_of(history: History, index: int) -> int:
     """The log time of an entry, which may survive only in a snapshot."""
     for entry, _ in history.entries(index, index):
         return entry.time_ns
-    return read_header(history.snapshots[index].now).time_ns
+    return read_header(history.snapshots[index].stable_path).time_ns
 
 
 def time_text(time_ns: int) -> str:

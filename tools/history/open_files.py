@@ -10,8 +10,8 @@ from attrs import define
 from ...runtime.errors import OperatorError
 
 LISTINGS_MAX = 5
-"""How often to list the files again: a running replica may remove one between the listing and its
-opening.
+"""How often to list the files again: a running replica may remove one before it is
+opened.
 """
 
 
@@ -28,7 +28,7 @@ class OpenFile:
         return cls(path, os.open(path, os.O_RDONLY | os.O_CLOEXEC))
 
     @property
-    def now(self) -> Path:
+    def stable_path(self) -> Path:
         """A path to the open file that works whatever happened to its name."""
         return Path(f"/proc/self/fd/{self.descriptor}")
 
@@ -41,16 +41,16 @@ class OpenFile:
         """Up to `size` bytes from `offset`; all of them by default. Raises OperatorError."""
         try:
             wanted = (self.size if size is None else size + offset) - offset
-            pieces: list[bytes] = []
+            chunks: list[bytes] = []
             while wanted > 0:
-                piece = os.pread(self.descriptor, wanted, offset)
-                if not piece:
+                chunk = os.pread(self.descriptor, wanted, offset)
+                if not chunk:
                     break
-                pieces.append(piece)
-                offset, wanted = offset + len(piece), wanted - len(piece)
+                chunks.append(chunk)
+                offset, wanted = offset + len(chunk), wanted - len(chunk)
         except OSError as error:
             raise OperatorError(f"Cannot read {self.path}: {error.strerror}.") from None
-        return b"".join(pieces)
+        return b"".join(chunks)
 
     def __del__(self) -> None:
         os.close(self.descriptor)

@@ -38,8 +38,8 @@ def leave_out_refused(builds: Builds, history: History) -> None:
     process = worker.start("fold_worker", history.identity, Path("."), subprocess.PIPE, *arguments)
     output, errors = process.communicate()
     if process.returncode:
-        why = worker.error_text(process, errors).splitlines()[-1]
-        print(f"leftfold: assuming that no build was refused: {why}", file=sys.stderr)
+        reason = worker.error_text(process, errors).splitlines()[-1]
+        print(f"leftfold: assuming that no build was refused: {reason}", file=sys.stderr)
         return
     lines = (line for line in output.splitlines() if line.startswith(MARKER))
     unchanged = [int(line.removeprefix(MARKER)) for line in lines]

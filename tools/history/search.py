@@ -34,7 +34,7 @@ NO_VALUES: dict[str, Any] = dict.fromkeys(MESSAGE_NAMES | REPLY_NAMES)
 
 
 class Found(Exception):
-    """Raised to stop the fold inside an entry."""
+    """Raised to stop the replay inside an entry."""
 
 
 def find_first(
@@ -63,9 +63,11 @@ def find_first(
             first = max(first, (span[0], 0))
         condition.evaluated = condition.failed = 0
     search = Search(condition, first)
-    began = _search(search, history, app, index, ordinal, load)
+    start_index = _search(search, history, app, index, ordinal, load)
     if search.found is None:
-        raise OperatorError(_nowhere(condition, max(first, (began + 1, 0)), index, ordinal))
+        raise OperatorError(
+            _no_match_message(condition, max(first, (start_index + 1, 0)), index, ordinal)
+        )
     return search.found
 
 
@@ -78,13 +80,15 @@ def _search(
     load: LoadBuild | None,
 ) -> int:
     """Check every command until one matches. Returns the index after which the search began."""
-    began = max(history.earliest or 0, search.first[0] - 1)
-    start = fold(history, app, began, load=load)  # At full speed, which a watch would prevent.
+    start_index = max(history.earliest or 0, search.first[0] - 1)
+    start = fold(
+        history, app, start_index, load=load
+    )  # At full speed, which a watch would prevent.
     machine = with_watch(start, search.before, history.skips, load)
     search.use(machine)
     outputs = Outputs()
-    with progress("searching", index - began, "entries") as advance:
-        for entry, body in entries_between(history, began + 1, index, ordinal):
+    with progress("searching", index - start_index, "entries") as advance:
+        for entry, body in entries_between(history, start_index + 1, index, ordinal):
             outputs.egress.clear()
             search.begin_entry(entry, body)
             try:
@@ -92,8 +96,8 @@ def _search(
                 search.end_entry()
             except Found:
                 break
-            advance(entry.index - began)
-    return began
+            advance(entry.index - start_index)
+    return start_index
 
 
 def find_broken(
@@ -121,8 +125,8 @@ def find_broken(
     before = max(history.earliest or 0, first[0] - 1)
     if before and is_broken(fold(history, app, before, load=load)):
         raise OperatorError(
-            f"Before entry {before + 1}, where the search begins, {violations[0]}. The command that is "
-            "to blame is older: search from an earlier position, or in a backup."
+            f"Before entry {before + 1}, where the search begins, {violations[0]}. The command "
+            "that is to blame is older: search from an earlier position, or in a backup."
         )
     span = (
         (before + 1, index) if exact else narrow(history, app, is_broken, before + 1, index, load)
@@ -141,7 +145,9 @@ def find_broken(
     raise OperatorError(f"No invariant is broken up to entry {index}.{remedy}")
 
 
-def _nowhere(condition: Condition, first: Position, index: int, ordinal: int | None) -> str:
+def _no_match_message(
+    condition: Condition, first: Position, index: int, ordinal: int | None
+) -> str:
     last = f"{index}" if ordinal is None else f"{index}.{ordinal}"
     where = f"from {first[0]}.{first[1]} to {last}"
     if condition.failed and condition.failed == condition.evaluated:

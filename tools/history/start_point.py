@@ -35,20 +35,21 @@ def open_snapshots(directory: Path) -> dict[int, OpenFile]:
         except OSError as error:
             raise OperatorError(f"Cannot read {error.filename}: {error.strerror}.") from None
     raise OperatorError(
-        f"The running replica replaced the snapshots in {directory} while they were being opened: try again."
+        f"The running replica replaced the snapshots in {directory} while they were being opened: "
+        "try again."
     )
 
 
-def snapshot_content(held: OpenFile, identity: Identity, index: int) -> Iterator[bytes]:
+def snapshot_content(file: OpenFile, identity: Identity, index: int) -> Iterator[bytes]:
     """The content of an open snapshot, checked. Raises OperatorError with the file's name."""
     try:
-        header = read_header(held.now)
-        header.refuse_foreign(held.path, identity)
+        header = read_header(file.stable_path)
+        header.refuse_foreign(file.path, identity)
         if header.index != index:
-            raise CorruptSnapshot(held.path, 48, f"it is the snapshot of index {header.index}")
-        yield from contents(held.now)
-    except CorruptSnapshot as damage:
-        raise CorruptSnapshot(held.path, damage.offset, damage.why) from None
+            raise CorruptSnapshot(file.path, 48, f"it is the snapshot of index {header.index}")
+        yield from contents(file.stable_path)
+    except CorruptSnapshot as error:
+        raise CorruptSnapshot(file.path, error.offset, error.why) from None
 
 
 def restore_nearest(
@@ -64,21 +65,21 @@ def restore_nearest(
 
     Raises OperatorError if there are some, and none of them can be used.
     """
-    why: OperatorError | None = None
+    last_error: OperatorError | None = None
     for at in sorted((at for at in snapshots if at <= index), reverse=True):
-        if why is not None:
-            print(f"leftfold: {why} Using the snapshot of index {at}.", file=sys.stderr)
+        if last_error is not None:
+            print(f"leftfold: {last_error} Using the snapshot of index {at}.", file=sys.stderr)
         try:
             return _restore(snapshots[at], identity, app, at, position, watch, load)
         except OperatorError as error:
-            why = error
-    if why is not None:
-        raise why
+            last_error = error
+    if last_error is not None:
+        raise last_error
     return None
 
 
 def _restore(
-    held: OpenFile,
+    file: OpenFile,
     identity: Identity,
     app: App,
     index: int,
@@ -87,13 +88,13 @@ def _restore(
     load: LoadBuild | None,
 ) -> Machine:
     limits = Limits(**identity.limits)
-    chunks = snapshot_content(held, identity, index)
+    chunks = snapshot_content(file, identity, index)
     try:
         machine = Machine.restore(
             app, limits, identity.hash_seed, chunks, position=position, watch=watch, load=load
         )
     except ActorsError as refused:
-        raise OperatorError(f"{held.path} does not fit the app: {refused}.") from None
+        raise OperatorError(f"{file.path} does not fit the app: {refused}.") from None
     if machine.state.index != index:
-        raise CorruptSnapshot(held.path, 48, f"its content is of index {machine.state.index}")
+        raise CorruptSnapshot(file.path, 48, f"its content is of index {machine.state.index}")
     return machine

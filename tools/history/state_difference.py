@@ -51,13 +51,13 @@ class StateDifferences:
             self.renamed[a["actor"]] = b["actor"]
             if encode(a | {"actor": b["actor"]}) == encode(b):  # `==` would ignore order and types.
                 return
-        of_one_actor = actor_differences(a, b)
+        of_actor = actor_differences(a, b)
         room = DIFFERENCES_MAX - len(self.differences)
-        self.differences += islice(of_one_actor, room)
-        self.left_out += sum(1 for _ in of_one_actor)
+        self.differences += islice(of_actor, room)
+        self.left_out += sum(1 for _ in of_actor)
         self.actors += 1
 
-    def facts(self) -> Line:
+    def to_dict(self) -> Line:
         """As plain values."""
         by_type = sorted(self.differences, key=lambda difference: difference.actor)
         return {

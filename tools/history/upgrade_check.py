@@ -63,7 +63,7 @@ class UpgradeCheck:
         breaks = any(finding.breaks for finding in self.findings)
         return not (breaks or self.refused or self.answers or self.state.actors)
 
-    def facts(self) -> Line:
+    def to_dict(self) -> Line:
         """As plain values."""
         return {
             "passes": self.passes,
@@ -79,7 +79,7 @@ class UpgradeCheck:
             "commands": self.commands,
             "different_answers": self.answers,
             "answers": [attrs.asdict(difference) for difference in self.shown],
-            "state": self.state.facts(),
+            "state": self.state.to_dict(),
         }
 
 
@@ -114,16 +114,16 @@ def last_commands(history: History, count: int) -> tuple[int, int]:
 def _compare(side: Side, result: UpgradeCheck) -> None:
     first, last = result.first, result.last
     with (
-        side.trace("kept", first, last) as old,
+        side.trace("baseline", first, last) as old,
         side.trace("upgraded", first, last) as new,
         progress("comparing", last - first + 1, "entries") as advance,
     ):
         lines = new.lines(), old.lines()
-        schema, facts = (decode(next(side, b"{}")) for side in lines)
-        result.active, result.is_known = facts["build"], facts["has_sources"]
-        result.rules = facts["rules"]
-        result.findings = compare(facts["schema"], schema["schema"])
-        now, was = (read_answers(takewhile(b"\n".__ne__, each)) for each in lines)
+        schema, active = (decode(next(side, b"{}")) for side in lines)
+        result.active, result.is_known = active["build"], active["has_sources"]
+        result.rules = active["rules"]
+        result.findings = compare(active["schema"], schema["schema"])
+        now, was = (read_answers(takewhile(b"\n".__ne__, side)) for side in lines)
         for difference in differences(_counted(was, lambda at: advance(at - first + 1)), now):
             result.answers += 1
             if result.answers <= SHOWN_MAX:
@@ -134,5 +134,5 @@ def _compare(side: Side, result: UpgradeCheck) -> None:
 
 def _counted(answers: Iterator[Answer], advance: Advance) -> Iterator[Answer]:
     for answer in answers:
-        advance(answer.place[0])
+        advance(answer.position[0])
         yield answer

@@ -44,6 +44,6 @@ def start(
     )
 
 
-def error_text(ended: "subprocess.Popen[bytes]", errors: bytes) -> str:
+def error_text(process: "subprocess.Popen[bytes]", errors: bytes) -> str:
     """Why the process failed."""
-    return errors.decode(errors="replace").strip() or f"it exited with code {ended.returncode}"
+    return errors.decode(errors="replace").strip() or f"it exited with code {process.returncode}"

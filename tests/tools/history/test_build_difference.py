@@ -132,7 +132,7 @@ def test_every_command_that_is_answered_differently_is_listed_with_both_answers(
     assert (
         "  4.0  Buy(cents=2) to a: was Total(cents=3), would be Total(cents=6)" in said.splitlines()
     )
-    assert "recorded nowhere" not in said
+    assert "not their answers" not in said
 
 
 def test_the_list_is_bounded_and_the_total_is_not(
@@ -187,7 +187,7 @@ def test_without_the_old_sources_only_what_fails_now_is_told_and_that_it_is(
 
     assert "this code refuses or fails 2 commands:" in said
     assert "Buy(cents=3) to a: would be REJECTED: dear" in said
-    assert "recorded nowhere" in said and "--old-sources" in said
+    assert "not their answers" in said and "--old-sources" in said
 
 
 def test_a_snapshot_covers_what_is_before_it(shop: Shop, capsys: Capture) -> None:
