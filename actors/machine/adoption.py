@@ -41,8 +41,8 @@ def adopt(app: App, state: State, actor: ActorType, key: bytes) -> None:
         path = _path_to_wrong_value(shape, instance)
         if path is None:
             break
-        why = Quarantine(state.index, 0, str(Code.LOST_STATE), "", DROPPED)
-        state.quarantined.setdefault((actor.id, key), why)
+        quarantine = Quarantine(state.index, 0, str(Code.LOST_STATE), "", DROPPED)
+        state.quarantined.setdefault((actor.id, key), quarantine)
         _drop(instance, path if dropped < VALUES_DROPPED_MAX else path[:1])
     shape.adopt(instance)
 

@@ -471,7 +471,7 @@ static PyObject *run_query(struct command_loop *self, struct target *target, con
         Py_DECREF(new_message);
         return NULL;
     }
-    PyObject **asking = context_slot(transaction, transaction->asking_at), *nobody = *asking;
+    PyObject **asking = context_slot(transaction, transaction->asking_at), *previous = *asking;
     *asking = new_caller;
     PyObject *new_result = run_route(transaction, target->route, self->context_key, instance, new_message), *new_answer;
     struct encoded encoded;
@@ -482,7 +482,7 @@ static PyObject *run_query(struct command_loop *self, struct target *target, con
         release_message(new_result);
     release_message(new_message);
     Py_XDECREF(*asking);
-    *asking = nobody;
+    *asking = previous;
     if (!roll_back_transaction(transaction)) {
         new_answer = NULL;
     } else if (!done) {

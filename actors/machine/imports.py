@@ -105,8 +105,8 @@ class Imports:
             check_name(request.source)
             if len(sources) >= SOURCES_MAX:
                 raise Rejected(f"there are {SOURCES_MAX} sources: forget one that has ended")
-            if request.post is not None and (why := self._misdirected(request.post)):
-                raise Rejected(why + RENAME)  # The whole stream is at fault, not one message.
+            if request.post is not None and (reason := self._misdirected(request.post)):
+                raise Rejected(reason + RENAME)  # The whole stream is at fault, not one message.
             source = Source()
         if request.previous != source.position or request.position == source.position:
             return Done(False)
@@ -177,8 +177,8 @@ class Imports:
             post = evolve(post, posted=UNSET)
         if len(encode_body(post)) > POST_BYTES_MAX:
             return f"a post has at most {POST_BYTES_MAX} bytes"
-        if why := self._misdirected(post):
-            return why
+        if reason := self._misdirected(post):
+            return reason
         last = streams.senders.get(request.sender)
         if last is None and len(streams.senders) >= SENDERS_MAX:
             return f"{SENDERS_MAX} other clusters have posted to this one"

@@ -56,9 +56,9 @@ def inspect(app: App, state: State, name: str, key: bytes, bytes_max: int) -> An
     instance = state.actors[actor.id].get(key)
     if instance is None:
         return _no_such_actor(f"no command has reached {actor.name} {shown!r}")
-    for place, held in ActorCodec(actor).large(instance):
+    for location, held in ActorCodec(actor).large(instance):
         # Detected without walking a million items, which would stall every client.
-        return _too_large(f"{actor.name} {shown!r} holds {len(held)} items in {place.path}")
+        return _too_large(f"{actor.name} {shown!r} holds {len(held)} items in {location.path}")
     body = msgspec.json.encode(describe(actor, key, state))
     if len(body) > bytes_max:
         return _too_large(f"{actor.name} {shown!r} has {len(body)} bytes as JSON")

@@ -365,7 +365,7 @@ class Machine:
         bytes_max: int,
         due_ns: int,
     ) -> tuple[bytes, int, BaseException | None]:
-        """Answer the ordinary queries at the start of a run, until the size or the time is reached.
+        """Answer the fast-path queries at the start of a run, until the size or the time is reached.
 
         `watch` is a word, the value that it has while a query runs, and a buffer for that query.
         Returns the answers, the offset of the first unanswered slot, and what that slot raised.

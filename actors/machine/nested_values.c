@@ -50,11 +50,11 @@ static PyObject *field_of(PyObject *part, const struct shape *fields, Py_ssize_t
     return value ? Py_NewRef(value) : PyObject_GetAttr(part, fields->items[at].key);
 }
 
-static int refuse_value(const struct walk *walk, PyObject *value, const char *why)
+static int refuse_value(const struct walk *walk, PyObject *value, const char *reason)
 {
     PyObject *new_name = PyType_GetName(Py_TYPE(value));
     if (new_name)
-        PyErr_Format(PyExc_TypeError, "%U holds a value of type %U %s", walk->field, new_name, why);
+        PyErr_Format(PyExc_TypeError, "%U holds a value of type %U %s", walk->field, new_name, reason);
     Py_XDECREF(new_name);
     return 0;
 }

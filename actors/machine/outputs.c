@@ -59,7 +59,7 @@ static void slots_end(PyObject *self)
 
 static PyMethodDef methods[] = {
     {"append", slots_append, METH_O, "Add one padded slot."},
-    {"clear", slots_clear, METH_NOARGS, "Begin anew."},
+    {"clear", slots_clear, METH_NOARGS, "Discard all slots."},
     {"list", slots_list, METH_NOARGS, "The slots, one by one."},
     {"run", slots_run, METH_NOARGS, "The slots as one run."},
     {NULL, NULL, 0, NULL},

@@ -62,10 +62,10 @@ class QuarantineRecord:
     @property
     def is_first(self) -> bool:
         """Whether the digests of all replicas are equal again from this entry on."""
-        return not self.state and not self.writes_anew
+        return not self.state and not self.rewrites_state
 
     @property
-    def writes_anew(self) -> bool:
+    def rewrites_state(self) -> bool:
         """Whether the actor is read back from its own bytes, and quarantined only if it cannot be."""
         return self.quarantine is not None and self.quarantine.code == Code.LOST_STATE
 
@@ -91,7 +91,7 @@ def apply(app: App, state: State, body: bytes) -> QuarantineRecord | None:
     actor = app.actor_types.get(record.actor_type)
     if actor is None or record.quarantine is None:
         return None
-    if record.writes_anew:
+    if record.rewrites_state:
         _rewrite(actor, state, record.key, record.quarantine)
         return None
     instances, name = state.actors.setdefault(actor.id, Table()), (actor.id, record.key)
@@ -107,7 +107,7 @@ def apply(app: App, state: State, body: bytes) -> QuarantineRecord | None:
             _replace_timers(state, record)
         except MemoryError:
             raise
-        except Exception:  # noqa: BLE001 (another build has come into force, and cannot read it)
+        except Exception:  # noqa: BLE001 (another build has taken effect, and cannot read it)
             quarantine = evolve(quarantine, code=str(Code.DIFFERENT_STATES))
     instances[record.key] = instance
     state.quarantined.pop(name, None)
@@ -115,13 +115,13 @@ def apply(app: App, state: State, body: bytes) -> QuarantineRecord | None:
     return with_state(actor, state, record.key) if record.is_first else None
 
 
-def _rewrite(actor: ActorType, state: State, key: bytes, why: Quarantine) -> None:
+def _rewrite(actor: ActorType, state: State, key: bytes, quarantine: Quarantine) -> None:
     """Give an actor the state that it would have after a snapshot."""
     instances = state.actors[actor.id]
     if key not in instances or (actor.id, key) in state.quarantined:
         return
     if not read_back(actor, instances, key):
-        state.quarantined[actor.id, key] = why
+        state.quarantined[actor.id, key] = quarantine
 
 
 def read_back(actor: ActorType, instances: Table[bytes, Any], key: bytes) -> bool:

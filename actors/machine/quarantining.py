@@ -281,13 +281,13 @@ class QuarantiningExecutor(Executor):
             context._index, self._position[1], str(code), name, describe_error(error)
         )
         for actor, touched in [(target.actor, key), *self._touched]:
-            why = quarantine
+            marked = quarantine
             if self._rules.differences_settled:
                 instances = self._state.actors[actor.id]
-                why = quarantines.marked(quarantine, actor, instances.get(touched))
-                may_mend = why.code == Code.LOST_STATE and self._rules.failed_state_kept
-                if may_mend and quarantines.read_back(actor, instances, touched):
-                    why = quarantines.marked(quarantine, actor, instances[touched])
-            self._state.quarantined.setdefault((actor.id, touched), why)
+                marked = quarantines.marked(quarantine, actor, instances.get(touched))
+                may_repair = marked.code == Code.LOST_STATE and self._rules.failed_state_kept
+                if may_repair and quarantines.read_back(actor, instances, touched):
+                    marked = quarantines.marked(quarantine, actor, instances[touched])
+            self._state.quarantined.setdefault((actor.id, touched), marked)
         self._drop_outputs()
         return self._text(Status.FAILED, self._state.quarantined[target.actor.id, key])

@@ -9,14 +9,14 @@
 PyAPI_FUNC(PyObject *) PyObject_Vectorcall(PyObject *, PyObject *const *, size_t, PyObject *);
 
 /* Like memcmp, without a call: for names and keys, which are short. */
-static inline int are_equal(const uint8_t *one, const uint8_t *other, size_t length)
+static inline int are_equal(const uint8_t *left, const uint8_t *right, size_t length)
 {
     if (length < 4)
-        return !length || (one[0] == other[0] && one[length / 2] == other[length / 2] && one[length - 1] == other[length - 1]);
+        return !length || (left[0] == right[0] && left[length / 2] == right[length / 2] && left[length - 1] == right[length - 1]);
     for (size_t at = 0; at + 4 < length; at += 4)
-        if (memcmp(one + at, other + at, 4) != 0)
+        if (memcmp(left + at, right + at, 4) != 0)
             return 0;
-    return memcmp(one + length - 4, other + length - 4, 4) == 0;
+    return memcmp(left + length - 4, right + length - 4, 4) == 0;
 }
 
 /* The contents of a `bytes`; NULL with TypeError for any other type. */

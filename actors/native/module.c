@@ -43,7 +43,7 @@ static PyMethodDef functions[] = {
      "(instances by key, their class, new class, ((field, whether the old class has it, else its value), ...)): the "
      "instances of the new class, by key."},
     {"plain_sets", (PyCFunction)(void (*)(void))plain_sets, METH_FASTCALL,
-     "(commands, values, deadlines, commands_max, keys_max, value_bytes_max): how many it has carried out."},
+     "(commands, values, deadlines, commands_max, keys_max, value_bytes_max): how many it has executed."},
     {"table_sets", (PyCFunction)(void (*)(void))plain_sets, METH_FASTCALL,
      "The same. Logs keep the cache's sources, and a release whose plain_sets takes no Table must not load these."},
     {"keys_before", keys_before, METH_VARARGS,

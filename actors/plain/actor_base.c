@@ -138,13 +138,13 @@ static PyObject *reach_actors(PyObject *module, PyObject *arguments)
     if (!transaction || !PyArg_ParseTuple(arguments, "OO!", &class, &PyList_Type, &keys))
         return NULL;
     struct actors *actors = checked_actors(transaction, class);
-    PyObject *new_found = actors ? PyList_New(0) : NULL;
-    for (Py_ssize_t at = 0; new_found && at < Py_SIZE(keys); at++) {
+    PyObject *new_instances = actors ? PyList_New(0) : NULL;
+    for (Py_ssize_t at = 0; new_instances && at < Py_SIZE(keys); at++) {
         PyObject *instance = reach_actor(transaction, actors, PyList_GetItem(keys, at), NULL);
-        if (!instance || PyList_Append(new_found, instance) < 0)
-            Py_CLEAR(new_found);
+        if (!instance || PyList_Append(new_instances, instance) < 0)
+            Py_CLEAR(new_instances);
     }
-    return new_found;
+    return new_instances;
 }
 
 static PyObject *call_as(PyObject *module, PyObject *const *arguments, Py_ssize_t count, PyObject *names)

@@ -333,9 +333,9 @@ static int check_entry(struct index *self, PyObject *value, PyObject *key)
     }
     struct place place = find_place(&self->tree, &entry), before = place;
     const struct entry *present = entry_at(&self->tree, place);
-    int is_there = present && compare_entries(present, &entry) == 0;
+    int is_indexed = present && compare_entries(present, &entry) == 0;
     free_entry(&entry);
-    if (!is_there)
+    if (!is_indexed)
         return 1;
     step_forward(&self->tree, &place);
     if (are_duplicates(present, entry_at(&self->tree, place)) ||

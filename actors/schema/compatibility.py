@@ -50,10 +50,10 @@ def compare(old: Schema, new: Schema) -> list[Incompatibility]:
                 subject = was["name"]
             for fault in rules(FieldComparison(old, new), was, now):
                 remedy = f"; {fault.remedy}" if fault.remedy else ""
-                sentence = f"{subject}: {fault.what}{remedy}."
+                message = f"{subject}: {fault.what}{remedy}."
                 if "boxed" in was:
-                    sentence = sentence.replace(f"{was['name']}.value", "it")
-                problems.append(Incompatibility(kind, int(id), fault.breaks, sentence))
+                    message = message.replace(f"{was['name']}.value", "it")
+                problems.append(Incompatibility(kind, int(id), fault.breaks, message))
         problems += _revived(old, new, kind, table)
     return problems
 
@@ -81,11 +81,11 @@ def _revived(old: Schema, new: Schema, kind: str, table: str) -> Iterator[Incomp
     for id, name in sorted(retired(old)[table].items(), key=lambda item: int(item[0])):
         now = new[table].get(id)
         if now is not None and now["name"] != name:
-            sentence = (
+            message = (
                 f"{now['name']} ({kind} {id}): the id was {name}'s, which is gone, and what is "
                 "stored may still hold it; take an id that was never used."
             )
-            yield Incompatibility(kind, int(id), True, sentence)
+            yield Incompatibility(kind, int(id), True, message)
 
 
 def retired(schema: Schema) -> dict[str, dict[str, str]]:
@@ -223,14 +223,14 @@ def _versions_and_fields(comparison: FieldComparison, was: Schema, now: Schema) 
                 remedy=f"give {name} an id that was never used, and keep {was['name']}",
             )
             return
-        lift = (
-            f"raise the version to {version + 1} and lift version {version} with "
+        advice = (
+            f"raise the version to {version + 1} and upcast version {version} with "
             f"@upcast(from_version={version})"
         )
         if name.endswith(":reply") or name == now.get("taken", {}).get("method"):
-            lift = "keep the method as it was, and add one with a new name"
+            advice = "keep the method as it was, and add one with a new name"
         for fault in faults:
-            remedy = f"{fault.remedy} {lift}" if fault.remedy else lift
+            remedy = f"{fault.remedy} {advice}" if fault.remedy else advice
             hooked = not fault.breaks and not fault.remedy
             yield Fault(fault.what, fault.breaks, "" if hooked else remedy)
     elif now["version"] < version:

@@ -38,8 +38,8 @@ def runs(
         codec = cached or row_codec(value)
     declared = _plain_kinds(key), _plain_kinds(value), codec
 
-    def encode_run(places: list[int]) -> Run | P:
-        first, count = places[0], len(places)
+    def encode_run(positions: list[int]) -> Run | P:
+        first, count = positions[0], len(positions)
         if encoded := table._encode(first, count, BYTES_MAX, *declared):
             return Run(count, *encoded)
         keys, values = (

@@ -1,7 +1,7 @@
 /* Decides whether a snapshot can hold a value in the place that it was written to; see shape.h.
  *
  * The verdict is replicated state. It depends on the value alone, and on whether its containers are in the state, which
- * is the same on every replica. A tracked container of the right shape is not looked into: its writes were logged.
+ * is deterministic. A tracked container of the right shape is not looked into: its writes were logged.
  */
 #include "shape.h"
 

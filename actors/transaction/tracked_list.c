@@ -49,7 +49,7 @@ static const struct change_kind splice = {.undo = undo_splice};
 static const struct change_kind range = {.undo = undo_nothing, .check = check_range, .adopt = adopt_range};
 
 /* `written` is the new item, or a list of them; NULL if there are none, or if the items only change places. */
-static int log_splice(PyObject *list, Py_ssize_t at, Py_ssize_t removed, Py_ssize_t added, PyObject *written, int is_one)
+static int log_splice(PyObject *list, Py_ssize_t at, Py_ssize_t removed, Py_ssize_t added, PyObject *written, int is_single)
 {
     struct undo_log *log = active_log;
     if (!log || (!removed && !added))
@@ -60,7 +60,7 @@ static int log_splice(PyObject *list, Py_ssize_t at, Py_ssize_t removed, Py_ssiz
     const struct shape *shape = shape_of(list);
     int is_pending = removed != added && (shape->length_min || shape->length_max != PY_SSIZE_T_MAX);
     for (Py_ssize_t item = 0; written && !is_pending && item < added; item++)
-        is_pending = !is_settled(shape->parts[0].shape, is_one ? written : PyList_GetItem(written, item));
+        is_pending = !is_settled(shape->parts[0].shape, is_single ? written : PyList_GetItem(written, item));
     /* The range comes first, so that a failure to log it leaves no splice that was not made. */
     struct change *change = (removed && !new_old) ? NULL : log_change(log, is_pending ? &range : &splice, list);
     if (change && is_pending) {
@@ -82,9 +82,9 @@ static int log_splice(PyObject *list, Py_ssize_t at, Py_ssize_t removed, Py_ssiz
     return 1;
 }
 
-static int by_list_and_age(const void *one, const void *other)
+static int by_list_and_age(const void *a, const void *b)
 {
-    const struct change *left = *(struct change *const *)one, *right = *(struct change *const *)other;
+    const struct change *left = *(struct change *const *)a, *right = *(struct change *const *)b;
     if (left->owner != right->owner)
         return (uintptr_t)left->owner < (uintptr_t)right->owner ? -1 : 1;
     return left < right ? -1 : 1;
@@ -258,20 +258,20 @@ PyObject *new_list_class(struct shape *shape)
 /* heapq. The items must end up where CPython's functions put them. */
 
 /* Whether one item is less than another; -1: an exception is set. */
-static int is_less(PyObject *heap, Py_ssize_t one, Py_ssize_t other)
+static int is_less(PyObject *heap, Py_ssize_t i, Py_ssize_t j)
 {
-    PyObject *new_one = Py_XNewRef(PyList_GetItem(heap, one)), *new_other = Py_XNewRef(PyList_GetItem(heap, other));
-    int is_less = new_one && new_other ? PyObject_RichCompareBool(new_one, new_other, Py_LT) : -1;
-    Py_XDECREF(new_one);
-    Py_XDECREF(new_other);
+    PyObject *new_left = Py_XNewRef(PyList_GetItem(heap, i)), *new_right = Py_XNewRef(PyList_GetItem(heap, j));
+    int is_less = new_left && new_right ? PyObject_RichCompareBool(new_left, new_right, Py_LT) : -1;
+    Py_XDECREF(new_left);
+    Py_XDECREF(new_right);
     return is_less;
 }
 
-static int swap(PyObject *heap, Py_ssize_t one, Py_ssize_t other)
+static int swap(PyObject *heap, Py_ssize_t i, Py_ssize_t j)
 {
-    PyObject *new_one = Py_XNewRef(PyList_GetItem(heap, one)), *item = PyList_GetItem(heap, other);
-    int done = new_one && item && set_item(heap, one, item) && set_item(heap, other, new_one);
-    Py_XDECREF(new_one);
+    PyObject *new_left = Py_XNewRef(PyList_GetItem(heap, i)), *item = PyList_GetItem(heap, j);
+    int done = new_left && item && set_item(heap, i, item) && set_item(heap, j, new_left);
+    Py_XDECREF(new_left);
     return done;
 }
 

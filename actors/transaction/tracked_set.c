@@ -7,8 +7,8 @@ static int undo_removal(struct change *change) { return PySet_Add(change->owner,
 static int check_member(struct check *check, struct change *change)
 {
     const struct shape *shape = shape_of(change->owner);
-    int is_there = change->added ? PySet_Contains(change->owner, change->key) : 0;
-    return is_there >= 0 && (!is_there || check_value(check, shape->parts[0].shape, change->key, 0)) &&
+    int is_present = change->added ? PySet_Contains(change->owner, change->key) : 0;
+    return is_present >= 0 && (!is_present || check_value(check, shape->parts[0].shape, change->key, 0)) &&
            check_length(shape, change->owner);
 }
 
@@ -17,8 +17,8 @@ static int adopt_member(struct undo_log *log, struct change *change)
     (void)log;
     PyObject *set = change->owner, *new_member = NULL;
     int done = !change->added || !is_tracked(set) || adopt_value(shape_of(set)->parts[0].shape, change->key, 0, &new_member);
-    int was_there = new_member ? PySet_Discard(set, change->key) : 0;
-    done = done && was_there >= 0 && (!was_there || PySet_Add(set, new_member) == 0);
+    int was_present = new_member ? PySet_Discard(set, change->key) : 0;
+    done = done && was_present >= 0 && (!was_present || PySet_Add(set, new_member) == 0);
     Py_XDECREF(new_member);
     return done;
 }
@@ -28,8 +28,8 @@ static const struct change_kind removed = {.undo = undo_removal, .check = check_
 
 static PyObject *set_add(PyObject *self, PyObject *member)
 {
-    int is_there = PySet_Contains(self, member);
-    if (!is_there && active_log) {
+    int is_present = PySet_Contains(self, member);
+    if (!is_present && active_log) {
         const struct shape *shape = shape_of(self);
         struct change *change = log_change(active_log, &added, self);
         if (!change)
@@ -38,7 +38,7 @@ static PyObject *set_add(PyObject *self, PyObject *member)
         change->added = 1;
         change->is_pending = !is_settled(shape->parts[0].shape, member) || shape->length_max != PY_SSIZE_T_MAX;
     }
-    return is_there >= 0 && PySet_Add(self, member) == 0 ? Py_NewRef(Py_None) : NULL;
+    return is_present >= 0 && PySet_Add(self, member) == 0 ? Py_NewRef(Py_None) : NULL;
 }
 
 /* Whether every value of this place that equals this one is the same in all respects. 1.0 equals 1, for example. */
@@ -75,8 +75,8 @@ static PyObject *stored_member(PyObject *set, PyObject *value)
 
 static PyObject *set_discard(PyObject *self, PyObject *value)
 {
-    int is_there = PySet_Contains(self, value);
-    if (is_there > 0 && active_log) {
+    int is_present = PySet_Contains(self, value);
+    if (is_present > 0 && active_log) {
         PyObject *new_member = stored_member(self, value);
         struct change *change = new_member ? log_change(active_log, &removed, self) : NULL;
         if (!change) {
@@ -86,7 +86,7 @@ static PyObject *set_discard(PyObject *self, PyObject *value)
         change->key = new_member;
         change->is_pending = shape_of(self)->length_min != 0;
     }
-    return is_there >= 0 && PySet_Discard(self, value) >= 0 ? Py_NewRef(Py_None) : NULL;
+    return is_present >= 0 && PySet_Discard(self, value) >= 0 ? Py_NewRef(Py_None) : NULL;
 }
 
 PyObject *new_set_class(struct shape *shape)

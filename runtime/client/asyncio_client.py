@@ -429,13 +429,13 @@ class Client(ClusterClient):
             self._flush_soon()
             await link.greeted
         while not link.lost.done():
-            why, ping, check_s = self._liveness.check(
+            reason, ping, check_s = self._liveness.check(
                 loop.time(),
                 waiting=self.session.is_waiting,
                 listening=len(self.session.subscriptions) > 0,
             )
-            if why:
-                link.leave(failover.TryNext(why, timed_out=True))
+            if reason:
+                link.leave(failover.TryNext(reason, timed_out=True))
                 return
             if ping and link.transport is not None and link.writable:
                 link.transport.write(frames.ping(0))

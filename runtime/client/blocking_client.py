@@ -399,7 +399,7 @@ class BlockingClient(ClusterClient):
             departure, current = failover.on_exception(error), self._addresses.current
             if departure.timed_out and time.monotonic() >= deadline and current:
                 # An attempt that the deadline cut short tells less than the previous one.
-                reason = self._addresses.why.get(current, departure.reason)
+                reason = self._addresses.reasons.get(current, departure.reason)
                 departure = failover.TryNext(reason, timed_out=True)
             self._depart(departure, time.monotonic())
         self._pumped_s = time.monotonic()
@@ -454,11 +454,11 @@ class BlockingClient(ClusterClient):
             if now_s >= self._greet_by_s:
                 raise _Leave(failover.NO_GREETING)
             return self._greet_by_s - now_s
-        why, ping, check_s = self._liveness.check(
+        reason, ping, check_s = self._liveness.check(
             now_s, waiting=self.session.is_waiting, listening=len(self.session.subscriptions) > 0
         )
-        if why:
-            raise _Leave(failover.TryNext(why, timed_out=True))
+        if reason:
+            raise _Leave(failover.TryNext(reason, timed_out=True))
         if ping and not self._unsent:
             self._unsent = frames.ping(0)
             return 0.0

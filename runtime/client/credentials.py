@@ -46,6 +46,6 @@ class Credentials:
         try:
             context.load_verify_locations(self.authority)
         except (OSError, ssl.SSLError) as error:
-            why = error.strerror if not isinstance(error, ssl.SSLError) else "it is not PEM"
-            raise OperatorError(f"{self.authority} is not a CA certificate: {why}.") from error
+            reason = error.strerror if not isinstance(error, ssl.SSLError) else "it is not PEM"
+            raise OperatorError(f"{self.authority} is not a CA certificate: {reason}.") from error
         return context

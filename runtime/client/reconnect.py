@@ -55,7 +55,7 @@ class Addresses:
 
     known: list[Address]
     rng: random.Random = field(factory=random.Random)
-    why: dict[Address, str] = field(factory=dict[Address, str], init=False)
+    reasons: dict[Address, str] = field(factory=dict[Address, str], init=False)
     """Each address's last failure, for error messages."""
     current: Address | None = field(default=None, init=False)
     _at: int = field(default=0, init=False)
@@ -103,18 +103,18 @@ class Addresses:
         assert address is not None
         self._attempts, self._pause_s = 0, PAUSE_S[0]
         self._cold.pop(address, None)
-        self.why.pop(address, None)
+        self.reasons.pop(address, None)
         if address not in self.known and len(self.known) < ADDRESSES_MAX:
             self.known.append(address)
         if address in self.known:
             self._at = self.known.index(address)
 
-    def failed(self, why: str, now_s: float, *, timed_out: bool = False) -> None:
+    def failed(self, reason: str, now_s: float, *, timed_out: bool = False) -> None:
         """The current address cannot be reached, or hung up, or fell silent."""
         address = self.current
         assert address is not None
         if address in self.known or self._attempts:
-            self.why[address] = why
+            self.reasons[address] = reason
         if timed_out:
             wait_s = self._cold[address].next_s if address in self._cold else COLD_S[0]
             self._cold[address] = _Cold(now_s + wait_s, min(2 * wait_s, COLD_S[1]))
@@ -125,7 +125,7 @@ class Addresses:
         """The current address is not the leader; the hint may say who is."""
         address = self.current
         assert address is not None
-        self.why[address] = f"not the leader{'; it names ' + hint if hint else ''}"
+        self.reasons[address] = f"not the leader{'; it names ' + hint if hint else ''}"
         self._advance(address)
         try:
             hinted = parse_address(hint) if hint else None
@@ -134,11 +134,11 @@ class Addresses:
         if hinted is not None and hinted != address and hinted not in self._banned:
             self._hinted = hinted
 
-    def ban(self, why: str) -> None:
+    def ban(self, reason: str) -> None:
         """The current address can never serve: another cluster, another version."""
         address = self.current
         assert address is not None
-        self.why[address] = why
+        self.reasons[address] = reason
         if len(self._banned) < ADDRESSES_MAX:
             self._banned.add(address)
         if address in self.known:
@@ -147,9 +147,12 @@ class Addresses:
 
     def report(self) -> str:
         """Each address's last failure, as part of an error message."""
-        addresses = [*self.known, *(address for address in self.why if address not in self.known)]
+        addresses = [
+            *self.known,
+            *(address for address in self.reasons if address not in self.known),
+        ]
         return "; ".join(
-            f"{address_text(address)}{': ' + self.why[address] if address in self.why else ''}"
+            f"{address_text(address)}{': ' + self.reasons[address] if address in self.reasons else ''}"
             for address in addresses
         )
 
@@ -173,6 +176,6 @@ class Addresses:
 
     def _trim(self) -> None:
         """Hints may name any number of addresses; the tables about them are bounded (I10)."""
-        for table in (self.why, self._cold):
+        for table in (self.reasons, self._cold):
             while len(table) > 2 * ADDRESSES_MAX:
                 del table[next(iter(table))]

@@ -224,12 +224,12 @@ static PyObject *submit_pairs(PyObject *Py_UNUSED(module), PyObject *const *argu
     for (PyObject *item; (item = PyIter_Next(arguments[1]));) {
         PyObject *request = new_encoded_pair(arguments[0], item);
         int submitted = request && request != Py_None && call_with(arguments[2], request) && call_with(arguments[3], request);
-        PyObject *unusual = request == Py_None ? PyTuple_Pack(1, item) : NULL;
+        PyObject *unhandled = request == Py_None ? PyTuple_Pack(1, item) : NULL;
         PyObject *message = submitted ? Py_NewRef(PyTuple_GetItem(item, 1)) : NULL;
         Py_XDECREF(request);
         Py_DECREF(item);
         if (!submitted)
-            return unusual;
+            return unhandled;
         release_message(message);
     }
     return PyErr_Occurred() ? NULL : PyTuple_New(0);
@@ -300,8 +300,8 @@ static PyObject *take_replies(PyObject *Py_UNUSED(module), PyObject *const *argu
     for (int taken = popleft != NULL; taken && PySequence_Size(requests) > 0;) {
         PyObject *first = PySequence_GetItem(requests, 0), *removed = NULL;
         struct request *request = first ? as_request(first) : NULL;
-        int is_ordinary = request && request->reply && !request->error && !request->recording;
-        PyObject *reply = is_ordinary ? new_reply(request) : NULL;
+        int is_fast_path = request && request->reply && !request->error && !request->recording;
+        PyObject *reply = is_fast_path ? new_reply(request) : NULL;
         if (reply && PyList_Append(arguments[1], reply) == 0)
             removed = PyObject_Vectorcall(popleft, NULL, 0, NULL);
         taken = removed != NULL;

@@ -494,9 +494,9 @@ class Session(SessionCore):
             self._in_flight -= 1
         self._returned.discard(request.number)
 
-    def _queue_for_resend(self, request: Request, why: str) -> None:
+    def _queue_for_resend(self, request: Request, reason: str) -> None:
         self._end_flight(request)
-        request.why = why
+        request.why = reason
         self._returned.add(request.number)
         self._send_returned()
 

@@ -107,7 +107,7 @@ class LogCompaction:
         if state.tag != slots.VERIFIED:
             self.report(
                 {
-                    "warning": f"There is no snapshot of entry {state.index}: {state.why}. The log is kept and service "
+                    "warning": f"There is no snapshot of entry {state.index}: {state.reason}. The log is kept and service "
                     "continues; it will be tried again."
                 }
             )
@@ -119,9 +119,9 @@ class LogCompaction:
 
     def received(self, snapshot: ReceivedSnapshot) -> None:
         """Handle the outcome of receiving a snapshot from the leader."""
-        if snapshot.why:
+        if snapshot.reason:
             self.report(
-                {"warning": f"The leader's snapshot of entry {snapshot.index}: {snapshot.why}."}
+                {"warning": f"The leader's snapshot of entry {snapshot.index}: {snapshot.reason}."}
             )
             self.raft.snapshot_refused(snapshot.index)
             return

@@ -56,7 +56,7 @@ class PeerMessages:
     send: Producer
     bulk_send: Producer
     journal: JournalWrites
-    founders: Mapping[int, str]
+    initial_members: Mapping[int, str]
     any_build: bool
     report: Callable[[dict[str, Any]], None]
     output_checks: OutputChecks
@@ -97,12 +97,12 @@ class PeerMessages:
         """The addresses at which the members listen for replicas."""
         membership = self.raft.membership
         recorded = {id: address.decode() for id, address in membership.addresses}
-        founders = {
+        initial = {
             id: address
-            for id, address in self.founders.items()
+            for id, address in self.initial_members.items()
             if id in membership.members or not self.raft.is_member
         }
-        return founders | {id: address for id, address in recorded.items() if address}
+        return initial | {id: address for id, address in recorded.items() if address}
 
     def may_list(self, address: str) -> bool:
         """Whether all linked replicas support this address; the first release needs an IP."""
@@ -118,9 +118,9 @@ class PeerMessages:
         if not offer.build:
             return
         raft, before = self.raft, self.announced
-        addresses, last_id, founders = self.addresses(), 0, ""
+        addresses, last_id, initial = self.addresses(), 0, ""
         if not raft.log.last and raft.is_member:
-            founders = slots.founders_text(self.founders)
+            initial = slots.founders_text(self.initial_members)
         elif raft.commit >= raft.membership_index:
             last_id = raft.membership.last_id
         if before is not None and raft.is_catching_up:
@@ -132,7 +132,7 @@ class PeerMessages:
             offer.rules,
             offer.has_sources,
             last_id,
-            founders,
+            initial,
         )
         if peers != before:
             self.announced = peers

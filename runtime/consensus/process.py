@@ -731,8 +731,8 @@ class Consensus:
             self.report({"replayed": self.applied_index, "of": self.recovered.last})
         elif self.raft.is_founding and now_ns >= self.next_notice_ns:
             if self.next_notice_ns:
-                founders = ", ".join(map(str, sorted(self.raft.membership.electors)))
-                self.report({"notice": BOOTSTRAP_NOTICE.format(founders)})
+                members = ", ".join(map(str, sorted(self.raft.membership.electors)))
+                self.report({"notice": BOOTSTRAP_NOTICE.format(members)})
             self.next_notice_ns = NEVER_NS if self.next_notice_ns else now_ns + BOOTSTRAP_NOTICE_NS
 
     def _is_up_to_date(self, now_ns: int) -> bool:

@@ -78,7 +78,7 @@ class SnapshotSchedule:
         if requested is None or requested.index != state.index:
             return None
         self.running = None
-        self.failure = state.why
+        self.failure = state.reason
         if state.tag == slots.VERIFIED:
             self.taken, self.file_bytes = state.index, state.file_bytes
             self.keep_from = max(self.keep_from, state.keep_from)

@@ -149,7 +149,7 @@ class Startup:
             send,
             self.producers["bulk_send"],
             journal,
-            self._founders(),
+            self._initial_members(),
             config.any_build,
             report,
             output_checks,
@@ -242,7 +242,7 @@ class Startup:
             applied_index=applied,
         )
 
-    def _founders(self) -> Mapping[int, str]:
+    def _initial_members(self) -> Mapping[int, str]:
         """The peer addresses of the initial members. A replica that started alone is the only
         one."""
         if self.identity.founders or self.identity.joining or not self.config.peer_address:

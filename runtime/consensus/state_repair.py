@@ -75,7 +75,7 @@ class StateRepair:
             raise OperatorError(self._remedy())
         self.through, self._answered_ns = self.raft.commit, now_ns
         action = "This replica is not serving clients, and is asking its peers for a snapshot."
-        self.report({"warning": f"{self.verdict.sentence} {action}"})
+        self.report({"warning": f"{self.verdict.message} {action}"})
 
     def poll(self, now_ns: int) -> None:
         """Ask again. Raises OperatorError if no peer can help."""
@@ -92,10 +92,10 @@ class StateRepair:
         part = self._part
         if part is None or part.index != received.index:
             return False
-        if received.why:
+        if received.reason:
             raise OperatorError(
-                f"{self.verdict.sentence} The snapshot of replica {part.source} cannot be stored: "
-                f"{received.why}. Fix that, and start this replica again."
+                f"{self.verdict.message} The snapshot of replica {part.source} cannot be stored: "
+                f"{received.reason}. Fix that, and start this replica again."
             )
         message = f"Restarting from the snapshot of entry {part.index} of replica {part.source}."
         self.report({"restart": message, "unless_repeated": self._remedy()})
@@ -141,10 +141,10 @@ class StateRepair:
     def _remedy(self) -> str:
         verdict = self.verdict
         if verdict.finding is Finding.HALTED:
-            return verdict.sentence
+            return verdict.message
         has_peers = len(self.raft.membership.members) > 1
         return (
-            f"{verdict.sentence} The replica has stopped rather than serve a different "
+            f"{verdict.message} The replica has stopped rather than serve a different "
             f"state{', and no peer could repair it' * has_peers}. Nothing is lost: put back the "
             "libraries, files and version of Python that the app ran with, and start it again; a "
             "clean stop then takes a snapshot, after which they may change. To continue with the "

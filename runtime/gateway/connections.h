@@ -154,7 +154,7 @@ enum watched_descriptor {
 };
 /* Watch a descriptor; gateway_report tells when it is readable. Listeners are edge-triggered, the
  * others level-triggered. Returns 0 or -errno. */
-int gateway_watch(struct gateway *gateway, int fd, int what);
+int gateway_watch(struct gateway *gateway, int fd, int tag);
 int gateway_unwatch(struct gateway *gateway, int fd);
 /* Sleep until a descriptor is ready, for at most `timeout_ms`; -1: without limit. Returns the
  * number of events, or -errno. */

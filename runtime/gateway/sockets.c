@@ -27,10 +27,10 @@ static int epoll_of(struct gateway *gateway)
     return gateway->epoll;
 }
 
-int gateway_watch(struct gateway *gateway, int fd, int what)
+int gateway_watch(struct gateway *gateway, int fd, int tag)
 {
-    struct epoll_event event = {.events = EPOLLIN, .data.u64 = SPECIAL | (uint64_t)what};
-    if (what < WATCH_LISTENER + PROTOCOLS_MAX)
+    struct epoll_event event = {.events = EPOLLIN, .data.u64 = SPECIAL | (uint64_t)tag};
+    if (tag < WATCH_LISTENER + PROTOCOLS_MAX)
         event.events |= EPOLLET;
     if (epoll_of(gateway) < 0 || epoll_ctl(gateway->epoll, EPOLL_CTL_ADD, fd, &event) != 0)
         return -errno;

@@ -650,5 +650,5 @@ class Journal:
         except Inconsistent as error:
             raise CorruptJournal(path, record.offset, str(error)) from None
         if (self.log_index.last, self.log_index.last_term) != (record.last, record.last_term):
-            why = f"the log should end with entry {record.last} of term {record.last_term} here"
-            raise CorruptJournal(path, record.offset, why)
+            reason = f"the log should end with entry {record.last} of term {record.last_term} here"
+            raise CorruptJournal(path, record.offset, reason)

@@ -351,7 +351,9 @@ class JournalProcess:
         reason = self.snapshot_receiver.take(chunk)
         chunk.data.release()
         if reason:
-            self._report(pack_received(ReceivedSnapshot(chunk.index, why=self._truncated(reason))))
+            self._report(
+                pack_received(ReceivedSnapshot(chunk.index, reason=self._truncated(reason)))
+            )
         return evolve(chunk, data=b"")
 
     def _settle_chunks(self, chunks: list[StoreChunk]) -> None:
@@ -359,7 +361,7 @@ class JournalProcess:
         reason = self.snapshot_receiver.sync()
         if reason:
             self._report(
-                pack_received(ReceivedSnapshot(chunks[-1].index, why=self._truncated(reason)))
+                pack_received(ReceivedSnapshot(chunks[-1].index, reason=self._truncated(reason)))
             )
         path = self.snapshot_receiver.finished(chunks[-1]) if chunks[-1].last else None
         if path is not None:
@@ -369,7 +371,7 @@ class JournalProcess:
     def _adopted(self, outcome: Outcome) -> None:
         snapshot = outcome.kept
         if snapshot is None:
-            received = ReceivedSnapshot(outcome.index, why=self._truncated(outcome.why))
+            received = ReceivedSnapshot(outcome.index, reason=self._truncated(outcome.reason))
         else:
             received = ReceivedSnapshot(
                 outcome.index,
@@ -523,7 +525,7 @@ class JournalProcess:
         if outcome.adopted:
             self._adopted(outcome)
         elif outcome.kept is None:
-            self._not_taken(outcome.index, outcome.why)
+            self._not_taken(outcome.index, outcome.reason)
         else:
             self._taken(outcome)
         return 1

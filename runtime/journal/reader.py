@@ -142,9 +142,9 @@ class Reader:
             raise CorruptJournal(extent.path, 0, f"cannot be opened: {error.strerror}") from error
         self._segment, self._extent = segment, extent
 
-    def _damaged(self, offset: int, why: str) -> CorruptJournal:
+    def _damaged(self, offset: int, reason: str) -> CorruptJournal:
         assert self._extent is not None
-        return CorruptJournal(self._extent.path, offset, why)
+        return CorruptJournal(self._extent.path, offset, reason)
 
     def close(self) -> None:
         """Close the file. The next read opens it again."""

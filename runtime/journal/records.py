@@ -8,7 +8,7 @@ A segment file is a block of 4,096 bytes with the header below, then records, th
                     56 u64 term of that last index     64 i64 its log time
                     72 u64 sealed: the length of the segment before this one, all of it synced
                     80 16s salt, random
-                    96 u64 anew: 1 if the log begins here, after a snapshot that was received, so
+                    96 u64 reset: 1 if the log begins here, after a snapshot that was received, so
                     that all segments before this one are obsolete
                    104..144 zero
 

@@ -50,11 +50,11 @@ PAUSE_NS_MAX = 50_000_000
 
 @frozen
 class Outcome:
-    """The result for the snapshot of `index`: `kept` if it is valid, else `why` it failed."""
+    """The result for the snapshot of `index`: `kept` if it is valid, else the `reason` it failed."""
 
     index: int
     kept: StoredSnapshot | None = None
-    why: str = ""
+    reason: str = ""
     adopted: bool = False
     """Whether it came from another replica."""
 

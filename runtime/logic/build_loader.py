@@ -212,8 +212,8 @@ class BuildLoader:
         except MemoryError:
             raise
         except Exception as error:
-            why = " ".join(traceback.format_exception_only(error)[-1].split())
-            raise ImportError(why) from error
+            reason = " ".join(traceback.format_exception_only(error)[-1].split())
+            raise ImportError(reason) from error
         assert isinstance(app, App), f"{archive.app} was an App"
         _resolve_annotations(app, finder.imported)
         if archive.extras.decimal is not None:

@@ -51,9 +51,9 @@ def _quarantine(request: AskCulprit, route: Route | None, key: bytes) -> Entry:
         return NO_CULPRIT
     method = route.method
     where = suspicion(method.function)
-    why = f"{route.message.__qualname__} had different results on the replicas; {where}"
+    reason = f"{route.message.__qualname__} had different results on the replicas; {where}"
     quarantine = Quarantine(
-        request.index, request.ordinal, str(Code.DIFFERENT_STATES), method.name, why
+        request.index, request.ordinal, str(Code.DIFFERENT_STATES), method.name, reason
     )
     record = QuarantineRecord(route.actor.id, key, quarantine)
     return EntryKind.QUARANTINE, record.encode()
@@ -87,8 +87,10 @@ def _in_table(request: AskCulprit, machine: Machine, checked: DigestChild) -> En
 
 def repair_entry(index: int, actor_type: int, key: bytes, value: str) -> Entry:
     """The entry that repairs or quarantines an actor with a value that no snapshot can hold."""
-    why = Quarantine(index, 0, str(Code.LOST_STATE), "state", f"no snapshot can hold it: {value}")
-    return EntryKind.QUARANTINE, QuarantineRecord(actor_type, key, why).encode()
+    quarantine = Quarantine(
+        index, 0, str(Code.LOST_STATE), "state", f"no snapshot can hold it: {value}"
+    )
+    return EntryKind.QUARANTINE, QuarantineRecord(actor_type, key, quarantine).encode()
 
 
 def _handlers(app: App, actor_type: int) -> list[Route]:

@@ -14,7 +14,7 @@ _Static_assert(sizeof((struct entry_io *)0)->report ==
 /* Relaxed: readers need no order between words, only whole words (shm/histogram.h). */
 static void set(uint64_t *word, uint64_t value) { __atomic_store_n(word, value, __ATOMIC_RELAXED); }
 
-static int is_ordinary(const uint8_t *run, uint64_t bytes)
+static int is_fast_path(const uint8_t *run, uint64_t bytes)
 {
     for (uint64_t at = 0, count = 0; at < bytes; at += wire_padded(wire_length(run + at))) {
         const uint8_t *slot = run + at;
@@ -32,7 +32,7 @@ static int take_run(struct entry_io *io)
     if (!bytes || bytes == UINT32_MAX)
         return 0;
     io->run = io->calls->data(io->apply) + (peeked >> 32);
-    if (!is_ordinary(io->run, bytes)) {
+    if (!is_fast_path(io->run, bytes)) {
         io->silent_count = 0; /* it may be a query, and more may follow */
         return 0;
     }

@@ -1,9 +1,9 @@
-/* entry_io: what logic does before and after an ordinary entry: wait for it and take it from `apply`; then write its
+/* entry_io: what logic does before and after a fast-path entry: wait for it and take it from `apply`; then write its
  * outputs to `egress`, and its index and digest to `applied`.
  *
- * A run is ordinary if all its entries hold commands and none is replayed, which is the common case. Any other run stays
- * in the ring for Python, which also writes whatever a ring has no space for. The machine applies the entries, and calls
- * these functions (actors/machine/entry_loop.c).
+ * A run takes the fast path if all its entries hold commands and none is replayed, which is the common case. Any other
+ * run stays in the ring for Python, which also writes whatever a ring has no space for. The machine applies the
+ * entries, and calls these functions (actors/machine/entry_loop.c).
  *
  * No client waits for a follower's entries. So after many of them in a row, logic lets them accumulate briefly, and is
  * woken once for several.
@@ -14,7 +14,7 @@
 #include "function_table.h"
 #endif
 
-#define ENTRY_IO_ENTRIES_MAX 64 /* of an ordinary run */
+#define ENTRY_IO_ENTRIES_MAX 64 /* of a fast-path run */
 
 /* What is left to do after the last entry. EGRESS: write its outputs, then call entry_io_give without them. APPLIED:
  * write `report` to `applied`. */
@@ -49,7 +49,7 @@ struct entry_io {
 
 /* Set the functions of `source`. */
 void entry_io_open(struct entry_io *io);
-/* Take an ordinary entry, without waiting. 0: there is nothing, or another kind of run. */
+/* Take a fast-path entry, without waiting. 0: there is nothing, or another kind of run. */
 int entry_io_take(struct entry_io *io);
 /* Write the entry's outputs. After the last of a run, release the run and report it. Returns an entry_io_rest. */
 int entry_io_give(struct entry_io *io, const uint8_t *outputs, uint64_t bytes);

@@ -162,8 +162,10 @@ class Logic:
             self.quarantine_reports.poll(self.machine)
             self.failure_reports.poll(self.machine)
             while self.machine.dropped_holds:
-                name, why = self.machine.dropped_holds.popitem()
-                message = f"The hold {name!r} is dropped, since {why}: its export may lose events."
+                name, reason = self.machine.dropped_holds.popitem()
+                message = (
+                    f"The hold {name!r} is dropped, since {reason}: its export may lose events."
+                )
                 self.report({"warning": message})
             if self._entry_io.take():
                 self._apply_fast_path()
@@ -311,9 +313,9 @@ class Logic:
         if verdict == before:
             return
         if verdict.finding is Finding.ACCEPTED:
-            self.report({"warning": f"{verdict.sentence} The difference is accepted."})
+            self.report({"warning": f"{verdict.message} The difference is accepted."})
         elif verdict.finding is Finding.DIFFERS and build is not None:
-            verdict = evolve(verdict, sentence=f"{verdict.sentence} {self.changes(build)}".strip())
+            verdict = evolve(verdict, message=f"{verdict.message} {self.changes(build)}".strip())
         self._write(self.applied, verdict.pack(self.applied.capacity // 8))
 
     def _check_replayed(self, entry: slots.EntryHeader, body: memoryview) -> None:
@@ -356,8 +358,8 @@ class Logic:
             if entry.kind == EntryKind.UPGRADE or (
                 proposed and proposed.name == machine.refused_name
             ):
-                why = f"{refused.removesuffix('.')}."
-                message = f"Build {machine.refused_name} of the app is not used: {why} Build {build.name} stays active."
+                reason = f"{refused.removesuffix('.')}."
+                message = f"Build {machine.refused_name} of the app is not used: {reason} Build {build.name} stays active."
                 self.report({"warning": message})
             return  # Otherwise a new term began, and an earlier entry has reported it.
         gc.freeze()  # All actors may be new objects, and live long.
@@ -443,12 +445,12 @@ class Logic:
             self._collect_children()
         gc.freeze()  # A collection would write to the pages shared with the child, and copy them.
         began_ns = monotonic_ns()
-        why = self.child.begin(self.machine, request, self._write_to_journal)
-        if why is None:
+        reason = self.child.begin(self.machine, request, self._write_to_journal)
+        if reason is None:
             self.counters.histograms["fork_ns"].record(monotonic_ns() - began_ns)
             self.counters.counters["snapshots"].add()
             return
-        state = slots.SnapshotState(request.index, 0, 0, why, slots.NOT_TAKEN)
+        state = slots.SnapshotState(request.index, 0, 0, reason, slots.NOT_TAKEN)
         self._write(self.applied, slots.pack_snapshot_state(state))
 
     def _write_to_journal(self, slot: bytes) -> None:
@@ -550,9 +552,9 @@ class Logic:
                 return str(error)
             return ""
 
-        if self.machine.state.previous_build and (why := in_child(trial)):
+        if self.machine.state.previous_build and (reason := in_child(trial)):
             self._write(
-                self.applied, pack_active_build(evolve(self._active_build(), no_way_back=why))
+                self.applied, pack_active_build(evolve(self._active_build(), no_way_back=reason))
             )
 
     def _collect(self, applied_bytes: int) -> None:

@@ -48,13 +48,14 @@ class QuarantineReports:
             {
                 "actor": machine.app.actor_types[actor].name,
                 "key": machine.app.decode_key(actor, key),
-                "handler": why.handler,
-                "index": why.index,
-                "ordinal": why.ordinal,
-                "code": why.code,
-                "error": why.error + machine.refused_line(why.index, why.ordinal),
+                "handler": quarantine.handler,
+                "index": quarantine.index,
+                "ordinal": quarantine.ordinal,
+                "code": quarantine.code,
+                "error": quarantine.error
+                + machine.refused_line(quarantine.index, quarantine.ordinal),
             }
-            for (actor, key), why in islice(reversed(quarantined.items()), NAMED_MAX)
+            for (actor, key), quarantine in islice(reversed(quarantined.items()), NAMED_MAX)
         ]
         for record in newest:
             if isinstance(record["key"], bytes):

@@ -53,7 +53,7 @@ class QueryGuard:
 
     def answer(self, machine: Machine, run: memoryview) -> tuple[bytes, int]:
         """Answer a batch of the queries at the start of a run. Returns the ANSWER slots, and how many
-        bytes of the run were consumed. C answers the ordinary queries (query_loop.c)."""
+        bytes of the run were consumed. C answers the common case (query_loop.c)."""
         running, due_ns = self.running, monotonic_ns() + ANSWERS_NS
         watch = running.words[RUNNING : RUNNING + 1], QUERYING, running.query
         answers, at = b"", 0
@@ -94,8 +94,8 @@ class QueryGuard:
         return answer
 
     def _interrupted(self, query: memoryview, index: int) -> bytes:
-        why = f"the query was interrupted after {self.budget_ms} ms (--query-budget-ms)"
-        return failed_answer(query, index, why)
+        reason = f"the query was interrupted after {self.budget_ms} ms (--query-budget-ms)"
+        return failed_answer(query, index, reason)
 
     def _interrupt(self, number: int, frame: FrameType | None) -> None:
         """leftfold's own code is never interrupted, since it may be rolling a write back. The

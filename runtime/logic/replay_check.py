@@ -38,8 +38,8 @@ def check_readable(
         if route is None:
             known = app.messages.get(message_id)
             what = f"message {message_id}" + (f" ({known.__name__})" if known else "")
-            why = f"which no handler of App {app.name!r} takes: put the class and its handler back, which may raise "
-            _refuse(index, ordinal, f"{what}, {why}Rejected", build)
+            reason = f"which no handler of App {app.name!r} takes: put the class and its handler back, which may raise "
+            _refuse(index, ordinal, f"{what}, {reason}Rejected", build)
         try:
             app.decode_key(route.actor.id, bytes(slot[key_at:body_at]))
             app.decode(message_id, bytes(slot[body_at:]), version)

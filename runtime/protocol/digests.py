@@ -111,9 +111,9 @@ class StateDigest:
 class Diverged:
     """Tells the target that its digest differs from the majority's after entry `index`.
 
-    `found` is the target's digest and `expected` the majority's: of the state if `state` is set,
+    `actual` is the target's digest and `expected` the majority's: of the state if `state` is set,
     else of the outputs. With an ordinal, they are digests of the entry's outputs up to the end of
-    that command. If there is no majority, `expected` equals `found`, and all replicas stop.
+    that command. If there is no majority, `expected` equals `actual`, and all replicas stop.
     """
 
     source: int
@@ -121,7 +121,7 @@ class Diverged:
     term: int
     index: int
     ordinal: int
-    found: int
+    actual: int
     expected: int
     state: bool = False
 

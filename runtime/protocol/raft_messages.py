@@ -92,7 +92,7 @@ LAYOUTS = (
     _layout(8, InstallSnapshotReply, "last_index offset", "done refused"),
     _layout(9, TimeoutNow, ""),
     _layout(10, Digests, "first", tail="digests"),
-    _layout(11, Diverged, "index ordinal found expected", "state"),
+    _layout(11, Diverged, "index ordinal actual expected", "state"),
     _layout(12, StateDigest, "index digest"),
     _layout(13, AskOrdinals, "index"),
     _layout(14, OrdinalDigests, "index first", "last knows", tail="digests"),

@@ -36,7 +36,7 @@ class ReplayVerdict:
     finding: Finding = Finding.MATCHES
     index: int = 0
     """The first entry after which the state is known to be wrong."""
-    sentence: str = ""
+    message: str = ""
 
     @property
     def is_wrong(self) -> bool:
@@ -45,7 +45,7 @@ class ReplayVerdict:
 
     def pack(self, bytes_max: int) -> bytes:
         """The slot, with as much of the message as fits."""
-        text = self.sentence.encode()[: bytes_max - slots.HEADER_BYTES - _INDEX.size]
+        text = self.message.encode()[: bytes_max - slots.HEADER_BYTES - _INDEX.size]
         return slots.pack_text(slots.REPLAY_VERDICT, self.finding, _INDEX.pack(self.index) + text)
 
     @classmethod

@@ -500,13 +500,13 @@ class SnapshotState:
     index: int
     file_bytes: int
     keep_from: int
-    why: str = ""
+    reason: str = ""
     tag: int = VERIFIED
 
 
 def pack_snapshot_state(state: SnapshotState) -> bytes:
     """The SNAPSHOT_STATE slot, padded."""
-    text = state.why.encode()
+    text = state.reason.encode()
     head = _SNAPSHOT_STATE.pack(
         _SNAPSHOT_STATE.size + len(text),
         SNAPSHOT_STATE,
@@ -521,8 +521,8 @@ def pack_snapshot_state(state: SnapshotState) -> bytes:
 def unpack_snapshot_state(slot: memoryview) -> SnapshotState:
     """Read a SNAPSHOT_STATE slot."""
     _, _, tag, index, file_bytes, keep_from = _SNAPSHOT_STATE.unpack_from(slot)
-    why = bytes(slot[_SNAPSHOT_STATE.size :]).decode(errors="replace")
-    return SnapshotState(index, file_bytes, keep_from, why, tag)
+    reason = bytes(slot[_SNAPSHOT_STATE.size :]).decode(errors="replace")
+    return SnapshotState(index, file_bytes, keep_from, reason, tag)
 
 
 def pack_snapshot_begun(index: int, pid: int) -> bytes:

@@ -115,7 +115,7 @@ def unpack_restart(slot: memoryview) -> tuple[int, int, bool]:
 
 @frozen
 class ReceivedSnapshot:
-    """The header of the snapshot that came in chunks, or `why` it is damaged."""
+    """The header of the snapshot that came in chunks, or the `reason` it is damaged."""
 
     index: int
     term: int = 0
@@ -124,12 +124,12 @@ class ReceivedSnapshot:
     content_bytes: int = 0
     keep_from: int = 0
     membership: bytes = b""
-    why: str = ""
+    reason: str = ""
 
 
 def pack_received(received: ReceivedSnapshot) -> bytes:
     """The RECEIVED slot, padded."""
-    reason = received.why.encode()
+    reason = received.reason.encode()
     length = _RECEIVED.size + len(received.membership) + len(reason)
     head = _RECEIVED.pack(
         length,

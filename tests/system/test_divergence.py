@@ -146,7 +146,7 @@ def test_a_follower_that_differs_from_the_leader_and_the_other_follower_is_wrong
     assert verdict is not None
     assert (verdict.index, verdict.expected, verdict.divergent) == (2, 20, frozenset({2}))
     told = notice_for(found.raft, verdict, 2)
-    assert (told.target, told.index, told.found, told.expected) == (2, 2, 21, 20)
+    assert (told.target, told.index, told.actual, told.expected) == (2, 2, 21, 20)
     assert (
         "by the end of entry 2: its digest there is 00000015, theirs 00000014"
         in divergence_message(told)

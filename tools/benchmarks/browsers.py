@@ -92,8 +92,10 @@ class Page(WSListener):
 
     def _command(self, order: Command[Any]) -> bytes:
         self.requests += 1
-        one = call(self.book, order)
-        return frames.command(one.message_id, self.session, self.requests, 1, one.key, one.body)
+        request = call(self.book, order)
+        return frames.command(
+            request.message_id, self.session, self.requests, 1, request.key, request.body
+        )
 
     def _say(self, **message: Any) -> None:
         assert self.transport is not None
@@ -149,8 +151,8 @@ def run(sizes: Sizes) -> dict[str, Any]:
     """Measure everything."""
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
-    with tempfile.TemporaryDirectory(prefix="leftfold-bench-") as place:
-        child = Child(EXCHANGE, Path(place) / "exchange")
+    with tempfile.TemporaryDirectory(prefix="leftfold-bench-") as directory:
+        child = Child(EXCHANGE, Path(directory) / "exchange")
         child.start()
         try:
             with web_sidecar(EXCHANGE, f"127.0.0.1:{child.port}", 0) as server:
@@ -160,16 +162,16 @@ def run(sizes: Sizes) -> dict[str, Any]:
             child.kill()
 
 
-def show(found: dict[str, Any]) -> None:
+def show(results: dict[str, Any]) -> None:
     """Print the results."""
     console = Console(highlight=False)
     console.print(
-        f"{found['browsers']:,} browsers: {found['bytes_per_browser'] / 1024:,.0f} KiB each, and "
-        f"{found['cpu_us_per_event_and_browser']:,.1f} µs of CPU time for each event that each gets"
+        f"{results['browsers']:,} browsers: {results['bytes_per_browser'] / 1024:,.0f} KiB each, and "
+        f"{results['cpu_us_per_event_and_browser']:,.1f} µs of CPU time for each event that each gets"
     )
     console.print(
-        f"from one's click to the other's screen: p50 {found['click_to_screen_p50_ms']:,.1f} ms, "
-        f"p99 {found['click_to_screen_p99_ms']:,.1f} ms"
+        f"from one's click to the other's screen: p50 {results['click_to_screen_p50_ms']:,.1f} ms, "
+        f"p99 {results['click_to_screen_p99_ms']:,.1f} ms"
     )
 
 

@@ -1,4 +1,4 @@
-"""From one player's click to the other players, beside Colyseus and Socket.IO.
+"""From one player's click to the other players, compared with Colyseus and Socket.IO.
 
     npm install --prefix DIR @colyseus/{core,ws-transport,sdk}@0.18 express \
         socket.io socket.io-client bufferutil
@@ -86,8 +86,8 @@ def _server(node: Node, system: str) -> Generator[int]:
             yield int(line)
         return
     with contextlib.ExitStack() as stack:
-        place = stack.enter_context(tempfile.TemporaryDirectory(prefix="leftfold-bench-"))
-        child = Child(APP, Path(place) / "rooms")
+        directory = stack.enter_context(tempfile.TemporaryDirectory(prefix="leftfold-bench-"))
+        child = Child(APP, Path(directory) / "rooms")
         child.start()
         stack.callback(child.kill)
         web = stack.enter_context(web_sidecar(APP, f"127.0.0.1:{child.port}", 0))
@@ -112,7 +112,7 @@ def run(
     clicks: int = 1_000,
     runs: int = 3,
 ) -> dict[str, Any]:
-    """The figures of each run by system, and why a system was not measured."""
+    """The results of each run by system, and why a system was not measured."""
     if players < 2 or min(clicks, runs) < 1:
         raise OperatorError("Give at least two players, one click and one run.")
     node = Node(shutil.which("node") or "", npm.absolute() / "node_modules")
@@ -122,23 +122,23 @@ def run(
             absent[system] = "install Node.js"
         elif not all((node.modules / re.sub(r"@[\d.]+$", "", name)).is_dir() for name in packages):
             absent[system] = f"npm install --prefix DIR {' '.join(packages)}, then --npm DIR"
-    found = {system: list[dict[str, float]]() for system in PACKAGES if system not in absent}
+    results = {system: list[dict[str, float]]() for system in PACKAGES if system not in absent}
     for _ in range(runs):
-        for system, figures in found.items():
-            figures.append(_measure(node, system, players, clicks))
-    return machine() | {"players": players, "clicks": clicks, "runs": found, "absent": absent}
+        for system, samples in results.items():
+            samples.append(_measure(node, system, players, clicks))
+    return machine() | {"players": players, "clicks": clicks, "runs": results, "absent": absent}
 
 
-def show(found: dict[str, Any]) -> None:
+def show(results: dict[str, Any]) -> None:
     """Print the medians of the runs, with their ranges."""
-    table = Table("ms", "to one other, p50", "p99", f"to the last of {found['players']:,}, p50")
-    for system, runs in found["runs"].items():
-        columns = [[figures[name] for figures in runs] for name in runs[0]]
+    table = Table("ms", "to one other, p50", "p99", f"to the last of {results['players']:,}, p50")
+    for system, runs in results["runs"].items():
+        columns = [[samples[name] for samples in runs] for name in runs[0]]
         cells = (f"{statistics.median(ms):.2f} ({min(ms):.2f} to {max(ms):.2f})" for ms in columns)
         table.add_row(system, *cells)
     console = stdout_console()
     console.print(table)
-    for system, remedy in found["absent"].items():
+    for system, remedy in results["absent"].items():
         console.print(f"not measured: {system}: {remedy}")
 
 

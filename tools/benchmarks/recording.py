@@ -56,12 +56,12 @@ LIMIT = 0.05
 Results = dict[str, float]
 
 
-def started(place: Path, *, recording: bool) -> Child:
+def started(directory: Path, *, recording: bool) -> Child:
     """A new replica, ready for transfers."""
     before = os.environ.pop(VARIABLE, None)
     if not recording:
         os.environ[VARIABLE] = OFF
-    child = Child(APP, place)
+    child = Child(APP, directory)
     try:
         child.start()
     finally:
@@ -69,7 +69,7 @@ def started(place: Path, *, recording: bool) -> Child:
         if before is not None:
             os.environ[VARIABLE] = before
     load.prepare(LOOPBACK, child.port)
-    recorded = take_reading(place).histogram("logic", "apply_service_ns").count
+    recorded = take_reading(directory).histogram("logic", "apply_service_ns").count
     assert bool(recorded) == recording, "the switch does nothing"
     return child
 

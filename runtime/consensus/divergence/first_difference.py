@@ -17,7 +17,7 @@ from attrs import define, evolve, field
 
 from ....raft import Raft
 from ...protocol.digests import OrdinalDigests
-from .outputs import Place, Verdict, may_answer
+from .outputs import Mismatch, Verdict, may_answer
 
 TIMEOUT_TICKS = 300
 RETRY_TICKS = 50
@@ -107,7 +107,7 @@ class FirstDifference:
 
     def _located(self, verdict: Verdict) -> Verdict:
         reference = self._reference(verdict)
-        places: dict[int, Place] = {}
+        mismatches: dict[int, Mismatch] = {}
         for id in verdict.divergent:
             own, others = (
                 self._received[id],
@@ -119,6 +119,8 @@ class FirstDifference:
             for ordinal in range(longest):
                 actual, expected = own.at(ordinal), {ordinals.at(ordinal) for ordinals in others}
                 if expected != {actual}:
-                    places[id] = Place(ordinal, actual, expected.pop() if reference else actual)
+                    mismatches[id] = Mismatch(
+                        ordinal, actual, expected.pop() if reference else actual
+                    )
                     break
-        return evolve(verdict, places=places)
+        return evolve(verdict, mismatches=mismatches)

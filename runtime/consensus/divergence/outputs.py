@@ -30,12 +30,12 @@ _VALUE = Struct("<I")
 
 
 @frozen
-class Place:
+class Mismatch:
     """The first ordinal at which a replica differs, and the digests there; see
     first_difference.py."""
 
     ordinal: int
-    found: int
+    actual: int
     expected: int
 
 
@@ -50,7 +50,7 @@ class Verdict:
     divergent: frozenset[int]
     of_state: bool = False
     """Whether the digests are those of the whole state, and not of the outputs."""
-    places: dict[int, Place] = field(factory=dict[int, Place])
+    mismatches: dict[int, Mismatch] = field(factory=dict[int, Mismatch])
     """The first difference of each replica that differs, if it is known."""
 
 
@@ -227,19 +227,19 @@ def may_answer(raft: Raft, peer: int) -> bool:
 
 def notice_for(raft: Raft, verdict: Verdict, id: int) -> Diverged:
     """The message by which the leader tells a replica, or itself, that it differs."""
-    place = verdict.places.get(id)
-    if place is None:
+    mismatch = verdict.mismatches.get(id)
+    if mismatch is None:
         digest = verdict.digests[id]
         expected = digest if verdict.expected is None else verdict.expected
-        place = Place(UNKNOWN_ORDINAL, digest, expected)
+        mismatch = Mismatch(UNKNOWN_ORDINAL, digest, expected)
     return Diverged(
         raft.id,
         id,
         raft.term,
         verdict.index,
-        place.ordinal,
-        place.found,
-        place.expected,
+        mismatch.ordinal,
+        mismatch.actual,
+        mismatch.expected,
         verdict.of_state,
     )
 
@@ -268,17 +268,17 @@ def divergence_message(notice: Diverged, command: str = "") -> str:
     elif notice.ordinal != UNKNOWN_ORDINAL:
         where = f"at index {notice.index}, ordinal {notice.ordinal}"
         where += f", {command}" if command else ""
-    if notice.expected == notice.found:
+    if notice.expected == notice.actual:
         what = "hold different states" if notice.state else "have produced different outputs"
         return (
-            f"The replicas {what} {where} (here the digest is {notice.found:08x}), and no "
+            f"The replicas {what} {where} (here the digest is {notice.actual:08x}), and no "
             "majority can decide which is right, so all of them stop. `leftfold diff` of two "
             "directories shows the command."
         )
     what = "holds different state from" if notice.state else "has produced different output from"
     return (
         f"Replica {notice.target} {what} the majority {where}: its digest there is "
-        f"{notice.found:08x}, theirs {notice.expected:08x}. It has stopped; `leftfold diff` of "
+        f"{notice.actual:08x}, theirs {notice.expected:08x}. It has stopped; `leftfold diff` of "
         "its directory and another's shows the command. Its state cannot be trusted: let it "
         "rejoin under a new id with an empty directory."
     )

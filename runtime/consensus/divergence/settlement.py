@@ -32,7 +32,7 @@ from ...protocol.digests import (
     unpack_settled,
 )
 from .first_difference import TIMEOUT_TICKS, FirstDifference
-from .outputs import OutputChecks, Place, Verdict
+from .outputs import Mismatch, OutputChecks, Verdict
 from .state import StateChecks
 
 ENTRIES_MAX = 1_000
@@ -136,7 +136,9 @@ class Settlement:
         if located is None:
             self.asks_ordinals = True
             return None
-        first = min(located.places.values(), key=lambda place: place.ordinal, default=None)
+        first = min(
+            located.mismatches.values(), key=lambda mismatch: mismatch.ordinal, default=None
+        )
         request = self._culprit_request(verdict, first)
         if request is None:
             return verdict
@@ -144,7 +146,7 @@ class Settlement:
             self._pending, self._ticks = request, 0
         return None
 
-    def _culprit_request(self, verdict: Verdict, first: Place | None) -> AskCulprit | None:
+    def _culprit_request(self, verdict: Verdict, first: Mismatch | None) -> AskCulprit | None:
         """What to ask logic; None if no actor caused this divergence."""
         index = verdict.index
         if first is None:
@@ -152,7 +154,7 @@ class Settlement:
         if verdict.of_state:
             is_in_actor = first.ordinal != REST
             return AskCulprit(Difference.OF_STATE, index, first.ordinal) if is_in_actor else None
-        source = first.found & 0xFF
+        source = first.actual & 0xFF
         if source != first.expected & 0xFF or source == Source.NO_ACTOR:
             return None
         if source == Source.SENT_AGAIN:

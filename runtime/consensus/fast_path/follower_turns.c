@@ -282,10 +282,10 @@ static int plan(struct turn *t, struct run persisted, struct run applied, struct
 static int write_messages(struct turn *t, uint64_t begin, uint64_t end)
 {
     const struct follower_turns *f = t->f;
-    int fine = 1;
+    int ok = 1;
     for (uint64_t at = begin; at < end; at += wire_length(f->messages + at))
-        fine &= f->calls->write(f->send, f->messages + at, wire_length(f->messages + at)) == 1;
-    return fine;
+        ok &= f->calls->write(f->send, f->messages + at, wire_length(f->messages + at)) == 1;
+    return ok;
 }
 
 static int write_entries(struct turn *t)
@@ -303,25 +303,25 @@ static int write_entries(struct turn *t)
 static int feed(struct turn *t)
 {
     struct follower_turns *f = t->f;
-    int fine = 1;
+    int ok = 1;
     for (uint64_t index = f->now.applying + 1; index <= t->n.applying && !f->refill_bytes; index++) {
         uint8_t *slot = f->slots + begin_of(f, index);
         uint32_t length = wire_length(slot);
         wire_header(slot, length, WIRE_ENTRY, (uint16_t)f->tag);
-        fine &= f->calls->write(f->apply, slot, wire_padded(length)) == 1;
+        ok &= f->calls->write(f->apply, slot, wire_padded(length)) == 1;
         t->n.given_bytes += length - WIRE_ENTRY_BYTES + ENTRY_OVERHEAD_BYTES;
     }
-    return fine;
+    return ok;
 }
 
 /* Returns 0 if a ring refused, which is a bug: the room was checked. */
 static int emit(struct turn *t)
 {
-    int fine = write_messages(t, 0, t->prompt_bytes);
+    int ok = write_messages(t, 0, t->prompt_bytes);
     if (t->appended_bytes)
-        fine &= write_entries(t);
-    fine &= write_messages(t, t->prompt_bytes, t->messages_bytes);
-    return fine & feed(t);
+        ok &= write_entries(t);
+    ok &= write_messages(t, t->prompt_bytes, t->messages_bytes);
+    return ok & feed(t);
 }
 
 /* Returns 0 if the run is too long, or if the ring refused: then Python gets the error. */
@@ -353,7 +353,7 @@ int follower_turn(struct follower_turns *f, int64_t now_ns)
     if (planned != FOLLOWER_DONE)
         return planned;
     /* From here on, C is committed to this iteration. */
-    int fine = release(f, PERSISTED_AT, persisted) & release(f, APPLIED_AT, applied) & release(f, RECEIVE_AT, receive) & emit(&t);
+    int ok = release(f, PERSISTED_AT, persisted) & release(f, APPLIED_AT, applied) & release(f, RECEIVE_AT, receive) & emit(&t);
     f->now = t.n;
     f->turns++;
     if (ticks)
@@ -362,7 +362,7 @@ int follower_turn(struct follower_turns *f, int64_t now_ns)
         set(f->commit_count, f->now.commit);
     if (applied.bytes)
         set(f->applied_count, f->now.applied);
-    return fine ? FOLLOWER_DONE : FOLLOWER_BROKEN;
+    return ok ? FOLLOWER_DONE : FOLLOWER_BROKEN;
 }
 
 /* A progress marker that changes whenever real work is done, ignoring heartbeats and ticks. */

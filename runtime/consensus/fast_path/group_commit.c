@@ -10,16 +10,16 @@ enum {
 void group_commit_synced(struct group_commit *group, int64_t now_ns, int64_t sync_ns, uint64_t count, uint64_t bytes,
                          uint64_t waiting_bytes)
 {
-    int64_t usual_ns = sync_ns < group->sync_ns ? sync_ns : group->sync_ns;
+    int64_t typical_ns = sync_ns < group->sync_ns ? sync_ns : group->sync_ns;
     group->sync_ns = sync_ns;
     group->until_ns = 0;
-    if (usual_ns < SLOW_SYNC_NS || count < 2)
+    if (typical_ns < SLOW_SYNC_NS || count < 2)
         return;
     if (group->paused) {
         group->paused--;
         return;
     }
-    int64_t wait_ns = usual_ns / 4 * 3;
+    int64_t wait_ns = typical_ns / 4 * 3;
     group->until_ns = now_ns + (wait_ns < WAIT_NS_MAX ? wait_ns : WAIT_NS_MAX);
     /* Some clients will come back with a query, which may be much shorter, and their share varies. */
     if (group->request_bytes && group->request_bytes * count < bytes)

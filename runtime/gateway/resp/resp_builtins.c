@@ -216,7 +216,7 @@ static void set_parameters(const struct resp_request *request, struct text *answ
 static void config(const struct resp_client *client, const struct resp_request *request,
                    struct text *answer)
 {
-    uint32_t found[PARAMETERS_COUNT], count = 0;
+    uint32_t matched[PARAMETERS_COUNT], count = 0;
     if (word_is(&request->words[1], "SET") && request->count > 3) {
         set_parameters(request, answer);
         return;
@@ -229,18 +229,18 @@ static void config(const struct resp_client *client, const struct resp_request *
         for (uint32_t at = 2; at < request->count; at++) {
             if (!matches(&request->words[at], PARAMETERS[known].name))
                 continue;
-            found[count++] = known;
+            matched[count++] = known;
             break;
         }
     }
     text_print(answer, client->resp3 ? "%%%u\r\n" : "*%u\r\n", client->resp3 ? count : 2 * count);
     for (uint32_t i = 0; i < count; i++) {
-        struct resp_word name = {(const uint8_t *)PARAMETERS[found[i]].name,
-                                 (uint32_t)strlen(PARAMETERS[found[i]].name)};
+        struct resp_word name = {(const uint8_t *)PARAMETERS[matched[i]].name,
+                                 (uint32_t)strlen(PARAMETERS[matched[i]].name)};
         text_print(answer, "$%u\r\n", name.length);
         text_quote(answer, name.at, name.length, name.length, 1);
         text_print(answer, "\r\n");
-        bulk(answer, PARAMETERS[found[i]].value);
+        bulk(answer, PARAMETERS[matched[i]].value);
     }
 }
 

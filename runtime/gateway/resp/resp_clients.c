@@ -76,7 +76,7 @@ static struct connection *next_client(struct gateway *gateway, const struct resp
 struct filter {
     const struct resp_word *ids, *address, *own_address;
     uint32_t ids_count;
-    int nobody, skips_me;
+    int matches_none, skips_me;
 };
 
 static int is_address(const struct resp_word *word, const struct connection *connection, int own)
@@ -95,7 +95,7 @@ static int fits(const struct filter *filter, const struct connection *connection
     for (uint32_t at = 0; at < filter->ids_count; at++)
         is_named |= resp_integer(filter->ids[at].at, filter->ids[at].length, &id) == 0 &&
                     (uint64_t)id == client->id;
-    return is_named && !filter->nobody && !(filter->skips_me && client == me) &&
+    return is_named && !filter->matches_none && !(filter->skips_me && client == me) &&
            (!filter->address || is_address(filter->address, connection, 0)) &&
            (!filter->own_address || is_address(filter->own_address, connection, 1));
 }
@@ -113,9 +113,9 @@ static int read_filter(struct filter *filter, const struct resp_word *option)
         filter->own_address = value;
     else if (word_is(option, "TYPE") && (word_is(value, "MASTER") || word_is(value, "REPLICA") ||
                                          word_is(value, "SLAVE") || word_is(value, "PUBSUB")))
-        filter->nobody = 1;
+        filter->matches_none = 1;
     else if (word_is(option, "USER"))
-        filter->nobody |= !word_is(value, "DEFAULT");
+        filter->matches_none |= !word_is(value, "DEFAULT");
     else if (word_is(option, "SKIPME") && (word_is(value, "YES") || word_is(value, "NO")))
         filter->skips_me = word_is(value, "YES");
     else if (!word_is(option, "TYPE") || !word_is(value, "NORMAL"))

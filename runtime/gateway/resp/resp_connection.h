@@ -175,7 +175,7 @@ void resp_output_sent(struct gateway *gateway, struct connection *connection);
 void resp_send_replies(struct gateway *gateway, struct connection *connection);
 /* Answer all commands of the part with this error. */
 void resp_fail_part(struct gateway *gateway, struct connection *connection, struct resp_part *part,
-                    const char *code, const uint8_t *why, uint32_t length);
+                    const char *code, const uint8_t *reason, uint32_t length);
 
 /* resp_requests.c */
 int resp_may_read(struct connection *connection);

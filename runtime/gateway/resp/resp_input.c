@@ -9,11 +9,11 @@ void resp_input_free(struct resp_input *input, uint64_t *all_bytes)
 }
 
 static void discard(struct resp_input *input, const struct resp_input_limits *limits,
-                    const char *why)
+                    const char *reason)
 {
     *limits->all_bytes -= input->text.length;
     text_free(&input->text);
-    input->refused = why;
+    input->refused = reason;
 }
 
 static void keep(struct resp_input *input, const struct resp_input_limits *limits,

@@ -52,7 +52,7 @@ static uint32_t replies_of(const struct resp_part *part)
 }
 
 void resp_fail_part(struct gateway *gateway, struct connection *connection, struct resp_part *part,
-                    const char *code, const uint8_t *why, uint32_t length)
+                    const char *code, const uint8_t *reason, uint32_t length)
 {
     part->state = PART_ANSWERED;
     if (part->begun) { /* An error cannot appear in the middle of a reply. */
@@ -61,7 +61,7 @@ void resp_fail_part(struct gateway *gateway, struct connection *connection, stru
     }
     for (uint32_t replies = replies_of(part); replies; replies--) {
         text_print(&part->reply, "-%s ", code);
-        text_quote(&part->reply, why, length, 1024, 0);
+        text_quote(&part->reply, reason, length, 1024, 0);
         text_print(&part->reply, "\r\n");
     }
 }

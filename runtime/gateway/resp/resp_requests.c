@@ -159,10 +159,10 @@ static struct text *next_reply(struct resp_client *client)
     return &last->reply;
 }
 
-static enum taken refuse(struct resp_client *client, const char *why)
+static enum taken refuse(struct resp_client *client, const char *reason)
 {
     client->aborted |= client->multi;
-    text_print(next_reply(client), "-%s\r\n", why);
+    text_print(next_reply(client), "-%s\r\n", reason);
     return TAKEN;
 }
 
@@ -373,15 +373,15 @@ static enum taken add_app(struct gateway *gateway, struct resp_client *client, s
     struct text packed = {0};
     if (turn->cache || (!command->reads && turn->queries))
         return NEXT_BATCH;
-    const char *why = request->words[1].length > gateway->limits.key_bytes_max
+    const char *reason = request->words[1].length > gateway->limits.key_bytes_max
                           ? "ERR the key is too long"
                           : resp_pack_arguments(&packed, command, request);
     uint64_t slot_bytes = wire_padded(WIRE_COMMAND_BYTES + (uint64_t)packed.length);
-    if (!why && slot_bytes + WIRE_COMMAND_BYTES > gateway->limits.frame_bytes_max)
-        why = "ERR the request is too large";
-    if (why || turn->bytes + slot_bytes > turn->room) {
+    if (!reason && slot_bytes + WIRE_COMMAND_BYTES > gateway->limits.frame_bytes_max)
+        reason = "ERR the request is too large";
+    if (reason || turn->bytes + slot_bytes > turn->room) {
         text_free(&packed);
-        return why ? refuse(client, why) : turn->bytes ? NEXT_BATCH : NO_ROOM;
+        return reason ? refuse(client, reason) : turn->bytes ? NEXT_BATCH : NO_ROOM;
     }
     struct resp_part *part = new_part(client, PART_UNSENT);
     part->kind = RESP_APP;

@@ -187,7 +187,7 @@ LIFT = """
 """
 
 DEPOSIT = '@message(id=1)\nclass Deposit(Command["Balance"]):\n    cents: int'
-RAISE = "raise the version to 1 and lift version 0 with @upcast(from_version=0)."
+RAISE = "raise the version to 1 and upcast version 0 with @upcast(from_version=0)."
 GATE = OLD[OLD.index("@message(id=7)") : OLD.index("app = App")]
 EXPIRE = OLD[OLD.index("    @on_timer") : OLD.index("@message(id=7)")]
 CLOSE = "    @handler\n    def close(self, command: Close, context: Context)"

@@ -270,7 +270,7 @@ def taken(rings, index):
     state = state_of(rings, index)
     rings.snapshot.write(slots.pack_snapshot_ended(index, 0))
     rings.work()
-    assert state.tag == slots.VERIFIED, state.why
+    assert state.tag == slots.VERIFIED, state.reason
     return state
 
 
@@ -332,7 +332,7 @@ def test_the_snapshot_of_a_killed_child_is_dropped_and_the_next_one_succeeds(rin
     after = taken(rings, 11)
 
     assert (failed.tag, failed.keep_from) == (slots.NOT_TAKEN, 0)
-    assert failed.why == (
+    assert failed.reason == (
         "the process that writes it was killed by a signal before it was complete"
         if status == slots.ENDED_BY_SIGNAL
         else "the process that writes it exited with status 3 before it was complete"
@@ -367,7 +367,7 @@ def test_a_new_snapshot_child_replaces_an_unfinished_one(rings):
 
     first, second = states_of(rings, 2)
 
-    assert (first.index, first.tag, first.why) == (
+    assert (first.index, first.tag, first.reason) == (
         10,
         slots.NOT_TAKEN,
         "another snapshot was started",
@@ -402,7 +402,7 @@ def test_the_reason_of_a_child_that_could_not_encode_the_state_is_forwarded(ring
     rings.snapshot.write(slots.pack_snapshot_ended(10, 1))
     rings.work()
 
-    assert (failed.tag, failed.why) == (slots.NOT_TAKEN, "account ä has a socket")
+    assert (failed.tag, failed.reason) == (slots.NOT_TAKEN, "account ä has a socket")
     assert names(rings) == []
     assert rings.take(rings.persisted) == [], "it is told once"
 
@@ -411,7 +411,7 @@ def test_a_child_that_could_not_be_started_is_reported(rings):
     rings.recovered()
     rings.snapshot.write(slots.pack_snapshot_ended(10, 1))
 
-    assert state_of(rings, 10).why == "the process that writes it could not be started"
+    assert state_of(rings, 10).reason == "the process that writes it could not be started"
 
 
 def test_a_snapshot_that_does_not_read_back_correctly_is_dropped(rings):
@@ -423,7 +423,7 @@ def test_a_snapshot_that_does_not_read_back_correctly_is_dropped(rings):
     failed = state_of(rings, 10)
 
     assert failed.tag == slots.NOT_TAKEN
-    assert ".tmp was read back and is damaged at offset " in failed.why
+    assert ".tmp was read back and is damaged at offset " in failed.reason
     assert names(rings) == []
 
 
@@ -442,7 +442,7 @@ def test_a_full_disk_ends_the_snapshot_but_not_the_log(journal, between, call, n
     rings.work()
     rings.take(rings.persisted)
 
-    assert failed.why.startswith(f"cannot {call} {rings.store.directory}")
+    assert failed.reason.startswith(f"cannot {call} {rings.store.directory}")
     assert names(rings) == []
     assert journal.log_index.last == 3
     rings.process.snapshot_writer.disk = journal.disk

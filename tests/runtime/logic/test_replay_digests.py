@@ -42,7 +42,7 @@ def test_the_first_difference_is_kept_with_its_entries() -> None:
     assert apply(replay, 7, (5, WRONG)) is Finding.DIFFERS
     assert apply(replay, 8, (7, WRONG)) is Finding.DIFFERS
     assert replay.verdict.index == 5
-    assert replay.verdict.sentence.startswith("One of the entries 3 to 5 has other results")
+    assert replay.verdict.message.startswith("One of the entries 3 to 5 has other results")
 
 
 @pytest.mark.parametrize(("digest", "finding"), [(30, Finding.MATCHES), (WRONG, Finding.DIFFERS)])

@@ -76,7 +76,7 @@ def test_an_incompatible_change_fails_the_check_and_is_not_frozen_by_accident(
     leftfold("freeze", "bank:app")
     text = Path("schema.json").read_text()
     sentence = (
-        "Deposit (message 1): Deposit.cents was int and is str; raise the version to 1 and lift "
+        "Deposit (message 1): Deposit.cents was int and is str; raise the version to 1 and upcast "
         "version 0 with @upcast(from_version=0)."
     )
 

@@ -15,7 +15,7 @@ from leftfold.runtime.consensus.divergence.first_difference import (
     FirstDifference,
 )
 from leftfold.runtime.consensus.divergence.outputs import (
-    Place,
+    Mismatch,
     Verdict,
     divergence_message,
     notice_for,
@@ -149,7 +149,7 @@ def test_digests_of_many_commands_are_sent_in_parts_and_joined() -> None:
         assert message.last
         first_difference.received(said(1, [9] * (count + 1)))
         placed = first_difference.locate(verdict({1}))
-        assert placed is not None and placed.places[1].ordinal == 0
+        assert placed is not None and placed.mismatches[1].ordinal == 0
     (gone,) = pack_ordinals(INDEX, None)
     assert not unpack_ordinals(memoryview(gone), 2, 1, 1).knows
 
@@ -182,7 +182,7 @@ def test_the_leader_compares_the_differing_replicas_with_one_of_the_majority() -
         first_difference.received(said(odd, [1, 2, 33, 44]))
         placed = first_difference.locate(verdict({odd}))
 
-        assert placed is not None and placed.places == {odd: Place(2, 33, 3)}
+        assert placed is not None and placed.mismatches == {odd: Mismatch(2, 33, 3)}
         told = notice_for(first_difference.raft, placed, odd)
         why = divergence_message(told, "a turn")
         assert (
@@ -197,7 +197,7 @@ def test_a_replica_without_further_outputs_differs_at_the_next_output_of_the_oth
     first_difference.received(said(2, [1, 2]))
     placed = first_difference.locate(verdict({2}))
 
-    assert placed is not None and placed.places == {2: Place(3, 2, 5)}
+    assert placed is not None and placed.mismatches == {2: Mismatch(3, 2, 5)}
 
 
 def test_without_a_majority_every_replica_is_told_the_first_command_that_differs() -> None:
@@ -208,7 +208,7 @@ def test_without_a_majority_every_replica_is_told_the_first_command_that_differs
     placed = first_difference.locate(verdict({1, 2, 3}, majority=False))
 
     assert placed is not None
-    assert placed.places == {1: Place(1, 5, 5), 2: Place(1, 5, 5), 3: Place(1, 6, 6)}
+    assert placed.mismatches == {1: Mismatch(1, 5, 5), 2: Mismatch(1, 5, 5), 3: Mismatch(1, 6, 6)}
     assert (
         "have produced different outputs at index 7, ordinal 1 (here the digest is 00000006)"
         in divergence_message(notice_for(first_difference.raft, placed, 3))
@@ -235,7 +235,9 @@ def test_answers_may_arrive_in_any_order_and_repeatedly() -> None:
         for part in parts:
             first_difference.received(part)
         placed = first_difference.locate(verdict({2}))
-        assert placed is not None and placed.places == {2: Place(wanted, 1000, right[wanted])}
+        assert placed is not None and placed.mismatches == {
+            2: Mismatch(wanted, 1000, right[wanted])
+        }
 
 
 def test_a_replica_that_does_not_answer_is_asked_again_for_a_limited_time() -> None:
@@ -248,9 +250,9 @@ def test_a_replica_that_does_not_answer_is_asked_again_for_a_limited_time() -> N
     assert asked == TIMEOUT_TICKS // RETRY_TICKS - 1
     given_up = first_difference.locate(verdict({2}))
 
-    assert given_up is not None and not given_up.places
+    assert given_up is not None and not given_up.mismatches
     told = notice_for(first_difference.raft, given_up, 2)
-    assert (told.ordinal, told.found, told.expected) == (UNKNOWN_ORDINAL, 102, 100)
+    assert (told.ordinal, told.actual, told.expected) == (UNKNOWN_ORDINAL, 102, 100)
 
 
 def test_only_the_entry_is_named_if_no_differing_command_can_be_found() -> None:
@@ -261,4 +263,4 @@ def test_only_the_entry_is_named_if_no_differing_command_can_be_found() -> None:
         first_difference.received(answer)
         placed = first_difference.locate(verdict({2}))
 
-        assert placed is not None and not placed.places
+        assert placed is not None and not placed.mismatches
