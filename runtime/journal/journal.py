@@ -602,7 +602,7 @@ class Journal:
             missing = path.with_name(segment_name(header.segment_id + 1))
             raise CorruptJournal(missing, 0, "it is missing, and with it the newest term and vote")
         if scan.verdict == TORN:
-            self.torn = f"{path} at offset {scan.bad_offset}: {scan.why}; the batch was dropped"
+            self.torn = f"{path} at offset {scan.bad_offset}: {scan.reason}; the batch was dropped"
         file = os.open(path, os.O_RDWR | os.O_CLOEXEC)
         size = os.fstat(file).st_size
         end = scan.synced
@@ -640,7 +640,7 @@ class Journal:
                 self._fold(path, header, waiting.pop(0))
             waiting.append(record)
         if scan.verdict == CORRUPT:
-            raise CorruptJournal(path, scan.bad_offset, scan.why)
+            raise CorruptJournal(path, scan.bad_offset, scan.reason)
         return scan, [record for record in waiting if record.body]
 
     def _fold(self, path: Path, header: SegmentHeader, record: Record) -> None:

@@ -207,7 +207,7 @@ class Record:
 class Scan:
     """Iterates over the valid records of one segment, and then judges what follows them.
 
-    Iterate once; after that `length`, `synced`, `verdict` and `why` are final. `content` is the
+    Iterate once; after that `length`, `synced`, `verdict` and `reason` are final. `content` is the
     whole file, and `sealed` the length according to the next segment, if there is one. The iterator
     stops at the first invalid record.
     """
@@ -221,7 +221,7 @@ class Scan:
     """Everything before this offset is known to be durable."""
     verdict: str = field(default=INTACT, init=False)
     bad_offset: int = field(default=0, init=False)
-    why: str = field(default="", init=False)
+    reason: str = field(default="", init=False)
 
     def __iter__(self) -> Iterator[Record]:
         end = len(self.content) if self.sealed is None else self.sealed
@@ -256,10 +256,10 @@ class Scan:
         if later is not None:
             self._mark_corrupt(offset, f"{reason}, and the record after it at {later} is valid")
         elif any(content[offset : offset + RECORD_HEADER_BYTES]):
-            self.verdict, self.bad_offset, self.why = TORN, offset, reason
+            self.verdict, self.bad_offset, self.reason = TORN, offset, reason
 
     def _mark_corrupt(self, offset: int, reason: str) -> None:
-        self.verdict, self.bad_offset, self.why = CORRUPT, offset, reason
+        self.verdict, self.bad_offset, self.reason = CORRUPT, offset, reason
 
 
 def crc_of(body: memoryview) -> int:

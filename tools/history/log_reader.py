@@ -211,7 +211,7 @@ def _index_segment(history: History, header: SegmentHeader, sealed: int | None) 
         if scan.verdict != CORRUPT:
             break
         if attempt + 1 == SCANS_MAX:
-            raise CorruptJournal(file.path, scan.bad_offset, scan.why)
+            raise CorruptJournal(file.path, scan.bad_offset, scan.reason)
     history.extents[header.segment_id] = Extent(file.stable_path, header.seed, indexed)
 
 
