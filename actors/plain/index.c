@@ -5,15 +5,16 @@
  * a value, and this file repeats that for integers and strings.
  *
  * In a large index, moving an entry mostly waits for memory. So a small transaction leaves the moves of a non-unique
- * index in a queue, and they are applied three commits later, or before the index is next read.
+ * index in a queue, and they are applied a few commits later, or before the index is next read.
  */
 #include "plain.h"
 #include "sorted_entries.h"
 #include "tracked.h"
 
 enum { SHORT_BYTES = 128, PRESENT = 0x01 };
-/* The queue holds the moves of one committed transaction for each step, and those of the running one. */
-enum { SMALL_TRANSACTION_CHANGES = 16, DEFERRED_MAX = (GUESS_STEPS + 1) * SMALL_TRANSACTION_CHANGES };
+/* The queue holds one batch for each step, and the one that is being collected. Any transaction may complete a batch. */
+enum { SMALL_TRANSACTION_CHANGES = 16, BATCH_MOVES = 4, DEFERRED_MAX = 128 };
+_Static_assert(DEFERRED_MAX >= (GUESS_STEPS + 1) * (BATCH_MOVES + SMALL_TRANSACTION_CHANGES), "the queue cannot overflow");
 
 /* An entry to remove, and one to add. */
 struct move {
@@ -29,8 +30,8 @@ struct index {
     size_t offset;
     unsigned int holds; /* HOLDS_INT or HOLDS_STR, if that is the field's type */
     int is_unique, has_int_keys;
-    /* How many moves were ever deferred, have passed each step of the guess, and are applied. A commit takes step 0. */
-    size_t end, guessed[GUESS_STEPS], applied;
+    /* How many moves were ever deferred, are committed, have passed each step of the guess, and are applied. */
+    size_t end, committed, guessed[GUESS_STEPS], applied;
     struct move deferred[DEFERRED_MAX];
 };
 
@@ -180,15 +181,19 @@ static int apply_deferred(struct index *self, size_t end)
 /* It must precede every other use of the tree. */
 static int catch_up(struct index *self)
 {
-    for (int step = 1; step < GUESS_STEPS; step++)
-        self->guessed[step] = self->guessed[0];
-    return apply_deferred(self, self->guessed[0]);
+    for (int step = 0; step < GUESS_STEPS; step++)
+        self->guessed[step] = self->committed;
+    return apply_deferred(self, self->committed);
 }
 
-/* Each commit takes the moves one step further, so the memory for the next step arrives while a handler runs. */
+/* Each new batch takes the earlier ones a step further, so the memory for the next step arrives while handlers run.
+ * Within a batch, the TLB misses overlap. */
 static int commit_deferred(struct change *change)
 {
     struct index *self = (struct index *)change->owner;
+    self->committed = self->end;
+    if (self->committed - self->guessed[0] < BATCH_MOVES)
+        return 1;
     if (!apply_deferred(self, self->guessed[GUESS_STEPS - 1]))
         return 0;
     for (int step = GUESS_STEPS - 1; step >= 0; step--) {
@@ -209,14 +214,14 @@ static void drop_deferred(struct index *self, size_t first)
 
 static int undo_deferred(struct change *change)
 {
-    drop_deferred((struct index *)change->owner, ((struct index *)change->owner)->guessed[0]);
+    drop_deferred((struct index *)change->owner, ((struct index *)change->owner)->committed);
     return 1;
 }
 
 static int defer_move(struct undo_log *log, struct index *self, PyObject *key, PyObject *const values[2])
 {
     static const struct change_kind deferred = {.undo = undo_deferred, .finish = commit_deferred};
-    if (self->end == self->guessed[0] && !log_change(log, &deferred, (PyObject *)self))
+    if (self->end == self->committed && !log_change(log, &deferred, (PyObject *)self))
         return 0;
     int done = make_move(log, self, key, values, deferred_move(self, self->end));
     self->end += (size_t)done;
@@ -226,8 +231,8 @@ static int defer_move(struct undo_log *log, struct index *self, PyObject *key, P
 static void clear_index(struct index *self)
 {
     drop_deferred(self, self->applied);
-    for (int step = 0; step < GUESS_STEPS; step++)
-        self->guessed[step] = self->end;
+    self->committed = self->end;
+    catch_up(self); /* it only resets the steps */
     clear_entries(&self->tree);
 }
 

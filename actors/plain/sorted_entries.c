@@ -145,7 +145,7 @@ static size_t find_leaf(const struct sorted_entries *tree, const struct entry *e
     while (high - low > 1) {
         size_t middle = low + (high - low) / 2;
         uint64_t first = tree->branches[middle].word;
-        int is_after = first == word ? compare(&tree->bounds[middle], entry) > 0 : first > word;
+        int is_after = first == word ? compare(&tree->branches[middle].leaf->bound, entry) > 0 : first > word;
         high = is_after ? middle : high;
         low = is_after ? low : middle;
     }
@@ -290,8 +290,8 @@ static const struct entry NO_BOUND = {.rest = 1};
 /* Takes ownership of the bound. */
 static void set_bound(struct sorted_entries *tree, size_t number, struct entry bound)
 {
-    free_entry(&tree->bounds[number]);
-    tree->bounds[number] = bound;
+    free_entry(&tree->branches[number].leaf->bound);
+    tree->branches[number].leaf->bound = bound;
     tree->branches[number].word = bound.words[0];
     if (number % GROUP_LEAVES == 0)
         tree->groups[number / GROUP_LEAVES] = bound.words[0];
@@ -310,9 +310,7 @@ static int add_leaf(struct sorted_entries *tree, size_t number)
         size_t capacity = tree->capacity ? 2 * tree->capacity : 4;
         struct branch *branches = realloc(tree->branches, capacity * sizeof *branches);
         tree->branches = branches ? branches : tree->branches;
-        struct entry *bounds = branches ? realloc(tree->bounds, capacity * sizeof *bounds) : NULL;
-        tree->bounds = bounds ? bounds : tree->bounds;
-        uint64_t *groups = bounds ? realloc(tree->groups, (capacity / GROUP_LEAVES + 1) * sizeof *groups) : NULL;
+        uint64_t *groups = branches ? realloc(tree->groups, (capacity / GROUP_LEAVES + 1) * sizeof *groups) : NULL;
         if (!groups)
             return 0;
         tree->groups = groups;
@@ -322,10 +320,9 @@ static int add_leaf(struct sorted_entries *tree, size_t number)
     if (!leaf)
         return 0;
     leaf->count = leaf->sorted = 0;
+    leaf->bound = NO_BOUND;
     memmove(tree->branches + number + 1, tree->branches + number, (tree->count - number) * sizeof *tree->branches);
-    memmove(tree->bounds + number + 1, tree->bounds + number, (tree->count - number) * sizeof *tree->bounds);
     tree->branches[number] = (struct branch){.leaf = leaf};
-    tree->bounds[number] = NO_BOUND;
     tree->count++;
     regroup(tree, number);
     return 1;
@@ -333,11 +330,10 @@ static int add_leaf(struct sorted_entries *tree, size_t number)
 
 static void drop_leaf(struct sorted_entries *tree, size_t number)
 {
+    free_entry(&tree->branches[number].leaf->bound);
     release_leaf(tree, tree->branches[number].leaf);
-    free_entry(&tree->bounds[number]);
     tree->count--;
     memmove(tree->branches + number, tree->branches + number + 1, (tree->count - number) * sizeof *tree->branches);
-    memmove(tree->bounds + number, tree->bounds + number + 1, (tree->count - number) * sizeof *tree->bounds);
     regroup(tree, number);
     if (tree->count)
         set_bound(tree, 0, NO_BOUND);
@@ -352,7 +348,7 @@ static int make_room(struct sorted_entries *tree, size_t number)
     struct leaf *full = tree->branches[number].leaf;
     int is_last = number + 1 == tree->count;
     size_t moved = is_last ? 0 : (size_t)(LEAF_ENTRIES_MAX - tree->branches[number + 1].leaf->count) / 2;
-    int splits = moved < 2;
+    int splits = moved < 1;
     if (splits)
         moved = is_last ? LEAF_ENTRIES_MAX / 4 : LEAF_ENTRIES_MAX / 2;
     sort_leaf(full);
@@ -380,7 +376,8 @@ int add_entry(struct sorted_entries *tree, const struct entry *entry, size_t gue
     if (leaf->count == LEAF_ENTRIES_MAX) {
         if (!make_room(tree, number))
             return -1;
-        leaf = tree->branches[number + (compare(&tree->bounds[number + 1], entry) <= 0)].leaf;
+        struct leaf *next = tree->branches[number + 1].leaf;
+        leaf = compare(&next->bound, entry) <= 0 ? next : leaf;
     }
     leaf->tags[leaf->count] = tag;
     leaf->entries[leaf->count++] = *entry;
@@ -424,12 +421,11 @@ void clear_entries(struct sorted_entries *tree)
         struct leaf *leaf = tree->branches[number].leaf;
         for (size_t at = 0; at < leaf->count; at++)
             free_entry(&leaf->entries[at]);
-        free_entry(&tree->bounds[number]);
+        free_entry(&leaf->bound);
     }
     free_blocks(tree);
     free(tree->blocks);
     free(tree->branches);
-    free(tree->bounds);
     free(tree->groups);
     *tree = (struct sorted_entries){0};
 }

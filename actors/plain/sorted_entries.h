@@ -9,7 +9,7 @@
 #include <stddef.h>
 #include <stdint.h>
 
-enum { ENTRY_INLINE_BYTES = 24, LEAF_ENTRIES_MAX = 60, GROUP_LEAVES = 16 };
+enum { ENTRY_INLINE_BYTES = 24, LEAF_ENTRIES_MAX = 59, GROUP_LEAVES = 16 };
 
 struct entry {
     uint64_t words[3]; /* its first bytes, as big-endian numbers; zeros follow a shorter one */
@@ -25,16 +25,16 @@ struct leaf {
     uint8_t tags[LEAF_ENTRIES_MAX]; /* a hash of each entry */
     uint16_t count, sorted;         /* the first `sorted` entries are in order */
     struct entry entries[LEAF_ENTRIES_MAX];
+    struct entry bound; /* none of the entries is less; the first leaf has none */
 };
 
 struct branch {
-    uint64_t word; /* the first word of its bound */
+    uint64_t word; /* the first word of the leaf's bound, which usually decides */
     struct leaf *leaf;
 };
 
 struct sorted_entries {
     struct branch *branches; /* no leaf is empty */
-    struct entry *bounds;    /* each leaf's lower bound, for when its word does not decide; the first leaf has none */
     uint64_t *groups;        /* the word of the first leaf in each group: few enough to stay in the CPU cache */
     size_t count, capacity;
     void **blocks; /* the memory of the leaves, which is freed when the tree becomes empty */
