@@ -48,6 +48,7 @@ def dev(
     host: str = "127.0.0.1",
     port: Port = 7700,
     web: Port | None = None,
+    caller: str | None = None,
     last: Annotated[int, between(1, 100_000)] = 200,
     no_console: bool = False,
 ) -> int:
@@ -66,6 +67,8 @@ def dev(
         The port to listen on for clients; 0 picks a free one.
     web
         Also serve the app to browsers on this port. Pages reconnect after each save.
+    caller
+        With --web: the function, as module:function, that maps a browser's token to a user.
     last
         How many recent commands to compare.
     no_console
@@ -80,6 +83,9 @@ def dev(
     if web is None and "web" in tables:
         web = tables["web"].get("port", DEFAULT_WEB_PORT)
     options += [] if web is None else ["--web", str(web)]
+    if caller and web is None:
+        raise OperatorError("--caller is an option of the web server: add --web PORT.")
+    options += ["--caller", caller] if caller else []
     session = Session(app, directory.resolve(), root, options, last)
     console = Sidecar(["console", str(session.directory), "--open"], session.on_console_event)
     with sigterm_as_interrupt():

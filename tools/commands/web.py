@@ -175,8 +175,9 @@ def web(
         message = f"Ready on {url}, for {connect}{plain}."
         if caller and (public := server.exposure.public_events()):
             notice = (
-                f"Every user may subscribe to {', '.join(public)}, unless a handler emits them "
-                "with to=[...]. An @audience method restricts all events of an actor."
+                f"Every user may subscribe to {', '.join(public)}, unless emitted with "
+                "to=[...]: such an event reaches only the users that it names. An @audience "
+                "method makes all events of its actor private."
             )
             report("notice", notice, sentence=notice, public_events=public)
         report("ready", message, url=url, address=[host, port], http_port=http_port or None)

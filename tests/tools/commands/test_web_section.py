@@ -21,7 +21,9 @@ prefix = "/chat"
 
 
 @pytest.mark.parametrize(
-    "command", [["run"], ["dev"], ["up", "--replicas=1"]], ids=["run", "dev", "up"]
+    "command",
+    [["run"], ["dev", "--no-console", "--caller=whispers:who"], ["up", "--replicas=1"]],
+    ids=["run", "dev", "up"],
 )
 def test_the_web_section_starts_and_configures_a_web_server(command: list[str], tmp_path: Path):
     (tmp_path / "leftfold.toml").write_text(CONFIG)
@@ -46,6 +48,8 @@ def test_the_web_section_starts_and_configures_a_web_server(command: list[str], 
         assert int(port) != DEFAULT_WEB_PORT
         with urllib.request.urlopen(f"{url}/chat/hello.txt", timeout=DEADLINE_S) as response:
             assert response.read() == b"hello"
+        with urllib.request.urlopen(f"{url}/openapi.json", timeout=DEADLINE_S) as response:
+            assert (b"securitySchemes" in response.read()) == (command[0] == "dev")
     finally:
         process.terminate()
         try:
