@@ -172,11 +172,11 @@ class Show:
             raise Rejected("no such seat")
         if not 0 < len(buyer.encode()) <= BUYER_BYTES_MAX:
             raise Rejected(f"the name of a buyer has 1 to {BUYER_BYTES_MAX} bytes")
-        entry = self.taken.get(seat)
-        if entry is not None and (entry.bought or context.time_ns < entry.until_ns):
-            raise Rejected("the seat is sold" if entry.bought else "the seat is held")
-        if entry is not None:
-            self.free(seat, entry, context, expired=True)
+        found = self.taken.get(seat)
+        if found is not None and (found.bought or context.time_ns < found.until_ns):
+            raise Rejected("the seat is sold" if found.bought else "the seat is held")
+        if found is not None:
+            self.free(seat, found, context, expired=True)
         self.holds += 1
         until_ns = context.time_ns + self.hold_ns
         timer = context.set_timer(HoldExpired(seat, self.holds), at_ns=until_ns)
@@ -187,32 +187,32 @@ class Show:
     @handler
     def buy(self, command: Buy, context: Context) -> Bought:
         """Sell a seat to the buyer who holds it."""
-        entry = self.held_by(command.seat, command.buyer, context)
-        context.cancel_timer(entry.timer)
-        entry.bought = True
-        context.emit(SeatBought(command.seat, entry.buyer))
+        found = self.held_by(command.seat, command.buyer, context)
+        context.cancel_timer(found.timer)
+        found.bought = True
+        context.emit(SeatBought(command.seat, found.buyer))
         return Bought()
 
     @handler
     def release(self, command: Release, context: Context) -> Released:
         """Give up a hold."""
-        entry = self.held_by(command.seat, command.buyer, context)
-        self.free(command.seat, entry, context, expired=False)
+        found = self.held_by(command.seat, command.buyer, context)
+        self.free(command.seat, found, context, expired=False)
         return Released()
 
     @on_timer
     def expire(self, timer: HoldExpired, context: Context) -> None:
         """End an expired hold, unless the seat has been sold or released."""
-        entry = self.taken.get(timer.seat)
-        if entry is not None and not entry.bought and entry.hold == timer.hold:
-            self.free(timer.seat, entry, context, expired=True)
+        found = self.taken.get(timer.seat)
+        if found is not None and not found.bought and found.hold == timer.hold:
+            self.free(timer.seat, found, context, expired=True)
 
     @query
     def free_seats(self, query: FreeSeats, context: Context) -> Free:
         """Every seat that can be held now."""
         now_ns = context.time_ns
         taken = {
-            seat for seat, entry in self.taken.items() if entry.bought or now_ns < entry.until_ns
+            seat for seat, found in self.taken.items() if found.bought or now_ns < found.until_ns
         }
         return Free([seat for seat in range(1, self.seats + 1) if seat not in taken])
 
@@ -221,18 +221,18 @@ class Show:
 
         Expiry goes by log time, not by the timer, which fires slightly later.
         """
-        entry = self.taken.get(seat)
-        if entry is None or entry.bought or entry.buyer != buyer:
+        found = self.taken.get(seat)
+        if found is None or found.bought or found.buyer != buyer:
             raise Rejected("the buyer does not hold the seat")
-        if context.time_ns >= entry.until_ns:
+        if context.time_ns >= found.until_ns:
             raise Rejected("the hold has expired")
-        return entry
+        return found
 
-    def free(self, seat: int, entry: Taken, context: Context, *, expired: bool) -> None:
+    def free(self, seat: int, found: Taken, context: Context, *, expired: bool) -> None:
         """End a hold, and emit an event."""
-        context.cancel_timer(entry.timer)
+        context.cancel_timer(found.timer)
         del self.taken[seat]
-        context.emit(SeatFreed(seat, entry.buyer, expired))
+        context.emit(SeatFreed(seat, found.buyer, expired))
 
 
 app = App(actors=[Show], name="tickets")

@@ -45,9 +45,9 @@ class Execution:
             self.random = Random(self.seed)
         return self.random
 
-    def database_for(self, argument: bytes) -> Keyspace | bytes:
+    def named(self, written: bytes) -> Keyspace | bytes:
         """The database with this number, or the error."""
-        number = parse_integer(argument)
+        number = parse_integer(written)
         if number is None:
             return resp.NOT_INTEGER
         if not -1 << 31 <= number < 1 << 31:
@@ -59,7 +59,7 @@ class Execution:
 
 def select(execution: Execution, arguments: list[bytes]) -> bytes:
     """SELECT index."""
-    space = execution.database_for(arguments[1])
+    space = execution.named(arguments[1])
     if isinstance(space, bytes):
         return space
     execution.space, execution.database = space, int(arguments[1])
@@ -88,7 +88,7 @@ def copy(execution: Execution, arguments: list[bytes]) -> bytes:
         if word.upper() == b"REPLACE":
             replaces = True
         elif word.upper() == b"DB" and (argument := next(words, None)) is not None:
-            database = execution.database_for(argument)
+            database = execution.named(argument)
             if isinstance(database, bytes):
                 return database
             destination = database
@@ -115,7 +115,7 @@ def copy(execution: Execution, arguments: list[bytes]) -> bytes:
 def move(execution: Execution, arguments: list[bytes]) -> bytes:
     """MOVE key database."""
     _, key, argument = arguments
-    destination = execution.database_for(argument)
+    destination = execution.named(argument)
     if isinstance(destination, bytes):
         return destination
     if destination is execution.space:
@@ -128,7 +128,7 @@ def move(execution: Execution, arguments: list[bytes]) -> bytes:
 
 def swapdb(execution: Execution, arguments: list[bytes]) -> bytes:
     """SWAPDB one other."""
-    spaces = [execution.database_for(argument) for argument in arguments[1:]]
+    spaces = [execution.named(argument) for argument in arguments[1:]]
     if any(space is resp.NOT_INTEGER for space in spaces):
         return resp.error(
             b"invalid first DB index"

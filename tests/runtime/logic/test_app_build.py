@@ -116,9 +116,9 @@ def test_the_names_that_a_log_gives_one_build_add_up() -> None:
 
 SHIPPED_CODE = {
     "ledger": "4ad1c1c5870a0bb9",
-    "tickets": "c9c8f414cfbdf46f",
+    "tickets": "98b88bde0b85fff7",
     "exchange": "b58a6db99a37b133",
-    "cache": "6b24a622ed2d6bdd",
+    "cache": "590bbec48e90037e",
 }
 
 
