@@ -141,9 +141,9 @@ class TransactionContext(Context):
     def _outputs_count(self) -> int:
         return len(self._outputs) + _native.buffered_outputs()
 
-    def _count_start(self, what: object) -> None:
-        super()._count_start(what)
-        _native.on_rollback(self._starts.subtract, (what,))
+    def _count_start(self, origin: object) -> None:
+        super()._count_start(origin)
+        _native.on_rollback(self._starts.subtract, (origin,))
 
     def _check_not_quarantined(self, actor: ActorType, key: bytes) -> None:
         quarantine = self._state.quarantined.get((actor.id, key))
