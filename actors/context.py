@@ -160,7 +160,7 @@ class Context:
     _no_holds_left: type[LimitExceeded] = attrs.field(
         default=_by_rule("shared_limits_refused", NoHoldsLeft, LimitExceeded), repr=False
     )
-    # Whether the running code may exceed the timer and hold limits (machine/shared_limits.py).
+    # Whether the running code may exceed the timer and hold limits (machine/legacy/shared_limits.py).
     _has_reserve: bool = attrs.field(
         default=_by_rule("shared_limits_refused", True, False), repr=False
     )

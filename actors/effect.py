@@ -9,7 +9,7 @@
 
 `context.start(Charge(100))` adds the effect to the state. A worker process runs it, retrying as
 needed and always with the same key, and the actor's `@on_result` method gets exactly one result.
-This file has the declarations; machine/effects.py has what happens in the log, and runtime/worker/
+This file has the declarations; machine/requests/effects.py has what happens in the log, and runtime/worker/
 runs the functions.
 """
 

@@ -18,7 +18,7 @@ NOTE_BYTES_MAX = 240
 """How much of the error of an effect, a post or an imported message is kept."""
 HOLDS_MAX = SOURCES_MAX = 64
 HOLDS_RESERVE = 16
-"""For posts that cannot be refused (machine/shared_limits.py)."""
+"""For posts that cannot be refused (machine/legacy/shared_limits.py)."""
 SENDERS_MAX = 1_024
 STREAM_NAME_BYTES_MAX = 128
 CLUSTER_NAME_MAX = 48
@@ -49,7 +49,7 @@ class Limits:
     # A message that is sent, emitted or put into a timer.
     message_bytes_max: int = 60 << 10
     # Pending effects count as timers. There is a reserve of the same size
-    # (machine/shared_limits.py).
+    # (machine/legacy/shared_limits.py).
     timers_max: int = 1_000_000
     timers_per_entry: int = 1_000
     events_kept_max: int = 100_000

@@ -2,8 +2,8 @@
 
 The values that an application reads at import time are part of its build. So the log keeps them
 with its sources, a replay sees the values of that time, and new values take effect at one entry on
-all replicas. Reading the file is left to runtime/logic/load_app.py, and switching between builds to
-runtime/logic/build_loader.py. A program that imports the application itself, such as a client or a
+all replicas. Reading the file is left to runtime/builds/load_app.py, and switching between builds to
+runtime/builds/build_loader.py. A program that imports the application itself, such as a client or a
 test, gets the defaults.
 """
 

@@ -26,7 +26,7 @@ from .effect import Effect, GaveUp
 from .errors import ActorsError, Rejected
 from .limits import SECOND_NS, Limits
 from .machine.machine import Machine, Outputs
-from .machine.system import QUERIES
+from .machine.requests.system import QUERIES
 from .machine_state.pending_effects import PendingEffect, decode_effect
 from .machine_state.state import Quarantine
 from .message import Command, message_version

@@ -10,6 +10,7 @@ public/      the package `leftfold` itself: what applications and clients import
 web/         the web server, a process of its own and a client of the replicas
 worker/      runs effects; a client too
 streams/     the exporter and the importer; clients too
+builds/      loads the application, and its earlier versions from the log
 metrics/     what each process counts
 replica/     what the processes share: limits, rings, identity, shared memory
 protocol/    the bytes that they send each other, and that clients send

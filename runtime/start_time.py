@@ -54,7 +54,7 @@ def compile_once(source: str, filename: str, mode: str, *flags: Any, **options: 
     name = source_hash(f"{filename} {mode} {sys.flags.optimize} {source}".encode()).hex()
     path = f"{CACHE}/{name}.methods"
     # Avoid `open`, which logic monitors to find the files that an app reads
-    # (logic/build_loader.py).
+    # (builds/build_loader.py).
     with suppress(OSError), FileIO(path) as file:
         checksum, cached = file.read(8), file.readall()
         # The checksum does not match after a power failure, or while another process is writing.

@@ -1,6 +1,7 @@
-"""The build step that compiles each package's C into its extension module.
+"""The build steps that find the packages and the C files, and compile the extension modules.
 
-setuptools calls this for each extension named in pyproject.toml. An extension whose C defines
+pyproject.toml names only the top-level folders, so a new file needs no entry there. Sources are
+sorted, which keeps the link order the same on every machine. An extension whose C defines
 `PyInit_<name>` is compiled as it is. For the others, cffi (out-of-line API mode) generates the
 binding from the headers. cffi understands plain declarations only, so it does not see the lines of
 a header between `#ifndef CFFI_CDEF` and its `#endif`. Generated C goes to the build directory, not
@@ -11,14 +12,20 @@ import platform
 import re
 import subprocess
 import sys
+from collections.abc import Collection
+from graphlib import TopologicalSorter
 from pathlib import Path
 
 from cffi import FFI
 from setuptools import Extension
 from setuptools.command import bdist_wheel as setuptools_bdist_wheel
 from setuptools.command import build_ext as setuptools_build_ext
+from setuptools.command import build_py as setuptools_build_py
 
 HIDDEN_FROM_CFFI = re.compile(r"^#ifndef CFFI_CDEF\n.*?^#endif[^\n]*\n", re.MULTILINE | re.DOTALL)
+INCLUDED = re.compile(r'^#include "(.+)"', re.MULTILINE)
+FLAGS = ["-std=gnu11", "-O3", "-Wall", "-Wextra", "-fvisibility=hidden"]
+STABLE_ABI = ("Py_LIMITED_API", "0x030B0000")
 GLIBC_MIN = (2, 26)  # The first with pwritev2.
 HEADERS = b"#include <Python.h>\n#include <stdatomic.h>\n#include <sys/random.h>\n"
 
@@ -51,6 +58,20 @@ class bdist_wheel(setuptools_bdist_wheel.bdist_wheel):
         super().finalize_options()
 
 
+class build_py(setuptools_build_py.build_py):
+    """setuptools' build_py, with every package below those that pyproject.toml maps to folders."""
+
+    def finalize_options(self) -> None:
+        """Find the packages."""
+        roots = {Path(folder): name for name, folder in self.distribution.package_dir.items()}
+        self.distribution.packages = sorted(
+            ".".join((name, *file.parent.relative_to(root).parts))
+            for root, name in roots.items()
+            for file in files_of(root, "__init__.py", roots)
+        )
+        super().finalize_options()
+
+
 class build_ext(setuptools_build_ext.build_ext):
     """setuptools' build_ext, with cffi's bindings, and a clear error on unsupported systems."""
 
@@ -59,6 +80,7 @@ class build_ext(setuptools_build_ext.build_ext):
         if reason := unsupported():
             refuse(reason)
         self.parallel = True
+        find_sources(self.distribution.ext_modules)
         super().finalize_options()
 
     def build_extensions(self) -> None:
@@ -82,7 +104,7 @@ class build_ext(setuptools_build_ext.build_ext):
 
     def write_glue(self, ext: Extension) -> Path:
         """Generate the C that binds the headers' declarations to Python."""
-        headers = [Path(header) for header in ext.depends]
+        headers = in_include_order([Path(header) for header in ext.depends])
         ffi = FFI()
         for header in headers:
             ffi.cdef(HIDDEN_FROM_CFFI.sub("", header.read_text()))
@@ -91,6 +113,38 @@ class build_ext(setuptools_build_ext.build_ext):
         glue.parent.mkdir(parents=True, exist_ok=True)
         ffi.emit_c_code(str(glue))
         return glue
+
+
+def files_of(folder: Path, pattern: str, roots: Collection[Path]) -> list[Path]:
+    """The files in a folder, at any depth, except those in another of `roots`."""
+    return sorted(
+        file
+        for file in folder.rglob(pattern)
+        if next(parent for parent in file.parents if parent in roots) == folder
+    )
+
+
+def find_sources(extensions: list[Extension]) -> None:
+    """Replace the folders among each extension's sources by their C files and headers."""
+    roots = {Path(source) for ext in extensions for source in ext.sources if Path(source).is_dir()}
+    includes = sorted({str(header.parent) for root in roots for header in root.rglob("*.h")})
+    for ext in extensions:
+        # setuptools may set the command up more than once.
+        if folders := [Path(source) for source in ext.sources if Path(source) in roots]:
+            files = [file for folder in folders for file in files_of(folder, "*.[ch]", roots)]
+            ext.sources = [str(file) for file in files if file.suffix == ".c"]
+            ext.depends += [str(file) for file in files if file.suffix == ".h"]
+            ext.include_dirs += includes
+            ext.extra_compile_args[:0] = FLAGS
+            ext.define_macros.append(STABLE_ABI)
+            ext.py_limited_api = True
+
+
+def in_include_order(headers: list[Path]) -> list[Path]:
+    """Each header after those that it includes, since cffi does not follow an #include."""
+    by_name = {header.name: header for header in headers}
+    needs = {name: INCLUDED.findall(header.read_text()) for name, header in by_name.items()}
+    return [by_name[name] for name in TopologicalSorter(needs).static_order() if name in by_name]
 
 
 def defines_module(ext: Extension) -> bool:

@@ -1,7 +1,7 @@
 """Runs one command, timer or query, from its bytes to its answer.
 
 This file has what all cluster versions share: decoding, refusals, and how outputs take effect. What
-happens when a handler fails is in the two subclasses: transactions.py from cluster version 6 on, and
+happens when a handler fails is in the two subclasses: transaction_executor.py from cluster version 6 on, and
 quarantining.py for older logs.
 
 execution.c runs the common case. This file must behave identically, byte for byte, and a test

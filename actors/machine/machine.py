@@ -38,14 +38,15 @@ from ..protocol.system_requests import SYSTEM
 from ..schema.routes import Key, Route, encode_key
 from ..snapshot import comparison, reader, writer
 from ..snapshot.reader import LoadBuild
-from . import adoption, build_change, inspection, quarantines, system
-from .effects import Effects
+from . import adoption, build_change, quarantines
 from .execution import SKIPPED_TEXT, Executor, Watch
 from .failures import Failures
-from .quarantining import QuarantiningExecutor
+from .legacy.quarantining import QuarantiningExecutor
+from .requests import inspection, system
+from .requests.effects import Effects
+from .requests.web_requests import WebRequests
 from .session_slots import SessionSlots
-from .transactions import TransactionExecutor
-from .web_requests import WebRequests
+from .transaction_executor import TransactionExecutor
 
 T = TypeVar("T")
 REFUSALS = {

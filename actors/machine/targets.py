@@ -16,7 +16,7 @@ from ..protocol.rules import Rules
 from ..protocol.slot_layout import HANDLER_WORDS
 from ..schema.routes import ActorType, Route, known_fields_only
 from ..table import Table
-from . import nested_values
+from .legacy import nested_values
 
 
 class Target(NamedTuple):

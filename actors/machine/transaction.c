@@ -552,7 +552,7 @@ static PyMethodDef methods[] = {
 };
 
 static PyType_Slot parts[] = {
-    {Py_tp_doc, "The transactions of one machine; transactions.py names the arguments."},
+    {Py_tp_doc, "The transactions of one machine; transaction_executor.py names the arguments."},
     {Py_tp_new, transaction_new},
     {Py_tp_dealloc, transaction_end},
     {Py_tp_methods, methods},

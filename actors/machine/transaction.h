@@ -1,7 +1,7 @@
 /* Runs handlers as one transaction over all the actors that they touch.
  *
  * A transaction is: begin, run one handler, deliver its sends, check what was written, and commit; or a rollback at any
- * of these steps. execution.c takes these steps for the common case, and transactions.py for all others. This is the
+ * of these steps. execution.c takes these steps for the common case, and transaction_executor.py for all others. This is the
  * only place that calls a handler under cluster version 6. Rare cases are left to methods of the context
  * (transaction_context.py), so that each rule has one definition.
  */

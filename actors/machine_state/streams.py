@@ -6,7 +6,7 @@ hold that exceeds either is dropped: it no longer retains anything, and stays in
 reason.
 
 A source's position changes in the same step as the command that its message became
-(machine/imports.py), so each message is applied exactly once.
+(machine/requests/imports.py), so each message is applied exactly once.
 """
 
 from attrs import Factory, define, evolve, frozen

@@ -11,7 +11,7 @@
  *   ActorBase, Method, Index  plain/                  actors as plain classes
  *   HandlerTimes    machine/handler_times.c           how often each handler was called, and how long it took
  *   intercept       determinism/handler_calls.c       the clock, files and `**`, when a handler reaches them
- *   call_and_check  machine/nested_values.c           wrong values inside of an actor
+ *   call_and_check  machine/legacy/nested_values.c           wrong values inside of an actor
  *   Sessions        machine_state/session_table.c     the session table; its rules are in machine_state/sessions.c
  *   RetainedEvents  machine_state/retained_events.c   the last events
  *   Table           table/table.c                     a dict for large state; machine/prefetch.c prefetches from it

@@ -5,7 +5,7 @@ The body of a TERM_START or an UPGRADE entry is a build record if it contains a 
     the names of the build, UTF-8, one on each line │ u8 0 │ u16 rules │ the build's sources
 
 `rules` is the cluster version (rules.py) that takes effect at that entry. The machine stores the
-record, and its owner turns the sources into an App (runtime/logic/build_loader.py). An entry
+record, and its owner turns the sources into an App (runtime/builds/build_loader.py). An entry
 without a zero byte changes nothing: the first release logged only the names.
 """
 

@@ -66,7 +66,7 @@ class Rules:
     cluster reaches this version is exempt."""
     shared_limits_refused = Rule(5)
     """A command that finds no room for a timer or a hold is refused at any depth, and there is a
-    reserve (machine/shared_limits.py). Before, only for a timer that its own actor's class names."""
+    reserve (machine/legacy/shared_limits.py). Before, only for a timer that its own actor's class names."""
     failed_state_kept = Rule(5)
     """An actor that fails with a value such as a tuple for a list keeps what survives serialization.
     Before, its state was lost."""
@@ -78,7 +78,7 @@ class Rules:
     calendar_time = Rule(6)
     """The context has `now`, timers by datetime and timedelta, and schedules."""
     dead_letters_kept = Rule(6)
-    """An import waits until its dead letters are stored, and they can be retried (machine/imports.py).
+    """An import waits until its dead letters are stored, and they can be retried (machine/requests/imports.py).
     Before, all but the last ones were forgotten."""
     secure_random = Rule(6)
     """The body of a TIME entry is entropy for `context.secure_rng`. Before, it was ignored."""
@@ -87,8 +87,8 @@ class Rules:
     private_events = Rule(6)
     """An event may be addressed to callers (private_events.py). Before, every subscriber received it."""
     transactions = Rule(6)
-    """A handler that raises is rolled back, and its actors stay in service (machine/transactions.py).
-    Before, they kept its changes and were quarantined (machine/quarantining.py)."""
+    """A handler that raises is rolled back, and its actors stay in service (machine/transaction_executor.py).
+    Before, they kept its changes and were quarantined (machine/legacy/quarantining.py)."""
 
 
 def __getattr__(name: str) -> int:

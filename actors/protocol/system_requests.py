@@ -2,7 +2,7 @@
 
 They travel as regular commands and queries, so both clients can send them. Their message id is 0,
 which no application uses, and the version field holds the request's number, starting at 1. Their
-key is empty. machine/system.py executes them.
+key is empty. machine/requests/system.py executes them.
 
 A request or a field that is new in a cluster version is marked with `since`. Under older versions the
 machine answers as the releases of that version do: it does not know the request, and ignores the field.

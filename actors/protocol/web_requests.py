@@ -1,6 +1,6 @@
 """The system requests of web servers: idempotency keys, presence, live queries and the active build.
 
-system_requests.py says how such requests travel, and machine/web_requests.py answers them.
+system_requests.py says how such requests travel, and machine/requests/web_requests.py answers them.
 """
 
 from typing import Annotated

@@ -2,16 +2,6 @@
 
 process.py            the main loop: committed entries in, replies and events out; begin here
 entry_io.[ch], .py    the fast path: takes an entry and passes on its outputs
-load_app.py           finds the application that `module:attribute` names
-app_build.py          which version of the application's code this is
-code_hash.py          the hash of that code, which names the build
-first_release/        recognizes and replays builds of the first release, whose logs have no sources
-source_archive.py     the sources of a build, as the log keeps them
-data_files.py         finds the data files that are kept with them
-libraries.py          records the versions of a build's libraries, and names those that have changed
-archive_finder.py     imports a build's modules from the log, in a directory of their own
-import_effects.py     keeps the side effects of that import away from the running build
-build_loader.py       loads the application of a build that the log names
 build_check.py        whether this build may replay entries of one whose sources are missing
 replay_digests.py     whether a replay produces the replies that clients got
 replay_output.py      keeps a replay from repeating what handlers have logged

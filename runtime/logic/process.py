@@ -35,6 +35,7 @@ from ...actors.protocol.build_record import BuildRecord
 from ...actors.protocol.slot_layout import EntryKind
 from ...actors.snapshot.comparison import Group
 from ...shm import Consumer, Counters, Producer, Waiter, monotonic_ns
+from ..builds.import_effects import in_child
 from ..errors import BuildUnavailable, OperatorError
 from ..protocol import slots
 from ..protocol.build_names import Build
@@ -60,7 +61,6 @@ from .build_check import BuildCheck
 from .digest_child import DigestChild
 from .entry_io import EntryIO
 from .failure_reports import FailureReports
-from .import_effects import in_child
 from .quarantine_reports import QuarantineReports
 from .query_guard import QueryGuard
 from .recent_outputs import RecentOutputs

@@ -14,6 +14,7 @@ from attrs import define
 
 from ...actors.machine.machine import Machine
 from ...shm import monotonic_ns
+from ..builds.code_hash import OWN, SHIPPED
 from ..protocol import slots
 from ..replica.running_command import (
     IDLE,
@@ -24,7 +25,6 @@ from ..replica.running_command import (
     failed_answer,
     fingerprint,
 )
-from .code_hash import OWN, SHIPPED
 
 ANSWERS_BYTES = 16 * 1024
 ANSWERS_NS = 1_000_000

@@ -8,6 +8,7 @@ from importlib.machinery import ModuleSpec
 from types import CodeType, ModuleType
 
 ACTORS = "leftfold.actors"
+RUNTIME = "leftfold.runtime"
 TOOLS = "leftfold.tools"
 ACTORS_FOLDERS = {
     "codec": "integers message_codec",
@@ -15,6 +16,15 @@ ACTORS_FOLDERS = {
     "protocol": "build_record failure plain_text rules slot_layout system_requests",
     "schema": "default_values field_rules resp_commands routes",
 }
+MACHINE_FOLDERS = {
+    "legacy": "nested_values quarantining shared_limits",
+    "requests": "effects imports inspection parked_timers system web_requests",
+}
+BUILDS = (
+    "app_build archive_finder build_loader code_hash data_files first_release "
+    "first_release.first_build first_release.rebuild import_effects libraries load_app "
+    "source_archive"
+)
 BENCHMARKS = (
     "cluster connections exchange idle machine placement recovery redis replica ring snapshot"
 )
@@ -25,11 +35,19 @@ CURRENT_NAMES = {
         for name in names.split()
     },
     f"{ACTORS}.machine.handler_calls": f"{ACTORS}.determinism.handler_calls",
-    "leftfold.runtime.logic.first_build": "leftfold.runtime.logic.first_release.first_build",
+    **{
+        f"{ACTORS}.machine.{name}": f"{ACTORS}.machine.{folder}.{name}"
+        for folder, names in MACHINE_FOLDERS.items()
+        for name in names.split()
+    },
+    f"{ACTORS}.machine.transactions": f"{ACTORS}.machine.transaction_executor",
+    **{f"{RUNTIME}.logic.{name}": f"{RUNTIME}.builds.{name}" for name in BUILDS.split()},
+    f"{RUNTIME}.logic.first_build": f"{RUNTIME}.builds.first_release.first_build",
     f"{TOOLS}.former_paths": __name__,
     **{f"{TOOLS}.bench_{name}": f"{TOOLS}.benchmarks.{name}" for name in BENCHMARKS.split()},
     f"{TOOLS}.bench_large": f"{TOOLS}.benchmarks.large_state",
     f"{TOOLS}.bench_profiling": f"{TOOLS}.benchmarks.recording",
+    f"{TOOLS}.benchmarks.load.bank_plain_app": f"{TOOLS}.benchmarks.load.plain_bank_app",
     f"{TOOLS}.backups.beside": f"{TOOLS}.backups.sidecar",
     f"{TOOLS}.replicas.web_beside": f"{TOOLS}.replicas.web_sidecar",
     f"{TOOLS}.orderflow": f"{TOOLS}.orders.order_flow",
@@ -52,7 +70,10 @@ class FormerPaths:
 
     def find_spec(self, name: str, path: object, target: object = None, /) -> ModuleSpec | None:
         """Python asks this last, for a module that has no file."""
-        return ModuleSpec(name, self) if name in CURRENT_NAMES else None  # pyright: ignore[reportArgumentType]
+        if name not in CURRENT_NAMES:
+            return None
+        is_package = any(other.startswith(f"{name}.") for other in CURRENT_NAMES)
+        return ModuleSpec(name, self, is_package=is_package)  # pyright: ignore[reportArgumentType]
 
     def create_module(self, spec: ModuleSpec) -> None:
         """Use the default module creation."""

@@ -1,7 +1,7 @@
 """Moves dead letters from the cluster into their file, and retries them.
 
 The cluster remembers the position and reason of a source's last DEAD_LETTERS_MAX dead letters, and
-accepts no further message while that many are unstored (actors/machine/imports.py). So none is
+accepts no further message while that many are unstored (actors/machine/requests/imports.py). So none is
 lost, no matter when an importer dies. It also counts each retry in the step that runs it: a dead
 letter is retried once, and if it fails again it becomes a new one.
 """

@@ -1,7 +1,7 @@
 """Applies each message of a source as one command, exactly once and in order.
 
 The cluster stores the position of the last message that it consumed, and accepts only the one after
-it (actors/machine/imports.py). So importer, source and leader may die at any time, and several
+it (actors/machine/requests/imports.py). So importer, source and leader may die at any time, and several
 importers may run. Nothing is acknowledged to the source, and nothing is removed from it. While the
 cluster works on one batch, the importer reads the next. Messages that fail are stored by
 dead_letters.py.

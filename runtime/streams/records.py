@@ -26,7 +26,7 @@ from ...actors.codec import json_values
 from ...actors.codec.integers import decode_untyped
 from ...actors.codec.unions import TAG, tag_of
 from ...actors.limits import OUTSIDE_BYTES_MAX, POST_BYTES_MAX
-from ...actors.machine.inspection import plain
+from ...actors.machine.requests.inspection import plain
 from ...actors.machine_state.retained_events import Position
 from ...actors.machine_state.streams import SinkEnd
 from ...actors.message import message_names

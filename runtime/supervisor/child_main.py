@@ -206,10 +206,10 @@ def _resp(context: ProcessContext) -> "tuple[socket.socket, CommandTable] | None
     may send, or None if there is no port for them."""
     if context.resp_port is None:
         return None
+    from ..builds.load_app import load_app
     from ..gateway.listeners import listen
     from ..gateway.resp.command_table import CommandTable
     from ..gateway.tls import require_security
-    from ..logic.load_app import load_app
 
     config = context.config
     # This port has no TLS.
@@ -368,11 +368,11 @@ def _run_journal(context: ProcessContext) -> int:
 
 def _run_logic(context: ProcessContext) -> int:
     from ...actors.machine.machine import Machine
+    from ..builds.build_loader import BuildLoader
+    from ..builds.load_app import load_app
     from ..logic.build_check import BuildCheck
-    from ..logic.build_loader import BuildLoader
     from ..logic.digest_child import DigestChild
     from ..logic.forked_child import ForkedChild
-    from ..logic.load_app import load_app
     from ..logic.process import Logic
     from ..logic.query_guard import QueryGuard
     from ..logic.replay_digests import ReplayDigests

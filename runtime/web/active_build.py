@@ -14,10 +14,10 @@ from ...actors.protocol.build_record import BuildRecord
 from ...actors.protocol.rules import NEWEST
 from ...actors.protocol.system_requests import ReadIds
 from ...actors.protocol.web_requests import ReadBuild
+from ..builds.app_build import build_of
+from ..builds.build_loader import BuildLoader
+from ..builds.source_archive import SourceArchive
 from ..errors import OperatorError
-from ..logic.app_build import build_of
-from ..logic.build_loader import BuildLoader
-from ..logic.source_archive import SourceArchive
 from .cluster_calls import ClusterCalls
 
 NAME_BYTES_MAX = 256

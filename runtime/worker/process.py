@@ -2,7 +2,7 @@
 
 A worker is stateless: it may be killed at any time, and its effects go to another one when their
 leases expire. It polls for work with a query, so an idle worker writes nothing to the log. The
-cluster decides on backoff and on giving up (actors/machine/effects.py).
+cluster decides on backoff and on giving up (actors/machine/requests/effects.py).
 """
 
 import asyncio

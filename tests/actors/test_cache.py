@@ -11,8 +11,8 @@ from typing import Any, cast
 import pytest
 from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
-from replica import DEADLINE_S
-from resp_client import RespClient, encoded, replies_in, started_redis
+from processes.replica import DEADLINE_S
+from processes.resp_client import RespClient, encoded, replies_in, started_redis
 
 from leftfold.actors import cache
 from leftfold.actors.cache import Cache, More, Replies

@@ -6,7 +6,7 @@ import tracemalloc
 from collections.abc import Iterator
 
 import pytest
-from resp_client import RespClient, started_redis
+from processes.resp_client import RespClient, started_redis
 
 from leftfold.actors.cache import Cache, Execute, More, app, dumps
 from leftfold.actors.cache import replies as resp

@@ -4,11 +4,11 @@ snapshot."""
 import os
 import subprocess
 import sys
-from pathlib import Path
 
-import domain_logs
 import pytest
-from domain_logs import PITCH, PITCH_ABSENT, fold, log_named
+from paths import SUPPORT
+from samples import domain_logs
+from samples.domain_logs import PITCH, PITCH_ABSENT, fold, log_named
 
 from leftfold.actors.protocol.slot_layout import HEADER, REPLY, SlotType, Status
 from leftfold.actors.testing import slots_of
@@ -22,7 +22,8 @@ NAMES = ["exchange", "ledger", "tickets", REAL]
 def digests_in_subprocess(name: str, hash_seed: int) -> str:
     """The digest of the log in a process with this hash seed."""
     result = subprocess.run(
-        [sys.executable, str(Path(domain_logs.__file__)), name],
+        [sys.executable, "-m", domain_logs.__name__, name],
+        cwd=SUPPORT,
         env={**os.environ, "PYTHONHASHSEED": str(hash_seed)},
         capture_output=True,
         text=True,

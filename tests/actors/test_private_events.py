@@ -7,9 +7,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from cluster import cluster
-from gateway_thread import Fold, RunningGateway
-from replica import DEADLINE_S
+from harnesses.gateway_thread import Fold, RunningGateway
+from processes.cluster import cluster
+from processes.replica import DEADLINE_S
 from whispers import Diary, Note, Room, Said, Say, app
 
 from leftfold import BlockingClient, DefinitionError, Folded, audience

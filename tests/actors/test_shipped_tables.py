@@ -4,7 +4,7 @@ from contextlib import suppress
 from random import Random
 
 import pytest
-from domain_logs import flow_steps
+from samples.domain_logs import flow_steps
 
 from leftfold import App, Command, Context, Folded, Rejected, Table, actor, handler, message
 from leftfold.actors import cache, exchange

@@ -12,7 +12,7 @@ from typing import Any
 import msgspec
 import pytest
 from apps import savings, savings_old
-from paths import SUPPORT
+from paths import APPS, SUPPORT
 
 from leftfold.actors import (
     App,
@@ -458,7 +458,7 @@ def upgrade_digest_in_subprocess(seed: int, hash_seed: str) -> str:
             f"import test_versions; print(test_versions.upgrade_digest({seed}))",
         ],
         cwd=Path(__file__).parent,
-        env={**os.environ, "PYTHONHASHSEED": hash_seed, "PYTHONPATH": str(SUPPORT)},
+        env={**os.environ, "PYTHONHASHSEED": hash_seed, "PYTHONPATH": f"{SUPPORT}:{APPS}"},
         capture_output=True,
         text=True,
         check=True,

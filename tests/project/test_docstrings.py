@@ -17,7 +17,7 @@ from typing import Any
 import pytest
 from attrs import define
 from paths import ROOT
-from replica import replica
+from processes.replica import replica
 
 import leftfold
 import leftfold.testing

@@ -1,6 +1,6 @@
 """Every example in README.md and docs/ runs as a reader would type it, and prints what the page shows.
 
-tests/support/manual.py types them. Each test here follows some pages, and does what their prose asks
+tests/support/documentation/manual.py types them. Each test here follows some pages, and does what their prose asks
 of the reader in between. The only exceptions are in ELSEWHERE and NOT_RUN.
 """
 
@@ -17,12 +17,12 @@ from pathlib import Path
 from urllib.request import urlopen
 
 import pytest
-from browser import browser
-from external_services import Nats, Postgresql, Redis
-from manual import PAGE, Reader, Step, assert_same, steps_of
+from browsers.chromium import browser
+from documentation.manual import PAGE, Reader, Step, assert_same, steps_of
 from paths import ROOT
-from replica import shm_leftovers, wait_until
-from s3 import mock_bucket
+from processes.replica import shm_leftovers, wait_until
+from services.external_services import Nats, Postgresql, Redis
+from services.s3 import mock_bucket
 
 from leftfold import Actor, ActorFailed, App, BlockingClient, Folded, command
 from leftfold.runtime.errors import OperatorError

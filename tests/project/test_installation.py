@@ -10,8 +10,8 @@ import sys
 from pathlib import Path
 
 import pytest
-from manual import PAGE, steps_of
-from new_project import assert_project_works
+from documentation.manual import PAGE, steps_of
+from documentation.new_project import assert_project_works
 from paths import ROOT
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1800)]

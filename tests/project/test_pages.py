@@ -5,7 +5,7 @@ import re
 from pathlib import Path
 
 import pytest
-from manual import BLOCK, PAGES, readme_file
+from documentation.manual import BLOCK, PAGES, readme_file
 from paths import ROOT
 
 from leftfold.tools.cli import COMMANDS

@@ -1,5 +1,5 @@
-"""A wheel has every file that an installation needs: pyproject.toml lists all that the repository
-has. Where a wheel cannot be built, a one-line error says why."""
+"""A wheel has every file that an installation needs. Where a wheel cannot be built, a one-line
+error says why."""
 
 import subprocess
 import sys
@@ -34,7 +34,7 @@ print(*command.get_outputs(include_bytecode=False), sep="\\n")
 
 
 def test_every_file_of_the_packages_is_in_the_wheel() -> None:
-    """An editable install finds a package that pyproject.toml forgot; a wheel lacks it."""
+    """An editable install finds a file that the build missed; a wheel lacks it."""
     result = subprocess.run(
         [sys.executable, "-c", LISTED], cwd=ROOT, capture_output=True, text=True, check=False
     )

@@ -6,8 +6,8 @@ only all initial members together can.
 """
 
 import pytest
-from raft_cluster import Cluster
-from raft_samples import (
+from simulated_raft.cluster import SimulatedCluster
+from simulated_raft.samples import (
     ELECTION_TICKS,
     append,
     entry,
@@ -89,7 +89,7 @@ def test_an_initial_member_that_crashed_after_voting_restarts_as_a_normal_member
 def test_an_emptied_member_with_all_entries_asks_its_leader_where_the_log_ends() -> None:
     """This happens after another restart in an idle cluster, where the leader has nothing left to
     send."""
-    cluster = Cluster(3)
+    cluster = SimulatedCluster(3)
     cluster.elect(1)
     cluster.propose(1, b"x")
     cluster.settle()
@@ -107,7 +107,7 @@ def test_an_emptied_member_with_all_entries_asks_its_leader_where_the_log_ends()
     assert not cluster.raft(2).is_damaged
 
 
-def vote_and_sleep(cluster: Cluster, voter: int) -> None:
+def vote_and_sleep(cluster: SimulatedCluster, voter: int) -> None:
     """Replica 1 campaigns; this replica votes for it, and receives nothing more."""
     while cluster.raft(voter).voted_for != 1:
         if not cluster.wire:
@@ -123,7 +123,7 @@ def vote_and_sleep(cluster: Cluster, voter: int) -> None:
 def test_an_entry_that_is_left_on_one_disk_only_is_not_lost(lag: str) -> None:
     """Committed on 1 and 2; 1 is emptied and starts as an initial member, 2 is down, 3 lacks the
     entry."""
-    cluster = Cluster(3)
+    cluster = SimulatedCluster(3)
     if lag == "partial log":
         cluster.elect(1)
     else:
@@ -168,7 +168,7 @@ def test_an_emptied_replica_does_not_accept_a_leadership_transfer() -> None:
 def test_consent_from_before_a_disk_was_emptied_cannot_bootstrap_a_second_cluster() -> None:
     """1 and 3 both have the consent to bootstrap the cluster, and the disk of 3 hangs. 1 bootstraps
     it with 2, whose disk is then emptied."""
-    cluster = Cluster(3)
+    cluster = SimulatedCluster(3)
     for id in (1, 3):
         while cluster.raft(id).role is not Role.PRE_CANDIDATE:
             cluster.tick(id)
@@ -207,7 +207,7 @@ def test_delayed_consent_does_not_bootstrap_a_cluster() -> None:
 def test_a_deposed_leader_cannot_repair_an_emptied_replica() -> None:
     """1 is stopped while 2 and 3 continue without it. Then one of these is down, and the disk of
     the other was emptied."""
-    cluster = Cluster(3)
+    cluster = SimulatedCluster(3)
     cluster.elect(1)
     cluster.elect(2, frozenset({2, 3}))
     index = cluster.acknowledge(2, 3)

@@ -8,7 +8,7 @@ import copy
 import random
 
 import pytest
-from raft_samples import lead, raft_with, state_of, take
+from simulated_raft.samples import lead, raft_with, state_of, take
 
 from leftfold.raft import (
     NOTHING,

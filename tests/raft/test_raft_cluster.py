@@ -1,8 +1,8 @@
 """In thousands of random histories with all kinds of faults, no acknowledged entry is lost and the
 replicas agree again.
 
-raft_cluster.py checks Raft's safety properties after every step. A failure prints the command that
-repeats its history. raft_campaign.py runs any number of histories.
+simulated_raft/cluster.py checks Raft's safety properties after every step. A failure prints the command that
+repeats its history. simulated_raft/campaign.py runs any number of histories.
 """
 
 import subprocess
@@ -10,10 +10,10 @@ import sys
 
 import pytest
 from campaign_length import rounds
-from paths import ROOT, SUPPORT
-from raft_campaign import NEEDED, NEEDED_IN_EPISODES, STEPS, campaign
-from raft_chaos import Chaos
-from raft_episodes import EPISODES
+from paths import SUPPORT
+from simulated_raft.campaign import NEEDED, NEEDED_IN_EPISODES, STEPS, campaign
+from simulated_raft.chaos import Chaos
+from simulated_raft.episodes import EPISODES
 
 LONG = 4_000
 
@@ -34,7 +34,7 @@ def test_short_random_histories_are_safe_and_contain_every_kind_of_event() -> No
 
 
 def test_no_acknowledged_entry_is_lost_when_leaders_pause_and_disks_are_emptied() -> None:
-    """Without its rule for emptied disks, raft/ fails this test: see raft_mutants.py."""
+    """Without its rule for emptied disks, raft/ fails this test: see simulated_raft/mutants.py."""
     counts, failures = campaign(1, 120, EPISODES, episodes=True)
 
     assert not failures, "\n".join(failures)
@@ -113,8 +113,8 @@ def test_the_random_histories_reach_every_rare_event() -> None:
 
 def test_a_campaign_without_some_required_event_fails_and_names_it() -> None:
     """One history of a single step cannot contain every event."""
-    command = [sys.executable, str(SUPPORT / "raft_campaign.py"), "--seeds", "1", "--steps", "1"]
-    run = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+    command = [sys.executable, "-m", "simulated_raft.campaign", "--seeds", "1", "--steps", "1"]
+    run = subprocess.run(command, cwd=SUPPORT, capture_output=True, text=True, check=False)
 
     assert run.returncode == 1
     assert "installed snapshots" in run.stdout

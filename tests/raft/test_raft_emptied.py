@@ -2,15 +2,23 @@
 once that is safe (raft/repair.py).
 
 Each history has a leader that was deposed while it was stopped. When it resumes, its messages reach
-only the emptied member and others that do not know the newer term. raft_cluster.py checks after
+only the emptied member and others that do not know the newer term. simulated_raft/cluster.py checks after
 every step that no acknowledged entry is lost; the tests here check when the member votes again.
 """
 
 from collections.abc import Iterable
 
 import pytest
-from raft_cluster import Cluster
-from raft_samples import ELECTION_TICKS, append, entry, initial_member, lead, raft_with, take
+from simulated_raft.cluster import SimulatedCluster
+from simulated_raft.samples import (
+    ELECTION_TICKS,
+    append,
+    entry,
+    initial_member,
+    lead,
+    raft_with,
+    take,
+)
 
 from leftfold.raft import (
     AppendEntriesReply,
@@ -26,7 +34,7 @@ from leftfold.raft import (
 )
 
 
-def change(cluster: Cluster, leader: int, change: Change, ids: Iterable[int]) -> None:
+def change(cluster: SimulatedCluster, leader: int, change: Change, ids: Iterable[int]) -> None:
     """Complete a membership change, running only the replicas `ids`."""
     assert not isinstance(cluster.change(leader, change), Refused)
     for added, _ in change.add:
@@ -37,7 +45,7 @@ def change(cluster: Cluster, leader: int, change: Change, ids: Iterable[int]) ->
     assert not raft.membership.outgoing and not raft.membership.joining
 
 
-def assert_converges(cluster: Cluster, index: int) -> None:
+def assert_converges(cluster: SimulatedCluster, index: int) -> None:
     """Run and connect all replicas: the members must agree, and have the acknowledged entries."""
     cluster.run_for(cluster.replicas, 20 * ELECTION_TICKS)
     assert cluster.leader is not None
@@ -50,11 +58,11 @@ def assert_converges(cluster: Cluster, index: int) -> None:
     assert not any(cluster.raft(id).is_damaged for id in membership.voters)
 
 
-def cluster_with_replaced_member(*, compacted: bool = False) -> tuple[Cluster, int]:
+def cluster_with_replaced_member(*, compacted: bool = False) -> tuple[SimulatedCluster, int]:
     """Of the members 1, 2 and 3, replica 3 was disconnected, removed, and replaced by 4. The
     leader, 2, is stopped; 4 leads, and acknowledges an entry with 1. Then the disk of 1 is emptied.
     Returns the cluster and the entry's index."""
-    cluster = Cluster(3, append_bytes_max=1)
+    cluster = SimulatedCluster(3, append_bytes_max=1)
     cluster.elect(2)
     cluster.acknowledge(2, 1)
     change(cluster, 2, Change(remove=[3]), {1, 2})
@@ -100,7 +108,7 @@ def test_a_deposed_leader_cannot_remove_the_emptied_member() -> None:
 def test_a_deposed_leader_that_knows_three_of_five_members_cannot_commit() -> None:
     """2 and 3 continued without 1, and added 4 and 5. An entry that 3, 4 and 5 acknowledged is on
     two disks once that of 3 is emptied."""
-    cluster = Cluster(3)
+    cluster = SimulatedCluster(3)
     cluster.elect(1)
     cluster.elect(2, frozenset({2, 3}))
     change(cluster, 2, Change(add={4: b"", 5: b""}, promote=[4, 5]), {2, 3, 4, 5})
@@ -121,7 +129,7 @@ def test_a_deposed_leader_that_knows_three_of_five_members_cannot_commit() -> No
 def test_a_joint_configuration_that_only_the_deposed_leader_has_decides_nothing() -> None:
     """1 wants to replace 2 and 3 by 4 and 5, and was stopped before any other replica received that
     change."""
-    cluster = Cluster(3)
+    cluster = SimulatedCluster(3)
     cluster.elect(1)
     change(cluster, 1, Change(add={4: b"", 5: b""}), {1, 2, 3, 4, 5})
     assert not isinstance(cluster.change(1, Change(promote=[4, 5], remove=[2])), Refused)
@@ -139,7 +147,7 @@ def test_a_joint_configuration_that_only_the_deposed_leader_has_decides_nothing(
 
 def test_a_learner_cannot_confirm_a_deposed_leader() -> None:
     """The learner has all of the deposed leader's entries, and acknowledges them."""
-    cluster = Cluster(3, learners=1)
+    cluster = SimulatedCluster(3, learners=1)
     cluster.elect(1)
     cluster.run_for({1, 2, 3, 4}, 3)
     cluster.elect(2, frozenset({2, 3}))
@@ -154,10 +162,10 @@ def test_a_learner_cannot_confirm_a_deposed_leader() -> None:
     assert_converges(cluster, index)
 
 
-def late_requests() -> tuple[Cluster, list[Message]]:
+def late_requests() -> tuple[SimulatedCluster, list[Message]]:
     """Of five members, 1 transfers its leadership to 3. The vote requests of 3 are delayed, except
     the one to 5. Then the disk of 5 is emptied. Returns the cluster and the delayed requests."""
-    cluster = Cluster(5, append_bytes_max=200)
+    cluster = SimulatedCluster(5, append_bytes_max=200)
     cluster.elect(1)
     cluster.propose(1, bytes(200))  # The log of 3 fills one message.
     cluster.run_for(range(1, 6), 3)
@@ -175,7 +183,7 @@ def late_requests() -> tuple[Cluster, list[Message]]:
     return cluster, late
 
 
-def deliver(cluster: Cluster, late: list[Message], target: int) -> None:
+def deliver(cluster: SimulatedCluster, late: list[Message], target: int) -> None:
     """Deliver the delayed request to this replica."""
     cluster.deliver(next(message for message in late if message.target == target))
     cluster.settle(frozenset({3, target}))
@@ -266,7 +274,7 @@ def test_an_emptied_member_reports_in_heartbeats_that_it_lost_its_log() -> None:
 
 
 def test_an_idle_leader_appends_the_membership_once_to_repair_a_member() -> None:
-    cluster = Cluster(3)
+    cluster = SimulatedCluster(3)
     cluster.elect(1)
     cluster.run_for({1, 2, 3}, 3)
     last = cluster.raft(1).log.last
@@ -282,7 +290,7 @@ def test_an_idle_leader_appends_the_membership_once_to_repair_a_member() -> None
 
 def test_the_leader_does_not_append_the_membership_again_without_a_majority() -> None:
     """Two of three disks were emptied."""
-    cluster = Cluster(3)
+    cluster = SimulatedCluster(3)
     cluster.elect(1)
     cluster.run_for({1, 2, 3}, 3)
     last = cluster.raft(1).log.last
@@ -296,7 +304,7 @@ def test_the_leader_does_not_append_the_membership_again_without_a_majority() ->
 
 
 def test_two_emptied_members_of_five_are_both_repaired() -> None:
-    cluster = Cluster(5)
+    cluster = SimulatedCluster(5)
     cluster.elect(1)
     cluster.run_for(range(1, 6), 3)
     index = cluster.acknowledge(1, 4, 5)
@@ -324,7 +332,7 @@ def test_the_leader_appends_no_membership_for_a_peer_that_waits_for_entries() ->
 def test_a_peer_whose_log_conflicts_at_the_leaders_first_entry_is_sent_a_snapshot() -> None:
     """A deposed leader had sent entries to the emptied member, and the leader still counts what the
     lost disk had."""
-    cluster = Cluster(3)
+    cluster = SimulatedCluster(3)
     cluster.elect(3)
     for _ in range(5):
         cluster.propose(3, b"nobody knows")

@@ -7,7 +7,7 @@ The fast path in C takes such steps without the core; see raft/bulk_steps.py.
 import random
 
 import pytest
-from raft_samples import append, entry, raft_with, state_of, take
+from simulated_raft.samples import append, entry, raft_with, state_of, take
 
 from leftfold.raft import (
     AppendEntries,

@@ -7,8 +7,8 @@ The first tests are about a configuration as a value, the others about the core 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from raft_cluster import Cluster
-from raft_samples import ELECTION_TICKS, append, lead, raft_with, take
+from simulated_raft.cluster import SimulatedCluster
+from simulated_raft.samples import ELECTION_TICKS, append, lead, raft_with, take
 
 from leftfold.raft import (
     CONFIGURATION,
@@ -411,7 +411,7 @@ def test_a_learner_is_promoted_once_a_round_fits_in_an_election_timeout() -> Non
 
 
 def test_a_learner_is_promoted_only_on_request() -> None:
-    cluster = Cluster(1)
+    cluster = SimulatedCluster(1)
     cluster.elect(1)
     cluster.join(2)
     cluster.change(1, Change(add={2: b""}))
@@ -509,7 +509,7 @@ def test_a_leader_that_was_removed_leads_until_c_new_is_committed_and_is_not_cou
 
 
 def test_the_others_continue_without_the_leader_that_removed_itself() -> None:
-    cluster = Cluster(3)
+    cluster = SimulatedCluster(3)
     cluster.elect(1)
     cluster.propose(1, b"before")
     cluster.settle()
@@ -526,7 +526,7 @@ def test_the_others_continue_without_the_leader_that_removed_itself() -> None:
 
 def test_a_removed_replica_learns_of_its_removal() -> None:
     """It has C_new and knows that it is committed, so it can be stopped."""
-    cluster = Cluster(3)
+    cluster = SimulatedCluster(3)
     cluster.elect(1)
     for _ in range(2):
         cluster.tick(1)
@@ -545,7 +545,7 @@ def test_a_removed_replica_learns_of_its_removal() -> None:
 def test_a_replica_unaware_of_its_removal_does_not_disrupt_the_cluster() -> None:
     """§6: "removed servers (those not in C_new) can disrupt the cluster ... servers disregard
     RequestVote RPCs when they believe a current leader exists"."""
-    cluster = Cluster(3)
+    cluster = SimulatedCluster(3)
     cluster.elect(1)
     for _ in range(2):
         cluster.tick(1)
@@ -574,7 +574,7 @@ def test_a_replica_unaware_of_its_removal_does_not_disrupt_the_cluster() -> None
 def test_the_only_holder_of_c_new_may_lead_though_c_new_does_not_name_it() -> None:
     """Thesis §4.2.2: a removed server "might still be needed to make progress": replica 1 alone has
     C_new, and replica 2 cannot win without its vote."""
-    cluster = Cluster(2)
+    cluster = SimulatedCluster(2)
     cluster.elect(1)
     for _ in range(2):
         cluster.tick(1)

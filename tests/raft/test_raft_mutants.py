@@ -1,4 +1,4 @@
-"""The tests of raft/ notice every broken rule: raft_mutants.py breaks one at a time, and these
+"""The tests of raft/ notice every broken rule: simulated_raft/mutants.py breaks one at a time, and these
 tests check its results."""
 
 import subprocess
@@ -6,8 +6,8 @@ import sys
 from pathlib import Path
 
 import pytest
-from paths import ROOT, SUPPORT
-from raft_mutants import MUTANTS, RAFT, Mutant, histories, mutate, quick_tests
+from paths import SUPPORT
+from simulated_raft.mutants import MUTANTS, RAFT, Mutant, histories, mutate, quick_tests
 
 
 @pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.what)
@@ -44,8 +44,8 @@ def test_each_part_of_the_rule_for_emptied_disks_is_needed(tmp_path: Path) -> No
 @pytest.mark.long
 @pytest.mark.timeout(3600)
 def test_every_mutant_is_caught() -> None:
-    command = [sys.executable, str(SUPPORT / "raft_mutants.py"), "--seeds", "100"]
-    run = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+    command = [sys.executable, "-m", "simulated_raft.mutants", "--seeds", "100"]
+    run = subprocess.run(command, cwd=SUPPORT, capture_output=True, text=True, check=False)
 
     print(run.stdout)
     assert run.returncode == 0, run.stdout + run.stderr

@@ -2,7 +2,7 @@
 moment."""
 
 from attrs import define, field
-from raft_samples import ELECTION_TICKS, append, entry, lead, log_of, raft_with, take
+from simulated_raft.samples import ELECTION_TICKS, append, entry, lead, log_of, raft_with, take
 
 from leftfold.raft import (
     CONFIGURATION,

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from raft_cluster import Cluster
+from simulated_raft.cluster import SimulatedCluster
 
 import leftfold.raft
 from leftfold.raft import (
@@ -262,7 +262,7 @@ def test_a_crash_at_any_step_loses_nothing_that_was_promised(
     at: int, whole: int, torn: int | None
 ) -> None:
     """The disk loses what was not synced, or keeps any part of it; the cluster checks the rest."""
-    cluster = Cluster(1)
+    cluster = SimulatedCluster(1)
     steps = [
         lambda: cluster.tick(1),
         lambda: cluster.sync(1),

@@ -7,8 +7,8 @@ test_sessions.py (serial numbers) and test_client_addresses.py (finding the lead
 """
 
 import pytest
-from raft_cluster import Cluster
-from raft_samples import (
+from simulated_raft.cluster import SimulatedCluster
+from simulated_raft.samples import (
     ELECTION_TICKS,
     append,
     entry,
@@ -355,7 +355,7 @@ def test_a_new_leader_sends_heartbeats_immediately() -> None:
 def test_an_isolated_replica_retries_and_keeps_its_term() -> None:
     """Thesis §9.6: the term is incremented only with the consent of a majority, which the replica
     keeps asking for."""
-    cluster = Cluster(3)
+    cluster = SimulatedCluster(3)
     cluster.elect(2)
     cluster.crash(2)
     cluster.crash(3)
@@ -613,7 +613,7 @@ def test_the_leader_finds_where_a_follower_agrees_and_overwrites_the_rest() -> N
         [1, 1, 1, 2, 2, 2, 3, 3, 3, 3, 3],
     ]
     for terms in followers:
-        cluster = Cluster(3)
+        cluster = SimulatedCluster(3)
         for id, log in ((1, leader_terms), (2, terms), (3, leader_terms[:3])):
             cluster.crash(id)
             cluster.replicas[id].disk.entries = [entry(i, term) for i, term in enumerate(log, 1)]
@@ -637,7 +637,7 @@ def test_the_leader_finds_where_a_follower_agrees_and_overwrites_the_rest() -> N
 def test_one_rejection_backtracks_over_a_whole_term() -> None:
     """§5.3: "the follower can include the term of the conflicting entry ... one AppendEntries RPC
     will be required for each term with conflicting entries, rather than one RPC per entry."""
-    cluster = Cluster(2)
+    cluster = SimulatedCluster(2)
     common = [1] * 3
     logs = {1: common + [3] * 40, 2: common + [2] * 40}
     for id, log in logs.items():
@@ -660,7 +660,7 @@ def test_one_rejection_backtracks_over_a_whole_term() -> None:
 def test_appends_are_repeated_until_all_followers_have_everything() -> None:
     """§5.3: "If followers crash or run slowly, or if network packets are lost, the leader retries
     AppendEntries RPCs indefinitely"."""
-    cluster = Cluster(3)
+    cluster = SimulatedCluster(3)
     cluster.elect(1)
     for body in (b"a", b"b", b"c"):
         cluster.propose(1, body)
@@ -798,7 +798,7 @@ def test_a_leader_opens_its_term_with_an_entry_of_its_own() -> None:
 def test_a_deposed_leader_answers_no_reads() -> None:
     """§8: "a leader must check whether it has been deposed before processing a read-only
     request"; it exchanges "heartbeat messages with a majority of the cluster"."""
-    cluster = Cluster(3)
+    cluster = SimulatedCluster(3)
     cluster.elect(1)
     others = frozenset({2, 3})
     for _ in range(3 * ELECTION_TICKS):
@@ -946,7 +946,7 @@ def test_a_pre_vote_changes_nothing_at_the_voter() -> None:
 def test_a_partitioned_replica_does_not_disrupt_the_cluster_when_it_rejoins() -> None:
     """Thesis §9.6: the pre-vote "solves the issue of a partitioned server disrupting the cluster
     when it rejoins"."""
-    cluster = Cluster(3)
+    cluster = SimulatedCluster(3)
     cluster.elect(1)
     for _ in range(20 * ELECTION_TICKS):
         cluster.tick(3)
@@ -967,7 +967,7 @@ def test_a_partitioned_replica_does_not_disrupt_the_cluster_when_it_rejoins() ->
 
 def test_a_replica_with_a_higher_term_is_not_locked_out() -> None:
     """§5.1 with the two rules above: its rejection of the stale leader carries the higher term."""
-    cluster = Cluster(3)
+    cluster = SimulatedCluster(3)
     cluster.elect(1)
     cluster.crash(3)
     cluster.replicas[3].disk.hard_state = HardState(40, 0, 0)
@@ -987,7 +987,7 @@ def test_a_replica_with_a_higher_term_is_not_locked_out() -> None:
 
 def test_a_learner_counts_towards_no_majority_and_never_campaigns() -> None:
     """Thesis §4.2.1: a new server "is not yet counted towards majorities"."""
-    cluster = Cluster(1, learners=2)
+    cluster = SimulatedCluster(1, learners=2)
     cluster.tick(1)
     cluster.settle()
     index = cluster.propose(1, b"x")
@@ -1008,7 +1008,7 @@ def test_a_learner_counts_towards_no_majority_and_never_campaigns() -> None:
 def test_a_leader_hands_over_to_a_peer_that_has_its_whole_log() -> None:
     """Thesis §3.10: the prior leader stops accepting client requests, brings the target's log up
     to date, and sends TimeoutNow; "it is very likely to become leader"."""
-    cluster = Cluster(3)
+    cluster = SimulatedCluster(3)
     cluster.elect(1)
     cluster.propose(1, b"before")
 
@@ -1027,7 +1027,7 @@ def test_a_leader_whose_disk_hangs_hands_over_to_a_peer_with_all_committed_entri
     """Thesis §10.2.1: "The leader may even commit an entry before it has been written to its own
     disk, if a majority of followers have written it to their disks; this is still safe." But logic
     waits for the leader's disk, and so would clients, so another leader takes over (§3.10)."""
-    cluster = Cluster(3)
+    cluster = SimulatedCluster(3)
     cluster.elect(1)
     assert cluster.propose(1, b"hung") == 2
 
@@ -1055,7 +1055,7 @@ def test_a_leader_whose_disk_hangs_hands_over_to_a_peer_with_all_committed_entri
 
 def test_a_leader_with_a_slow_disk_stays_leader() -> None:
     """Every entry reaches its disk late, but none exceeds the limit."""
-    cluster = Cluster(3)
+    cluster = SimulatedCluster(3)
     cluster.elect(1)
     for _ in range(4 * OWN_DISK_TIMEOUTS):
         assert cluster.propose(1, b"slow") is not None
@@ -1068,7 +1068,7 @@ def test_a_leader_with_a_slow_disk_stays_leader() -> None:
 def test_a_leader_resumes_if_the_transfer_target_does_not_take_over() -> None:
     """Thesis §3.10: "If leadership transfer does not complete after about an election timeout, the
     prior leader aborts the transfer and resumes accepting client requests."""
-    cluster = Cluster(3)
+    cluster = SimulatedCluster(3)
     cluster.elect(1)
     cluster.crash(2)
 
@@ -1084,7 +1084,7 @@ def test_a_leader_resumes_if_the_transfer_target_does_not_take_over() -> None:
 
 def test_leadership_is_handed_over_only_by_leaders_and_to_voters() -> None:
     """Thesis §3.10; a learner could not campaign."""
-    cluster = Cluster(2, learners=1)
+    cluster = SimulatedCluster(2, learners=1)
     cluster.elect(1)
 
     assert not cluster.transfer(2, 1)

@@ -8,8 +8,8 @@ them.
 from typing import Any
 
 import pytest
-from raft_cluster import Cluster
-from raft_samples import ELECTION_TICKS, append, entry, lead, raft_with, take
+from simulated_raft.cluster import SimulatedCluster
+from simulated_raft.samples import ELECTION_TICKS, append, entry, lead, raft_with, take
 
 from leftfold.raft import (
     OWN_DISK_TIMEOUTS,
@@ -282,7 +282,7 @@ def test_a_term_known_only_from_the_damaged_tail_is_not_reused() -> None:
 
 
 def test_two_intact_replicas_continue_and_repair_the_third() -> None:
-    cluster = Cluster(3)
+    cluster = SimulatedCluster(3)
     cluster.elect(1)
     for n in range(6):
         cluster.propose(1, b"%d" % n)
@@ -307,7 +307,7 @@ def test_two_intact_replicas_continue_and_repair_the_third() -> None:
 def test_an_entry_is_not_lost_though_only_a_damaged_and_a_stopped_replica_had_it() -> None:
     """Committed on 1 and 2; 1 is damaged, 2 is down, 3 lacks the entry: no replica is elected until
     2 is back."""
-    cluster = Cluster(3)
+    cluster = SimulatedCluster(3)
     cluster.elect(1)
     cluster.crash(3)
     cluster.propose(1, b"kept")
@@ -337,7 +337,7 @@ def test_an_entry_is_not_lost_though_only_a_damaged_and_a_stopped_replica_had_it
 def test_replaced_entries_that_reappear_after_damage_are_not_committed() -> None:
     """1 led alone for a while; the record that replaced its entries of that time is the damaged
     one."""
-    cluster = Cluster(3)
+    cluster = SimulatedCluster(3)
     cluster.elect(1)
     for _ in range(3):
         cluster.propose(1, b"replaced")

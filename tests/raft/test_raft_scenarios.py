@@ -27,7 +27,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from raft_cluster import Cluster
+from simulated_raft.cluster import SimulatedCluster
 
 from leftfold.raft import Change, Message, Refused
 
@@ -39,7 +39,7 @@ class ScenarioRunner:
 
     def __init__(self) -> None:
         self.lines: list[str] = []
-        self.cluster = Cluster(1)
+        self.cluster = SimulatedCluster(1)
 
     def run(self, instruction: str) -> list[str]:
         self.lines = []
@@ -74,7 +74,7 @@ class ScenarioRunner:
 
     def create_cluster(self, size: str, *rest: str) -> None:
         options = dict(zip(rest[::2], rest[1::2], strict=True))
-        self.cluster = Cluster(
+        self.cluster = SimulatedCluster(
             int(size),
             int(options.get("seed", 0)),
             lambda line: self.record(line),

@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 from attrs import evolve
-from raft_cluster import Cluster
-from raft_samples import ELECTION_TICKS, append, entry, lead, raft_with, take
+from simulated_raft.cluster import SimulatedCluster
+from simulated_raft.samples import ELECTION_TICKS, append, entry, lead, raft_with, take
 
 from leftfold.raft import (
     CONFIGURATION,
@@ -588,7 +588,7 @@ def test_a_replica_with_only_a_snapshot_votes_by_its_last_index_and_term() -> No
 
 
 def test_a_replica_that_was_down_catches_up_with_a_snapshot_and_later_entries() -> None:
-    cluster = Cluster(3, chunk_bytes_max=60, chunks_in_flight_bytes_max=120)
+    cluster = SimulatedCluster(3, chunk_bytes_max=60, chunks_in_flight_bytes_max=120)
     cluster.elect(1)
     cluster.crash(3)
     for n in range(20):
@@ -612,7 +612,7 @@ def test_a_replica_that_was_down_catches_up_with_a_snapshot_and_later_entries() 
 @pytest.mark.parametrize("whole", [0, 1, 2])
 def test_a_crash_after_the_snapshot_file_and_before_the_new_log_is_recovered(whole: int) -> None:
     """The file has its final name already, but the log after it has not been written yet."""
-    cluster = Cluster(3)
+    cluster = SimulatedCluster(3)
     cluster.elect(1)
     cluster.crash(3)
     for n in range(5):

@@ -14,7 +14,7 @@ from typing import Any
 
 import depot
 from attrs import asdict
-from replica import replica, wait_until
+from processes.replica import replica, wait_until
 
 from leftfold import ActorFailed, BlockingClient
 

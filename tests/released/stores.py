@@ -29,7 +29,7 @@ if __name__ == "__main__":
 
 import app as pieces
 import depot_store
-from replica import RunningReplica, replica
+from processes.replica import RunningReplica, replica
 from surface import surface
 
 import leftfold

@@ -17,9 +17,8 @@ HOUR_NS = 3600 * 10**9
 def test_a_former_module_name_gives_the_current_functions(name):
     former, current = import_module(name), import_module(CURRENT_NAMES[name])
     names = [attribute for attribute in vars(current) if not attribute.startswith("__")]
-    assert names and all(
-        getattr(former, attribute) is getattr(current, attribute) for attribute in names
-    )
+    assert names or hasattr(current, "__path__")
+    assert all(getattr(former, attribute) is getattr(current, attribute) for attribute in names)
 
 
 def test_a_former_name_needs_no_other_import():

@@ -9,8 +9,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from cluster import Cluster
-from replica import DEADLINE_S, RunningReplica, wait_until
+from processes.cluster import Cluster
+from processes.replica import DEADLINE_S, RunningReplica, wait_until
 from stores import HERE, RELEASES
 
 from leftfold.actors.protocol.rules import NEWEST

@@ -5,7 +5,7 @@ import json
 from pathlib import Path
 
 import pytest
-from replica import wait_until
+from processes.replica import wait_until
 from stores import ENDS, HERE, RELEASES, STORED, serving, unpack
 from surface import missing, surface
 

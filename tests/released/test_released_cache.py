@@ -4,7 +4,7 @@ and its log is replayed by the code that wrote it."""
 from pathlib import Path
 
 import pytest
-from replica import replica
+from processes.replica import replica
 from stores import HERE, unpack
 
 from leftfold.actors.cache import Execute

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 from paths import APPS
-from replica import replica, wait_until
+from processes.replica import replica, wait_until
 from stopwatch import Lap
 from stores import HERE, unpack
 

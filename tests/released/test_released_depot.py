@@ -7,7 +7,7 @@ from pathlib import Path
 import depot
 import pytest
 from depot_store import PARCELS, command, import_and_export, serving, stock
-from replica import DEADLINE_S, wait_until
+from processes.replica import DEADLINE_S, wait_until
 from stores import HERE, unpack
 
 from leftfold import BlockingClient, Quarantined

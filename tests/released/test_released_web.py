@@ -5,9 +5,9 @@ import tarfile
 from pathlib import Path
 
 import pytest
-from replica import replica
+from processes.replica import replica
+from processes.web_server import plain_browser, web_server
 from stores import HERE
-from web_server import plain_browser, web_server
 
 from leftfold import BlockingClient
 

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 from campaign_length import rounds
-from ring_harness import SharedRing, compile_harness, message, sequences
+from harnesses.ring_harness import SharedRing, compile_harness, message, sequences
 
 from leftfold.shm import Consumer, Producer, Reason, Waiter
 

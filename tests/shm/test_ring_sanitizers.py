@@ -10,7 +10,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from ring_harness import ROOT, compile_harness
+from harnesses.ring_harness import ROOT, compile_harness
 
 pytestmark = pytest.mark.campaign
 

@@ -8,12 +8,12 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from browser import Browser, Page, browser
+from browsers.chromium import Browser, Page, browser
 from campaign_length import rounds
-from cluster import cluster
 from echoing import Count
-from replica import RunningReplica, replica
-from web_server import RunningWebServer, web_server
+from processes.cluster import cluster
+from processes.replica import RunningReplica, replica
+from processes.web_server import RunningWebServer, web_server
 
 from leftfold import BlockingClient
 

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import jwt
 import pytest
-from browser import Browser, browser
-from browsers_guide import examples, lamps, save_files
+from browsers.chromium import Browser, browser
+from documentation.browsers_guide import examples, lamps, save_files
 
 
 @pytest.fixture(scope="module")

@@ -6,13 +6,13 @@ from contextlib import AbstractContextManager
 from pathlib import Path
 
 import pytest
-from app_sources import write
-from browser import Browser, Tab, browser
+from browsers.chromium import Browser, Tab, browser
+from browsers.firefox import Firefox, firefox
 from campaign_length import rounds
-from cluster import Cluster, cluster
-from firefox import Firefox, firefox
-from replica import wait_until
-from web_server import web_server
+from processes.cluster import Cluster, cluster
+from processes.replica import wait_until
+from processes.web_server import web_server
+from samples.app_sources import write
 
 from leftfold.actors import cards
 from leftfold.actors.cards.guests import who

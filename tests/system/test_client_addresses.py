@@ -15,9 +15,9 @@ from collections.abc import Iterator
 from typing import Any, Self
 
 import pytest
-from cluster_load import cells
-from scripted_replicas import ScriptedCluster, frame
-from socketless_connections import CLUSTER
+from harnesses.scripted_replicas import ScriptedCluster, frame
+from harnesses.socketless_connections import CLUSTER
+from processes.cluster_load import cells
 
 from leftfold.actors.ledger import BalanceOf, Deposit, app
 from leftfold.actors.limits import Limits

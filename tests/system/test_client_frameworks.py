@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 from paths import ROOT
-from replica import replica, wait_until
+from processes.replica import replica, wait_until
 
 pytestmark = [
     pytest.mark.long,

@@ -9,9 +9,9 @@ import sys
 from pathlib import Path
 
 import pytest
-from cluster_load import load
 from counting import Add, Read, Total
-from replica import APPS, RunningReplica, replica, wait_until
+from processes.cluster_load import load
+from processes.replica import APPS, RunningReplica, replica, wait_until
 
 from leftfold.runtime.client.blocking_client import BlockingClient
 from leftfold.runtime.client.errors import NotApplied, TimedOut, Unknown

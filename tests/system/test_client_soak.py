@@ -11,10 +11,10 @@ from collections import Counter
 from pathlib import Path
 
 import pytest
-from cutting_proxy import CuttingProxy
+from faults.cutting_proxy import CuttingProxy
 from once import Look
 from paths import APPS, ROOT
-from replica import RunningReplica, replica, shm_leftovers
+from processes.replica import RunningReplica, replica, shm_leftovers
 
 from leftfold import Client, NoSuchActor
 
@@ -50,7 +50,7 @@ def soak(directory: Path, served: RunningReplica, seconds: float) -> None:
         children = [
             subprocess.Popen(
                 [
-                    *(sys.executable, "-m", "client_soak", mode),
+                    *(sys.executable, "-m", "processes.client_soak", mode),
                     *map(str, (port, record, count, seconds, seed + number)),
                 ],
                 env=environment,

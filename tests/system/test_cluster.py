@@ -16,9 +16,9 @@ from pathlib import Path
 from typing import Any
 
 from apps.counting import Add, Read, Total
-from cluster import Cluster, cluster
-from cluster_load import cells
-from replica import APPS, DEADLINE_S, RunningReplica, replica, wait_until
+from processes.cluster import Cluster, cluster
+from processes.cluster_load import cells
+from processes.replica import APPS, DEADLINE_S, RunningReplica, replica, wait_until
 
 from leftfold.runtime.client.asyncio_client import Client
 from leftfold.runtime.client.blocking_client import BlockingClient

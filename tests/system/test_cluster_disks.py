@@ -14,10 +14,10 @@ from pathlib import Path
 
 import pytest
 from apps.counting import Add, Read, Total
-from cluster import Cluster, cluster
-from cluster_load import Load, loaded, progress
-from disks import cut_power, failing_calls, loop_disk, mounted
-from replica import DEADLINE_S, wait_until
+from faults.disks import cut_power, failing_calls, loop_disk, mounted
+from processes.cluster import Cluster, cluster
+from processes.cluster_load import Load, loaded, progress
+from processes.replica import DEADLINE_S, wait_until
 from test_replica_campaign import SMALL
 
 from leftfold.runtime.client.asyncio_client import Client

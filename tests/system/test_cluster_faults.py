@@ -21,10 +21,10 @@ import attrs
 import pytest
 from apps.counting import Add, Read, Total
 from campaign_length import SHORT
-from cluster import Cluster, cluster
-from cluster_load import loaded, progress
-from network import host_of, network
-from replica import DEADLINE_S, wait_until
+from faults.network import host_of, network
+from processes.cluster import Cluster, cluster
+from processes.cluster_load import loaded, progress
+from processes.replica import DEADLINE_S, wait_until
 
 from leftfold.actors.limits import Limits
 from leftfold.runtime.client.asyncio_client import Client

@@ -9,14 +9,14 @@ from functools import partial
 from pathlib import Path
 
 import pytest
-from app_sources import write
 from campaign_length import rounds
-from cluster import cluster
 from imported_modules import imports_undone
-from replica import DEADLINE_S, wait_until
+from processes.cluster import cluster
+from processes.replica import DEADLINE_S, wait_until
+from samples.app_sources import write
 
 from leftfold import BlockingClient, Rejected
-from leftfold.runtime.logic.load_app import load_app
+from leftfold.runtime.builds.load_app import load_app
 
 APP = "indexed_items:app"
 SOURCE = '''

@@ -3,8 +3,8 @@
 from pathlib import Path
 
 from apps.counting import Add, Read
-from cluster import Cluster, cluster
-from replica import DEADLINE_S, wait_until
+from processes.cluster import Cluster, cluster
+from processes.replica import DEADLINE_S, wait_until
 
 from leftfold.runtime.client.blocking_client import BlockingClient
 

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 from apps.counting import Add
-from cluster import Cluster, cluster
-from replica import DEADLINE_S, wait_until
+from processes.cluster import Cluster, cluster
+from processes.replica import DEADLINE_S, wait_until
 from test_cluster import ask
 
 from leftfold.raft import Role

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 from campaign_length import SHORT
-from cluster import cluster
-from cluster_rounds import campaign
-from replica import wait_until
+from processes.cluster import cluster
+from processes.cluster_rounds import campaign
+from processes.replica import wait_until
 
 pytestmark = pytest.mark.campaign
 

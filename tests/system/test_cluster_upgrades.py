@@ -14,17 +14,17 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from app_sources import write
 from campaign_length import rounds
-from cluster import Cluster, cluster
-from cluster_load import Load, loaded, progress
 from imported_modules import imports_undone
 from paths import APPS
-from replica import DEADLINE_S, wait_until
+from processes.cluster import Cluster, cluster
+from processes.cluster_load import Load, loaded, progress
+from processes.replica import DEADLINE_S, wait_until
+from samples.app_sources import write
 
 from leftfold import BlockingClient
+from leftfold.runtime.builds.load_app import load_app
 from leftfold.runtime.errors import LeftfoldError
-from leftfold.runtime.logic.load_app import load_app
 from leftfold.runtime.protocol.slots import CONTROL_STATUS, CONTROL_UPGRADE
 from leftfold.runtime.replica.topology import PROCESSES
 

@@ -18,10 +18,10 @@ from typing import Any
 import attrs
 import pytest
 from apps.counting import Add, Read, Total
-from certificates import Authority
-from cluster import Cluster
-from disks import mounted
-from replica import DEADLINE_S, RunningReplica, wait_until
+from faults.disks import mounted
+from processes.cluster import Cluster
+from processes.replica import DEADLINE_S, RunningReplica, wait_until
+from services.certificates import Authority
 from test_credentials import options
 
 from leftfold import BlockingClient

@@ -18,9 +18,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from manual import PAGE, readme_file, steps_of
+from documentation.manual import PAGE, readme_file, steps_of
 from paths import ROOT
-from replica import DEADLINE_S, wait_until
+from processes.replica import DEADLINE_S, wait_until
 
 from leftfold.tools.replicas.local_cluster import free_ports
 

@@ -16,10 +16,10 @@ from typing import Any
 import pytest
 import uvloop
 from apps.counting import Add, Total
-from certificates import Authority
-from cluster import Cluster
-from gateway_thread import Fold, RunningGateway
-from replica import APPS, DEADLINE_S, read_metric, replica, wait_until
+from harnesses.gateway_thread import Fold, RunningGateway
+from processes.cluster import Cluster
+from processes.replica import APPS, DEADLINE_S, read_metric, replica, wait_until
+from services.certificates import Authority
 
 from leftfold.actors.ledger import BalanceOf, Deposit, app
 from leftfold.actors.limits import Limits

@@ -21,10 +21,10 @@ from pathlib import Path
 
 import pytest
 import yaml
-from machines import INSTALLATION, Machine, Machines, machines
-from manual import PAGE, readme_file, replace_words, steps_of
+from documentation.manual import PAGE, readme_file, replace_words, steps_of
+from faults.machines import INSTALLATION, Machine, Machines, machines
 from paths import ROOT
-from replica import DEADLINE_S, wait_until
+from processes.replica import DEADLINE_S, wait_until
 
 from leftfold.tools.backups.series import backups_among
 from leftfold.tools.cli import call

@@ -5,8 +5,8 @@ import re
 from pathlib import Path
 
 from apps.nondeterministic import Keep, Seen, Sort, Step, Tell
-from cluster import Cluster, cluster
-from replica import wait_until
+from processes.cluster import Cluster, cluster
+from processes.replica import wait_until
 from test_cluster import ask
 
 from leftfold.runtime.client import Client, Quarantined

@@ -14,8 +14,8 @@ from typing import cast
 
 import pytest
 from apps.diverging import Seen, Step
-from cluster import Cluster, cluster
-from replica import wait_until
+from processes.cluster import Cluster, cluster
+from processes.replica import wait_until
 from test_cluster import ask
 
 from leftfold.actors.protocol.rules import DIFFERENCES_SETTLED

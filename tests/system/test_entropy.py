@@ -4,7 +4,7 @@ import shutil
 from pathlib import Path
 
 from dealer import Deal
-from replica import replica
+from processes.replica import replica
 
 from leftfold import BlockingClient
 from leftfold.actors.protocol.slot_layout import EntryKind

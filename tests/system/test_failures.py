@@ -11,10 +11,10 @@ from contextlib import closing
 
 import pytest
 from campaign_length import rounds
-from cluster import cluster
-from replica import APPS, DEADLINE_S, replica, wait_until
+from processes.cluster import cluster
+from processes.replica import APPS, DEADLINE_S, replica, wait_until
+from samples.written_log import SESSION, WrittenLog, environment_for
 from shaky_bank import Balance, Deposit, Everything, SetFault, Transfer, app
-from written_log import SESSION, WrittenLog, environment_for
 
 from leftfold import ActorFailed, BlockingClient, Rejected
 from leftfold.actors.protocol.build_record import BuildRecord

@@ -9,9 +9,9 @@ import sys
 from pathlib import Path
 
 import pytest
-from disks import mounted
+from faults.disks import mounted
 from paths import APPS, ROOT
-from replica import DEADLINE_S, wait_until
+from processes.replica import DEADLINE_S, wait_until
 
 from leftfold.tools.cli import call
 

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 from paths import SUPPORT
-from replica import RUNNER, RunningReplica, shm_leftovers
+from processes.replica import RUNNER, RunningReplica, shm_leftovers
 
 from leftfold.runtime.replica.topology import CONSENSUS, GATEWAY, JOURNAL, LOGIC, PROCESSES
 from leftfold.tools.benchmarks.load import frames_load as load

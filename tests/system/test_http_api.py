@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
-from replica import DEADLINE_S, replica, wait_until
-from web_server import RunningWebServer, web_server
+from processes.replica import DEADLINE_S, replica, wait_until
+from processes.web_server import RunningWebServer, web_server
 
 
 @pytest.fixture(scope="module")

@@ -5,9 +5,9 @@ import sys
 from pathlib import Path
 
 import pytest
-from console_server import save_log
 from planted import rounding
-from replica import APPS, read_metric, replica, wait_until
+from processes.console_server import save_log
+from processes.replica import APPS, read_metric, replica, wait_until
 
 from leftfold import BlockingClient
 from leftfold.testing import Folded

@@ -10,16 +10,7 @@ from pathlib import Path
 
 import pytest
 from attrs import evolve
-from histories import (
-    MODELS,
-    reordered,
-    result_of,
-    shifted,
-    simulate,
-    stale_read,
-    with_last_read,
-)
-from linearizability import (
+from linearizability.checker import (
     NEVER,
     Counter,
     Model,
@@ -29,10 +20,19 @@ from linearizability import (
     check,
     read_history,
 )
+from linearizability.histories import (
+    MODELS,
+    reordered,
+    result_of,
+    shifted,
+    simulate,
+    stale_read,
+    with_last_read,
+)
 from paths import DATA, SUPPORT
 
 PUBLISHED = DATA / "histories"
-SAMPLES = SUPPORT / "history_samples"
+SAMPLES = SUPPORT / "linearizability/samples"
 LINE = re.compile(r"INFO\s+jepsen\.util - (\d+)\s+:(\w+)\s+:(\w+)\s+(.+)")
 
 

@@ -13,10 +13,10 @@ from pathlib import Path
 import pytest
 from apps.charging import Buy, ResultsOf
 from campaign_length import rounds
-from cluster import cluster
-from external_services import SERVERS, Nats, leftfold, page_module
 from paths import APPS
-from replica import DEADLINE_S, replica, wait_until
+from processes.cluster import cluster
+from processes.replica import DEADLINE_S, replica, wait_until
+from services.external_services import SERVERS, Nats, leftfold, page_module
 
 from leftfold import BlockingClient
 from leftfold.actors.ledger import PayIn

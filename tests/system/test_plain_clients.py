@@ -5,7 +5,7 @@ import asyncio
 import pytest
 import tally
 from plain_bank import Account, Paid, app, richest
-from replica import replica
+from processes.replica import replica
 
 from leftfold import Actor, BlockingClient, Client, Folded, Rejected, UnknownMessage, command
 

@@ -15,8 +15,8 @@ from functools import cache
 from zlib import crc32
 
 import pytest
-from external_services import FoldedCluster, leftfold, page_module, until
-from replica import replica, wait_until
+from processes.replica import replica, wait_until
+from services.external_services import FoldedCluster, leftfold, page_module, until
 
 from leftfold import BlockingClient
 from leftfold.actors.protocol.system_requests import NO_KEY, ReadIds

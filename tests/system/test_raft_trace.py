@@ -7,8 +7,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from cluster import cluster
-from replica import wait_until
+from processes.cluster import cluster
+from processes.replica import wait_until
 from test_cluster import check, load
 
 from leftfold.raft import EventKind, Membership, Observation, Role

@@ -15,9 +15,9 @@ from typing import Any
 
 import pytest
 import redis
-from cluster import cluster
-from replica import RunningReplica, wait_until
-from resp_client import RespClient, encoded
+from processes.cluster import cluster
+from processes.replica import RunningReplica, wait_until
+from processes.resp_client import RespClient, encoded
 
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.replica.config import ReplicaConfig

@@ -11,10 +11,10 @@ from typing import Any
 
 import pytest
 import redis
-from cluster import Cluster, cluster
 from limits import RateLimitItemPerHour, storage, strategies
+from processes.cluster import Cluster, cluster
+from processes.replica import replica
 from redis.sentinel import Sentinel
-from replica import replica
 
 CACHE = "leftfold.actors.cache:app"
 MASTER = "mymaster"

@@ -8,14 +8,14 @@ import shutil
 from pathlib import Path
 
 import pytest
-from app_sources import write
-from cluster import cluster
 from imported_modules import imports_undone
-from replica import DEADLINE_S, RunningReplica, refusal, replica, wait_until
+from processes.cluster import cluster
+from processes.replica import DEADLINE_S, RunningReplica, refusal, replica, wait_until
+from samples.app_sources import write
 
 from leftfold import BlockingClient
 from leftfold.actors.protocol.slot_layout import EntryKind
-from leftfold.runtime.logic.load_app import load_app
+from leftfold.runtime.builds.load_app import load_app
 from leftfold.tools.commands.backup import backup
 from leftfold.tools.commands.restore import restore
 from leftfold.tools.commands.upgrade import upgrade

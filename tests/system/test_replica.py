@@ -22,7 +22,7 @@ from pathlib import Path
 
 import attrs
 import pytest
-from replica import (
+from processes.replica import (
     DEADLINE_S,
     RUNNER,
     RunningReplica,
@@ -32,7 +32,7 @@ from replica import (
     shm_leftovers,
     wait_until,
 )
-from wire_clients import (
+from processes.wire_clients import (
     ADD,
     ADD_LATER,
     DAWDLE,
@@ -291,7 +291,7 @@ def test_a_start_in_an_unwritable_directory_names_the_directory() -> None:
             ]
             if subprocess.run(probe, capture_output=True, check=False).returncode:
                 pytest.skip("the user nobody cannot read this installation")
-        from replica import RUNNER
+        from processes.replica import RUNNER
 
         config = RunningReplica.configured(directory, "counting:app")
         result = subprocess.run(

@@ -19,10 +19,9 @@ import attrs
 import msgspec
 import pytest
 from campaign_length import SHORT, rounds
-from disks import cut_power, failing_calls, loop_disk, mounted
-from domain_logs import PITCH, PITCH_ABSENT
-from replica import RunningReplica, replica, shm_leftovers, wait_until
-from wire_clients import (
+from faults.disks import cut_power, failing_calls, loop_disk, mounted
+from processes.replica import RunningReplica, replica, shm_leftovers, wait_until
+from processes.wire_clients import (
     ADD,
     CheckingClient,
     check_totals,
@@ -31,6 +30,7 @@ from wire_clients import (
     port_of,
     total_of,
 )
+from samples.domain_logs import PITCH, PITCH_ABSENT
 
 from leftfold.actors import exchange
 from leftfold.actors.machine.machine import Outputs

@@ -20,8 +20,9 @@ from typing import Any
 import attrs
 import msgspec
 import pytest
-from disks import mounted
-from replica import RunningReplica, replica, shm_leftovers, wait_until
+from faults.disks import mounted
+from processes.replica import RunningReplica, replica, shm_leftovers, wait_until
+from processes.wire_clients import ADD, checking_clients, connected, port_of, total_of
 from test_replica_snapshots import (
     COUNT,
     SMALL,
@@ -34,7 +35,6 @@ from test_replica_snapshots import (
     snapshots_end,
     take_snapshot,
 )
-from wire_clients import ADD, checking_clients, connected, port_of, total_of
 
 from leftfold.actors.protocol.slot_layout import Status
 from leftfold.runtime.journal.segments import SPARE_NAME

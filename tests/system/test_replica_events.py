@@ -5,9 +5,9 @@ import asyncio
 from pathlib import Path
 
 import pytest
-from cluster import Cluster, cluster
-from cluster_load import cells
-from replica import DEADLINE_S, read_metric, replica, wait_until
+from processes.cluster import Cluster, cluster
+from processes.cluster_load import cells
+from processes.replica import DEADLINE_S, read_metric, replica, wait_until
 
 from leftfold.actors.exchange import LevelChanged, Limit, OrderBook
 from leftfold.runtime.client.asyncio_client import Client

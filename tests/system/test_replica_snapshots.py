@@ -20,7 +20,7 @@ from typing import Any
 import attrs
 import msgspec
 import pytest
-from replica import (
+from processes.replica import (
     APPS,
     DEADLINE_S,
     RunningReplica,
@@ -30,7 +30,7 @@ from replica import (
     shm_leftovers,
     wait_until,
 )
-from wire_clients import (
+from processes.wire_clients import (
     ADD,
     EXIT,
     FrameConnection,
@@ -45,9 +45,9 @@ from wire_clients import (
 from leftfold.actors.limits import Limits
 from leftfold.actors.machine.machine import Machine, Outputs
 from leftfold.actors.protocol.slot_layout import Status
+from leftfold.runtime.builds.load_app import load_app
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.journal.snapshot_store import list_snapshots
-from leftfold.runtime.logic.load_app import load_app
 from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.protocol import slots
 from leftfold.runtime.protocol.snapshot_file import contents

@@ -6,7 +6,7 @@ import socket
 
 import pytest
 import redis
-from replica import DEADLINE_S, replica, wait_until
+from processes.replica import DEADLINE_S, replica, wait_until
 
 from leftfold import BlockingClient, ClientError, Forbidden
 from leftfold.actors.ledger import Balance, Held, PayIn

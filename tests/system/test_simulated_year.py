@@ -1,7 +1,7 @@
 """Simulates a year of three replicas in memory, in a few seconds: idle months, clocks that are
 wrong or get reset, suspended machines, full disks, crashes, and twelve member replacements.
 
-The Raft cores and disks come from raft_cluster.py, which checks Raft's invariants at each step. The
+The Raft cores and disks come from simulated_raft/cluster.py, which checks Raft's invariants at each step. The
 clocks, log time and the handover from a full disk are the real components of the consensus process.
 """
 
@@ -11,7 +11,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from raft_cluster import Cluster
+from simulated_raft.cluster import SimulatedCluster
 
 from leftfold.raft import Change, Refused
 from leftfold.runtime.consensus.disk_handover import RETRY_NS, DiskHandover
@@ -56,7 +56,7 @@ class Machine:
         return self.year.time_ns + self.skew_ns
 
 
-class Year(Cluster):
+class Year(SimulatedCluster):
     """Three members, their machines, and what clients were told."""
 
     def __init__(self) -> None:

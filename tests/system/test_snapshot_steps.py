@@ -20,17 +20,17 @@ from pathlib import Path
 import attrs
 import msgspec
 import pytest
-from disks import cut_power, loop_disk, mounted
+from faults.disks import cut_power, loop_disk, mounted
 from paths import APPS
-from replica import RunningReplica, replica, shm_leftovers, wait_until
+from processes.replica import RunningReplica, replica, shm_leftovers, wait_until
+from processes.wire_clients import FrameConnection, connected
 from test_replica_snapshots import COUNT, KEEP, control, keep, newest, processes_of, take_snapshot
-from wire_clients import FrameConnection, connected
 
 from leftfold.actors.limits import Limits
 from leftfold.actors.machine.machine import Machine, Outputs
 from leftfold.actors.protocol.slot_layout import Status
+from leftfold.runtime.builds.load_app import load_app
 from leftfold.runtime.journal.snapshot_store import list_snapshots
-from leftfold.runtime.logic.load_app import load_app
 from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.protocol import slots
 from leftfold.runtime.protocol.snapshot_file import contents

@@ -8,11 +8,11 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
-from app_sources import write
 from apps.stalling import Look, Work
-from cluster import cluster
 from paths import APPS
-from replica import DEADLINE_S, RunningReplica, refusal, replica, wait_until
+from processes.cluster import cluster
+from processes.replica import DEADLINE_S, RunningReplica, refusal, replica, wait_until
+from samples.app_sources import write
 
 from leftfold import ActorFailed, BlockingClient, Skipped
 from leftfold.runtime.errors import OperatorError

@@ -10,8 +10,8 @@ from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
 
 import pytest
-from replica import replica
-from web_server import web_server
+from processes.replica import replica
+from processes.web_server import web_server
 from whispers import CountOf
 
 from leftfold import BlockingClient

@@ -11,10 +11,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from browser import Browser, Page, browser
+from browsers.chromium import Browser, Page, browser
 from paths import APPS
-from replica import DEADLINE_S, RunningReplica, replica, wait_until
-from web_server import RunningWebServer, plain_browser, web_server
+from processes.replica import DEADLINE_S, RunningReplica, replica, wait_until
+from processes.web_server import RunningWebServer, plain_browser, web_server
 from whispers import CountOf, Say
 
 from leftfold import BlockingClient

@@ -12,10 +12,10 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from certificates import Authority
 from guestbook import Names, NamesOf, Sign
-from replica import replica, wait_until
-from web_server import EXCHANGE, PlainBrowser, RunningWebServer, plain_browser, web_server
+from processes.replica import replica, wait_until
+from processes.web_server import EXCHANGE, PlainBrowser, RunningWebServer, plain_browser, web_server
+from services.certificates import Authority
 from websockets.exceptions import ConnectionClosed
 
 from leftfold.actors.exchange import Cancel, DepthOf, Limit, app

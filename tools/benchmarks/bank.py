@@ -112,7 +112,7 @@ def run(
     """For each load and release, the results of each run."""
     check_baseline(baseline)
     releases = {
-        "this": bank_replica(directory, None, "bank_plain_app.py" if plain else "bank_app.py")
+        "this": bank_replica(directory, None, "plain_bank_app.py" if plain else "bank_app.py")
     }
     if baseline is not None:
         releases["other"] = bank_replica(directory, baseline)

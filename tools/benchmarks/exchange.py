@@ -74,7 +74,7 @@ def measure(orders: Sequence[traffic.Order]) -> tuple[Results, dict[str, Spent]]
 
 def fold_timed(directory: Path) -> tuple[dict[str, Spent], int]:
     """Replay a log, timing each handler. Returns each handler's time, and the total in ns."""
-    from ...runtime.logic.load_app import load_app
+    from ...runtime.builds.load_app import load_app
 
     history = open_history(directory)
     app = load_app(history.identity.app)

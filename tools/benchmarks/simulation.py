@@ -10,7 +10,7 @@ import statistics
 import time
 from typing import Any
 
-from ...runtime.logic.load_app import load_app
+from ...runtime.builds.load_app import load_app
 from ..simulation.simulate import simulate
 from ..terminal.console import stdout_console
 from .measure.report import machine, program

@@ -12,7 +12,7 @@ from typing import Annotated
 import attrs
 from cyclopts import App, Parameter
 
-from ...runtime.logic import load_app
+from ...runtime.builds import load_app
 from ...runtime.replica.config import ReplicaConfig
 from ...runtime.replica.settings_file import SettingsFile
 from ...runtime.replica.start_options import START_NAME, StartOptions

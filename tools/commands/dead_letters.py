@@ -15,8 +15,8 @@ from ...actors.protocol.system_requests import (
     ReadSource,
     SourceState,
 )
+from ...runtime.builds.load_app import load_app, load_function
 from ...runtime.errors import OperatorError
-from ...runtime.logic.load_app import load_app, load_function
 from ...runtime.streams.dead_letter_file import DEFAULT_PATH, DeadLetterFile
 from ...runtime.streams.dead_letters import Retrier, waiting
 from ...runtime.streams.records import MessageReader

@@ -9,8 +9,8 @@ from cyclopts import Parameter
 from ...actors.limits import HOLD_AGE_NS, HOLD_BYTES, HOLD_BYTES_MAX, SECOND_NS
 from ...actors.post import CLUSTER_NAME, CLUSTER_NAME_RULE, hold_name
 from ...actors.protocol.system_requests import NameCluster
+from ...runtime.builds.load_app import load_app, load_function
 from ...runtime.errors import OperatorError
-from ...runtime.logic.load_app import load_app, load_function
 from ...runtime.replica.config import MIB
 from ...runtime.streams.exporter import Exporter
 from ...runtime.streams.records import EventRecords, PostRecords, parse_position, position_text

@@ -5,7 +5,7 @@ from typing import Annotated
 
 from cyclopts import Parameter
 
-from ...runtime.logic.load_app import load_app, load_function
+from ...runtime.builds.load_app import load_app, load_function
 from ...runtime.streams.dead_letter_file import DEFAULT_PATH, DeadLetterFile
 from ...runtime.streams.importer import Importer
 from ...runtime.streams.records import MessageReader

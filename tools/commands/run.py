@@ -20,8 +20,8 @@ from typing import TYPE_CHECKING, Annotated, Any
 from attrs import Factory, define, field, frozen
 from cyclopts import Parameter
 
+from ...runtime.builds.load_app import settings_of
 from ...runtime.errors import OperatorError
-from ...runtime.logic.load_app import settings_of
 from ...runtime.replica.config import ELECTION_MS, MIB, SNAPSHOT_LOG_BYTES, ReplicaConfig
 from ...runtime.replica.host_address import address_text
 from ...runtime.replica.identity import (

@@ -23,8 +23,8 @@ from ...actors import App
 from ...actors.errors import DefinitionError
 from ...actors.schema.compatibility import Incompatibility, compare, decode_schema, is_named, kept
 from ...actors.schema.schema import reply_text, text_of
+from ...runtime.builds.load_app import load_app
 from ...runtime.errors import OperatorError
-from ...runtime.logic.load_app import load_app
 from ..terminal.plurals import counted
 
 Schema = dict[str, Any]

@@ -20,8 +20,8 @@ from ...actors.machine.machine import Machine
 from ...actors.protocol.plain_text import json_for_terminals
 from ...actors.protocol.slot_layout import Status
 from ...actors.schema.routes import ActorType, Key, encode_key
+from ...runtime.builds.load_app import load_app
 from ...runtime.errors import OperatorError
-from ...runtime.logic.load_app import load_app
 from ...runtime.protocol import client_frames as frames
 from ...runtime.replica.identity import load_identity
 from ..history.builds import builds_of

@@ -15,8 +15,8 @@ from attrs import define, field
 from cyclopts import Parameter
 
 from ...runtime import web
+from ...runtime.builds.load_app import load_app
 from ...runtime.errors import OperatorError
-from ...runtime.logic.load_app import load_app
 from ...runtime.web.web_schema import web_schema
 
 PLAIN = {"None": "null", "bool": "boolean", "float": "number", "bytes": "Uint8Array"}

@@ -21,8 +21,8 @@ from rich.live import Live
 from rich.table import Table
 from rich.text import Text
 
+from ...runtime.builds.load_app import load_app
 from ...runtime.errors import OperatorError
-from ...runtime.logic.load_app import load_app
 from ...runtime.replica.host_address import address_text
 from ...runtime.replica.identity import IDENTITY_NAME
 from ...runtime.supervisor.supervisor import read_status

@@ -12,9 +12,9 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Annotated
 
+from ...runtime.builds.load_app import load_app, load_function
 from ...runtime.client.credentials import Credentials
 from ...runtime.errors import OperatorError
-from ...runtime.logic.load_app import load_app, load_function
 from ...runtime.replica.host_address import address_text
 from ...runtime.web.config import DEFAULT_WEB_PORT, WebConfig, WebLimits
 from ...shm import die_with_parent

@@ -8,8 +8,8 @@ from typing import Annotated
 from ...actors.app import App
 from ...actors.effect import effects_run_by, is_effect
 from ...actors.webhook import Webhook
+from ...runtime.builds.load_app import load_app, load_module
 from ...runtime.errors import OperatorError
-from ...runtime.logic.load_app import load_app, load_module
 from ...runtime.worker.process import Function, Worker
 from ..replicas.system_client import DEFAULT_ADDRESS
 from ..terminal.option_ranges import between

@@ -19,7 +19,7 @@ import attrs
 from attrs import define, field
 
 from ...actors.machine.machine import Machine
-from ...actors.machine.system import inner_command
+from ...actors.machine.requests.system import inner_command
 from ...actors.machine_state.pending_effects import EFFECT, decode_effect
 from ...actors.protocol.slot_layout import COMMAND, REPLY, EntryKind, SlotType, Status
 from ...runtime.errors import OperatorError

@@ -11,7 +11,7 @@ from attrs import define, field
 
 from ...actors.effect import GaveUp
 from ...actors.machine.machine import Machine
-from ...actors.machine.system import DECODERS, inner_command
+from ...actors.machine.requests.system import DECODERS, inner_command
 from ...actors.machine_state.pending_effects import CANCELLED_NS, EFFECT, decode_effect
 from ...actors.machine_state.timers import Timer
 from ...actors.protocol.slot_layout import COMMAND, REPLY, EntryKind, SlotType, Status

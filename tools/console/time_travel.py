@@ -15,7 +15,7 @@ from ...actors.machine_state.pending_effects import EFFECT, decode_effect
 from ...actors.machine_state.timers import Timer
 from ...actors.protocol.slot_layout import EntryKind
 from ...actors.snapshot.reader import LoadBuild
-from ...runtime.logic.source_archive import SourceArchive
+from ...runtime.builds.source_archive import SourceArchive
 from ...runtime.protocol.slots import EntryHeader
 from ..history.fold import cut, with_watch
 from ..history.outputs import by_ordinal, describe, output_text

@@ -11,7 +11,7 @@ from itertools import islice
 from typing import Any, Final, cast
 
 from ...actors.codec.integers import decode_untyped, encode
-from ...actors.machine.inspection import plain
+from ...actors.machine.requests.inspection import plain
 from ...actors.simulation.source import fields_of, is_record
 
 Row = dict[str, Any]

@@ -19,8 +19,8 @@ from attrs import asdict, frozen
 
 from ...actors import App
 from ...actors.protocol.slot_layout import EntryKind
+from ...runtime.builds.app_build import build_of
 from ...runtime.errors import OperatorError
-from ...runtime.logic.app_build import build_of
 from ...runtime.protocol.build_names import Build
 from ...runtime.protocol.snapshot_file import read_header
 from ..terminal.progress_bar import progress

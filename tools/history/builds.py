@@ -29,9 +29,9 @@ from ...actors.protocol.rules import code_of_a_log
 from ...actors.snapshot import format as snapshot_format
 from ...actors.snapshot.reader import LoadBuild
 from ...actors.snapshot.writer import empty
+from ...runtime.builds.build_loader import BuildLoader
+from ...runtime.builds.load_app import load_app
 from ...runtime.errors import OperatorError
-from ...runtime.logic.build_loader import BuildLoader
-from ...runtime.logic.load_app import load_app
 from ...runtime.protocol.build_names import Build
 from ...runtime.protocol.snapshot_file import read_header
 from .log_reader import History, open_history

@@ -16,7 +16,7 @@ import msgspec
 from ...actors import ActorsError, App
 from ...actors.codec.json_values import to_builtins
 from ...actors.machine.quarantines import QuarantineRecord
-from ...actors.machine.system import DECODERS, inner_command
+from ...actors.machine.requests.system import DECODERS, inner_command
 from ...actors.message import message_names, message_version
 from ...actors.protocol.build_record import BuildRecord
 from ...actors.protocol.slot_layout import COMMAND, SKIP_BODY, EntryKind, SlotType

@@ -43,8 +43,8 @@ from ...actors.machine.machine import Machine, Outputs
 from ...actors.protocol.build_record import BuildRecord
 from ...actors.protocol.rules import NEWEST, Rules
 from ...actors.protocol.slot_layout import EntryKind
+from ...runtime.builds.app_build import build_of
 from ...runtime.errors import OperatorError
-from ...runtime.logic.app_build import build_of
 from .builds import Builds, builds_of
 from .decoding import Line, lines_of
 from .fold import advance_to, apply, begin, check_index, entries_between, fold

@@ -16,7 +16,7 @@ from attrs import define, field
 from ...actors import App
 from ...actors.invariants import BrokenInvariant, Invariants
 from ...actors.machine.machine import Machine, Outputs
-from ...actors.machine.system import inner_command
+from ...actors.machine.requests.system import inner_command
 from ...actors.machine_state.state import State
 from ...actors.protocol.slot_layout import COMMAND, REPLY, EntryKind, SlotType, Status
 from ...actors.snapshot.reader import LoadBuild

@@ -17,9 +17,9 @@ from attrs import define, field
 from ...actors.protocol.rules import NEWEST
 from ...actors.protocol.slot_layout import EntryKind, SlotType
 from ...actors.schema.compatibility import Incompatibility, compare
+from ...runtime.builds.app_build import build_of
+from ...runtime.builds.load_app import load_app
 from ...runtime.errors import OperatorError
-from ...runtime.logic.app_build import build_of
-from ...runtime.logic.load_app import load_app
 from ...runtime.protocol.slots import slots_of
 from ..terminal.progress_bar import Advance, progress
 from .answer_difference import Answer, Difference, differences, read_answers

@@ -12,8 +12,8 @@ from attrs import define, frozen
 from ...actors import App
 from ...actors.errors import DefinitionError
 from ...actors.protocol.slot_layout import HANDLER_WORDS
+from ...runtime.builds.load_app import load_app
 from ...runtime.errors import OperatorError
-from ...runtime.logic.load_app import load_app
 from ...runtime.replica.topology import LOGIC
 from .sample import Reading, Window
 

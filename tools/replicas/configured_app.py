@@ -14,9 +14,9 @@ from pathlib import Path
 from typing import Any
 
 from ...actors import App
+from ...runtime.builds.code_hash import INSTALLED, OWN
+from ...runtime.builds.load_app import load_app, settings_of
 from ...runtime.errors import OperatorError
-from ...runtime.logic.code_hash import INSTALLED, OWN
-from ...runtime.logic.load_app import load_app, settings_of
 from ...runtime.replica.settings_file import SettingsFile, nearest
 from ...runtime.supervisor.supervisor import INHERITED
 

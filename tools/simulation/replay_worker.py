@@ -68,7 +68,7 @@ def digests(log: Log) -> list[int]:
 
 def save(log: Log, directory: Path) -> None:
     """Write the log as a data directory, with the sources of its builds as a replica keeps them."""
-    from ...runtime.logic.build_loader import BuildLoader
+    from ...runtime.builds.build_loader import BuildLoader
     from .data_directory import write_directory
 
     records = [BuildLoader.of(name.load(), str(name), Path.cwd()).offered for name in log.apps]

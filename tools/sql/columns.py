@@ -20,7 +20,7 @@ import msgspec
 from attrs import define, field
 from msgspec import inspect as info
 
-from ...actors.machine.inspection import plain
+from ...actors.machine.requests.inspection import plain
 from ...actors.table import Table, table_hint
 
 pa: Any = importlib.import_module("pyarrow")  # It has no type annotations.

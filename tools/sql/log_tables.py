@@ -11,7 +11,7 @@ from attrs import define, field
 
 from ...actors import App
 from ...actors.machine.machine import Machine, Outputs
-from ...actors.machine.system import DECODERS, inner_command
+from ...actors.machine.requests.system import DECODERS, inner_command
 from ...actors.protocol.slot_layout import COMMAND, REPLY, EntryKind, SlotType, Status
 from ...actors.protocol.system_requests import SYSTEM, Done
 from ...actors.protocol.web_requests import KEY_REUSED, NO_KEYS_LEFT, Outcome, RunOnce

@@ -12,7 +12,7 @@ from leftfold.actors import ledger
 from leftfold.actors.determinism.secure_random import SecureRandom
 from leftfold.actors.errors import ContextMisuse
 from leftfold.actors.protocol.slot_layout import EntryKind
-from leftfold.runtime.logic.app_build import build_of
+from leftfold.runtime.builds.app_build import build_of
 
 
 def test_the_test_seed_determines_the_numbers() -> None:

@@ -14,7 +14,6 @@ from itertools import pairwise
 from typing import Any
 
 import attrs
-import domain_logs
 import pytest
 import sample_bank
 from campaign_length import rounds
@@ -30,6 +29,7 @@ from sample_bank import (
     control_slot,
     random_log,
 )
+from samples import domain_logs
 
 from leftfold.actors import App, Command, Context, _native, actor, handler, message, upcast
 from leftfold.actors.limits import Limits

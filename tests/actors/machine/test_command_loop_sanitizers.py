@@ -36,14 +36,14 @@ raise SystemExit(pytest.main(sys.argv[2:]))
 
 
 def sources() -> list[Path]:
-    """The C files that pyproject.toml names for the extension."""
+    """The C files in the folders that pyproject.toml names for the extension."""
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())
-    (paths,) = (
+    (folders,) = (
         extension["sources"]
         for extension in project["tool"]["setuptools"]["ext-modules"]
         if extension["name"] == "leftfold.actors._native"
     )
-    return [ROOT / source for source in paths]
+    return sorted(file for folder in folders for file in (ROOT / folder).rglob("*.c"))
 
 
 def library(name: str) -> str:

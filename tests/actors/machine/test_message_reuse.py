@@ -5,7 +5,7 @@ from contextlib import suppress
 
 import pytest
 from attrs import Factory
-from domain_logs import entries, fold
+from samples.domain_logs import entries, fold
 
 from leftfold import (
     Actor,

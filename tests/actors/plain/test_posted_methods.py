@@ -3,7 +3,7 @@
 from leftfold import Actor, App, Folded, Rejected, Returned, command, returned
 from leftfold.actors import ledger
 from leftfold.actors.machine.machine import Machine
-from leftfold.actors.machine.system import inner_command
+from leftfold.actors.machine.requests.system import inner_command
 from leftfold.actors.message import message_version
 from leftfold.actors.protocol.system_requests import SYSTEM, ImportMessage
 from leftfold.actors.schema.routes import encode_body

@@ -12,7 +12,7 @@ import attrs
 import msgspec
 import pytest
 from campaign_length import seeds
-from random_schemas import attributes, changed_fields, edges, fields
+from samples.random_schemas import attributes, changed_fields, edges, fields
 
 from leftfold.actors import App, Command, Context, actor, handler, message
 from leftfold.actors.schema.compatibility import compare, decode_schema, kept

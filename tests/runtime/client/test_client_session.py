@@ -10,7 +10,7 @@ from collections import deque
 from typing import Any
 
 import pytest
-from socketless_connections import session_id
+from harnesses.socketless_connections import session_id
 
 from leftfold.actors.protocol.slot_layout import Status
 from leftfold.runtime.client.errors import (

@@ -21,8 +21,8 @@ import pytest
 import uvloop
 from cells import Cell, Look, Swapped, Value, Write, Written
 from cells import app as cells_app
-from cutting_proxy import CuttingProxy
-from gateway_thread import Fold, RunningGateway, until
+from faults.cutting_proxy import CuttingProxy
+from harnesses.gateway_thread import Fold, RunningGateway, until
 
 from leftfold.actors import Command, Rejected, message
 from leftfold.actors.ledger import BalanceOf, Deposit, Transfer, Withdraw, app

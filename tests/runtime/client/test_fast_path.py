@@ -17,8 +17,8 @@ import pytest
 import uvloop
 from cells import Cell, Write, Written
 from cells import app as cells_app
-from gateway_thread import Fold, RunningGateway
-from replica import DEADLINE_S
+from harnesses.gateway_thread import Fold, RunningGateway
+from processes.replica import DEADLINE_S
 
 from leftfold import BlockingClient, Client, Command, Context, Rejected, actor, handler, message
 from leftfold import command as plain_command

@@ -11,10 +11,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from cluster_load import cells, load
-from gateway_thread import until
-from linearizability import NEVER, read_history
-from scripted_replicas import ScriptedCluster
+from harnesses.gateway_thread import until
+from harnesses.scripted_replicas import ScriptedCluster
+from linearizability.checker import NEVER, read_history
+from processes.cluster_load import cells, load
 
 from leftfold.actors import Rejected
 from leftfold.actors.ledger import BalanceOf, Deposit, Withdraw, app

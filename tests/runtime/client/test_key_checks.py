@@ -4,12 +4,12 @@ import asyncio
 from collections.abc import Iterator
 
 import pytest
-from gateway_thread import Fold, RunningGateway
+from harnesses.gateway_thread import Fold, RunningGateway
 
 from leftfold import BlockingClient, Client, Command, message
 from leftfold.actors import ledger
 from leftfold.actors.limits import Limits
-from leftfold.actors.machine import system
+from leftfold.actors.machine.requests import system
 from leftfold.actors.message import message_id
 from leftfold.actors.protocol.slot_layout import SlotType, Status
 from leftfold.actors.protocol.system_requests import CheckKey

@@ -5,8 +5,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from external_services import page_module
-from replica import replica
+from processes.replica import replica
+from services.external_services import page_module
 
 pytest.importorskip("fastapi", reason="FastAPI is not installed")
 

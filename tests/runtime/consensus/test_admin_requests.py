@@ -4,7 +4,7 @@ import json
 from types import SimpleNamespace
 from typing import Any
 
-from raft_cluster import Cluster
+from simulated_raft.cluster import SimulatedCluster
 
 from leftfold.raft import Refused, Role
 from leftfold.runtime.consensus.admin_requests import AdminRequests
@@ -14,7 +14,7 @@ from leftfold.runtime.protocol import slots
 class Operator:
     """Sends requests to one replica of a simulated cluster, and records the answers."""
 
-    def __init__(self, cluster: Cluster, id: int) -> None:
+    def __init__(self, cluster: SimulatedCluster, id: int) -> None:
         self.cluster, self.id = cluster, id
         self.answers: list[Any] = []
         ignored: Any = None
@@ -43,7 +43,7 @@ class Operator:
 
 
 def test_a_deposed_leader_does_not_report_an_id_that_its_successor_assigns_again() -> None:
-    cluster = Cluster(3)
+    cluster = SimulatedCluster(3)
     cluster.elect(1)
     deposed, next_ = Operator(cluster, 1), Operator(cluster, 2)
     deposed.add("127.0.0.1:1")
@@ -64,7 +64,7 @@ def test_a_deposed_leader_does_not_report_an_id_that_its_successor_assigns_again
 
 def test_the_id_is_reported_even_if_the_leader_changes_before_the_member_is_committed() -> None:
     """The next leader has the entry, and commits it."""
-    cluster = Cluster(3)
+    cluster = SimulatedCluster(3)
     cluster.elect(1)
     operator = Operator(cluster, 1)
     operator.add("127.0.0.1:1")

@@ -3,7 +3,7 @@
 from types import SimpleNamespace
 from typing import Any, cast
 
-from raft_samples import lead, raft_with, take
+from simulated_raft.samples import lead, raft_with, take
 
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.runtime.consensus.divergence.first_difference import FirstDifference

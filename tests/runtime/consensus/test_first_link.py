@@ -1,7 +1,7 @@
 """After a restart, the first link to another replica shortens the election timeout, once."""
 
 import pytest
-from consensus_rings import Rings
+from harnesses.consensus_rings import ConsensusRings
 
 from leftfold.raft import Raft
 from leftfold.runtime.protocol import slots
@@ -12,7 +12,7 @@ def test_only_the_first_link_of_a_replica_with_a_log_shortens_the_timeout(
     tmp_path, monkeypatch, has_log
 ):
     log = slots.Recovered(1, 0, 0, 1, 1, 1, 1, ((1, 1),), ())
-    rings = Rings(tmp_path / "replica", **({"recovered": log} if has_log else {}))
+    rings = ConsensusRings(tmp_path / "replica", **({"recovered": log} if has_log else {}))
     try:
         rings.shell.work()
         ticks = []

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from consensus_rings import Rings
+from harnesses.consensus_rings import ConsensusRings
 
 from leftfold.runtime.protocol.transfer_slots import ReceivedSnapshot, pack_received
 
@@ -12,7 +12,7 @@ def test_a_received_snapshot_without_members_does_not_change_the_members(
 ) -> None:
     """A restored backup has such a snapshot: it bootstrapped a new cluster, and another replica
     joins."""
-    rings = Rings(tmp_path / "replica", replica=2)
+    rings = ConsensusRings(tmp_path / "replica", replica=2)
     known = rings.shell.raft.membership
 
     rings.put("persisted", pack_received(ReceivedSnapshot(7, 3, 1_000, 100, 200, 8)))

@@ -4,8 +4,8 @@ import random
 from pathlib import Path
 
 from attrs import evolve
-from consensus_rings import Rings
-from follower_equivalence import Environment, follower_pair, start
+from harnesses.consensus_rings import ConsensusRings
+from harnesses.follower_equivalence import Environment, follower_pair, start
 
 from leftfold.raft import AppendEntries, Entry, Heartbeat
 from leftfold.runtime.protocol import raft_messages, slots
@@ -47,7 +47,7 @@ def slots_of_append(others: Environment) -> bytes:
 def test_a_follower_accepts_no_subscribers_while_it_replays_its_log(tmp_path: Path) -> None:
     """A replay sends no events, so a subscriber would miss them."""
     recovered = slots.Recovered(1, 0, 1, 1, 3, 3, 1, ((1, 1),), ())
-    rings = Rings(tmp_path / "one", recovered=recovered)
+    rings = ConsensusRings(tmp_path / "one", recovered=recovered)
     fed: list[tuple[int, int]] = []
 
     def iterate() -> None:

@@ -3,7 +3,7 @@
 from pathlib import Path
 
 import attrs
-from consensus_rings import EMPTY, Rings
+from harnesses.consensus_rings import EMPTY, ConsensusRings
 
 from leftfold.raft import AppendEntries, Entry, Heartbeat
 from leftfold.runtime.protocol.raft_messages import encode
@@ -12,7 +12,7 @@ PAUSE_NS = 2_000_000_000
 
 
 def test_an_invalid_message_is_reported_and_ignored(tmp_path: Path) -> None:
-    rings = Rings(tmp_path / "one")
+    rings = ConsensusRings(tmp_path / "one")
     decreasing_terms = Entry(1, 5, 1, 0, b""), Entry(2, 3, 2, 0, b"")
     assert rings.put("receive", encode(Heartbeat(2, 1, 5, 0)))
     for invalid in (Heartbeat(3, 1, 5, 0), AppendEntries(2, 1, 5, 0, 0, decreasing_terms, 0)):
@@ -35,7 +35,7 @@ def test_a_follower_with_a_full_disk_does_not_mistake_the_end_of_the_leaders_log
 ) -> None:
     """An emptied replica would otherwise vote too early, since it waits for the end of its leader's
     log (raft/repair.py)."""
-    rings = Rings(tmp_path / "one", recovered=attrs.evolve(EMPTY, damage=(0, 0)))
+    rings = ConsensusRings(tmp_path / "one", recovered=attrs.evolve(EMPTY, damage=(0, 0)))
     raft, entry = rings.shell.raft, Entry(1, 1, 1, 0, b"")
     rings.shell.peers.disk_low = True
     assert rings.put("receive", encode(AppendEntries(2, 1, 1, 0, 0, (entry,), 0)))

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from consensus_rings import Rings
+from harnesses.consensus_rings import ConsensusRings
 
 from leftfold.raft import TERM_START, AppendEntries, Entry
 from leftfold.runtime.consensus.process import CATCH_UP_SILENT_NS, REPORT_NS
@@ -14,13 +14,13 @@ LEADER, TERM = 2, 1
 
 
 @pytest.fixture
-def follower(tmp_path: Path) -> Iterator[Rings]:
-    rings = Rings(tmp_path / "replica")
+def follower(tmp_path: Path) -> Iterator[ConsensusRings]:
+    rings = ConsensusRings(tmp_path / "replica")
     yield rings
     rings.end()
 
 
-def commit(follower: Rings, last: int) -> None:
+def commit(follower: ConsensusRings, last: int) -> None:
     """Have the leader commit all entries up to `last`, and the journal store them."""
     previous = follower.shell.raft.log.last
     entries = tuple(
@@ -36,17 +36,17 @@ def commit(follower: Rings, last: int) -> None:
     follower.shell.work()
 
 
-def apply(follower: Rings, index: int, after_ns: int) -> None:
+def apply(follower: ConsensusRings, index: int, after_ns: int) -> None:
     follower.clock.now_ns += after_ns
     assert follower.put("applied", slots.pack_applied(index, 0, None))
     follower.shell.work()
 
 
-def progress(follower: Rings) -> list[tuple[int, int]]:
+def progress(follower: ConsensusRings) -> list[tuple[int, int]]:
     return [(each["replayed"], each["of"]) for each in follower.reports if "replayed" in each]
 
 
-def test_the_goal_grows_with_the_committed_entries(follower: Rings) -> None:
+def test_the_goal_grows_with_the_committed_entries(follower: ConsensusRings) -> None:
     commit(follower, 10)
     apply(follower, 4, CATCH_UP_SILENT_NS)
     commit(follower, 20)
@@ -58,7 +58,7 @@ def test_the_goal_grows_with_the_committed_entries(follower: Rings) -> None:
 
 
 @pytest.mark.parametrize("waited_ns", [0, 10 * CATCH_UP_SILENT_NS])
-def test_a_quick_catch_up_reports_no_progress(follower: Rings, waited_ns: int) -> None:
+def test_a_quick_catch_up_reports_no_progress(follower: ConsensusRings, waited_ns: int) -> None:
     follower.clock.now_ns += waited_ns  # For the other members to start.
     commit(follower, 10)
     apply(follower, 4, REPORT_NS)

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from raft_cluster import Cluster
+from simulated_raft.cluster import SimulatedCluster
 
 from leftfold.runtime.consensus.skips import STOPPED_NS, Skips
 from leftfold.runtime.protocol import slots
@@ -16,7 +16,7 @@ from leftfold.runtime.replica.acknowledged import Acknowledged
 class StuckReplica:
     """A replica of a simulated cluster whose logic is stuck in the first command of an entry."""
 
-    def __init__(self, cluster: Cluster, id: int, index: int) -> None:
+    def __init__(self, cluster: SimulatedCluster, id: int, index: int) -> None:
         self.index = index
         self.answers: list[Any] = []
         self.proposed: list[bytes] = []
@@ -61,8 +61,8 @@ def signals(monkeypatch: pytest.MonkeyPatch) -> list[int]:
     return sent
 
 
-def cluster_with_command() -> tuple[Cluster, int]:
-    cluster = Cluster(3)
+def cluster_with_command() -> tuple[SimulatedCluster, int]:
+    cluster = SimulatedCluster(3)
     cluster.elect(1)
     index = cluster.propose(1, b"never ends")
     assert index is not None

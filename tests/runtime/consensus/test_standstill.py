@@ -3,8 +3,8 @@ and what to do."""
 
 from typing import Any
 
-from raft_cluster import Cluster
-from raft_samples import ELECTION_TICKS
+from simulated_raft.cluster import SimulatedCluster
+from simulated_raft.samples import ELECTION_TICKS
 
 from leftfold.runtime.consensus.standstill import REMEDY, STANDSTILL_NS, Standstill
 
@@ -14,7 +14,7 @@ EVERYBODY = frozenset({1, 2, 3})
 class Operator:
     """The reports of each replica to its operator."""
 
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, cluster: SimulatedCluster) -> None:
         self.cluster = cluster
         self.warnings: dict[int, list[str]] = {id: [] for id in cluster.replicas}
         self.monitors: dict[int, Standstill] = {}
@@ -41,7 +41,7 @@ class Operator:
 
 
 def test_after_two_of_three_disks_were_emptied_the_report_names_them_and_a_remedy() -> None:
-    cluster = Cluster(3)
+    cluster = SimulatedCluster(3)
     cluster.elect(1)
     cluster.run_for(EVERYBODY, 3)
     operator = Operator(cluster)
@@ -64,7 +64,7 @@ def test_after_two_of_three_disks_were_emptied_the_report_names_them_and_a_remed
 
 
 def test_a_leader_without_a_majority_names_the_silent_replicas_until_it_commits_again() -> None:
-    cluster = Cluster(3)
+    cluster = SimulatedCluster(3)
     cluster.elect(1)
     cluster.run_for(EVERYBODY, 3)
     operator = Operator(cluster)
@@ -82,7 +82,7 @@ def test_a_leader_without_a_majority_names_the_silent_replicas_until_it_commits_
 
 
 def test_a_replica_reports_that_it_has_no_leader() -> None:
-    cluster = Cluster(3)
+    cluster = SimulatedCluster(3)
     cluster.elect(1)
     cluster.run_for(EVERYBODY, 3)
     operator = Operator(cluster)
@@ -92,7 +92,7 @@ def test_a_replica_reports_that_it_has_no_leader() -> None:
 
 def test_a_replica_that_has_just_started_reports_nothing() -> None:
     """Its disk records no commit, and it has not heard from a leader yet."""
-    cluster = Cluster(3)
+    cluster = SimulatedCluster(3)
     cluster.elect(1)
     cluster.crash(3)
     cluster.restart(3)

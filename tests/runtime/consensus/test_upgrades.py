@@ -5,7 +5,7 @@ from types import SimpleNamespace
 from typing import Any, cast
 
 from attrs import evolve
-from consensus_rings import Rings
+from harnesses.consensus_rings import ConsensusRings
 
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.raft import Role
@@ -179,7 +179,7 @@ def test_members_that_do_not_vote_are_not_waited_for() -> None:
 def test_a_new_leader_decides_only_after_applying_its_predecessors_entries(tmp_path) -> None:
     """An operator may have rolled the new build back, in an entry that logic has not applied
     yet."""
-    rings = Rings(tmp_path / "replica", members=1)
+    rings = ConsensusRings(tmp_path / "replica", members=1)
     try:
         for _ in range(9):
             rings.clock.now_ns += 1_000_000_000
@@ -225,7 +225,7 @@ def test_different_code_may_link_only_while_the_log_has_the_active_builds_source
         peers = [slot for kind, _, slot in rings.take("send") if kind == PEERS]
         return unpack_peers(memoryview(peers[-1])).has_sources
 
-    rings = Rings(tmp_path / "replica")
+    rings = ConsensusRings(tmp_path / "replica")
     try:
         rings.shell.upgrades.offered = BuildRecord("old", 2, b"sources")
         rings.shell.peers.announce_members(OLD)

@@ -12,7 +12,7 @@ import struct
 from collections import defaultdict
 
 import pytest
-from socketless_connections import (
+from harnesses.socketless_connections import (
     CLOSING,
     DONE,
     FREE,

@@ -13,9 +13,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from gateway_thread import Echo, RunningGateway, slots_of, until
-from paths import SUPPORT
-from socketless_connections import CLUSTER, HELLO, pad, reply, request, session_id
+from harnesses.gateway_thread import Echo, RunningGateway, slots_of, until
+from harnesses.socketless_connections import CLUSTER, HELLO, pad, reply, request, session_id
+from paths import APPS, SUPPORT
 
 from leftfold.runtime._native import ffi, lib
 from leftfold.runtime.gateway.listeners import listen
@@ -295,7 +295,7 @@ print("fine")
 
 
 def test_the_histogram_stays_mapped_while_the_loop_writes_to_it(tmp_path: Path) -> None:
-    search_path = f"{Path(__file__).parent}:{SUPPORT}"
+    search_path = f"{Path(__file__).parent}:{SUPPORT}:{APPS}"
     command = [sys.executable, "-c", RECORD_AFTER_CLOSE, search_path, str(tmp_path / "counters")]
     result = subprocess.run(command, capture_output=True, text=True, check=False)
     assert (result.returncode, result.stdout) == (0, "fine\n"), result.stderr

@@ -9,8 +9,8 @@ import threading
 from collections.abc import Iterator
 
 import pytest
-from gateway_thread import Echo, EventsFirst, RunningGateway, until
-from socketless_connections import (
+from harnesses.gateway_thread import Echo, EventsFirst, RunningGateway, until
+from harnesses.socketless_connections import (
     HELLO,
     event,
     pad,

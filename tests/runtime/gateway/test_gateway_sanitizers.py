@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 from campaign_length import rounds
+from harnesses.sanitizers import SHM_SOURCES, compile_harness, run_harness
 from paths import c_sources
-from sanitizers import SHM_SOURCES, compile_harness, run_harness
 
 pytestmark = pytest.mark.campaign
 

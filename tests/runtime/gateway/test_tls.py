@@ -15,10 +15,9 @@ from pathlib import Path
 
 import attrs
 import pytest
-from certificates import Authority
-from gateway_thread import Echo, EventsFirst, RunningGateway, until
-from peer_nodes import Cluster, answer, call, cluster, hello
-from socketless_connections import (
+from harnesses.gateway_thread import Echo, EventsFirst, RunningGateway, until
+from harnesses.peer_nodes import LinkedNodes, answer, call, cluster, hello
+from harnesses.socketless_connections import (
     CLUSTER,
     HELLO,
     event,
@@ -28,6 +27,7 @@ from socketless_connections import (
     session_id,
     subscribe,
 )
+from services.certificates import Authority
 
 from leftfold.runtime._native import lib
 from leftfold.runtime.errors import OperatorError
@@ -59,7 +59,7 @@ def contexts(authority: Authority) -> dict[int, PeerContexts]:
     }
 
 
-def start_both(running: Cluster, one: PeerContexts | None, two: PeerContexts | None) -> None:
+def start_both(running: LinkedNodes, one: PeerContexts | None, two: PeerContexts | None) -> None:
     running.start(1, contexts=one)
     running.start(2, contexts=two)
 
@@ -110,7 +110,7 @@ def test_tls_works_with_small_rings(contexts: dict[int, PeerContexts]) -> None:
         assert one.seen[True] == sorted(one.seen[True])
 
 
-def assert_both_report(running: Cluster, from_one: str, from_two: str) -> None:
+def assert_both_report(running: LinkedNodes, from_one: str, from_two: str) -> None:
     one, two = running.nodes[1], running.nodes[2]
     running.until(lambda: one.logged and two.logged, "both report an error")
     running.run(3000)
@@ -173,7 +173,7 @@ def test_both_sides_refuse_a_certificate_for_another_address(
         assert_both_report(running, expected, expected)
 
 
-def retry_until_ready(running: Cluster, step: Callable[[], object]) -> None:
+def retry_until_ready(running: LinkedNodes, step: Callable[[], object]) -> None:
     """Retry the caller's step, advancing the replica's clock between attempts so that the clock
     cannot outrun the caller."""
     for _ in range(1000):

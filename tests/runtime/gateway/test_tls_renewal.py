@@ -9,7 +9,7 @@ from pathlib import Path
 
 import attrs
 import pytest
-from certificates import Authority
+from services.certificates import Authority
 
 from leftfold.runtime.gateway.tls import TlsFiles, TlsStream
 from leftfold.runtime.gateway.tls_renewal import (

@@ -10,9 +10,9 @@ from contextlib import contextmanager
 import attrs
 import pytest
 from campaign_length import rounds
-from journal_rings import Rings
-from journal_samples import OWNER, entries, entry, heads
-from replica import wait_until
+from harnesses.journal_rings import JournalRings
+from processes.replica import wait_until
+from samples.journal_samples import OWNER, entries, entry, heads
 
 from leftfold.runtime.errors import DISK_FULL, FSYNC_FAILED, JournalFailed
 from leftfold.runtime.journal import batch_writer as batches
@@ -39,7 +39,7 @@ class Steps:
         )
         Counters.create(directory / "counters", metrics.schema())
         self.counters = Counters.attach(directory / "counters", "journal") if counted else None
-        self.rings = Rings(
+        self.rings = JournalRings(
             self.journal, event_fd=self.event_fd, counters=self.counters, **capacities
         )
         self.process = self.rings.process

@@ -6,9 +6,9 @@ import random
 import zlib
 
 import pytest
-from journal_rings import Rings
-from journal_samples import OWNER, entries, entry, heads
-from replica import wait_until
+from harnesses.journal_rings import JournalRings
+from processes.replica import wait_until
+from samples.journal_samples import OWNER, entries, entry, heads
 
 from leftfold.runtime._native import ffi, lib
 from leftfold.runtime.errors import DISK_FULL, FSYNC_FAILED, JournalFailed
@@ -30,7 +30,7 @@ def journal(tmp_path):
 def rings(journal):
     """A journal process with one entry in its log, since the first batch never takes the fast
     path."""
-    harness = Rings(journal)
+    harness = JournalRings(journal)
     harness.recovered()
     harness.persist.write(entries(1, 1))
     harness.work()

@@ -7,8 +7,8 @@ import os
 import random
 
 import pytest
-from journal_rings import Rings
-from journal_samples import OWNER, entries, heads
+from harnesses.journal_rings import JournalRings
+from samples.journal_samples import OWNER, entries, heads
 
 from leftfold.runtime.journal.direct_io import BUFFER_BYTES, BlockBuffer, huge_pages
 from leftfold.runtime.journal.journal import Journal
@@ -49,7 +49,7 @@ def written(directory, is_direct):
         journal.write(entries(last + 1, last + 50, body_bytes=50_000))
         journal.sync()
         last += 50
-        rings = Rings(journal)
+        rings = JournalRings(journal)
         rings.recovered()
         for _ in range(40):
             to_boundary = (-journal.current.offset - 96) % BLOCK_BYTES

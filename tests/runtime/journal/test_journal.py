@@ -9,7 +9,8 @@ import sys
 
 import pytest
 from attrs import evolve
-from journal_samples import (
+from paths import SUPPORT
+from samples.journal_samples import (
     OWNER,
     SMALL,
     FailingDisk,
@@ -21,7 +22,6 @@ from journal_samples import (
     time_of,
     write,
 )
-from paths import SUPPORT
 
 from leftfold.runtime.errors import (
     DISK_FULL,
@@ -482,7 +482,7 @@ from pathlib import Path
 from leftfold.runtime.journal.journal import Journal
 from leftfold.runtime.errors import JournalFailed
 sys.path.insert(0, sys.argv[2])
-from journal_samples import OWNER, entries
+from samples.journal_samples import OWNER, entries
 if sys.argv[3] == "limit":
     resource.setrlimit(resource.RLIMIT_FSIZE, (900_000, 900_000))
 first = 1
@@ -548,12 +548,12 @@ INJECTED = """
 import sys
 from pathlib import Path
 sys.path.insert(0, sys.argv[2])
-from journal_samples import OWNER, entries
-from journal_rings import Rings
+from samples.journal_samples import OWNER, entries
+from harnesses.journal_rings import JournalRings
 from leftfold.runtime.protocol import slots
 from leftfold.runtime.errors import EXIT_JOURNAL_FAILED, JournalFailed
 from leftfold.runtime.journal.journal import Journal
-rings = Rings(Journal.open(Path(sys.argv[1]), OWNER, segment_bytes=1 << 20))
+rings = JournalRings(Journal.open(Path(sys.argv[1]), OWNER, segment_bytes=1 << 20))
 rings.recovered()
 for index in range(1, 1000):
     rings.persist.write(entries(index, index))

@@ -16,7 +16,7 @@ from unittest.mock import patch
 from attrs import define, field
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from journal_samples import OWNER, entries, heads
+from samples.journal_samples import OWNER, entries, heads
 
 from leftfold.runtime.journal.direct_io import BlockBuffer
 from leftfold.runtime.journal.journal import Journal

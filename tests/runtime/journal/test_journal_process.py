@@ -6,10 +6,18 @@ import os
 
 import pytest
 from attrs import evolve
-from journal_rings import Rings
-from journal_samples import OWNER, SMALL, FailingDisk, entries, entry, recovered_entries, write
-from replica import wait_until
-from snapshot_samples import pieces_of, put, sample
+from harnesses.journal_rings import JournalRings
+from processes.replica import wait_until
+from samples.journal_samples import (
+    OWNER,
+    SMALL,
+    FailingDisk,
+    entries,
+    entry,
+    recovered_entries,
+    write,
+)
+from samples.snapshot_samples import pieces_of, put, sample
 
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.runtime.errors import (
@@ -41,7 +49,7 @@ def make_rings():
     made = []
 
     def make(journal, **capacities):
-        made.append(Rings(journal, **capacities))
+        made.append(JournalRings(journal, **capacities))
         return made[-1]
 
     yield make

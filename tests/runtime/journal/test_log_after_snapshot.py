@@ -5,7 +5,7 @@ import os
 import shutil
 
 import pytest
-from journal_samples import OWNER, entries, entry, heads, snapshot_of, time_of
+from samples.journal_samples import OWNER, entries, entry, heads, snapshot_of, time_of
 
 from leftfold.runtime.errors import CorruptJournal, LostJournal
 from leftfold.runtime.journal.journal import Journal

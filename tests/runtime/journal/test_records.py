@@ -7,7 +7,7 @@ import pytest
 from attrs import evolve
 from hypothesis import given
 from hypothesis import strategies as st
-from journal_samples import OWNER, entries
+from samples.journal_samples import OWNER, entries
 
 from leftfold.runtime.journal.records import (
     BLOCK_BYTES,

@@ -9,7 +9,7 @@ import random
 from pathlib import Path
 
 import pytest
-from journal_samples import OWNER, FailingDisk, entries, snapshot_of
+from samples.journal_samples import OWNER, FailingDisk, entries, snapshot_of
 
 from leftfold.runtime.errors import CorruptJournal, JournalFailed, OperatorError
 from leftfold.runtime.journal.journal import Journal

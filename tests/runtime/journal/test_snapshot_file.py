@@ -7,8 +7,8 @@ import zlib
 
 import pytest
 from attrs import evolve, frozen
-from journal_samples import OWNER, snapshot_of
-from snapshot_samples import encoded, pieces_of, sample
+from samples.journal_samples import OWNER, snapshot_of
+from samples.snapshot_samples import encoded, pieces_of, sample
 
 from leftfold.runtime.errors import (
     CorruptSnapshot,

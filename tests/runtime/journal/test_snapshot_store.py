@@ -8,8 +8,8 @@ from random import Random, SystemRandom
 
 import pytest
 from attrs import define, evolve, field
-from journal_samples import OWNER
-from snapshot_samples import pieces_of, put, sample
+from samples.journal_samples import OWNER
+from samples.snapshot_samples import pieces_of, put, sample
 
 from leftfold.runtime.errors import ForeignSnapshot, NewerFormat, OperatorError, SnapshotFailed
 from leftfold.runtime.journal.segments import Disk

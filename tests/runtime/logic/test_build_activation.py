@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 from apps import counters
 from attrs import evolve
-from logic_rings import LogicRings
+from harnesses.logic_rings import LogicRings
 
 from leftfold.actors import ledger
 from leftfold.actors.errors import ActorsError
@@ -38,7 +38,7 @@ def record(name, sources=b"kept"):
 
 
 def loader(offered):
-    """Mimic runtime/logic/build_loader.py: without sources, only the offered App is available."""
+    """Mimic runtime/builds/build_loader.py: without sources, only the offered App is available."""
 
     def load(build):
         return APPS[build.name if build.sources else offered.name]

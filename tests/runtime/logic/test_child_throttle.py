@@ -7,7 +7,7 @@ import subprocess
 import time
 
 import pytest
-from replica import wait_until
+from processes.replica import wait_until
 
 from leftfold.runtime.logic.forked_child import (
     PAUSE_NS_MAX,

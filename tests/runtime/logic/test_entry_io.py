@@ -5,8 +5,8 @@ import random
 from threading import Event
 
 import pytest
-from domain_logs import log_named
-from logic_rings import LogicRings
+from harnesses.logic_rings import LogicRings
+from samples.domain_logs import log_named
 
 from leftfold.actors import ledger
 from leftfold.actors.protocol.slot_layout import EntryKind

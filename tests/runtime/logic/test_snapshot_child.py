@@ -9,7 +9,7 @@ from pathlib import Path
 
 import msgspec
 import pytest
-from replica import wait_until
+from processes.replica import wait_until
 
 from leftfold.actors import App, Command, Context, actor, handler, message
 from leftfold.actors.machine.machine import Machine, Outputs

@@ -3,7 +3,7 @@
 import os
 
 import pytest
-from replica import wait_until
+from processes.replica import wait_until
 from test_snapshot_child import app
 
 from leftfold.actors.machine.machine import Machine

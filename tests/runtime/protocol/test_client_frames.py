@@ -5,7 +5,7 @@ import random
 import struct
 
 import pytest
-from socketless_connections import event, ping, reply, session_id, subscribed
+from harnesses.socketless_connections import event, ping, reply, session_id, subscribed
 
 from leftfold.runtime._native import lib
 from leftfold.runtime.protocol import client_frames as frames

@@ -5,7 +5,16 @@ import random
 import struct
 
 import pytest
-from socketless_connections import event, pad, ping, reply, request, run_of, session_id, subscribe
+from harnesses.socketless_connections import (
+    event,
+    pad,
+    ping,
+    reply,
+    request,
+    run_of,
+    session_id,
+    subscribe,
+)
 
 from leftfold.runtime._native import ffi, lib
 

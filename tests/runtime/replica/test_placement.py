@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from replica import replica, wait_until
+from processes.replica import replica, wait_until
 
 from leftfold.actors.ledger import Deposit
 from leftfold.runtime.client.blocking_client import BlockingClient

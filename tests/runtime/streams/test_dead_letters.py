@@ -8,7 +8,7 @@ import tracemalloc
 import attrs
 import pytest
 from campaign_length import rounds
-from external_services import FoldedCluster
+from services.external_services import FoldedCluster
 
 from leftfold import App, Command, Context, Fields, actor, handler, message, upcast
 from leftfold.actors import ledger

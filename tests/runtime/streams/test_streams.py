@@ -12,8 +12,8 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from external_services import SERVERS, FoldedCluster, Nats, PgBouncer, until
-from replica import wait_until
+from processes.replica import wait_until
+from services.external_services import SERVERS, FoldedCluster, Nats, PgBouncer, until
 
 from leftfold.actors import ledger, tickets
 from leftfold.actors.limits import Limits

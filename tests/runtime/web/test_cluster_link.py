@@ -3,7 +3,7 @@
 import asyncio
 
 import uvloop
-from scripted_replicas import ScriptedCluster
+from harnesses.scripted_replicas import ScriptedCluster
 
 from leftfold.actors.ledger import app
 from leftfold.actors.protocol.slot_layout import SlotType

@@ -6,11 +6,11 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from browser import browser
-from browsers_guide import examples, lamps, save_files
+from browsers.chromium import browser
+from documentation.browsers_guide import examples, lamps, save_files
 from paths import APPS, ROOT
-from replica import replica
-from web_server import web_server
+from processes.replica import replica
+from processes.web_server import web_server
 
 from leftfold.tools.cli import call
 

@@ -12,7 +12,7 @@ import httpx
 import pytest
 import standardwebhooks
 from apps.charging import Buy, Charged, Order, app
-from external_services import FoldedCluster, until
+from services.external_services import FoldedCluster, until
 
 from leftfold import (
     App,

@@ -11,7 +11,7 @@
  * follow from the sequence. The consumer checks all of it and ends with a line "next <sequence>
  * rescues <n>" on stdout.
  *
- * Only tests/support/ring_harness.py compiles it.
+ * Only tests/support/harnesses/ring_harness.py compiles it.
  */
 #ifndef _GNU_SOURCE
 #define _GNU_SOURCE

@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 from attrs import evolve
 from counters import first
-from replica import DEADLINE_S, RunningReplica, replica
-from s3 import mock_bucket
+from processes.replica import DEADLINE_S, RunningReplica, replica
+from services.s3 import mock_bucket
 
 from leftfold import BlockingClient
 from leftfold.runtime.errors import OperatorError

@@ -1,7 +1,7 @@
 """The load generators apply every transfer exactly once, and report consistent results."""
 
 import msgspec
-from gateway_thread import Fold, RunningGateway
+from harnesses.gateway_thread import Fold, RunningGateway
 
 from leftfold.actors.ledger import Ledger, Transfer, app
 from leftfold.actors.limits import Limits

@@ -3,7 +3,7 @@
 import threading
 
 import pytest
-from gateway_thread import Fold, RunningGateway, until
+from harnesses.gateway_thread import Fold, RunningGateway, until
 
 from leftfold.actors.ledger import app
 from leftfold.tools.benchmarks.load import frames_load as load

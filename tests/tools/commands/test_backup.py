@@ -17,11 +17,11 @@ from typing import Any
 
 import msgspec
 import pytest
-from disks import mounted
+from faults.disks import mounted
 from paths import APPS
-from replica import replica, shm_leftovers, wait_until
-from wire_clients import CheckingClient
-from written_log import LAST, LEDGER, WrittenLog, written_deposits
+from processes.replica import replica, shm_leftovers, wait_until
+from processes.wire_clients import CheckingClient
+from samples.written_log import LAST, LEDGER, WrittenLog, written_deposits
 
 from leftfold.actors.ledger import Deposit, app
 from leftfold.actors.protocol.slot_layout import EntryKind

@@ -19,9 +19,9 @@ from pathlib import Path
 
 import pytest
 from campaign_length import SHORT, rounds
-from disks import cut_power, loop_disk, mounted
+from faults.disks import cut_power, loop_disk, mounted
+from samples.written_log import LAST, WrittenLog, written_deposits
 from test_backup import files
-from written_log import LAST, WrittenLog, written_deposits
 
 from leftfold.actors.ledger import app
 from leftfold.tools.cli import call

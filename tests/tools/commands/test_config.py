@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 from counters import first
-from replica import DEADLINE_S, replica, wait_until
+from processes.replica import DEADLINE_S, replica, wait_until
 
 from leftfold import BlockingClient, DefinitionError
 from leftfold.actors.settings import AppSettings, setting, use_settings

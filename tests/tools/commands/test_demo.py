@@ -8,7 +8,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from replica import DEADLINE_S, shm_leftovers, wait_until
+from processes.replica import DEADLINE_S, shm_leftovers, wait_until
 
 from leftfold.shm import Counters
 from leftfold.tools.cli import call

@@ -6,8 +6,8 @@ import sys
 from pathlib import Path
 
 import pytest
-from browser import Page, browser
-from replica import DEADLINE_S
+from browsers.chromium import Page, browser
+from processes.replica import DEADLINE_S
 
 
 def click_a_price_while_it_changes(page: Page, side: str) -> None:

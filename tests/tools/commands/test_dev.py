@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Self
 
 import pytest
-from console_server import RunningConsole
-from replica import DEADLINE_S, shm_leftovers, wait_until
+from processes.console_server import RunningConsole
+from processes.replica import DEADLINE_S, shm_leftovers, wait_until
 
 from leftfold.runtime.client.blocking_client import BlockingClient
 from leftfold.tools.cli import call

@@ -6,11 +6,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from written_log import WrittenLog
+from samples.written_log import WrittenLog
 
 from leftfold.actors import App
+from leftfold.runtime.builds.load_app import load_app
 from leftfold.runtime.errors import OperatorError
-from leftfold.runtime.logic.load_app import load_app
 from leftfold.tools.cli import call
 from leftfold.tools.history.comparison import Side
 from leftfold.tools.history.log_reader import open_history

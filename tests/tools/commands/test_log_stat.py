@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from written_log import SESSION, WrittenLog
+from samples.written_log import SESSION, WrittenLog
 
 from leftfold.actors.ledger import Deposit, PayIn, app
 from leftfold.actors.protocol.slot_layout import EntryKind

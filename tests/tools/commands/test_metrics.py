@@ -8,8 +8,8 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
+from processes.replica import DEADLINE_S, replica, wait_until
 from prometheus_client.parser import text_string_to_metric_families
-from replica import DEADLINE_S, replica, wait_until
 from test_top import LEDGER
 
 from leftfold.runtime.replica.topology import PROCESSES

@@ -3,7 +3,7 @@
 import sys
 
 import pytest
-from new_project import assert_project_works
+from documentation.new_project import assert_project_works
 
 from leftfold.runtime.errors import OperatorError
 from leftfold.tools.commands.new import new

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from replica import replica
+from processes.replica import replica
 from test_top import LEDGER, under_load
 
 from leftfold.runtime.replica.topology import PROCESSES

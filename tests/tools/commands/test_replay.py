@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from written_log import WrittenLog, environment_for
+from samples.written_log import WrittenLog, environment_for
 
 from leftfold.actors.ledger import Deposit, PayIn, Transfer, Withdraw, app
 from leftfold.tools.history.fold import fold

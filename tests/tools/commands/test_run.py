@@ -15,8 +15,8 @@ from typing import Any
 
 import counting
 import pytest
-from replica import APPS, DEADLINE_S, shm_leftovers, wait_until
-from written_log import WrittenLog
+from processes.replica import APPS, DEADLINE_S, shm_leftovers, wait_until
+from samples.written_log import WrittenLog
 
 from leftfold.tools.cli import call
 from leftfold.tools.commands.run import Display

@@ -9,8 +9,8 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from replica import replica, shm_leftovers, wait_until
-from wire_clients import ADD, connected
+from processes.replica import replica, shm_leftovers, wait_until
+from processes.wire_clients import ADD, connected
 
 from leftfold.runtime.journal.snapshot_store import snapshot_name
 from leftfold.runtime.protocol.snapshot_file import check

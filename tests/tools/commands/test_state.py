@@ -10,10 +10,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from paths import SUPPORT
-from replica import APPS, RunningReplica, replica, shm_leftovers
-from wire_clients import ADD, FAIL, connected
-from written_log import WrittenLog, environment_for
+from processes.replica import APPS, RunningReplica, replica, shm_leftovers
+from processes.wire_clients import ADD, FAIL, connected
+from samples.written_log import WrittenLog, environment_for
 
 from leftfold.actors import App, Command, Context, actor, handler, message
 from leftfold.actors.ledger import Deposit, app
@@ -66,7 +65,7 @@ def state(*arguments: object, cwd: Path | None = None) -> "subprocess.CompletedP
         timeout=60,
         check=False,
         cwd=cwd or Path(__file__).parent,
-        env=environment_for(directory) | {"PYTHONPATH": str(SUPPORT)},
+        env=environment_for(directory) | {"PYTHONPATH": str(APPS)},
     )
 
 

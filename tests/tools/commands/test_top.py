@@ -22,7 +22,7 @@ from typing import Any
 import pytest
 from hdrh.histogram import HdrHistogram
 from hdrh.log import HistogramLogReader
-from replica import DEADLINE_S, RunningReplica, replica, wait_until
+from processes.replica import DEADLINE_S, RunningReplica, replica, wait_until
 from rich.console import Console
 from shaky_bank import Deposit
 

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from replica import replica, wait_until
+from processes.replica import replica, wait_until
 from test_top import LEDGER
 
 from leftfold.actors.ledger import Deposit, Transfer

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from replica import DEADLINE_S, shm_leftovers, wait_until
+from processes.replica import DEADLINE_S, shm_leftovers, wait_until
 from rich.console import Console
 
 from leftfold.runtime.metrics.definitions import schema

@@ -10,14 +10,14 @@ from typing import Any
 
 import pytest
 from attrs import evolve
-from replica import replica, shm_leftovers
-from upgraded_shop import FIRST, NAME, SECOND, record_of, write_log, write_sources
-from written_log import WrittenLog
+from processes.replica import replica, shm_leftovers
+from samples.upgraded_shop import FIRST, NAME, SECOND, record_of, write_log, write_sources
+from samples.written_log import WrittenLog
 
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.slot_layout import EntryKind
+from leftfold.runtime.builds.load_app import load_app
 from leftfold.runtime.client.blocking_client import BlockingClient
-from leftfold.runtime.logic.load_app import load_app
 from leftfold.tools.commands import upgrade as command
 from leftfold.tools.commands.upgrade import next_step
 from leftfold.tools.history.upgrade_check import UpgradeCheck

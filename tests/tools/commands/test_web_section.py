@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from paths import APPS
-from replica import DEADLINE_S, wait_until
+from processes.replica import DEADLINE_S, wait_until
 
 from leftfold.tools.commands.web import DEFAULT_WEB_PORT
 

@@ -5,9 +5,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from console_server import Refused, RunningConsole, console, save_log
 from planted import plain, refunds, rounding, timers
-from replica import replica, wait_until
+from processes.console_server import Refused, RunningConsole, console, save_log
+from processes.replica import replica, wait_until
 
 from leftfold import BlockingClient
 from leftfold.actors import ledger

@@ -6,10 +6,10 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from browser import Page, browser
-from console_server import console, save_log
+from browsers.chromium import Page, browser
 from planted import rounding
-from replica import DEADLINE_S, replica, wait_until
+from processes.console_server import console, save_log
+from processes.replica import DEADLINE_S, replica, wait_until
 
 from leftfold import BlockingClient, Rejected
 from leftfold.testing import Folded

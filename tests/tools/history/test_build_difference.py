@@ -8,15 +8,15 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-import upgraded_shop
-from replica import DEADLINE_S, shm_leftovers, wait_until
-from upgraded_shop import write_log, write_sources
-from written_log import WrittenLog
+from processes.replica import DEADLINE_S, shm_leftovers, wait_until
+from samples import upgraded_shop
+from samples.upgraded_shop import write_log, write_sources
+from samples.written_log import WrittenLog
 
 from leftfold.actors import App
 from leftfold.actors.protocol.slot_layout import EntryKind
+from leftfold.runtime.builds.load_app import load_app
 from leftfold.runtime.errors import OperatorError
-from leftfold.runtime.logic.load_app import load_app
 from leftfold.tools.history import build_difference as accepted
 from leftfold.tools.history.build_difference import report_differences
 

@@ -12,12 +12,12 @@ from typing import Any
 import pytest
 from attrs import define
 from imported_modules import imports_undone
-from upgraded_shop import FIRST, NAME, SECOND, record_of, write_log, write_sources
-from written_log import SESSION, WrittenLog, environment_for
+from samples.upgraded_shop import FIRST, NAME, SECOND, record_of, write_log, write_sources
+from samples.written_log import SESSION, WrittenLog, environment_for
 
 from leftfold.actors.protocol.rules import NEWEST
 from leftfold.actors.protocol.slot_layout import EntryKind
-from leftfold.runtime.logic.load_app import load_app
+from leftfold.runtime.builds.load_app import load_app
 from leftfold.runtime.replica import acknowledged
 from leftfold.tools.history.builds import builds_of
 from leftfold.tools.history.digest_worker import digest_log

@@ -10,7 +10,7 @@ from shutil import copytree, rmtree
 from zlib import crc32
 
 import pytest
-from replica import DEADLINE_S, replica
+from processes.replica import DEADLINE_S, replica
 
 from leftfold.tools.cli import call
 from leftfold.tools.history.state_difference import ABSENT

@@ -8,9 +8,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from paths import SUPPORT
+from paths import APPS
 from sample_bank import Account, Deposit, Hold, Transfer, app
-from written_log import WrittenLog, environment_for
+from samples.written_log import WrittenLog, environment_for
 
 from leftfold.actors.machine.machine import Machine
 from leftfold.actors.protocol.slot_layout import EntryKind
@@ -140,7 +140,7 @@ def replay(directory: Path, *arguments: str, typed: str = "") -> subprocess.Comp
         text=True,
         timeout=60,
         check=False,
-        cwd=SUPPORT,
+        cwd=APPS,
     )
 
 

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from written_log import LAST, LEDGER, WrittenLog, environment_for, written_deposits
+from samples.written_log import LAST, LEDGER, WrittenLog, environment_for, written_deposits
 
 from leftfold.actors.ledger import Deposit, Ledger, app
 from leftfold.actors.protocol.slot_layout import EntryKind

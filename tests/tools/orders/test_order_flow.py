@@ -4,7 +4,7 @@ from collections import Counter
 from pathlib import Path
 
 import pytest
-from domain_logs import PITCH, PITCH_ABSENT, entries, flow_steps, fold
+from samples.domain_logs import PITCH, PITCH_ABSENT, entries, flow_steps, fold
 
 from leftfold.actors.exchange import Cancel, Limit, Market, OrderBook, Reduce, Traded, app
 from leftfold.actors.protocol.slot_layout import EVENT, HEADER, SlotType

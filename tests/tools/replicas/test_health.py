@@ -9,7 +9,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from replica import DEADLINE_S, wait_until
+from processes.replica import DEADLINE_S, wait_until
 
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.metrics.definitions import schema

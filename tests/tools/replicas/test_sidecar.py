@@ -6,7 +6,7 @@ import signal
 from pathlib import Path
 
 import pytest
-from replica import DEADLINE_S
+from processes.replica import DEADLINE_S
 
 from leftfold.runtime.errors import OperatorError
 from leftfold.tools.replicas import sidecar

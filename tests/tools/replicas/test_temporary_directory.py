@@ -8,7 +8,7 @@ import tempfile
 from pathlib import Path
 
 import pytest
-from replica import DEADLINE_S, shm_leftovers
+from processes.replica import DEADLINE_S, shm_leftovers
 
 from leftfold.runtime.replica.identity import lock_directory
 from leftfold.runtime.replica.topology import segment_prefix

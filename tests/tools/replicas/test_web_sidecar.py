@@ -9,8 +9,8 @@ import urllib.request
 from pathlib import Path
 
 from paths import APPS
-from replica import DEADLINE_S, wait_until
-from web_server import PlainBrowser
+from processes.replica import DEADLINE_S, wait_until
+from processes.web_server import PlainBrowser
 from websockets.sync.client import connect
 
 from leftfold.tools.replicas.status_file import is_leftfold

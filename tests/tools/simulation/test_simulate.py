@@ -11,7 +11,7 @@ import pytest
 from campaign_length import rounds
 from hypothesis import strategies as st
 from planted import cents, euros, refunds, rounding
-from replica import APPS
+from processes.replica import APPS
 
 from leftfold import (
     App,

@@ -25,8 +25,8 @@ from attrs import evolve
 from imported_modules import imports_undone
 from msgspec import inspect as info
 from paths import APPS
-from replica import replica
-from written_log import SESSION, START_NS, WrittenLog
+from processes.replica import replica
+from samples.written_log import SESSION, START_NS, WrittenLog
 
 from leftfold import BlockingClient
 from leftfold.actors.message import message_version

@@ -6,7 +6,7 @@ import subprocess
 import sys
 
 import pytest
-from replica import DEADLINE_S
+from processes.replica import DEADLINE_S
 
 from leftfold.tools.terminal.sigterm import run_until_sigterm, sigterm_as_interrupt
 

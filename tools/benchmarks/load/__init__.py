@@ -6,5 +6,5 @@ closed_loop.py   each connection sends its next command when the last was answer
 open_loop.py     commands are due at a given rate, regardless of replies
 click_players.js players in Node.js                 click_room.py  the app that they play
 bank_client.py   calls through leftfold's clients   bank_app.py    the app that it calls
-bank_plain_app.py  the same app with plain methods
+plain_bank_app.py  the same app with plain methods
 """

@@ -40,6 +40,10 @@ class Account(Actor[str]):
     def credit(self, cents: int) -> None:
         self.cents += cents
 
+    @query
+    def balance(self) -> int:
+        return self.cents
+
 
 class Ranked(Actor[str]):
     cents: int = index(0, ordered=True)
@@ -91,3 +95,6 @@ class Holder(Actor[str]):
 
 
 app = App(actors=[Account, Ranked, Holder])
+
+# The names under which bank_client.py builds the messages.
+Deposit, Transfer, GetBalance = Account.deposit, Account.transfer, Account.balance

@@ -5,7 +5,7 @@ import random
 from array import array
 from zlib import crc32
 
-from raft_samples import raft_with
+from simulated_raft.samples import raft_with
 
 from leftfold.actors.machine_state.timers import Timer
 from leftfold.actors.protocol.slot_layout import EVENT, REPLY, SlotType, Status, padded

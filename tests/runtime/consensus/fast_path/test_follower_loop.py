@@ -9,9 +9,9 @@ from typing import Any
 
 import attrs
 import pytest
-from consensus_rings import full_state
-from follower_equivalence import MS, Environment, Follower, follower_pair, run, start
-from raft_samples import state_of
+from harnesses.consensus_rings import full_state
+from harnesses.follower_equivalence import MS, Environment, Follower, follower_pair, run, start
+from simulated_raft.samples import state_of
 
 from leftfold.raft import CONFIGURATION, TERM_START, AppendEntries, AppendEntriesReply, Entry
 from leftfold.runtime._native import lib

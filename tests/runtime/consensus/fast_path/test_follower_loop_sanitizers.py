@@ -6,8 +6,8 @@ from collections import Counter
 from pathlib import Path
 
 import pytest
+from harnesses.sanitizers import SHM_SOURCES, compile_harness, run_harness
 from paths import c_sources
-from sanitizers import SHM_SOURCES, compile_harness, run_harness
 
 pytestmark = pytest.mark.campaign
 

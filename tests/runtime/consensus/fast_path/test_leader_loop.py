@@ -5,7 +5,7 @@ import random
 
 import pytest
 from campaign_length import rounds
-from consensus_equivalence import ConsensusProcess, ScriptedClock, limits_of
+from harnesses.consensus_equivalence import ConsensusProcess, ScriptedClock, limits_of
 
 from leftfold.raft import AppendEntriesReply, HeartbeatReply
 from leftfold.runtime._native import ffi

@@ -12,7 +12,17 @@ from typing import Any
 
 import attrs
 import pytest
-from peer_nodes import CLUSTER, MS, PYTHON_REFUSED, Cluster, Node, answer, call, cluster, hello
+from harnesses.peer_nodes import (
+    CLUSTER,
+    MS,
+    PYTHON_REFUSED,
+    LinkedNodes,
+    Node,
+    answer,
+    call,
+    cluster,
+    hello,
+)
 
 from leftfold.raft.messages import AppendEntries, Entry, Heartbeat
 from leftfold.runtime.errors import OperatorError
@@ -34,7 +44,7 @@ from leftfold.runtime.replica.config import PeerLimits
 
 
 @pytest.fixture
-def running() -> Iterator[Cluster]:
+def running() -> Iterator[LinkedNodes]:
     """Replica 1 of a cluster with members 1 and 2. The test acts as every caller."""
     with cluster((1, 2)) as members:
         members.start(1)
@@ -50,14 +60,14 @@ def refusals(data: bytes) -> list[str]:
     ]
 
 
-def greeting(running: Cluster, **overrides: Any) -> bytes:
+def greeting(running: LinkedNodes, **overrides: Any) -> bytes:
     fields: dict[str, Any] = {"target": 1, **overrides}
     source = fields.pop("source", 2)
     address = fields.pop("address", running.addresses[2])
     return hello(source, address, **fields).encode()
 
 
-def greeted(running: Cluster, **overrides: Any) -> socket.socket:
+def greeted(running: LinkedNodes, **overrides: Any) -> socket.socket:
     """Return a socket that is linked with replica 1 as replica 2."""
     caller = call(running.nodes[1], "127.0.0.3")
     caller.sendall(greeting(running, **overrides))
@@ -77,7 +87,7 @@ def greeted(running: Cluster, **overrides: Any) -> socket.socket:
     ],
 )
 def test_a_refusal_is_reported_to_the_caller_and_to_the_operator(
-    running: Cluster, overrides: dict[str, Any], expected: str | None
+    running: LinkedNodes, overrides: dict[str, Any], expected: str | None
 ) -> None:
     one = running.nodes[1]
     for _ in range(3):
@@ -108,7 +118,7 @@ def test_replicas_with_the_same_code_are_linked_despite_different_build_names() 
         running.until(running.linked, "linked")
 
 
-def test_a_first_release_replica_is_sent_its_own_python_version(running: Cluster) -> None:
+def test_a_first_release_replica_is_sent_its_own_python_version(running: LinkedNodes) -> None:
     """Such a replica refuses any other version. If it calls, its greeting has the version. If it is
     called, it names the version in its refusal and is called again."""
     with call(running.nodes[1], "127.0.0.3") as caller:
@@ -198,7 +208,7 @@ def test_a_restarted_replica_is_not_mistaken_for_a_duplicate() -> None:
 
 
 def test_a_new_connection_from_a_replica_replaces_its_old_one(
-    running: Cluster,
+    running: LinkedNodes,
 ) -> None:
     with greeted(running) as old, greeted(running):
         old.setblocking(True)
@@ -251,7 +261,7 @@ def corrupted(frame: bytes, at: int, value: int) -> bytes:
     ],
 )
 def test_a_peer_that_sends_invalid_frames_is_disconnected_with_the_reason(
-    running: Cluster, sent: bytes, expected: str
+    running: LinkedNodes, sent: bytes, expected: str
 ) -> None:
     one = running.nodes[1]
     with greeted(running) as caller:
@@ -264,7 +274,7 @@ def test_a_peer_that_sends_invalid_frames_is_disconnected_with_the_reason(
     running.until(lambda: not one.peers._links, "no link remains")
 
 
-def test_an_incomplete_frame_at_the_end_of_a_connection_is_dropped(running: Cluster) -> None:
+def test_an_incomplete_frame_at_the_end_of_a_connection_is_dropped(running: LinkedNodes) -> None:
     one = running.nodes[1]
     for cut in (1, 7, 8, 40, len(append()) - 1):
         with greeted(running) as caller:
@@ -278,7 +288,7 @@ def test_an_incomplete_frame_at_the_end_of_a_connection_is_dropped(running: Clus
     }
 
 
-def test_peer_messages_that_arrive_byte_by_byte_are_accepted(running: Cluster) -> None:
+def test_peer_messages_that_arrive_byte_by_byte_are_accepted(running: LinkedNodes) -> None:
     one = running.nodes[1]
     with call(one, "127.0.0.3") as caller:
         caller.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -309,7 +319,7 @@ def test_a_flooding_peer_is_disconnected_without_affecting_the_others() -> None:
         assert running.linked(1, 3)
 
 
-def test_repeated_messages_are_all_forwarded(running: Cluster) -> None:
+def test_repeated_messages_are_all_forwarded(running: LinkedNodes) -> None:
     """Raft tolerates repeated messages, so the link need not remove them."""
     one = running.nodes[1]
     with greeted(running) as caller:
@@ -318,7 +328,7 @@ def test_repeated_messages_are_all_forwarded(running: Cluster) -> None:
         assert running.nodes[1].peers.is_linked(2)
 
 
-def test_a_peers_reason_for_closing_a_link_is_reported(running: Cluster) -> None:
+def test_a_peers_reason_for_closing_a_link_is_reported(running: LinkedNodes) -> None:
     one = running.nodes[1]
     with greeted(running) as caller:
         caller.sendall(refusal("Go away."))
@@ -344,7 +354,7 @@ def test_callers_that_send_no_greeting_are_limited_and_do_not_block_replicas() -
         assert len(one.logged) <= 3
 
 
-def test_reports_about_unknown_callers_are_rate_limited(running: Cluster) -> None:
+def test_reports_about_unknown_callers_are_rate_limited(running: LinkedNodes) -> None:
     one = running.nodes[1]
     for number in range(300):
         with call(one, f"127.0.{number // 100 + 1}.{number % 100 + 1}") as caller:
@@ -521,7 +531,7 @@ def test_a_certificate_matches_only_the_hosts_that_it_names() -> None:
         assert not is_named(host, names), host
 
 
-def test_the_number_of_linked_non_members_is_limited(running: Cluster) -> None:
+def test_the_number_of_linked_non_members_is_limited(running: LinkedNodes) -> None:
     one = running.nodes[1]
     callers: list[socket.socket] = []
     for number in range(9):
@@ -536,7 +546,7 @@ def test_the_number_of_linked_non_members_is_limited(running: Cluster) -> None:
         caller.close()
 
 
-def test_a_caller_that_sends_nothing_times_out(running: Cluster) -> None:
+def test_a_caller_that_sends_nothing_times_out(running: LinkedNodes) -> None:
     with call(running.nodes[1]) as caller:
         before = running.now_ns
         assert answer(running, caller) == b""

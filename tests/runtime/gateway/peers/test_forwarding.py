@@ -7,9 +7,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 import pytest
-from gateway_thread import until
-from peer_gateways import CAPACITY, Replica, replicas
-from peer_nodes import hello
+from harnesses.gateway_thread import until
+from harnesses.peer_gateways import CAPACITY, PeerGateway, replicas
+from harnesses.peer_nodes import hello
 
 from leftfold.raft.messages import AppendEntries, Entry, Heartbeat
 from leftfold.runtime.gateway.listeners import listen
@@ -34,11 +34,11 @@ def test_gateways_exchange_raft_messages_without_python() -> None:
 
 
 @contextmanager
-def linked_caller() -> Iterator[tuple[Replica, socket.socket]]:
+def linked_caller() -> Iterator[tuple[PeerGateway, socket.socket]]:
     """Yield replica 1 and a socket that is linked with it as replica 2."""
     listener = listen("127.0.0.2", 0)
     address = "{}:{}".format(*listener.getsockname()[:2])
-    one = Replica(1, listener)
+    one = PeerGateway(1, listener)
     caller = socket.socket()
     try:
         other = "127.0.0.3:9"
@@ -101,7 +101,7 @@ def test_an_invalid_message_is_refused_by_python_and_earlier_ones_are_forwarded(
         assert reason in until(lambda: one.logged, "the error is reported")[0]
 
 
-def raft_messages(one: Replica) -> list[bytes]:
+def raft_messages(one: PeerGateway) -> list[bytes]:
     """The Raft messages in `receive`, without the slots about links."""
     return [
         slot
@@ -141,7 +141,7 @@ def test_messages_that_do_not_fit_the_ring_are_dropped_and_later_ones_forwarded(
         assert one.logged == []
 
 
-def arrived_count(one: Replica) -> int:
+def arrived_count(one: PeerGateway) -> int:
     """The number of messages that have arrived, forwarded or dropped."""
     counts = one.peers.counts()
     return counts["peer_messages_in"] + counts["peer_dropped_in"]

@@ -9,10 +9,10 @@ import socket
 import struct
 
 import pytest
-from gateway_thread import until
-from peer_gateways import replicas
-from peer_nodes import ring
-from socketless_connections import CLUSTER, HELLO, reply, request, session_id
+from harnesses.gateway_thread import until
+from harnesses.peer_gateways import replicas
+from harnesses.peer_nodes import ring
+from harnesses.socketless_connections import CLUSTER, HELLO, reply, request, session_id
 
 from leftfold.raft.messages import AppendEntries, Entry, Heartbeat
 from leftfold.runtime.gateway.listeners import listen

@@ -9,9 +9,9 @@ import struct
 
 import attrs
 import pytest
+from harnesses.peer_nodes import PYTHON_REFUSED, hello
 from hypothesis import given
 from hypothesis import strategies as st
-from peer_nodes import PYTHON_REFUSED, hello
 
 from leftfold.runtime.gateway.peers.handshake import (
     ALIVE,

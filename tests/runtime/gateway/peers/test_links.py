@@ -12,7 +12,7 @@ import threading
 
 import attrs
 import pytest
-from peer_nodes import MS, Cluster, cluster
+from harnesses.peer_nodes import MS, LinkedNodes, cluster
 
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.gateway.listeners import listen
@@ -406,7 +406,7 @@ def test_messages_of_random_sizes_arrive_in_order() -> None:
 
 def test_the_test_cluster_closes_all_its_sockets() -> None:
     """A closed node leaves no descriptor open."""
-    running = Cluster((1, 2))
+    running = LinkedNodes((1, 2))
     nodes = running.start_all()
     running.until(running.linked, "linked")
     running.close()

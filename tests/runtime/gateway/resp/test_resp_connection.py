@@ -10,10 +10,10 @@ from typing import Any
 
 import pytest
 from apps.orders import app as orders
+from harnesses.socketless_resp import SocketlessRespClients
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from resp_client import encoded, replies_in
-from socketless_resp import SocketlessRespClients
+from processes.resp_client import encoded, replies_in
 
 from leftfold.actors import Actor, App, DefinitionError, command
 from leftfold.actors.cache import app as cache

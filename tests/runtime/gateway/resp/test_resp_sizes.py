@@ -1,8 +1,8 @@
 """Requests and replies of any size cross the ring in pieces, in order, and within the limits."""
 
 import pytest
-from resp_client import encoded, replies_in
-from socketless_resp import SocketlessRespClients
+from harnesses.socketless_resp import SocketlessRespClients
+from processes.resp_client import encoded, replies_in
 
 from leftfold.actors.cache import app as cache
 from leftfold.actors.cache.keyspace import VALUE_BYTES_MAX

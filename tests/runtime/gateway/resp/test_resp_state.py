@@ -4,9 +4,9 @@ transaction."""
 import time
 
 import pytest
-from replica import wait_until
-from resp_client import encoded
-from socketless_resp import SocketlessRespClients
+from harnesses.socketless_resp import SocketlessRespClients
+from processes.replica import wait_until
+from processes.resp_client import encoded
 
 from leftfold.actors import App
 from leftfold.actors.cache import Cache

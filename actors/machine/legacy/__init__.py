@@ -1,0 +1,8 @@
+"""The executor for logs of cluster versions 1 to 5, which have no rollback.
+
+Its messages are replicated state: do not reword them.
+
+quarantining.py   runs a command, and quarantines its actors if it fails
+shared_limits.py  undoes a command that finds no room for a timer or a hold
+nested_values.py  samples the values in lists, dicts and nested objects; with nested_values.c
+"""

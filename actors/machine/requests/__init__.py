@@ -1,0 +1,9 @@
+"""Requests that the machine answers itself, without running a handler of the application.
+
+system.py         dispatches them, and handles holds and assigned ids
+effects.py        leases and results, for workers
+imports.py        stream positions and dead letters, for importers
+web_requests.py   idempotency keys, presence and live queries, for web servers
+parked_timers.py  lists, retries and discards timers and results that have failed
+inspection.py     one actor as plain values, for people
+"""

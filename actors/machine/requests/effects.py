@@ -1,0 +1,218 @@
+"""What happens to an effect between its start and its result.
+
+    ready ──lease──► running ──result──► the actor's @on_result method
+      ▲                 │ an error, or the end of the lease
+      └──── paused ◄────┘
+
+The result and the removal of the effect are one step of the log, so the actor gets one result. A
+result for an effect that is gone changes nothing. Delays, leases and deadlines use log time. A
+running attempt is never abandoned, since its result may be on the way. A result for a quarantined
+actor is kept until the quarantine ends.
+"""
+
+from collections.abc import Iterable, Iterator
+from itertools import chain, islice, zip_longest
+from typing import Any, TypeVar
+
+from attrs import define, evolve
+
+from ...app import App
+from ...effect import Cancelled, GaveUp, options_of
+from ...errors import Rejected
+from ...limits import SECOND_NS
+from ...machine_state.pending_effects import CANCELLED_NS, PendingEffect, Phase, decode_effect
+from ...machine_state.state import State
+from ...machine_state.timers import Timer
+from ...protocol import system_requests as requests
+from ...protocol.failure import describe_error, shortened
+from ...protocol.system_requests import Done
+from ...schema.routes import encode_body
+from ...snapshot.writer import named
+from ..execution import Executor
+from ..lifetimes import ORPHANED, is_orphaned
+
+T = TypeVar("T")
+
+KEYS_MAX = 1_000
+GROUPS_MAX = 100
+ROWS_MAX = 64
+"""This many fit in one answer."""
+LEASE_ENDED = "no worker reported a result before the lease ended"
+
+
+def _round_robin(groups: Iterable[Iterable[T]]) -> Iterator[T]:
+    return (item for item in chain.from_iterable(zip_longest(*groups)) if item is not None)
+
+
+@define(eq=False)
+class Effects:
+    """Handles requests about effects, and fires their timers."""
+
+    app: App
+    state: State
+    executor: Executor
+
+    def ready(self, request: requests.ReadyEffects) -> requests.Keys:
+        """The classes and their hosts take turns, so that many effects of one do not delay the
+        others."""
+        ready, full = self.state.timers.effects.ready, set(request.full_hosts or ())
+
+        def hosts_of(id: int) -> Iterator[tuple[int, str]]:
+            return ((id, host) for host in ready.get(id, ()) if host not in full)
+
+        chosen = list(islice(_round_robin(map(hosts_of, request.message_ids)), GROUPS_MAX))
+        most = min(request.most, KEYS_MAX)
+        if request.full_hosts is None:
+            keys = _round_robin(ready[id][host] for id, host in chosen)
+            return requests.Keys(list(islice(keys, most)))
+        most = min(most, KEYS_MAX // max(1, len(chosen)))
+        groups = (
+            requests.ReadyGroup(id, host, [*islice(ready[id][host], most)]) for id, host in chosen
+        )
+        return requests.Keys([], tuple(groups))
+
+    def lease(self, request: requests.LeaseEffect) -> requests.Lease:
+        """Begin an attempt."""
+        pending, now_ns = self._find(request.key), self.state.time_ns
+        if pending is None:
+            return requests.Lease(None)
+        timer, effect = pending
+        if effect.phase is not Phase.READY:
+            return requests.Lease(None)
+        if effect.give_up_ns <= now_ns:  # Its timer is late, or waits for a quarantined actor.
+            self._keep(timer, evolve(effect, phase=Phase.PAUSED), effect.give_up_ns)
+            return requests.Lease(None)
+        effect = evolve(effect, phase=Phase.RUNNING, attempts=effect.attempts + 1)
+        lease_s = options_of(self.app.messages[effect.message_id]).lease_s
+        self._keep(timer, effect, now_ns + round(lease_s * SECOND_NS))
+        # Encoded as the active build writes it: a worker refuses fields that its class lacks.
+        id, body = self.app.encode(self.app.decode_effect(timer.actor_type, effect)[0])
+        return requests.Lease(evolve(effect, body=body, version=self.app.versions.get(id, 0)))
+
+    def finish(self, request: requests.FinishEffect) -> Done:
+        """Give the actor the result."""
+        pending = self._find(request.key)
+        if pending is None:
+            return Done(False)
+        timer, effect = pending
+        outcome = request.outcome
+        effect = evolve(effect, phase=Phase.FINISHED, outcome=outcome)
+        try:
+            message, result = self.app.decode_effect(timer.actor_type, effect)
+            if result is not None:
+                self.app.decode_whole(outcome.message_id, outcome.body, outcome.version)
+        except MemoryError:
+            raise
+        except Exception as error:
+            raise Rejected(f"the result cannot be read: {describe_error(error)}") from error
+        if (timer.actor_type, timer.key) in self.state.quarantined:
+            self._keep(timer, effect, self.state.time_ns)
+        else:
+            self._deliver(timer, effect, message, result)
+        return Done(True)
+
+    def fail(self, request: requests.FailEffect) -> Done:
+        """Start the backoff, unless another attempt has started meanwhile."""
+        pending = self._find(request.key)
+        if pending is None:
+            return Done(False)
+        timer, effect = pending
+        is_current = effect.phase is Phase.RUNNING and effect.attempts == request.attempt
+        error, now_ns = shortened(request.error), self.state.time_ns
+        if request.permanent:
+            effect = evolve(effect, give_up_ns=min(effect.give_up_ns, now_ns), last_error=error)
+        if is_current:
+            self._pause(timer, effect, error, request.pause_ns)
+        elif request.permanent:
+            self._keep(
+                timer, effect, timer.deadline_ns if effect.phase is Phase.RUNNING else now_ns
+            )
+        else:
+            return Done(False)
+        return Done(True)
+
+    def retry(self, request: requests.RetryEffect) -> Done:
+        """Release the effect to the next worker."""
+        pending = self._find(request.key)
+        if pending is not None:
+            timer, effect = pending
+            self._keep(timer, evolve(effect, phase=Phase.READY), effect.give_up_ns)
+        return Done(pending is not None)
+
+    def give_up(self, request: requests.GiveUpEffect) -> Done:
+        """Abandon the effect now, or when its running attempt fails."""
+        pending, now_ns = self._find(request.key), self.state.time_ns
+        if pending is not None:
+            timer, effect = pending
+            deadline_ns = timer.deadline_ns if effect.phase is Phase.RUNNING else now_ns
+            give_up_ns = CANCELLED_NS if effect.give_up_ns == CANCELLED_NS else now_ns
+            self._keep(timer, evolve(effect, give_up_ns=give_up_ns), deadline_ns)
+        return Done(pending is not None)
+
+    def rows(self, request: requests.ListEffects) -> requests.EffectRows:
+        """A page for operators."""
+        timers = self.state.timers
+        ids = timers.effects.by_key.values()
+        page = islice(islice(ids, request.skip, None), ROWS_MAX)
+        return requests.EffectRows([self._row(timers.by_id[id]) for id in page], len(ids))
+
+    def fire(self, timer: Timer) -> None:
+        """Handle an effect's timer that is due."""
+        effect = decode_effect(timer.body)
+        if (timer.actor_type, timer.key) in self.state.quarantined:
+            return  # Since an earlier timer of this entry. This one is woken with the actor.
+        if effect.phase is Phase.RUNNING:
+            self._pause(timer, effect, LEASE_ENDED)
+        elif effect.phase is Phase.FINISHED:
+            self._deliver(timer, effect, *self.app.decode_effect(timer.actor_type, effect))
+        elif effect.give_up_ns <= self.state.time_ns:
+            message, _ = self.app.decode_effect(timer.actor_type, effect)
+            cls = Cancelled if effect.give_up_ns == CANCELLED_NS else GaveUp
+            result = cls(effect.key, effect.attempts, effect.last_error)
+            self._deliver(timer, effect, message, result)
+        else:
+            self._keep(timer, evolve(effect, phase=Phase.READY), effect.give_up_ns)
+
+    def _find(self, key: str) -> tuple[Timer, PendingEffect] | None:
+        """The effect with this key, unless it has its result."""
+        timers = self.state.timers
+        id = timers.effects.by_key.get(key)
+        if id is None:
+            return None
+        timer = timers.by_id[id]
+        effect = decode_effect(timer.body)
+        self.executor.note_actor(self.app.results[timer.actor_type, effect.message_id], timer.key)
+        return None if effect.phase is Phase.FINISHED else (timer, effect)
+
+    def _pause(self, timer: Timer, effect: PendingEffect, error: str, pause_ns: int = 0) -> None:
+        retry = options_of(self.app.messages[effect.message_id]).retry
+        pause_ns = pause_ns or retry.pause_ns(effect.attempts)
+        until_ns = min(self.state.time_ns + pause_ns, effect.give_up_ns)
+        self._keep(timer, evolve(effect, phase=Phase.PAUSED, last_error=error), until_ns)
+
+    def _keep(self, timer: Timer, effect: PendingEffect, deadline_ns: int) -> None:
+        self.state.timers.replace(evolve(timer, deadline_ns=deadline_ns, body=encode_body(effect)))
+
+    def _deliver(self, timer: Timer, effect: PendingEffect, message: Any, result: Any) -> None:
+        self.state.timers.take(timer.id)
+        if is_orphaned(self.state, timer.actor_type, timer.key, effect):
+            self.state.timers.park(timer, ORPHANED)
+            return
+        failure = self.executor.run_result(timer.actor_type, timer.key, message, result, effect.key)
+        if failure is not None:
+            if effect.phase is not Phase.FINISHED:  # It was abandoned: no worker may take it.
+                effect = evolve(effect, phase=Phase.PAUSED)
+            due = evolve(timer, deadline_ns=self.state.time_ns, body=encode_body(effect))
+            self.executor.park(due, failure)
+
+    def _row(self, timer: Timer) -> requests.EffectRow:
+        effect = decode_effect(timer.body)
+        return requests.EffectRow(
+            effect.key,
+            self.app.messages[effect.message_id].__name__,
+            shortened(named(self.app.actor_types[timer.actor_type], timer.key)),
+            effect.phase.value,
+            effect.started_ns,
+            effect.attempts,
+            effect.last_error,
+        )

@@ -1,0 +1,268 @@
+"""Turns the messages of a stream into commands, exactly once each.
+
+A message is accepted only after the one that the importer names as its predecessor, and the
+source's position moves in the same step. So any number of importers may send the same messages, at
+any time. A message that fails counts as consumed, or it would block all later ones. If it is a
+post, it goes back to its sender with the reason; any other is dead-lettered. Only the latest dead
+letters are kept, so if an importer stores them, no message is accepted that could evict one that is
+not stored yet.
+
+Posts are also counted by their sender, so one that arrives again through another stream is skipped.
+"""
+
+from zlib import crc32
+
+from attrs import define, evolve
+from msgspec import UNSET
+
+from ...app import App
+from ...context import effect_key
+from ...errors import Rejected
+from ...limits import (
+    DEAD_LETTERS_MAX,
+    POST_BYTES_MAX,
+    SENDERS_MAX,
+    SOURCES_MAX,
+    STREAM_NAME_BYTES_MAX,
+)
+from ...machine_state.pending_effects import EFFECT, NEVER_NS, Outcome, PendingEffect, Phase
+from ...machine_state.state import State
+from ...machine_state.streams import RETRY_MARK, DeadLetter, Source, Tracking
+from ...machine_state.timers import Timer
+from ...post import CLUSTER_NAME, CLUSTER_NAME_RULE, POST, EncodedCommand, Post, by_id
+from ...protocol.failure import describe_error, shortened
+from ...protocol.plain_text import shown
+from ...protocol.slot_layout import Status
+from ...protocol.system_requests import (
+    DiscardDeadLetters,
+    Done,
+    ForgetSource,
+    ImportMessage,
+    NameCluster,
+    ReadSource,
+    RetryDeadLetter,
+    SourceState,
+    StoredDeadLetters,
+)
+from ...schema.routes import encode_body
+from ..execution import Executor
+from ..lifetimes import ORPHANED, is_orphaned
+
+RENAME = " (`leftfold streams --rename` corrects a wrong name)"
+
+
+def check_name(name: str) -> None:
+    """Refuse an invalid source or hold name."""
+    if not 0 < len(name.encode()) <= STREAM_NAME_BYTES_MAX:
+        raise Rejected(f"a name has 1 to {STREAM_NAME_BYTES_MAX} bytes")
+
+
+def _dead_letter(source: Source, position: str, reason: str) -> None:
+    source.set_aside += 1
+    source.dead_letters.append(DeadLetter(position, shortened(reason)))
+    del source.dead_letters[:-DEAD_LETTERS_MAX]
+
+
+@define(eq=False)
+class Imports:
+    """Handles the requests of importers."""
+
+    app: App
+    state: State
+    executor: Executor
+
+    def read(self, request: ReadSource) -> SourceState:
+        """The source's position."""
+        source = self.state.streams.sources.get(request.name) or Source()
+        rules = self.executor.context._rules  # pyright: ignore[reportPrivateUsage]
+        tracking = self.state.streams.tracking_of(request.name)
+        checksum = crc32(self.app.written.schema_json())  # An importer does not know the log's ids.
+        return SourceState(source, checksum, rules.dead_letters_kept, tracking)
+
+    def forget(self, request: ForgetSource) -> Done:
+        """The next import of this name begins with the first message."""
+        was_there = self.state.streams.sources.pop(request.name, None) is not None
+        self.state.streams.forgotten += was_there
+        self.state.streams.set_tracking(request.name, None)
+        return Done(was_there)
+
+    def name_cluster(self, request: NameCluster) -> Done:
+        """Under a second name, the cluster's posts would be mistaken for those of another
+        sender."""
+        before = self.state.streams.cluster_name
+        if not CLUSTER_NAME.fullmatch(request.name):
+            raise Rejected(CLUSTER_NAME_RULE)
+        if before not in ("", request.name) and not request.rename:
+            raise Rejected(f"it is called {before}, and not {request.name}{RENAME}")
+        self.state.streams.cluster_name = request.name
+        return Done(before != request.name)
+
+    def take(self, request: ImportMessage) -> Done:
+        """Consume one message."""
+        sources = self.state.streams.sources
+        source = sources.get(request.source)
+        if source is None:
+            check_name(request.source)
+            if len(sources) >= SOURCES_MAX:
+                raise Rejected(f"there are {SOURCES_MAX} sources: forget one that has ended")
+            if request.post is not None and (reason := self._misdirected(request.post)):
+                raise Rejected(reason + RENAME)  # The whole stream is at fault, not one message.
+            source = Source()
+        if request.previous != source.position or request.position == source.position:
+            return Done(False)
+        streams = self.state.streams
+        if request.tracked:
+            tracking = streams.tracking_of(request.source)
+            if tracking is None:
+                tracking = Tracking(self.state.time_ns, source.set_aside, source.set_aside)
+                streams.set_tracking(request.source, tracking)
+            if source.set_aside - tracking.stored >= DEAD_LETTERS_MAX:
+                return Done(False)
+            tracking.skipped = max(0, request.ordinal - source.taken - 1)
+        sources[request.source] = source
+        source.position, source.checksum = request.position, request.checksum
+        source.taken += 1
+        cause = request.source, request.position, request.checksum, streams.forgotten
+        failure = self._execute(request, source, cause)
+        if failure is not None:
+            _dead_letter(source, request.position, failure)
+        return Done(True)
+
+    def note_stored(self, request: StoredDeadLetters) -> Done:
+        """Make room for further dead letters."""
+        source, tracking = self._tracked(request.source, request.series)
+        before = tracking.stored
+        tracking.stored = max(before, min(request.up_to, source.set_aside))
+        return Done(tracking.stored > before)
+
+    def retry(self, request: RetryDeadLetter) -> Done:
+        """Run the next dead letter. If it fails again, it becomes a new one."""
+        source, tracking = self._tracked(request.source, request.series)
+        is_next = tracking.retried + 1 == request.number <= tracking.stored
+        if not is_next or source.set_aside - tracking.stored >= DEAD_LETTERS_MAX:
+            return Done(False)
+        tracking.retried = request.number
+        cause = request.source, request.series, request.number
+        failure = self._execute(request, source, cause)
+        if failure is not None:
+            _dead_letter(source, f"{RETRY_MARK}{request.number}", failure)
+        return Done(True)
+
+    def discard(self, request: DiscardDeadLetters) -> Done:
+        """Count dead letters as retried."""
+        _, tracking = self._tracked(request.source, request.series)
+        before = tracking.retried
+        tracking.retried = max(before, min(request.up_to, tracking.stored))
+        return Done(tracking.retried > before)
+
+    def _tracked(self, name: str, series: int) -> tuple[Source, Tracking]:
+        tracking = self.state.streams.tracking_of(name)
+        if tracking is None or tracking.series != series:
+            raise Rejected("the source of these dead letters was forgotten")
+        return self.state.streams.sources[name], tracking
+
+    def _execute(
+        self, request: ImportMessage | RetryDeadLetter, source: Source, cause: object
+    ) -> str | None:
+        """Returns the reason to dead-letter the message, or None."""
+        streams = self.state.streams
+        post = request.post
+        if post is None:
+            command = request.command
+            return request.unreadable if command is None else self._run(command, cause)
+        if not CLUSTER_NAME.fullmatch(request.sender):
+            return CLUSTER_NAME_RULE
+        has_lifetimes = self.executor.context._rules.transactions  # pyright: ignore[reportPrivateUsage]
+        if not has_lifetimes:
+            post = evolve(post, posted=UNSET)
+        if len(encode_body(post)) > POST_BYTES_MAX:
+            return f"a post has at most {POST_BYTES_MAX} bytes"
+        if reason := self._misdirected(post):
+            return reason
+        last = streams.senders.get(request.sender)
+        if last is None and len(streams.senders) >= SENDERS_MAX:
+            return f"{SENDERS_MAX} other clusters have posted to this one"
+        if last is None or post.stamp > last:
+            streams.senders[request.sender] = post.stamp
+        elif type(request) is ImportMessage:
+            source.repeated += 1
+            return None
+        elif post.failure is None:  # A returned post is counted before it can become a dead letter.
+            return "a later post of its sender was taken, so this one may have been applied"
+        cause = request.sender, post.stamp
+        post = evolve(post, to=request.sender)
+        if post.failure is not None:
+            return self._return_post(post, cause)
+        failure = self._run(post.command, cause)
+        if failure is not None:
+            source.returned += 1
+            posted = post.stamp[1:3] if has_lifetimes else UNSET
+            self.executor.emit_post(evolve(post, failure=shortened(failure), posted=posted), 1)
+        return None
+
+    def _misdirected(self, post: Post) -> str:
+        name = self.state.streams.cluster_name
+        return "" if name in ("", post.to) else f"a post is for {post.to}, and this is {name}"
+
+    def _run(self, command: EncodedCommand, cause: object) -> str | None:
+        """Run a command; returns why it failed, if it did."""
+        command = by_id(command, self.state.ids)
+        if not command.message_id and self.state.ids:
+            return f"no actor takes {shown(command.body.partition(bytes(1))[0].decode(errors='replace'))}"
+        route = self.app.commands.get(command.message_id)
+        if route is not None and route.actor.key.__name__ != command.key_type:
+            return f"the keys of {route.actor.name} are {route.actor.key.__name__}"
+        if route is not None and route.method.internal and route.message not in self.app.imports:
+            name = route.message.__name__
+            return f"{name} is internal: list it in App(imports=[{name}])"
+        status, _, text = self.executor.run_imported(command, cause)
+        if status in (Status.OK, Status.REPLY_TOO_LARGE):
+            return None
+        reason = text.decode()
+        return reason if status == Status.REJECTED else f"{Status(status).name}: {reason}"
+
+    def _return_post(self, post: Post, cause: object) -> str | None:
+        """Return a failed post to its sender. Returns the reason if that is impossible."""
+        state, command = self.state, by_id(post.command, self.state.ids)
+        sender = post.sender_type, post.sender_key
+        route = self.app.results.get((post.sender_type, command.message_id))
+        if route is None or route.method.kind != "on_returned":
+            return f"no @on_returned method takes message {command.message_id}"
+        if post.sender_key not in state.actors[post.sender_type] and post.posted is UNSET:
+            return f"the {route.actor.name} that has posted it is not in this cluster"
+        effect = PendingEffect(
+            effect_key(state, cause),
+            command.message_id,
+            command.version,
+            command.body,
+            state.time_ns,
+            NEVER_NS,
+            Phase.FINISHED,
+            outcome=Outcome(POST, 0, encode_body(post)),
+        )
+        try:
+            message, returned = self.app.decode_effect(post.sender_type, effect)
+        except MemoryError:
+            raise
+        except Exception as error:  # noqa: BLE001 (a validator may raise anything)
+            return f"the returned post cannot be read: {describe_error(error)}"
+        failure, is_orphan = None, is_orphaned(state, *sender, effect)
+        if sender not in state.quarantined and not is_orphan:
+            failure = self.executor.run_result(*sender, message, returned, effect.key)
+            if failure is None:
+                quarantine = state.quarantined.get(sender)
+                return None if quarantine is None else str(quarantine)
+        if len(state.timers.by_id) >= self.executor.timers_max:
+            if is_orphan:
+                return f"{ORPHANED}, and there is no room to park it"
+            if failure is not None:
+                return f"{failure.replicated}, and there is no room to park it"
+            return "its sender is quarantined, and there is no room to keep it"
+        id = state.timers.reserve(self.executor.context.position)
+        timer = Timer(id, state.time_ns, *sender, EFFECT, encode_body(effect))
+        if is_orphan:
+            state.timers.park(timer, ORPHANED)
+        elif failure is None:
+            state.timers.set(timer)
+        self.executor.park(timer, failure)
+        return None

@@ -1,0 +1,237 @@
+"""Answers the requests that are for the machine itself (system_requests.py).
+
+Whatever bytes a client sends, the answer is a reply: a request that does not decode is refused, and
+changes nothing. Holds and keys are here; effects.py and imports.py have the rest.
+"""
+
+from collections.abc import Callable, Mapping
+from functools import cache
+from typing import Any
+
+import attrs
+import msgspec
+from attrs import evolve, fields, frozen
+
+from ...app import App
+from ...errors import Rejected
+from ...limits import HOLDS_MAX, OUTSIDE_BYTES_MAX
+from ...machine_state.state import State
+from ...machine_state.streams import Hold
+from ...post import EncodedCommand, by_id
+from ...protocol import system_requests as requests
+from ...protocol import web_requests
+from ...protocol.assigned_ids import ACTOR, Claim, assign
+from ...protocol.failure import shortened
+from ...protocol.slot_layout import Status
+from ...protocol.system_requests import SYSTEM, Done
+from ...schema.routes import encode_body
+from ..execution import Answer, Executor
+from .effects import Effects
+from .imports import Imports, check_name
+from .parked_timers import ParkedTimers
+from .web_requests import WebRequests
+
+DECODERS: dict[int, Callable[[bytes], Any]] = {
+    number: msgspec.msgpack.Decoder(cls).decode for number, cls in requests.REQUESTS.items()
+}
+
+
+@frozen
+class Refusal:
+    """The answer to a request that exists only to be refused."""
+
+    status: Status
+    body: bytes
+
+
+def answer(
+    app: App, state: State, executor: Executor, number: int, body: bytes, *, is_query: bool = False
+) -> Answer:
+    """Execute the request with this number."""
+    handler = (QUERIES if is_query else COMMANDS).get(requests.REQUESTS.get(number, object))
+    version = executor.context._rules.version  # pyright: ignore[reportPrivateUsage]
+    if handler is None or version < requests.FIRST_VERSIONS.get(number, 0):
+        return Status.UNKNOWN_MESSAGE, 0, b"there is no system request %d" % number
+    try:
+        request = _decoder(number, version)(body)
+    except (msgspec.MsgspecError, ValueError, RecursionError):
+        return Status.BAD_REQUEST, 0, b"system request %d does not decode" % number
+    owner, method = handler
+    try:
+        reply = method(state if owner is None else owner(app, state, executor), request)
+    except Rejected as rejected:
+        return Status.REJECTED, 0, shortened(rejected.reason).encode()
+    if isinstance(reply, Refusal):
+        return reply.status, 0, reply.body
+    return Status.OK, SYSTEM, encode_body(reply)
+
+
+@cache
+def _decoder(number: int, version: int) -> Callable[[bytes], Any]:
+    """Decodes a request without the fields that this cluster version does not know."""
+    cls: Any = requests.REQUESTS[number]
+    known = [field for field in fields(cls) if field.metadata.get("since", 0) <= version]
+    if len(known) == len(fields(cls)):
+        return DECODERS[number]
+    older = {field.name: attrs.field(type=field.type, default=field.default) for field in known}
+    decode = msgspec.msgpack.Decoder(attrs.make_class(cls.__name__, older)).decode
+    return lambda body: cls(**attrs.asdict(decode(body), recurse=False))
+
+
+def inner_command(
+    id: int, version: int | None, body: bytes, ids: Mapping[str, int] = {}
+) -> EncodedCommand | None:
+    """The application's command within a request of an importer, or one with an idempotency key,
+    for tools that display the log. A plain method comes by name, and gets its id from `ids`."""
+    wrappers = requests.ImportMessage, requests.RetryDeadLetter, web_requests.RunOnce
+    if id != SYSTEM or not version or requests.REQUESTS.get(version) not in wrappers:
+        return None
+    try:
+        request: requests.ImportMessage | requests.RetryDeadLetter | web_requests.RunOnce = (
+            DECODERS[version](body)
+        )
+    except (ValueError, RecursionError):
+        return None
+    if isinstance(request, web_requests.RunOnce) or request.post is None:
+        return request.command and by_id(request.command, ids)
+    return by_id(request.post.command, ids) if request.post.failure is None else None
+
+
+def _read_events(state: State, request: requests.ReadEvents) -> requests.Events:
+    run = state.events.read(request.after, OUTSIDE_BYTES_MAX, private=request.private)
+    return requests.Events(run, state.events.floor)
+
+
+def _keep_hold(state: State, request: requests.KeepHold) -> requests.HoldPosition:
+    check_name(request.name)
+    if not state.streams.has_room_for(request.name):
+        raise Rejected(f"there are {HOLDS_MAX} holds: release one whose exporter has ended")
+    if request.position[0] >= state.index:
+        raise Rejected("the log has not reached this position")
+    position = max(request.position, state.events.floor)
+    if position != request.position and not request.accept_gap:
+        return requests.HoldPosition(None)
+    before = state.streams.holds.get(request.name)
+    state.streams.holds[request.name] = Hold(
+        position if before is None else before.start,
+        position,
+        request.sink_end,
+        request.bytes_max,
+        request.age_max_ns,
+        state.clock_ns,
+    )
+    state.streams.protect(state.events)
+    return requests.HoldPosition(position)
+
+
+def _release_hold(state: State, request: requests.ReleaseHold) -> Done:
+    hold = state.streams.holds.pop(request.name, None)
+    state.streams.protect(state.events)
+    return Done(hold is not None)
+
+
+def _overview(state: State, _: requests.ReadOverview) -> requests.Overview:
+    holds, sources = state.streams.holds, state.streams.sources
+    return requests.Overview(
+        len(state.timers.effects.by_key),
+        holds,
+        {name: state.events.kept.bytes_after(hold.position) for name, hold in holds.items()},
+        {
+            name: evolve(source, dead_letters=source.dead_letters[-1:])
+            for name, source in sources.items()
+        },
+        state.events.floor,
+        {
+            name: source.set_aside - tracking.retried
+            for name, source in sources.items()
+            if (tracking := state.streams.tracking_of(name))
+        },
+    )
+
+
+def _deny(_: State, request: requests.Denied) -> Refusal:
+    return Refusal(Status.FORBIDDEN, shortened(request.reason).encode())
+
+
+def _fence(_: State, request: requests.Fence) -> Refusal:
+    return Refusal(Status.UNKNOWN_MESSAGE, request.memo[:OUTSIDE_BYTES_MAX])
+
+
+def _read_ids(state: State, request: requests.ReadIds) -> requests.Ids:
+    unknown = sorted(set(request.names) - state.ids.keys())
+    table = (
+        assign(state.ids, (Claim((name,), None, name.startswith(ACTOR), name) for name in unknown))
+        if unknown
+        else state.ids
+    )
+    assigned = {name: table[name] for name in request.names if name in state.ids}
+    return requests.Ids(assigned, {name: table[name] for name in unknown})
+
+
+class Keys:
+    """Tells clients that lack an actor's class whether their keys fit."""
+
+    def __init__(self, app: App, _state: State, _executor: Executor) -> None:
+        self._app = app
+
+    def check(self, request: requests.CheckKey) -> Done:
+        """Whether an actor takes the message."""
+        id = request.message_id
+        route = self._app.commands.get(id) or self._app.queries.get(id)
+        if route is not None and route.actor.key.__name__ != request.key_type:
+            raise Rejected(
+                f"{route.message.__qualname__} goes to {route.actor.name}, whose keys are "
+                f"{route.actor.key.__name__}, not {request.key_type}"
+            )
+        return Done(route is not None)
+
+
+Methods = dict[
+    type,
+    tuple[
+        type[Effects | ParkedTimers | Imports | Keys | WebRequests] | None,
+        Callable[[Any, Any], object],
+    ],
+]
+"""By request: the class and the method that answer it, or None and a function of the state. The
+instance lives for one request: a long-lived one and the executor would refer to each other, and a
+machine that is replaced has to be freed without a garbage collection."""
+
+COMMANDS: Methods = {
+    requests.LeaseEffect: (Effects, Effects.lease),
+    requests.FinishEffect: (Effects, Effects.finish),
+    requests.FailEffect: (Effects, Effects.fail),
+    requests.RetryEffect: (Effects, Effects.retry),
+    requests.GiveUpEffect: (Effects, Effects.give_up),
+    requests.RetryParked: (ParkedTimers, ParkedTimers.retry),
+    requests.DiscardParked: (ParkedTimers, ParkedTimers.discard),
+    requests.KeepHold: (None, _keep_hold),
+    requests.ReleaseHold: (None, _release_hold),
+    requests.ImportMessage: (Imports, Imports.take),
+    requests.NameCluster: (Imports, Imports.name_cluster),
+    requests.ForgetSource: (Imports, Imports.forget),
+    requests.StoredDeadLetters: (Imports, Imports.note_stored),
+    requests.RetryDeadLetter: (Imports, Imports.retry),
+    requests.DiscardDeadLetters: (Imports, Imports.discard),
+    requests.Denied: (None, _deny),
+    requests.Fence: (None, _fence),
+    web_requests.RunOnce: (WebRequests, WebRequests.run_once),
+    web_requests.SetWill: (WebRequests, WebRequests.set_will),
+    web_requests.KeepPresent: (WebRequests, WebRequests.keep_present),
+}
+QUERIES: Methods = {
+    web_requests.TrackQuery: (WebRequests, WebRequests.track_query),
+    web_requests.ReadChanges: (WebRequests, WebRequests.read_changes),
+    web_requests.ReadBuild: (WebRequests, WebRequests.read_build),
+    web_requests.FindActor: (WebRequests, WebRequests.find_actor),
+    web_requests.FindKeys: (WebRequests, WebRequests.find_keys),
+    web_requests.ReadCreations: (WebRequests, WebRequests.read_creations),
+    requests.ReadyEffects: (Effects, Effects.ready),
+    requests.ListEffects: (Effects, Effects.rows),
+    requests.ListParked: (ParkedTimers, ParkedTimers.rows),
+    requests.ReadEvents: (None, _read_events),
+    requests.ReadSource: (Imports, Imports.read),
+    requests.ReadOverview: (None, _overview),
+    requests.ReadIds: (None, _read_ids),
+    requests.CheckKey: (Keys, Keys.check),
+}

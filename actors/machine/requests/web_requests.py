@@ -1,0 +1,186 @@
+"""Answers the system requests of web servers (protocol/web_requests.py), and runs wills."""
+
+from functools import cache
+from typing import Any
+from zlib import crc32
+
+from attrs import define
+
+from ...app import App
+from ...context import Context
+from ...limits import OUTSIDE_BYTES_MAX
+from ...machine_state.receipts import RETENTION_NS, Receipt
+from ...machine_state.state import State
+from ...machine_state.wills import OnBehalf
+from ...post import EncodedCommand
+from ...protocol import web_requests as requests
+from ...protocol.slot_layout import REPLY, Status
+from ...protocol.system_requests import Done
+from ...protocol.web_requests import DIGEST_BYTES, OWNER_BYTES, Outcome, actor_hash
+from ..change_log import OBSERVED_MAX
+from ..creation_log import CreationLog
+from ..execution import Answer, Executor
+from ..transaction_context import TransactionContext
+
+OWNERS_PER_ENTRY_MAX = 128
+"""One TIME entry runs the wills of at most this many owners."""
+READS_MAX = 256
+"""A query that reads more actors depends on their whole types."""
+NOT_RUN = (Status.UNKNOWN_MESSAGE, Status.BAD_REQUEST, Status.TOO_MANY_ACTORS, Status.QUARANTINED)
+"""No handler has seen the command, so a retry with the same key may still run it."""
+
+
+@define(eq=False)
+class WebRequests:
+    """An instance lives for one request."""
+
+    app: App
+    state: State
+    executor: Executor
+
+    def run_once(self, request: requests.RunOnce) -> Outcome:
+        """Run a command with an idempotency key, or repeat its reply."""
+        state, caller = self.state, self.executor.context.caller or ""
+        state.receipts.expire(state.clock_ns)
+        receipt = state.receipts.by_key.get(request.key)
+        if receipt is not None and receipt.fingerprint != request.fingerprint:
+            return Outcome(requests.KEY_REUSED, 0, 0, b"")
+        if receipt is not None:
+            return Outcome(receipt.status, receipt.message_id, receipt.version, receipt.body)
+        # Older web servers use the key as the id of a session with one request.
+        session = state.sessions.find(request.key)
+        if session is not None and session.replies:
+            length, _, id, *_, status, version = REPLY.unpack_from(session.replies[0])
+            return Outcome(status, id, version, session.replies[0][REPLY.size : length])
+        if not state.receipts.has_room(caller, request.keys_max):
+            return Outcome(requests.NO_KEYS_LEFT, 0, 0, b"")
+        outcome = self._outcome(self._run(request.command, None))
+        if outcome.status not in NOT_RUN:
+            reply = outcome.status, outcome.message_id, outcome.version, outcome.body
+            expires_ns = state.clock_ns + RETENTION_NS
+            state.receipts.add(
+                Receipt(request.key, request.fingerprint, caller, expires_ns, *reply)
+            )
+        return outcome
+
+    def set_will(self, request: requests.SetWill) -> Done:
+        """Add or cancel a will."""
+        state = self.state
+        if request.cancel:
+            state.wills.cancel(request.owner, request.command)
+        else:
+            caller, deadline_ns = self.executor.context.caller, state.clock_ns + request.grace_ns
+            state.wills.add(request.owner, caller or "", request.command, deadline_ns)
+        return Done(True)
+
+    def keep_present(self, request: requests.KeepPresent) -> Done:
+        """Postpone the wills of connected callers."""
+        deadline_ns = self.state.clock_ns + request.grace_ns
+        for at in range(0, len(request.owners), OWNER_BYTES):
+            self.state.wills.postpone(request.owners[at : at + OWNER_BYTES], deadline_ns)
+        return Done(True)
+
+    def run_wills(self, ordinal: int) -> None:
+        """Run the wills that are due, starting at this ordinal of a TIME entry. Replies are
+        dropped."""
+        for testator in self.state.wills.take_due(self.state.clock_ns, OWNERS_PER_ENTRY_MAX):
+            for number, command in enumerate(testator.commands):
+                self.executor.begin(ordinal, command.message_id)
+                cause = OnBehalf(testator.caller, testator.owner, testator.deadline_ns, number)
+                self._run(command, cause)
+                ordinal += 1
+
+    def _run(self, command: EncodedCommand, cause: object) -> Answer:
+        route = self.app.commands.get(command.message_id)
+        if route is not None and route.method.internal:
+            return Status.UNKNOWN_MESSAGE, 0, b"no actor takes this message from a client"
+        return self.executor.run_imported(command, cause)
+
+    def _outcome(self, answer: Answer) -> Outcome:
+        status, id, body = answer
+        return Outcome(int(status), id, self.app.versions.get(id, 0), body)
+
+    # Queries
+
+    def track_query(self, request: requests.TrackQuery) -> requests.Tracked:
+        """Answer a query, with what it has read."""
+        executor, id, key = self.executor, request.message_id, request.key
+        route = self.app.queries.get(id)
+        reads: set[tuple[int, bytes | None]] = set() if route is None else {(route.actor.id, key)}
+        context, cls = executor.context, type(executor.context)
+        watched = context.__class__ = _watching_the_time(cls)
+        watched.has_read_time = False
+        executor.observe(reads, executor.change_log.changed)
+        try:
+            answer = executor.run_query(id, request.version, key, request.body, request.caller)
+        finally:
+            executor.observe(None, executor.change_log.changed)
+            context.__class__ = cls
+        if route is not None and route.actor.is_keyless:
+            reads.discard((route.actor.id, key))  # It has no state, but every function touches it.
+        types = {id for id, _ in reads} if len(reads) < OBSERVED_MAX else {*self.app.actor_types}
+        whole_types = types if len(reads) > READS_MAX else {id for id, key in reads if key is None}
+        actors = [
+            actor_hash(id, key) for id, key in reads if key is not None and id not in whole_types
+        ]
+        outcome = self._outcome(answer)
+        return requests.Tracked(
+            outcome, actors, [*types - whole_types], [*whole_types], watched.has_read_time
+        )
+
+    def read_changes(self, request: requests.ReadChanges) -> requests.Changes:
+        """What has changed since an index."""
+        state, log = self.state, self.executor.change_log
+        status = crc32(state.build), bool(state.wills.by_owner), self._creations.last_index
+        batch = None
+        if request.after is not None:
+            if log.changed is None:
+                log.changed = set()
+                self.executor.observe(None, log.changed)
+            batch = log.since(request.after, state.index)
+        if batch is None:
+            return requests.Changes(None, [*self.app.actor_types], *status)
+        actors = None if batch.actors is None else [*batch.actors]
+        return requests.Changes(actors, [*batch.actor_types], *status)
+
+    def read_build(self, request: requests.ReadBuild) -> requests.BuildPart:
+        """A part of the active build's record."""
+        build, offset = self.state.build, request.offset
+        return requests.BuildPart(
+            crc32(build), build[offset : offset + OUTSIDE_BYTES_MAX], len(build)
+        )
+
+    def find_actor(self, request: requests.FindActor) -> requests.Existence:
+        """Whether the actor exists."""
+        return requests.Existence(request.key in self.state.actors.get(request.actor_type, ()))
+
+    def find_keys(self, request: requests.FindKeys) -> requests.UsedKeys:
+        """Which of the keys `run_once` would answer from a stored reply."""
+        receipts, sessions, keys = self.state.receipts.by_key, self.state.sessions, request.keys
+        starts = range(0, len(keys) - DIGEST_BYTES + 1, DIGEST_BYTES)
+        digests = (keys[at : at + DIGEST_BYTES] for at in starts)
+        return requests.UsedKeys(
+            [key in receipts or sessions.find(key) is not None for key in digests]
+        )
+
+    def read_creations(self, request: requests.ReadCreations) -> requests.Creations:
+        """The actors that handlers have created."""
+        return self._creations.after(request.after)
+
+    @property
+    def _creations(self) -> CreationLog:
+        context = self.executor.context
+        assert isinstance(context, TransactionContext), "these requests need cluster version 6"
+        return context._creations  # pyright: ignore[reportPrivateUsage]
+
+
+@cache
+def _watching_the_time(cls: type[Context]) -> Any:
+    """A subclass that records reads of `time_ns`. For commands that stays a plain slot."""
+    slot = vars(Context)["time_ns"]
+
+    def time_ns(context: Any) -> int:
+        type(context).has_read_time = True
+        return slot.__get__(context)
+
+    return type(cls.__name__, (cls,), {"__slots__": (), "time_ns": property(time_ns)})

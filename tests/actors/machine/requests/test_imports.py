@@ -1,0 +1,198 @@
+"""A stream message is applied exactly once, a post is executed or returned, and retention holds
+keep events."""
+
+import random
+
+import pytest
+from attrs import evolve
+from services.external_services import page_module
+
+from leftfold import App, Folded, Rejected
+from leftfold.actors import ledger
+from leftfold.actors.limits import HOLDS_MAX, SECOND_NS, Limits
+from leftfold.actors.machine_state.state import Quarantine
+from leftfold.actors.protocol import system_requests as requests
+from leftfold.actors.protocol.build_record import BuildRecord
+from leftfold.actors.protocol.rules import NEWEST
+from leftfold.actors.protocol.slot_layout import EntryKind
+from leftfold.actors.testing import CommandFailed, carry
+from leftfold.runtime.streams.records import events_of
+
+FEW = Limits(events_kept_max=5, events_kept_bytes_max=2_048, message_bytes_max=512)
+
+
+@pytest.fixture
+def bank(tmp_path):
+    with page_module("message-classes", "branches", tmp_path) as module:
+        module.east, module.west = Folded(module.app), Folded(module.app)
+        module.both = {"east": module.east, "west": module.west}
+        module.east.ask("east/ann", module.Open(100))
+        module.west.ask("west/bob", module.Open(0))
+        module.east.ask("east/ann", module.Wire("west/bob", 30))
+        yield module
+
+
+def overview(fold):
+    return fold.ask_system(requests.ReadOverview())
+
+
+def import_post(fold, post, previous="", position="1"):
+    request = requests.ImportMessage("in", previous, position, 0, post=post, sender="east")
+    return fold.ask_system(request).changed
+
+
+def test_a_message_is_imported_once_and_only_after_its_predecessor(bank):
+    steps = [("1", "2"), ("", "1"), ("", "1"), ("1", "1"), ("1", "2")]
+
+    bank.east.ask("east/ann", bank.Wire("west/bob", 30))
+    imported = [import_post(bank.west, bank.east.posts[int(step[1]) - 1], *step) for step in steps]
+
+    assert imported == [False, True, False, False, True]
+    assert bank.west.actor(bank.Account, "west/bob").cents == 60
+    assert list(overview(bank.east).holds) == ["posts to west"] and bank.east.events == []
+    bank.west.check_replay()
+
+
+@pytest.mark.parametrize(
+    ("change", "reason"),
+    [
+        ({"key": b"west/nobody"}, "no such account"),
+        ({"key": b"\xff"}, "BAD_REQUEST"),
+        ({"key_type": "int"}, "the keys of Account are str"),
+        ({"message_id": 99}, "UNKNOWN_MESSAGE"),
+        ({"message_id": 0, "version": 11}, "UNKNOWN_MESSAGE"),
+        ({"version": 1}, "run the newer code"),
+        ({"body": b"\x82\xa5cents\x01\xa3fee\x01"}, "has no field fee"),
+    ],
+)
+def test_a_failed_post_is_returned_with_the_reason(bank, change, reason):
+    (post,) = bank.east.posts
+    assert import_post(bank.west, evolve(post, command=evolve(post.command, **change)))
+
+    (returned,) = bank.west.posts
+    assert returned.to == "east" and reason in returned.failure
+    carry(bank.both)
+    bank.east.check_replay()
+    bank.west.check_replay()
+
+
+def test_an_internal_command_is_refused_from_clients_and_from_streams_unless_listed(bank):
+    with pytest.raises(CommandFailed, match="UNKNOWN_MESSAGE"):
+        bank.west.ask("west/bob", bank.Credit(1))
+    closed = Folded(App(actors=[bank.Account]))
+    import_post(closed, bank.east.posts[0])
+
+    assert "App(imports=[Credit])" in closed.posts[0].failure
+
+
+def test_a_returned_post_waits_for_its_quarantined_sender(bank):
+    bank.east.ask("east/ann", bank.Wire("west/nobody", 50))
+    bank.east.machine.state.quarantined[1, b"east/ann"] = Quarantine(1, 0, "A101", "wire", "a bug")
+    carry(bank.both)
+    bank.east.advance(seconds=10)
+    assert bank.east.actor(bank.Account, "east/ann").cents == 20
+
+    bank.east.apply(EntryKind.UPGRADE, BuildRecord("fixed", NEWEST).encode())
+    bank.east.advance()
+
+    assert bank.east.actor(bank.Account, "east/ann").cents == 70
+
+
+def test_a_post_returned_to_the_wrong_cluster_is_dead_lettered_and_not_forwarded(bank):
+    import_post(bank.west, evolve(bank.east.posts[0], failure="no"))
+
+    assert "not in this cluster" in overview(bank.west).sources["in"].dead_letters[0].reason
+    assert bank.west.posts == []
+
+
+def test_a_post_that_arrives_again_on_another_stream_is_skipped(bank):
+    import_post(bank.west, bank.east.posts[0])
+    bank.west.ask_system(requests.ForgetSource("in"))
+    carry(bank.both)
+
+    assert bank.west.actor(bank.Account, "west/bob").cents == 30
+    assert overview(bank.west).sources["east"].repeated == 1
+    bank.west.check_replay()
+
+
+def test_a_cluster_has_one_name_and_refuses_posts_for_another(bank):
+    bank.east.ask_system(requests.NameCluster("east"))
+    with pytest.raises(Rejected, match="it is called east, and not eats"):
+        bank.east.ask_system(requests.NameCluster("eats"))
+    with pytest.raises(Rejected, match="a post is for west, and this is east"):
+        import_post(bank.east, bank.east.posts[0])
+
+    assert overview(bank.east).sources == {}
+
+
+def test_a_post_that_an_operator_skips_is_consumed_and_returned(bank):
+    bank.west.machine.skip(bank.west.machine.state.index + 1, 0)
+    carry(bank.both)
+
+    assert bank.west.actor(bank.Account, "west/bob").cents == 0
+    assert bank.east.actor(bank.Account, "east/ann").cents == 100
+
+
+def hold(fold, position=(0, 0, 0), name="h", bytes_max=1 << 20, age_s=100):
+    request = requests.KeepHold(name, position, False, None, bytes_max, age_s * SECOND_NS)
+    return fold.ask_system(request).position
+
+
+def emit(fold, count):
+    for _ in range(count):
+        fold.ask("a", ledger.PayIn(1))
+
+
+def test_all_events_after_the_slowest_hold_are_retained_and_readable():
+    fold, rng, cursors = Folded(ledger.app, limits=FEW, strict=False), random.Random(1), {}
+    for name in "ab":
+        cursors[name] = 0
+        hold(fold, name=name)
+    for _ in range(30):
+        emit(fold, rng.randrange(1, 400))
+        positions, name = [event.position for event in fold.events], rng.choice("ab")
+        cursors[name] = rng.randrange(cursors[name], len(positions))
+        assert hold(fold, positions[cursors[name]], name)
+        for first in (*cursors.values(), max(0, min(cursors.values()) - 30)):
+            run = fold.machine.state.events.read(positions[first], 1 << 30)
+            assert [event.position for event in events_of(run)] == positions[first + 1 :]
+        assert len(fold.machine.state.events) <= len(positions) - min(cursors.values()) + 40
+    fold.check_replay(every=97)
+    for name in "ab":
+        fold.ask_system(requests.ReleaseHold(name))
+    assert len(fold.machine.state.events) == 5
+
+
+def test_a_hold_is_dropped_when_it_exceeds_its_byte_limit():
+    fold = Folded(ledger.app, limits=FEW)
+    hold(fold, bytes_max=4_800)
+    emit(fold, 85)
+    assert overview(fold).held_bytes == {"h": 85 * 56}
+    emit(fold, 1)
+
+    assert overview(fold).holds["h"].dropped == "more than 4800 bytes of events waited"
+    assert len(fold.machine.state.events) == 5 and hold(fold) is None
+    fold.check_replay()
+
+
+def test_a_hold_is_dropped_when_an_event_waits_too_long_but_not_when_idle():
+    fold = Folded(ledger.app)
+    hold(fold)
+    fold.advance(seconds=3_000)
+    emit(fold, 1)
+    fold.advance(seconds=100)
+    assert not overview(fold).holds["h"].dropped
+    fold.advance(seconds=1)
+
+    assert overview(fold).holds["h"].dropped == "an event waited for more than 100 s"
+    assert hold(fold) == (0, 0, 0) and not overview(fold).holds["h"].dropped
+
+
+def test_holds_are_limited_in_number_and_cannot_be_in_the_future():
+    fold = Folded(ledger.app)
+    with pytest.raises(Rejected, match="has not reached"):
+        hold(fold, (99, 0, 0))
+    for number in range(HOLDS_MAX):
+        hold(fold, name=str(number))
+    with pytest.raises(Rejected, match="release one"):
+        hold(fold)

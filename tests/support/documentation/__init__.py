@@ -1,0 +1,1 @@
+"""Follows the manual and the project template as a reader would."""

@@ -1,0 +1,1 @@
+"""Disks, networks and machines that a test can break."""

@@ -1,0 +1,1 @@
+"""One part of a replica in isolation: the test stands in for the other parts."""

@@ -1,0 +1,1 @@
+"""A checker of recorded histories, and histories to test it with."""

@@ -1,0 +1,1 @@
+"""Real replicas, servers and clients, each in a process of its own."""

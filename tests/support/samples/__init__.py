@@ -1,0 +1,1 @@
+"""Sources, schemas, logs and snapshots for tests to read."""

@@ -1,0 +1,1 @@
+"""Other systems that leftfold talks to, started on loopback."""

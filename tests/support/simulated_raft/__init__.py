@@ -1,0 +1,1 @@
+"""Raft cores with simulated disks and a simulated network, in one thread."""
