@@ -18,7 +18,7 @@ from attrs import frozen
 
 FIRST = 1
 """The cluster version of the first release."""
-NEWEST = 6
+NEWEST = 7
 """This release knows the versions from FIRST to NEWEST."""
 
 
@@ -89,6 +89,9 @@ class Rules:
     transactions = Rule(6)
     """A handler that raises is rolled back, and its actors stay in service (machine/transaction_executor.py).
     Before, they kept its changes and were quarantined (machine/legacy/quarantining.py)."""
+    pythons_agree = Rule(7)
+    """`sum` of floats and the order in which a set is read are the same on every Python. Before, they
+    were those of the Python that wrote the entry."""
 
 
 def __getattr__(name: str) -> int:
