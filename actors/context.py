@@ -5,9 +5,12 @@ handler sends, emits or schedules is encoded at once, so a later change to the o
 It takes effect only when the whole command has succeeded; a command that fails leaves nothing
 behind.
 
-Each machine has one context, which is reset for each handler. Do not keep it.
+Each machine has one context, which is reset for each handler. Do not keep it. Calls between
+actors need the undo log, so machine/transaction_context.py implements them. Logs of cluster versions
+1 to 5 get the subclass in machine/legacy/context.py.
 """
 
+from abc import abstractmethod
 from collections import Counter
 from collections.abc import Callable, Iterable
 from datetime import datetime, timedelta
@@ -51,6 +54,7 @@ if TYPE_CHECKING:
 
 R = TypeVar("R")
 INT64_MAX = (1 << 63) - 1
+WRONG_TIME = "a timer's time is an integer of nanoseconds, 0 or more"
 
 
 @define(on_setattr=setters.NO_OP)
@@ -188,15 +192,11 @@ class Context:
     @property
     def now(self) -> datetime:
         """Log time as a datetime in UTC: `time_ns`, rounded down to a microsecond."""
-        if not self._rules.calendar_time:
-            raise self._needs_transactions("now")
         return datetime_of(self.time_ns)
 
     @property
     def due(self) -> datetime:
         """When the running timer, or this run of a schedule, was due; elsewhere the same as `now`."""
-        if not self._rules.calendar_time:
-            raise self._needs_transactions("due")
         cause = self._cause
         return datetime_of(cause.deadline_ns if isinstance(cause, TimerCause) else self.time_ns)
 
@@ -232,8 +232,6 @@ class Context:
     def secure_rng(self) -> Random:
         """Random numbers that clients cannot predict, for games with stakes. They are still
         deterministic: a secret key in the replicated state seeds them."""
-        if not self._rules.secure_random:
-            raise self._needs_transactions("secure_rng")
         self._check_handler("secure_rng")
         origin = (*self.position, self.time_ns)
         if self._secure_rng is None or self._secure_rng.origin != origin:
@@ -266,30 +264,29 @@ class Context:
     def ask(self, key: Key, command: Command[R]) -> R: ...
     @overload
     def ask(self, key: Command[R]) -> R: ...
+    @abstractmethod
     def ask(self, key: Any, command: Any = None) -> Any:
         """Run a command on the actor with this key now, and return its reply.
 
         If it raises, its changes are rolled back and the exception propagates to this handler.
         Catching it keeps this handler's own changes.
         """
-        raise self._needs_transactions("ask")
+        raise NotImplementedError
 
     @overload
     def query(self, key: Key, query: Command[R]) -> R: ...
     @overload
     def query(self, key: Command[R]) -> R: ...
+    @abstractmethod
     def query(self, key: Any, query: Any = None) -> Any:
         """Answer a query from the actor with this key. Raises `Rejected` if there is no such actor."""
-        raise self._needs_transactions("query")
+        raise NotImplementedError
 
+    @abstractmethod
     def delete(self) -> None:
         """Delete this actor, with its timers, pending effects and index entries. Lookups no longer find
         it, and the next command for its key creates a new one."""
-        raise self._needs_transactions("delete")
-
-    def _needs_transactions(self, name: str) -> Exception:
-        # The reply that older releases give.
-        return AttributeError(f"'Context' object has no attribute '{name}'")
+        raise NotImplementedError
 
     def emit(self, event: object, *, to: Iterable[str | None] | None = None) -> None:
         """Send an event to the clients that subscribe to this actor.
@@ -320,9 +317,6 @@ class Context:
     def _emit_to(self, event: object, output: Emit, to: Iterable[str | None] | None) -> None:
         actor = self._actor
         assert actor is not None
-        if not self._rules.private_events:
-            # The reply that older releases give. The event must not go out as a public one.
-            raise TypeError("Context.emit() got an unexpected keyword argument 'to'")
         if to is None and actor.audience is not None:
             to = actor.audience(self._state.actors[actor.id][self._key], self)
         audience = encode_audience(to)
@@ -346,15 +340,18 @@ class Context:
         Pass `at` (an aware datetime) or `after` (a timedelta), or `at_ns` or `after_ns` in
         nanoseconds. A time in the past is due immediately.
         """
-        if self._rules.calendar_time:
-            if [at, after, at_ns, after_ns].count(None) != 3:
-                raise ContextMisuse("set_timer takes exactly one of at, after, at_ns and after_ns")
-            at_ns = at_ns if at is None else instant_ns(at, "at")
-            after_ns = after_ns if after is None else duration_ns(after, "after")
-        elif at is not None or after is not None:
-            # The reply that older releases give.
-            name = "after" if at is None else "at"
-            raise TypeError(f"Context.set_timer() got an unexpected keyword argument '{name}'")
+        if [at, after, at_ns, after_ns].count(None) != 3:
+            raise ContextMisuse("set_timer takes exactly one of at, after, at_ns and after_ns")
+        at_ns = at_ns if at is None else instant_ns(at, "at")
+        after_ns = after_ns if after is None else duration_ns(after, "after")
+        route = self._timer_route(message)
+        deadline_ns = at_ns if after_ns is None else self.time_ns + after_ns
+        if type(deadline_ns) is not int:
+            raise ContextMisuse(WRONG_TIME)
+        deadline_ns = min(max(deadline_ns, 0), NEVER_NS)  # Log time ends in the year 2262.
+        return self._put_timer(deadline_ns, route, route.message_id, message)
+
+    def _timer_route(self, message: object) -> Route:
         self._check_handler("set_timer")
         actor = self._actor
         assert actor is not None
@@ -369,14 +366,7 @@ class Context:
                     f"call the method on the class, as in {actor.name}.expire()"
                 )
             raise ContextMisuse(f"{actor.name} has no @on_timer method that takes {name}")
-        if (at_ns is None) == (after_ns is None):
-            raise ContextMisuse("set_timer takes either at_ns or after_ns")
-        deadline = at_ns if after_ns is None else self.time_ns + after_ns
-        if type(deadline) is int and self._rules.transactions:
-            deadline = min(max(deadline, 0), NEVER_NS)  # Log time ends in the year 2262.
-        if type(deadline) is not int or not 0 <= deadline <= INT64_MAX:
-            raise ContextMisuse("a timer's time is an integer of nanoseconds, 0 or more")
-        return self._put_timer(deadline, route, route.message_id, message)
+        return route
 
     def schedule(
         self,
@@ -393,8 +383,6 @@ class Context:
         Runs that were missed while the cluster was down all happen, in order, and `due` tells them
         apart. With `catch_up=False`, only the first of them does.
         """
-        if not self._rules.calendar_time:
-            raise self._needs_transactions("schedule")
         self._check_handler("schedule")
         schedule, first_ns = new_schedule(cron, every, zone, catch_up, self.time_ns)
         id = self.set_timer(message, at_ns=first_ns)
@@ -405,8 +393,7 @@ class Context:
         """Cancel a timer or a schedule that this actor has set. If it has fired, nothing happens."""
         self._check_handler("cancel_timer")
         assert self._actor is not None
-        is_ignored = isinstance(id, str) and not self._rules.effects_cancelled
-        self._put(CancelTimer(0 if is_ignored else id, self._actor.id, self._key))
+        self._put(CancelTimer(id, self._actor.id, self._key))
 
     def cancel_effect(self, key: str) -> None:
         """Cancel an effect of this actor, by the key that `start` returned: no new attempt begins.
@@ -417,8 +404,6 @@ class Context:
         """
         self._check_handler("cancel_effect")
         assert self._actor is not None
-        if not self._rules.effects_cancelled:
-            raise ContextMisuse("cancel_effect needs cluster version 6")
         if type(key) is not str:
             raise ContextMisuse("cancel_effect takes the key that context.start returned")
         self._put(CancelTimer(key, self._actor.id, self._key))

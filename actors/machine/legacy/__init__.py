@@ -3,6 +3,7 @@
 Its messages are replicated state: do not reword them.
 
 quarantining.py   runs a command, and quarantines its actors if it fails
+context.py        the context of its handlers, without what came later
 shared_limits.py  undoes a command that finds no room for a timer or a hold
 nested_values.py  samples the values in lists, dicts and nested objects; with nested_values.c
 """

@@ -19,7 +19,7 @@ from collections.abc import Callable
 from typing import Any, TypeVar
 
 from ... import _native
-from ...context import Context, Send
+from ...context import Send
 from ...errors import NoHoldsLeft, NoTimersLeft, Rejected, StrictViolation
 from ...machine_state.state import Quarantine
 from ...protocol.failure import Code, RefusedCall, WrongReply, describe_error
@@ -28,6 +28,7 @@ from ...schema.routes import ActorType, encode_body
 from .. import quarantines, strict_mode
 from ..execution import CODES, FATAL, OK, Answer, Executor
 from ..targets import Target
+from .context import Context
 from .shared_limits import SavedActors, sets_timers
 
 T = TypeVar("T")
@@ -52,7 +53,7 @@ class QuarantiningExecutor(Executor):
         if posts and self._has_reserve:
             self.holds = self._state.streams.holds
 
-    def targets(self) -> dict[int, tuple[Any, ...]]:
+    def targets(self) -> dict[int, dict[str, Any]]:
         return {id: target.for_command_loop() for id, target in self.commands.items()}
 
     def observe(self, reads: set[Any] | None, changed: set[Any] | None) -> None:
