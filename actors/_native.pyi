@@ -103,16 +103,15 @@ class CommandLoop:
         sessions: Sessions,
         events: RetainedEvents,
         slots: Slots,
-        targets: Mapping[int, tuple[Any, ...]],
+        targets: Mapping[int, dict[str, Any]],
         versions: Mapping[int, int],
         position: memoryview,
         refusals: Mapping[Any, bytes],
         control: Callable[[int, bytes, int, bytes], None],
-        session_window: int,
-        session_replies_bytes_max: int,
+        window: int,
+        replies_bytes_max: int,
         reply_bytes_max: int,
         slow: bool,
-        /,
     ) -> None: ...
     def apply_entries(
         self,
@@ -169,7 +168,7 @@ class TrackedAttribute:
     ) -> None: ...
 
 class Transaction:
-    def __init__(self, *arguments: object) -> None: ...
+    def __init__(self, **arguments: object) -> None: ...
     def begin(self, is_query: bool, /) -> None: ...
     def run(self, route: int, key: bytes, message: object, /) -> object: ...
     def read(self, function: Callable[[], Any], /) -> Any: ...

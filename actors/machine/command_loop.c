@@ -170,21 +170,18 @@ static void find_key_fields(struct target *target)
         target->may_name_actors |= (target->codec->fields[at].holds & holds) != 0;
 }
 
-static int add_target(struct command_loop *self, PyObject *id, PyObject *tuple)
+static int add_target(struct command_loop *self, PyObject *id, PyObject *fields)
 {
     struct target target = {0};
     PyObject *codec, *state;
     Py_ssize_t route;
-    if (!PyTuple_Check(tuple)) {
-        PyErr_SetString(PyExc_TypeError, "a target is a tuple");
-        return 0;
-    }
+    static char *names[] = {"decode", "instances", "call",  "replies",      "actor",       "actor_type", "version",
+                            "row",    "codec",     "state", "reply_codecs", "table_paths", "route",      NULL};
     target.id = (uint16_t)PyLong_AsUnsignedLong(id);
     if (PyErr_Occurred() ||
-        !PyArg_ParseTuple(tuple, "OO!OO!OHHHOOO!O!n", &target.decode, table_type, &target.instances, &target.call,
-                          &PyDict_Type, &target.replies, &target.actor, &target.actor_type, &target.version,
-                          &target.row, &codec, &state, &PyDict_Type, &target.reply_codecs, &PyTuple_Type,
-                          &target.table_paths, &route))
+        !parse_named(fields, "OO!OO!OHHHOOO!O!n", names, &target.decode, table_type, &target.instances, &target.call,
+                     &PyDict_Type, &target.replies, &target.actor, &target.actor_type, &target.version, &target.row,
+                     &codec, &state, &PyDict_Type, &target.reply_codecs, &PyTuple_Type, &target.table_paths, &route))
         return 0;
     const struct transaction *transaction = self->transaction == Py_None ? NULL : (struct transaction *)self->transaction;
     if (transaction && (route < 0 || route >= transaction->routes_count)) {
@@ -327,15 +324,17 @@ static int add_executor(struct command_loop *self, PyObject *executor)
            (self->name_key = PyUnicode_InternFromString("_key"));
 }
 
-static PyObject *loop_new(PyTypeObject *type, PyObject *arguments, PyObject *names)
+static PyObject *loop_new(PyTypeObject *type, PyObject *arguments, PyObject *named)
 {
-    (void)names;
+    static char *names[] = {"executor", "sessions", "events", "slots", "targets", "versions", "position", "refusals",
+                            "control", "window", "replies_bytes_max", "reply_bytes_max", "slow", NULL};
     PyObject *executor, *sessions, *events, *slots, *targets, *versions, *position, *refusals, *control;
     unsigned long long window, replies_bytes_max, reply_bytes_max;
     int slow;
-    if (!PyArg_ParseTuple(arguments, "OO!O!O!O!O!OO!OKKKp", &executor, sessions_type, &sessions, retained_events_type,
-                          &events, slots_type, &slots, &PyDict_Type, &targets, &PyDict_Type, &versions, &position,
-                          &PyDict_Type, &refusals, &control, &window, &replies_bytes_max, &reply_bytes_max, &slow))
+    if (!PyArg_ParseTupleAndKeywords(arguments, named, "OO!O!O!O!O!OO!OKKKp", names, &executor, sessions_type, &sessions,
+                                     retained_events_type, &events, slots_type, &slots, &PyDict_Type, &targets,
+                                     &PyDict_Type, &versions, &position, &PyDict_Type, &refusals, &control, &window,
+                                     &replies_bytes_max, &reply_bytes_max, &slow))
         return NULL;
     if (reply_bytes_max > UINT32_MAX / 2) {
         PyErr_SetString(PyExc_ValueError, "reply_bytes_max is more than a slot can hold");

@@ -328,7 +328,7 @@ class Executor(ABC):
         """The last step of `__init__`."""
 
     @abstractmethod
-    def targets(self) -> dict[int, tuple[Any, ...]]:
+    def targets(self) -> dict[int, dict[str, Any]]:
         """What command_loop.c may run, by message id."""
 
     @abstractmethod

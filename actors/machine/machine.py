@@ -156,19 +156,19 @@ class Machine:
         self._executor.observe(self._reads, self._changed)
         self._executor.begin_entry(state.index, state.time_ns)
         self._commands = _native.CommandLoop(
-            self._executor,
-            state.sessions.table,
-            state.events.kept,
-            self._slots,
-            self._executor.targets(),
-            self.app.versions,
-            self._position,
-            REFUSALS,
-            SessionSlots(state, self._slots, REFUSALS, rules).take,
-            limits.session_window,
-            limits.session_replies_bytes_max,
-            limits.reply_bytes_max,
-            self._strict or self._watch is not None,
+            executor=self._executor,
+            sessions=state.sessions.table,
+            events=state.events.kept,
+            slots=self._slots,
+            targets=self._executor.targets(),
+            versions=self.app.versions,
+            position=self._position,
+            refusals=REFUSALS,
+            control=SessionSlots(state, self._slots, REFUSALS, rules).take,
+            window=limits.session_window,
+            replies_bytes_max=limits.session_replies_bytes_max,
+            reply_bytes_max=limits.reply_bytes_max,
+            slow=self._strict or self._watch is not None,
         )
 
     @property

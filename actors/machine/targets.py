@@ -33,19 +33,23 @@ class Target(NamedTuple):
     state: _native.MessageCodec | None
     """Under older rules: checks the actor after its handler."""
 
-    def for_command_loop(self, route_number: int = -1) -> tuple[Any, ...]:
+    def for_command_loop(self, route_number: int = -1) -> dict[str, Any]:
         """What command_loop.c needs of it. Transactions also have a route for it."""
-        return (
-            *self[:5],
-            self.actor.id,
-            self.route.versions.current,
-            self.row,
-            codec_for(self.route.message),
-            self.state,
-            {reply: codec_for(reply) for reply in self.replies},
-            tuple(table_paths(self.actor.cls)),
-            route_number,
-        )
+        return {
+            "decode": self.decode,
+            "instances": self.instances,
+            "call": self.call,
+            "replies": self.replies,
+            "actor": self.actor,
+            "actor_type": self.actor.id,
+            "version": self.route.versions.current,
+            "row": self.row,
+            "codec": codec_for(self.route.message),
+            "state": self.state,
+            "reply_codecs": {reply: codec_for(reply) for reply in self.replies},
+            "table_paths": tuple(table_paths(self.actor.cls)),
+            "route": route_number,
+        }
 
 
 class Targets:

@@ -458,6 +458,10 @@ static PyObject *delivering(PyObject *object, PyObject *unused)
 
 static int read_tables(struct transaction *self, PyObject *all_actors, PyObject *routes)
 {
+    static char *of_actors[] = {"actor",    "id",           "cls",       "instances", "emits", "indexes",
+                                "key_type", "is_inspected", "keeps_key", "is_created_explicitly", NULL};
+    static char *of_route[] = {"actors",   "call",       "replies",  "codec",   "row",
+                               "is_query", "is_command", "is_boxed", "creates", NULL};
     Py_ssize_t actors_count = PyTuple_Size(all_actors);
     self->routes_count = PyTuple_Size(routes);
     self->all_actors = calloc((size_t)actors_count + 1, sizeof *self->all_actors);
@@ -466,10 +470,10 @@ static int read_tables(struct transaction *self, PyObject *all_actors, PyObject 
         return PyErr_NoMemory() != NULL;
     for (Py_ssize_t at = 0; at < actors_count; at++) {
         struct actors *actors = &self->all_actors[at];
-        if (!PyArg_ParseTuple(PyTuple_GetItem(all_actors, at), "OOOO!O!O!O!ppp", &actors->actor, &actors->id, &actors->class,
-                              table_type, &actors->instances, &PyDict_Type, &actors->emits, &PyTuple_Type, &actors->indexes,
-                              &PyType_Type, &actors->key_type, &actors->is_inspected, &actors->keeps_key,
-                              &actors->is_created_explicitly))
+        if (!parse_named(PyTuple_GetItem(all_actors, at), "OOOO!O!O!O!ppp", of_actors, &actors->actor, &actors->id,
+                         &actors->class, table_type, &actors->instances, &PyDict_Type, &actors->emits, &PyTuple_Type,
+                         &actors->indexes, &PyType_Type, &actors->key_type, &actors->is_inspected, &actors->keeps_key,
+                         &actors->is_created_explicitly))
             return 0;
         self->has_indexes |= Py_SIZE(actors->indexes) != 0;
     }
@@ -477,8 +481,9 @@ static int read_tables(struct transaction *self, PyObject *all_actors, PyObject 
         struct route *route = &self->routes[at];
         Py_ssize_t actors;
         PyObject *codec;
-        if (!PyArg_ParseTuple(PyTuple_GetItem(routes, at), "nOO!Onpppp", &actors, &route->call, &PyDict_Type, &route->replies,
-                              &codec, &route->row, &route->is_query, &route->is_command, &route->is_boxed, &route->creates))
+        if (!parse_named(PyTuple_GetItem(routes, at), "nOO!Onpppp", of_route, &actors, &route->call, &PyDict_Type,
+                         &route->replies, &codec, &route->row, &route->is_query, &route->is_command, &route->is_boxed,
+                         &route->creates))
             return 0;
         if (actors < 0 || actors >= actors_count || !has_handler_row(self->command_times, route->row)) {
             PyErr_SetString(PyExc_ValueError, "a route names actors or a row that are not there");
@@ -500,7 +505,9 @@ static int find_slots(struct transaction *self, PyTypeObject *base)
 
 static PyObject *transaction_new(PyTypeObject *type, PyObject *arguments, PyObject *named)
 {
-    (void)named;
+    static char *parameters[] = {"context", "outputs", "quarantined", "get_decimal_context", "command_times", "query_times",
+                                 "classes", "actors", "actors_numbers", "routes", "route_numbers", "outputs_max",
+                                 "message_bytes_max", "key_bytes_max", "send_depth_max", "is_strict", NULL};
     static const char *strings[NAMES] = {"_admit",       "_create",      "_check_actors", "_wrong_reply", "_too_deep",
                                        "_watch_actor", "_copy_answer", "handler",       "query"};
     for (int at = 0; at < NAMES; at++)
@@ -510,13 +517,14 @@ static PyObject *transaction_new(PyTypeObject *type, PyObject *arguments, PyObje
     if (!self)
         return NULL;
     PyObject *all_actors, *routes;
-    self->owned = Py_NewRef(arguments);
-    if (!PyArg_ParseTuple(arguments, "OO!O!OO!O!O!O!O!O!O!nnnip", &self->context, &PyList_Type, &self->outputs, &PyDict_Type,
-                          &self->quarantined, &self->get_decimal_context, handler_times_type, &self->command_times,
-                          handler_times_type, &self->query_times, &PyDict_Type, &self->log.classes, &PyTuple_Type, &all_actors,
-                          &PyDict_Type, &self->actors_numbers, &PyTuple_Type, &routes, &PyDict_Type, &self->route_numbers,
-                          &self->outputs_max, &self->message_bytes_max, &self->key_bytes_max, &self->send_depth_max,
-                          &self->is_strict) ||
+    self->owned = Py_BuildValue("ON", arguments, named ? PyDict_Copy(named) : Py_NewRef(Py_None));
+    if (!self->owned ||
+        !PyArg_ParseTupleAndKeywords(
+            arguments, named, "OO!O!OO!O!O!O!O!O!O!nnnip", parameters, &self->context, &PyList_Type, &self->outputs,
+            &PyDict_Type, &self->quarantined, &self->get_decimal_context, handler_times_type, &self->command_times,
+            handler_times_type, &self->query_times, &PyDict_Type, &self->log.classes, &PyTuple_Type, &all_actors,
+            &PyDict_Type, &self->actors_numbers, &PyTuple_Type, &routes, &PyDict_Type, &self->route_numbers,
+            &self->outputs_max, &self->message_bytes_max, &self->key_bytes_max, &self->send_depth_max, &self->is_strict) ||
         !read_tables(self, all_actors, routes) || !find_slots(self, PyType_GetSlot(Py_TYPE(self->context), Py_tp_base)) ||
         !note_decimal_context(self))
         Py_CLEAR(self);
@@ -552,7 +560,7 @@ static PyMethodDef methods[] = {
 };
 
 static PyType_Slot parts[] = {
-    {Py_tp_doc, "The transactions of one machine; transaction_executor.py names the arguments."},
+    {Py_tp_doc, "The transactions of one machine."},
     {Py_tp_new, transaction_new},
     {Py_tp_dealloc, transaction_end},
     {Py_tp_methods, methods},

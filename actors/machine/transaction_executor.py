@@ -70,45 +70,44 @@ class TransactionExecutor(Executor):
         self._routes = [*called, *self._timers.values(), *self._results.values()]
         self._numbers = {target.route: number for number, target in enumerate(self._routes)}
         self.transaction = self._transaction = _native.Transaction(
-            self.context,
-            self.outputs,
-            state.quarantined,
-            decimal.getcontext,
-            self.handlers,
-            self._query_handlers,
-            app.shapes.classes,
-            tuple(map(self._describe_actors, actors)),
-            {actor.cls: number for number, actor in enumerate(actors)},
-            tuple(_describe_route(target, actors.index(target.actor)) for target in self._routes),
-            {target.route.message: number for number, target in enumerate(called)},
-            limits.outputs_per_command_max,
-            limits.message_bytes_max,
-            limits.key_bytes_max,
-            limits.send_depth_max,
-            self._strict,
+            context=self.context,
+            outputs=self.outputs,
+            quarantined=state.quarantined,
+            get_decimal_context=decimal.getcontext,
+            command_times=self.handlers,
+            query_times=self._query_handlers,
+            classes=app.shapes.classes,
+            actors=tuple(map(self._describe_actors, actors)),
+            actors_numbers={actor.cls: number for number, actor in enumerate(actors)},
+            routes=tuple(
+                _describe_route(target, actors.index(target.actor)) for target in self._routes
+            ),
+            route_numbers={target.route.message: number for number, target in enumerate(called)},
+            outputs_max=limits.outputs_per_command_max,
+            message_bytes_max=limits.message_bytes_max,
+            key_bytes_max=limits.key_bytes_max,
+            send_depth_max=limits.send_depth_max,
+            is_strict=self._strict,
         )
 
-    def _describe_actors(self, actor: ActorType) -> tuple[Any, ...]:
+    def _describe_actors(self, actor: ActorType) -> dict[str, Any]:
         """A `struct actors`."""
         codecs = {cls: (id, codec_for(cls)) for cls, id in actor.emits.items()}
         emits = {cls: known for cls, known in codecs.items() if known[1] and not actor.audience}
-        instances, is_recursive = self._state.actors[actor.id], self._app.shapes.is_recursive
-        indexes = tuple(self.context._indexes[actor.id].values())
-        keeps_key = issubclass(actor.cls, _native.ActorBase)
-        return (
-            actor,
-            actor.id,
-            actor.cls,
-            instances,
-            emits,
-            indexes,
-            actor.key,
-            is_recursive(actor.cls),
-            keeps_key,
-            actor.is_created_explicitly,
-        )
+        return {
+            "actor": actor,
+            "id": actor.id,
+            "cls": actor.cls,
+            "instances": self._state.actors[actor.id],
+            "emits": emits,
+            "indexes": tuple(self.context._indexes[actor.id].values()),
+            "key_type": actor.key,
+            "is_inspected": self._app.shapes.is_recursive(actor.cls),
+            "keeps_key": issubclass(actor.cls, _native.ActorBase),
+            "is_created_explicitly": actor.is_created_explicitly,
+        }
 
-    def targets(self) -> dict[int, tuple[Any, ...]]:
+    def targets(self) -> dict[int, dict[str, Any]]:
         return {
             id: target.for_command_loop(self._numbers[target.route])
             for id, target in (self.commands | self._queries).items()
@@ -239,20 +238,17 @@ class TransactionExecutor(Executor):
                 raise StrictViolation(f"{actor.name} {key!r} {problem}")
 
 
-def _describe_route(target: Target, actors_number: int) -> tuple[Any, ...]:
+def _describe_route(target: Target, actors_number: int) -> dict[str, Any]:
     """A `struct route`."""
     route, kind = target.route, target.route.method.kind
-    codec = codec_for(route.message)
-    row = target.row
-    is_boxed_reply = any(map(is_boxed, route.replies))
-    return (
-        actors_number,
-        target.call,
-        route.replies,
-        codec,
-        row,
-        kind == "query",
-        kind == "handler",
-        is_boxed_reply,
-        route.method.creates,
-    )
+    return {
+        "actors": actors_number,
+        "call": target.call,
+        "replies": route.replies,
+        "codec": codec_for(route.message),
+        "row": target.row,
+        "is_query": kind == "query",
+        "is_command": kind == "handler",
+        "is_boxed": any(map(is_boxed, route.replies)),
+        "creates": route.method.creates,
+    }

@@ -68,6 +68,21 @@ PyObject *fifo_list(const struct fifo *fifo)
     return list;
 }
 
+int parse_named(PyObject *fields, const char *format, char **names, ...)
+{
+    if (!PyDict_Check(fields)) {
+        PyErr_SetString(PyExc_TypeError, "named fields are a dict");
+        return 0;
+    }
+    PyObject *no_arguments = PyTuple_New(0);
+    va_list places;
+    va_start(places, names);
+    int is_read = no_arguments && PyArg_VaParseTupleAndKeywords(no_arguments, fields, format, names, places);
+    va_end(places);
+    Py_XDECREF(no_arguments);
+    return is_read;
+}
+
 void *new_instance(PyTypeObject *type)
 {
     allocfunc allocate = (allocfunc)PyType_GetSlot(type, Py_tp_alloc);

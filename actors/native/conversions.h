@@ -34,6 +34,8 @@ PyObject *fifo_list(const struct fifo *fifo);
  * releases `*new_named` even after a failure. */
 PyObject *pack_arguments(PyObject *first, PyObject *const *arguments, Py_ssize_t count, PyObject *names,
                          PyObject **new_named);
+/* Like PyArg_ParseTupleAndKeywords, for a dict of named fields. */
+int parse_named(PyObject *fields, const char *format, char **names, ...);
 /* A zero-initialized instance. */
 void *new_instance(PyTypeObject *type);
 void end_instance(PyObject *self);
