@@ -19,7 +19,7 @@ from processes.replica import APPS, DEADLINE_S, shm_leftovers, wait_until
 from samples.written_log import WrittenLog
 
 from leftfold.tools.cli import call
-from leftfold.tools.commands.run import Display
+from leftfold.tools.commands.run_display import Display
 from leftfold.tools.replicas.local_cluster import free_ports
 from leftfold.tools.replicas.status_file import is_leftfold
 
