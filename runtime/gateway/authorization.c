@@ -1,22 +1,6 @@
 /* authorization: see authorization.h. */
 #include "authorization.h"
 
-/* Offsets and values of actors/protocol/slot_layout.py and of slots.py. */
-enum {
-    TAG_AT = 6,
-    ASKS_AT = 32,
-    KEY_LENGTH_AT = 36,
-    VERSION_AT = 38,
-    STATUS_AT = 44,
-    SUBSCRIBE_KEY_LENGTH_AT = 50,
-    SUBSCRIBE_FLAGS_AT = 52,
-    FLAG_FROM_NOW = 1,
-    STATUS_FORBIDDEN = 15,
-    CONTROL_MEMBERS = 3,
-    CONTROL_STATUS = 4
-};
-static const uint32_t CALLER_FOLLOWS = UINT32_C(1) << 31;
-
 /* Compares in constant time, so that timing does not reveal how much of a token is right. */
 int token_find(const struct gateway_limits *limits, const uint8_t *presented, uint32_t length)
 {
@@ -52,8 +36,8 @@ void gateway_set_tokens(struct gateway *gateway, const struct gateway_limits *li
  * empty object might name a change. */
 static int is_read_only(const uint8_t *frame)
 {
-    uint16_t operation = wire_u16(frame + TAG_AT);
-    uint32_t body_at = WIRE_COMMAND_BYTES + (uint32_t)wire_u16(frame + KEY_LENGTH_AT);
+    uint16_t operation = wire_u16(frame + WIRE_TAG_AT);
+    uint32_t body_at = WIRE_COMMAND_BYTES + (uint32_t)wire_u16(frame + WIRE_KEY_LENGTH_AT);
     uint32_t body_bytes = wire_length(frame) - body_at;
     int is_empty = body_bytes == 0 || (body_bytes == 2 && memcmp(frame + body_at, "{}", 2) == 0);
     return operation == CONTROL_STATUS || (operation == CONTROL_MEMBERS && is_empty);
@@ -61,28 +45,28 @@ static int is_read_only(const uint8_t *frame)
 
 static uint32_t system_needs(const uint8_t needs[256], const uint8_t *frame)
 {
-    uint16_t number = wire_u16(frame + VERSION_AT);
+    uint16_t number = wire_u16(frame + WIRE_VERSION_AT);
     return number < 256 ? needs[number] : RIGHT_OPERATE;
 }
 
 static uint32_t needs_of(const struct gateway_limits *limits, const uint8_t *frame)
 {
-    uint16_t message_id = wire_u16(frame + TAG_AT);
+    uint16_t message_id = wire_u16(frame + WIRE_TAG_AT);
     switch (wire_type(frame)) {
     case WIRE_COMMAND:
         return message_id ? RIGHT_COMMANDS : system_needs(limits->system_command_needs, frame);
     case WIRE_QUERY:
-        return (wire_u32(frame + ASKS_AT) > CALLER_FOLLOWS ? RIGHT_CALLERS : 0) |
+        return (wire_u32(frame + WIRE_UNANSWERED_AT) > WIRE_CALLER_FOLLOWS ? RIGHT_CALLERS : 0) |
                (message_id ? 0 : system_needs(limits->system_query_needs, frame));
     case WIRE_OPEN: /* Its key is the caller. */
-        return wire_u16(frame + KEY_LENGTH_AT) ? RIGHT_CALLERS : 0;
+        return wire_u16(frame + WIRE_KEY_LENGTH_AT) ? RIGHT_CALLERS : 0;
     case WIRE_CLOSE:
         return 0;
     case WIRE_SUBSCRIBE: { /* A caller follows the key; the other flags ask for private events. */
-        uint32_t key_bytes = wire_u16(frame + SUBSCRIBE_KEY_LENGTH_AT);
+        uint32_t key_bytes = wire_u16(frame + WIRE_SUBSCRIBE_KEY_LENGTH_AT);
         int names_caller = wire_length(frame) > WIRE_SUBSCRIBE_BYTES + key_bytes;
-        return names_caller || wire_u32(frame + SUBSCRIBE_FLAGS_AT) > FLAG_FROM_NOW ? RIGHT_CALLERS
-                                                                                    : 0;
+        int wants_private = wire_u32(frame + WIRE_SUBSCRIBE_FLAGS_AT) > WIRE_SUBSCRIBE_FROM_NOW;
+        return names_caller || wants_private ? RIGHT_CALLERS : 0;
     }
     case WIRE_CONTROL:
         return is_read_only(frame) ? 0 : RIGHT_OPERATE;
@@ -115,8 +99,8 @@ static void answer(struct gateway *gateway, struct connection *connection, const
     uint8_t reply[WIRE_REPLY_BYTES + sizeof token->reason] = {0};
     uint32_t length = WIRE_REPLY_BYTES + token->reason_length;
     wire_header(reply, length, wire_type(frame) == WIRE_OPEN ? WIRE_REPLY : WIRE_ANSWER, 0);
-    memcpy(reply + WIRE_SESSION_OFFSET, frame + WIRE_SESSION_OFFSET, ASKS_AT - WIRE_SESSION_OFFSET);
-    reply[STATUS_AT] = STATUS_FORBIDDEN;
+    memcpy(reply + WIRE_SESSION_OFFSET, frame + WIRE_SESSION_OFFSET, WIRE_UNANSWERED_AT - WIRE_SESSION_OFFSET);
+    reply[WIRE_STATUS_AT] = WIRE_STATUS_FORBIDDEN;
     memcpy(reply + WIRE_REPLY_BYTES, token->reason, token->reason_length);
     connection_send(gateway, connection, reply, length);
 }
@@ -132,10 +116,10 @@ enum verdict authorize(struct gateway *gateway, struct connection *connection, c
     if (permitted)
         return VERDICT_PERMITTED;
     if (wire_type(frame) == WIRE_COMMAND) {
-        memcpy(denial, frame, KEY_LENGTH_AT);
+        memcpy(denial, frame, WIRE_KEY_LENGTH_AT);
         wire_header(denial, WIRE_COMMAND_BYTES + token->denial_length, WIRE_COMMAND, 0);
-        memset(denial + KEY_LENGTH_AT, 0, 2);
-        memcpy(denial + VERSION_AT, &gateway->limits.denial_number, 2);
+        memset(denial + WIRE_KEY_LENGTH_AT, 0, 2);
+        memcpy(denial + WIRE_VERSION_AT, &gateway->limits.denial_number, 2);
         memcpy(denial + WIRE_COMMAND_BYTES, token->denial, token->denial_length);
         return VERDICT_REPLACED;
     }

@@ -38,7 +38,7 @@ static void route_answer(struct gateway *gateway, const uint8_t *slot)
         if (!subscription)
             return;
         /* partial: the client will subscribe again after the last event that it now gets */
-        if (wire_u16(slot + 6) & 1)
+        if (wire_u16(slot + WIRE_TAG_AT) & 1)
             subscriptions_remove(&gateway->subscriptions, subscription);
         else
             subscriptions_start(&gateway->subscriptions, subscription);

@@ -6,7 +6,7 @@
 #include "wire.h"
 #include <stdlib.h>
 
-enum { BUCKETS_MAX = 1 << 16, CALLER_BYTES_MAX = 1024, ALL_PRIVATE = 2, SEPARATOR = 0xff };
+enum { BUCKETS_MAX = 1 << 16, CALLER_BYTES_MAX = 1024, SEPARATOR = 0xff };
 
 int subscriptions_create(struct subscriptions *set, uint32_t connections, uint32_t count_max,
                          uint64_t seed)
@@ -63,7 +63,7 @@ int subscriptions_add(struct subscriptions *set, uint32_t connection, const uint
         subscriptions_remove(set, old);
     if (set->count == set->count_max)
         return -1;
-    uint16_t key_bytes = wire_u16(frame + 50);
+    uint16_t key_bytes = wire_u16(frame + WIRE_SUBSCRIBE_KEY_LENGTH_AT);
     uint32_t caller_bytes = wire_length(frame) - WIRE_SUBSCRIBE_BYTES - key_bytes;
     if (caller_bytes > CALLER_BYTES_MAX)
         caller_bytes = 0; /* no session can have it */
@@ -77,7 +77,7 @@ int subscriptions_add(struct subscriptions *set, uint32_t connection, const uint
     subscription->live = 0;
     memcpy(subscription->session, session, 16);
     memcpy(subscription->key, frame + WIRE_SUBSCRIBE_BYTES, key_bytes);
-    subscription->all_private = (wire_u32(frame + 52) & ALL_PRIVATE) != 0;
+    subscription->all_private = (wire_u32(frame + WIRE_SUBSCRIBE_FLAGS_AT) & WIRE_SUBSCRIBE_ALL_PRIVATE) != 0;
     subscription->caller_bytes = (uint16_t)(caller_bytes + 2);
     uint8_t *caller = subscription->key + key_bytes;
     caller[0] = caller[caller_bytes + 1] = SEPARATOR;

@@ -10,7 +10,7 @@ static int greet(struct gateway *gateway, struct connection *connection, const u
         return WIRE_UNKNOWN_TYPE;
     if (memcmp(frame + 24, "leftfold", 8) != 0)
         return WIRE_NO_HELLO;
-    if (wire_u16(frame + 6) != WIRE_VERSION)
+    if (wire_u16(frame + WIRE_TAG_AT) != WIRE_VERSION)
         return WIRE_WRONG_VERSION;
     if (memcmp(frame + 8, zeros, 16) != 0 && memcmp(frame + 8, cluster, 16) != 0)
         return WIRE_WRONG_CLUSTER;
@@ -27,7 +27,7 @@ static void pong(struct gateway *gateway, struct connection *connection, const u
 {
     uint8_t answer[WIRE_PING_BYTES];
     memcpy(answer, frame, sizeof answer);
-    wire_header(answer, sizeof answer, WIRE_PONG, wire_u16(frame + 6));
+    wire_header(answer, sizeof answer, WIRE_PONG, wire_u16(frame + WIRE_TAG_AT));
     connection_send(gateway, connection, answer, sizeof answer);
 }
 

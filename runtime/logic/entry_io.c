@@ -19,7 +19,7 @@ static int is_fast_path(const uint8_t *run, uint64_t bytes)
     for (uint64_t at = 0, count = 0; at < bytes; at += wire_padded(wire_length(run + at))) {
         const uint8_t *slot = run + at;
         if (++count > ENTRY_IO_ENTRIES_MAX || wire_type(slot) != WIRE_ENTRY || wire_length(slot) < WIRE_ENTRY_BYTES ||
-            wire_u16(slot + 32) != ENTRY_COMMANDS || (wire_u16(slot + 6) & ~ENTRY_SILENT))
+            wire_u16(slot + 32) != ENTRY_COMMANDS || (wire_u16(slot + WIRE_TAG_AT) & ~ENTRY_SILENT))
             return 0;
     }
     return 1;
@@ -51,7 +51,7 @@ int entry_io_take(struct entry_io *io)
     io->source.time_ns = (int64_t)wire_u64(slot + 24);
     io->source.body = slot + WIRE_ENTRY_BYTES;
     io->source.body_bytes = wire_length(slot) - WIRE_ENTRY_BYTES;
-    io->silent_count = wire_u16(slot + 6) ? io->silent_count + 1 : 0;
+    io->silent_count = wire_u16(slot + WIRE_TAG_AT) ? io->silent_count + 1 : 0;
     set(io->running, 1);
     return 1;
 }

@@ -9,9 +9,9 @@ static uint64_t number_at(const uint8_t *slot, uint32_t at) { return wire_length
 static uint64_t index_in_message(const uint8_t *slot)
 {
     uint64_t index = 0, length = wire_length(slot), size;
-    if (wire_u16(slot + 6) == RAFT_APPEND_REPLY)
+    if (wire_u16(slot + WIRE_TAG_AT) == RAFT_APPEND_REPLY)
         return number_at(slot, RAFT_REPLY_SUCCESS_AT) ? number_at(slot, RAFT_REPLY_INDEX_AT) : 0;
-    for (uint64_t at = RAFT_APPEND_BYTES; wire_u16(slot + 6) == RAFT_APPEND && at < length; at += size) {
+    for (uint64_t at = RAFT_APPEND_BYTES; wire_u16(slot + WIRE_TAG_AT) == RAFT_APPEND && at < length; at += size) {
         if (!(size = wire_slot_bytes(slot + at, length - at)))
             break;
         index = number_at(slot + at, WIRE_ENTRY_INDEX_AT);

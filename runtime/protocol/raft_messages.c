@@ -35,7 +35,7 @@ int raft_message_is_valid(const struct message_layout *layouts, const uint8_t *s
     if (bytes < WIRE_HEADER_BYTES || wire_length(slot) != bytes ||
         wire_type(slot) != WIRE_RAFT_MESSAGE)
         return 0;
-    uint16_t tag = wire_u16(slot + 6);
+    uint16_t tag = wire_u16(slot + WIRE_TAG_AT);
     if (tag >= MESSAGE_TAGS || !layouts[tag].numbers)
         return 0;
     const struct message_layout *layout = &layouts[tag];

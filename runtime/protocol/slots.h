@@ -132,6 +132,32 @@ enum {
     RAFT_HEARTBEAT_REPLY_BYTES = 40
 };
 
+/* What an operator asks for: the tag of a CONTROL slot. */
+enum control_operation {
+    CONTROL_SNAPSHOT = 1,
+    CONTROL_TRANSFER = 2,
+    CONTROL_MEMBERS = 3,
+    CONTROL_STATUS = 4,
+    CONTROL_UPGRADE = 5,
+    CONTROL_SKIP = 9
+};
+
+/* Offsets and values within the slots of clients. actors/ cannot include this file, so
+ * slot_layout.py has them too, and a test compares the two. */
+enum {
+    WIRE_TAG_AT = 6,
+    WIRE_UNANSWERED_AT = 32,   /* in a COMMAND or a QUERY, like the next two */
+    WIRE_KEY_LENGTH_AT = 36,
+    WIRE_VERSION_AT = 38,
+    WIRE_STATUS_AT = 44,       /* in a REPLY or an ANSWER */
+    WIRE_STATUS_FORBIDDEN = 15,
+    WIRE_SUBSCRIBE_KEY_LENGTH_AT = 50,
+    WIRE_SUBSCRIBE_FLAGS_AT = 52,
+    WIRE_SUBSCRIBE_FROM_NOW = 1,
+    WIRE_SUBSCRIBE_ALL_PRIVATE = 2
+};
+#define WIRE_CALLER_FOLLOWS 0x80000000
+
 /* An upper bound on what an entry needs in the rings `persist` and `apply` besides its body: its
  * header, its padding and the slots that go with it. */
 enum { ENTRY_OVERHEAD_BYTES = 64 };

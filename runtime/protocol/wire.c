@@ -41,9 +41,9 @@ int wire_check(const uint8_t *frame, uint64_t available, uint32_t frame_bytes_ma
         return WIRE_ZERO_SESSION;
     uint32_t key_bytes = 0;
     if (has_command_layout(type))
-        key_bytes = wire_u16(frame + 36);
+        key_bytes = wire_u16(frame + WIRE_KEY_LENGTH_AT);
     else if (type == WIRE_SUBSCRIBE)
-        key_bytes = wire_u16(frame + 50);
+        key_bytes = wire_u16(frame + WIRE_SUBSCRIBE_KEY_LENGTH_AT);
     if (type == WIRE_OPEN && length != fixed + key_bytes)
         return WIRE_BAD_LENGTH; /* Its key is the caller, and it has no body. */
     return key_bytes > key_bytes_max || key_bytes > length - fixed ? WIRE_BAD_KEY : WIRE_FINE;
@@ -181,7 +181,7 @@ int64_t wire_tally_frames(struct wire_tally *t, const uint8_t *frames, uint64_t 
             if (index < t->sessions && request > t->highest[index])
                 t->highest[index] = request;
             t->replies++;
-            t->failures += wire_u16(frame + 44) != 0;
+            t->failures += wire_u16(frame + WIRE_STATUS_AT) != 0;
         } else if (type == WIRE_REFUSED) {
             t->refused++;
         } else {

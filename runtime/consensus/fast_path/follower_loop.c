@@ -185,9 +185,9 @@ static int take_receive(struct iteration *it, struct run run)
         if (!raft_message_is_valid(f->layouts, slot, length, f->leader, f->id) || wire_u64(slot + TERM) != f->term)
             return FOLLOWER_OTHER;
         int result = FOLLOWER_OTHER;
-        if (wire_u16(slot + 6) == RAFT_APPEND)
+        if (wire_u16(slot + WIRE_TAG_AT) == RAFT_APPEND)
             result = take_append(it, slot, length);
-        else if (wire_u16(slot + 6) == RAFT_HEARTBEAT)
+        else if (wire_u16(slot + WIRE_TAG_AT) == RAFT_HEARTBEAT)
             result = take_heartbeat(it, slot);
         if (result != FOLLOWER_DONE)
             return result;

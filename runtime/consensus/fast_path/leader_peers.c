@@ -32,7 +32,7 @@ static int reply_qualifies(struct leader_loop *l, const uint8_t *slot)
 static int message_qualifies(struct leader_loop *l, const uint8_t *slot, uint64_t *peer_digests_bytes)
 {
     uint32_t length = wire_length(slot);
-    switch (wire_u16(slot + 6)) {
+    switch (wire_u16(slot + WIRE_TAG_AT)) {
     case RAFT_APPEND_REPLY: /* index | hint index | hint term | success | repairing */
         return length == 72 && numbers_qualify(slot, 6) && reply_qualifies(l, slot) &&
                number(slot, 3) <= l->last && number(slot, 6) == 1 && number(slot, 7) == 0;
@@ -150,7 +150,7 @@ int leader_take_messages(struct leader_loop *l, const uint8_t *run, uint64_t byt
     int sent = 0;
     for (uint64_t at = 0; at < bytes; at += wire_padded(wire_length(run + at))) {
         const uint8_t *slot = run + at;
-        uint16_t tag = wire_u16(slot + 6);
+        uint16_t tag = wire_u16(slot + WIRE_TAG_AT);
         if (tag == RAFT_DIGESTS) {
             uint64_t size = wire_padded(wire_length(slot));
             memcpy(l->peer_digests + l->peer_digests_bytes, slot, size);

@@ -76,7 +76,7 @@ static void refuse_part(struct gateway *gateway, struct connection *connection,
         [REFUSED_DRAINING] = "ERR this replica is stopping",
     };
     struct resp_client *client = connection->client;
-    uint16_t reason = wire_u16(slot + 6) & 0xff;
+    uint16_t reason = wire_u16(slot + WIRE_TAG_AT) & 0xff;
     const uint8_t *reason_text = slot + WIRE_REFUSED_BYTES;
     uint32_t length = wire_length(slot) - WIRE_REFUSED_BYTES;
     client->close_after_reply |= reason == REFUSED_DRAINING;
@@ -209,13 +209,13 @@ static void answer_part(struct gateway *gateway, struct connection *connection,
     uint32_t bytes = wire_length(slot) - WIRE_REPLY_BYTES;
     if (part->kind == RESP_STATUS) {
         struct cache_answer answer = {0};
-        int is_cache = client->server->limits.databases && wire_u16(slot + 44) == STATUS_OK &&
+        int is_cache = client->server->limits.databases && wire_u16(slot + WIRE_STATUS_AT) == STATUS_OK &&
                        unpack_replies(body, bytes, &answer) == 0;
         resp_answer_status(gateway, connection, part, 1, NULL, 0, answer.resp,
                            is_cache ? answer.length : 0);
         return;
     }
-    switch (wire_u16(slot + 44)) {
+    switch (wire_u16(slot + WIRE_STATUS_AT)) {
     case STATUS_OK:
         if (part->kind == RESP_CACHE) {
             answer_cache(gateway, connection, part, body, bytes);
@@ -290,7 +290,7 @@ static void resume(struct gateway *gateway, struct connection *connection)
 void resp_deliver(struct gateway *gateway, struct connection *connection, const uint8_t *slot)
 {
     struct resp_client *client = connection->client;
-    uint16_t type = wire_type(slot), refused = type == WIRE_REFUSED ? wire_u16(slot + 6) >> 8 : 0;
+    uint16_t type = wire_type(slot), refused = type == WIRE_REFUSED ? wire_u16(slot + WIRE_TAG_AT) >> 8 : 0;
     uint16_t asked = refused ? refused : type == WIRE_REPLY ? WIRE_COMMAND : WIRE_QUERY;
     if (connection->state != CONNECTION_OPEN)
         return;
@@ -302,7 +302,7 @@ void resp_deliver(struct gateway *gateway, struct connection *connection, const 
     if (!part)
         return;
     client->in_flight--;
-    uint16_t status = refused ? STATUS_OUT_OF_ORDER : wire_u16(slot + 44);
+    uint16_t status = refused ? STATUS_OUT_OF_ORDER : wire_u16(slot + WIRE_STATUS_AT);
     if (refused)
         refuse_part(gateway, connection, part, slot);
     else

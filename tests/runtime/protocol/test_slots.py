@@ -2,8 +2,9 @@
 
 import pytest
 
+from leftfold.actors.protocol import slot_layout
 from leftfold.actors.protocol.slot_layout import EntryKind, SlotType
-from leftfold.runtime._native import ffi
+from leftfold.runtime._native import ffi, lib
 from leftfold.runtime.logic.process import pieces
 from leftfold.runtime.protocol import slots
 
@@ -165,3 +166,25 @@ def test_python_and_c_agree_on_slot_types_and_entry_kinds() -> None:
     assert SlotType.__members__.items() - types.items() == {("ROOM", types["DISK_SPACE"])}
     assert len(set(types.values())) == len(types)
     assert {member.name: member.value for member in EntryKind} == kinds
+
+
+def test_c_finds_the_fields_of_a_clients_slots_where_python_puts_them() -> None:
+    def at(slot: bytes, offset: int, size: int = 2) -> int:
+        return int.from_bytes(slot[offset : offset + size], "little")
+
+    command = slot_layout.COMMAND.pack(0, 0, 11, bytes(16), 0, 12, 13, 14)
+    reply = slot_layout.REPLY.pack(0, 0, 0, bytes(16), 0, 0, 0, 15, 0)
+    subscribe = slot_layout.SUBSCRIBE.pack(0, 0, 0, bytes(16), 0, 0, 0, 0, 0, 16, 17)
+    assert [
+        at(command, lib.WIRE_TAG_AT),
+        at(command, lib.WIRE_UNANSWERED_AT, 4),
+        at(command, lib.WIRE_KEY_LENGTH_AT),
+        at(command, lib.WIRE_VERSION_AT),
+        at(reply, lib.WIRE_STATUS_AT),
+        at(subscribe, lib.WIRE_SUBSCRIBE_KEY_LENGTH_AT),
+        at(subscribe, lib.WIRE_SUBSCRIBE_FLAGS_AT, 4),
+    ] == [11, 12, 13, 14, 15, 16, 17]
+    assert lib.WIRE_STATUS_FORBIDDEN == slot_layout.Status.FORBIDDEN
+    assert lib.WIRE_SUBSCRIBE_FROM_NOW == slot_layout.SUBSCRIBE_FROM_NOW
+    assert lib.WIRE_SUBSCRIBE_ALL_PRIVATE == slot_layout.SUBSCRIBE_ALL_PRIVATE
+    assert lib.WIRE_CALLER_FOLLOWS == slot_layout.CALLER_FOLLOWS
