@@ -100,7 +100,7 @@ struct waiting {
     struct ring_end **ends;
     struct doorbell_counts counts;
     uint64_t *words, *parked_ns, *awake_ns; /* counts and histograms to fill, or NULL */
-    int64_t parked_since_ns, awake_since_ns;
+    int64_t asleep_since_ns, awake_since_ns;
     int64_t crowded_until_ns;
 };
 

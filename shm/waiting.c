@@ -45,20 +45,20 @@ static void publish(struct doorbell *bell) {
     for (uint32_t i = 0; i < DOORBELL_COUNTS; i++) counter_set(bell->waiting.words + i, copies[i]);
 }
 
-static void record_park(struct doorbell *bell) {
+static void record_sleep(struct doorbell *bell) {
     if (!bell->waiting.parked_ns) return;
-    bell->waiting.parked_since_ns = monotonic_ns();
+    bell->waiting.asleep_since_ns = monotonic_ns();
     if (bell->waiting.awake_since_ns)
         histogram_record(
             bell->waiting.awake_ns,
-            (uint64_t)(bell->waiting.parked_since_ns - bell->waiting.awake_since_ns));
+            (uint64_t)(bell->waiting.asleep_since_ns - bell->waiting.awake_since_ns));
 }
 
 static void record_woken(struct doorbell *bell) {
     if (!bell->waiting.parked_ns) return;
     bell->waiting.awake_since_ns = monotonic_ns();
     histogram_record(bell->waiting.parked_ns,
-                     (uint64_t)(bell->waiting.awake_since_ns - bell->waiting.parked_since_ns));
+                     (uint64_t)(bell->waiting.awake_since_ns - bell->waiting.asleep_since_ns));
 }
 
 int doorbell_watch(struct doorbell *bell, struct ring_end **ends, uint32_t count) {
@@ -111,9 +111,9 @@ static void clear_flag(struct doorbell *bell) {
 
 /* Block until a waker posts. Returns 0 or an errno, such as ETIMEDOUT or EINTR. deadline_ns < 0
  * means no timeout. */
-static int park(struct doorbell *bell, int64_t deadline_ns) {
+static int block_once(struct doorbell *bell, int64_t deadline_ns) {
     struct timespec time = {.tv_sec = deadline_ns / SECOND_NS, .tv_nsec = deadline_ns % SECOND_NS};
-    CRASH_POINT("parking");
+    CRASH_POINT("sleeping");
     bell->waiting.counts.parks++;
     if (bell->event_fd < 0) {
         /* This form takes an absolute CLOCK_MONOTONIC time. EAGAIN: a waker has taken the flag. */
@@ -159,7 +159,7 @@ static int spin(struct doorbell *bell, int64_t until_ns) {
 /* The wait timed out, and yet a ring end is ready. A waker may be between its store and its post;
  * the wakeup was lost only if no post follows within GRACE_NS. */
 static int after_timeout(struct doorbell *bell) {
-    if (doorbell_armed(bell) && park(bell, monotonic_ns() + GRACE_NS) == ETIMEDOUT &&
+    if (doorbell_armed(bell) && block_once(bell, monotonic_ns() + GRACE_NS) == ETIMEDOUT &&
         doorbell_armed(bell))
         bell->waiting.counts.timeout_rescues++;
     clear_flag(bell);
@@ -174,8 +174,8 @@ static int sleep_until(struct doorbell *bell, int64_t deadline_ns) {
             clear_flag(bell);
             return serve(bell);
         }
-        record_park(bell);
-        int error = park(bell, deadline_ns);
+        record_sleep(bell);
+        int error = block_once(bell, deadline_ns);
         record_woken(bell);
         CRASH_POINT("woken");
         if (error == ETIMEDOUT && any_ready(bell)) return after_timeout(bell);
@@ -243,7 +243,7 @@ int doorbell_arm(struct doorbell *bell) {
     } else {
         bell->waiting.counts.waits++;
         bell->waiting.counts.parks++;
-        record_park(bell);
+        record_sleep(bell);
     }
     leave(bell);
     return answer;

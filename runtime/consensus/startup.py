@@ -25,7 +25,7 @@ from ..protocol.transfer_slots import CHUNK_HEADER_BYTES
 from ..replica.acknowledged import Acknowledged
 from ..replica.clock import Clock
 from ..replica.config import IN_FLIGHT_ENTRIES_MAX, SLOT_SHARE, ReplicaConfig
-from ..replica.duty_cycle import PARK_NS_MAX, Ends
+from ..replica.duty_cycle import SLEEP_NS_MAX, Ends
 from ..replica.identity import Identity
 from ..replica.running_command import RunningCommand
 from ..replica.topology import JOURNAL
@@ -113,7 +113,7 @@ class Startup:
 
     def sleep_ns(self) -> int:
         """Sleep as long as possible, since every message wakes the process."""
-        return PARK_NS_MAX
+        return SLEEP_NS_MAX
 
     def _first(self, ring: str, expected: int) -> bytes:
         """Remove and return the first slot of a ring; empty if there is none yet."""

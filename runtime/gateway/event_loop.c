@@ -3,7 +3,7 @@
 
 #include <errno.h>
 
-enum { NS_PER_MS = 1000000, PARK_MS_MAX = 100 };
+enum { NS_PER_MS = 1000000, SLEEP_MS_MAX = 100 };
 
 static int may_accept(const struct gateway *gateway, const struct loop *loop)
 {
@@ -19,12 +19,12 @@ static int has_work(const struct gateway *gateway, const struct loop *loop)
            (loop->reading && (report->ready || report->sessions_to_close) && !loop->paused);
 }
 
-static int park_ms(const struct loop *loop)
+static int sleep_ms(const struct loop *loop)
 {
     if (loop->due_ns <= loop->now_ns)
         return 0;
     uint64_t wait_ms = (loop->due_ns - loop->now_ns) / NS_PER_MS + 1;
-    return wait_ms < PARK_MS_MAX ? (int)wait_ms : PARK_MS_MAX;
+    return wait_ms < SLEEP_MS_MAX ? (int)wait_ms : SLEEP_MS_MAX;
 }
 
 static void note_busy(struct loop *loop, uint64_t bytes)
@@ -50,7 +50,7 @@ static int64_t wait_for_work(struct gateway *gateway, struct loop *loop)
         if (armed < 0)
             return LOOP_BROKEN;
     }
-    int seen = gateway_wait(gateway, armed ? park_ms(loop) : 0);
+    int seen = gateway_wait(gateway, armed ? sleep_ms(loop) : 0);
     if (armed && calls->disarm(loop->doorbell, gateway->report.doorbell != 0) < 0)
         return LOOP_BROKEN;
     if (seen < 0)

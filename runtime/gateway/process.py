@@ -4,7 +4,7 @@ It has one thread, which runs an event loop in C (event_loop.h): wait, deliver w
 `send` hold to the connections, receive from the clients into `ingress`, send. The loop returns to
 Python only when there is something for Python to do: the links to other replicas
 (runtime/gateway/peers/links.py), clients that speak TLS, new connections to accept, and
-housekeeping every PARK_MS.
+housekeeping every SLEEP_MS.
 
 Guarantees: the gateway never waits on a ring (I12). It always drains `egress`, `send` and
 `bulk_send`. While `ingress` is full it stops reading clients but keeps reading the other
@@ -48,13 +48,13 @@ if TYPE_CHECKING:
     from .peers.links import Peers
     from .tls_renewal import Certificates
 
-PARK_MS = 100
+SLEEP_MS = 100
 """The longest sleep, so that signals and timeouts are noticed. No wakeup depends on it."""
 
 ACCEPTS_PER_POLL = 64
 CLAIM_BYTES_MAX = 1024 * 1024
 DELIVER_BYTES_MAX = 1024 * 1024
-TICK_NS = PARK_MS * 1_000_000
+TICK_NS = SLEEP_MS * 1_000_000
 
 WELCOME = Struct("<IHH16sIIQ")
 DRAIN = Struct("<IHH").pack(8, lib.WIRE_DRAIN, 0)

@@ -42,7 +42,7 @@ from ..protocol.transfer_slots import (
     unpack_store_chunk,
 )
 from ..replica.clock import Clock
-from ..replica.duty_cycle import PARK_NS_MAX, Ends
+from ..replica.duty_cycle import SLEEP_NS_MAX, Ends
 from .batch_writer import QUIET_NS, BatchWriter
 from .disk_space import DiskLimits, DiskSpace, DiskUse
 from .journal import Journal
@@ -53,8 +53,8 @@ from .snapshot_writer import Outcome, SnapshotWriter
 READS_WAITING_MAX = 256
 REPORTS_MAX = 64
 READ_PIECE_BYTES = 256 * 1024
-PARK_NS = 100_000_000
-WRITING_PARK_NS = 5_000_000
+SLEEP_NS = 100_000_000
+WRITING_SLEEP_NS = 5_000_000
 """The sleep while the snapshot writer works, since it does not wake the loop when it is done."""
 SPACE_CHECK_NS = 1_000_000_000
 SPACE_CHECK_BYTES = 1024 * 1024
@@ -229,7 +229,7 @@ class JournalProcess:
         if unsent or self._undecided:
             return False
         timeout_ns, bytes_max = self.sleep_ns(), SPACE_CHECK_BYTES - self._unchecked_bytes
-        until_ns = min(self._space_check_ns, self.clock.monotonic_ns() + PARK_NS_MAX)
+        until_ns = min(self._space_check_ns, self.clock.monotonic_ns() + SLEEP_NS_MAX)
         try:
             taken = self._batch_writer.wait(
                 self._persist_bytes, bytes_max, until_ns, spin_ns, timeout_ns
@@ -252,8 +252,8 @@ class JournalProcess:
         """The longest sleep. It is short while the snapshot writer works, or files must be
         prepared."""
         if self._undecided:
-            return WRITING_PARK_NS
-        return PARK_NS if self.journal.is_prepared else QUIET_NS
+            return WRITING_SLEEP_NS
+        return SLEEP_NS if self.journal.is_prepared else QUIET_NS
 
     def close(self) -> None:
         """Mark the end of the log and close it, so that the next start need not write it again."""

@@ -117,7 +117,7 @@ static int wait_for_run(struct entry_io *io)
         if (woken != DOORBELL_TIMED_OUT)
             return woken == DOORBELL_READY;
     }
-    return io->calls->wait(io->bell, io->spin_ns, io->park_ns) == DOORBELL_READY;
+    return io->calls->wait(io->bell, io->spin_ns, io->sleep_ns) == DOORBELL_READY;
 }
 
 static int take_next(struct entry_source *source)

@@ -34,7 +34,7 @@ struct entry_io {
     uint64_t passed_bytes_max;
     /* set before the machine's loop */
     struct doorbell *bell; /* it watches `apply`; NULL: do not wait */
-    int64_t spin_ns, park_ns;
+    int64_t spin_ns, sleep_ns;
     /* results */
     uint64_t passed_bytes; /* of entries and outputs; at the maximum the loop ends. The caller clears it. */
     int rest;

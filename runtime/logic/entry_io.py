@@ -66,10 +66,10 @@ class EntryIO:
         """Take the next entry if the fast path can handle it. The machine must then apply it."""
         return bool(lib.entry_io_take(self.io))
 
-    def allow_waiting(self, doorbell: Waiter, spin_ns: int, park_ns: int) -> None:
+    def allow_waiting(self, doorbell: Waiter, spin_ns: int, sleep_ns: int) -> None:
         """Until `finish`, C also waits for further entries. The doorbell must watch `apply`."""
         self.io.bell = ffi.cast("struct doorbell *", doorbell.handle)
-        self.io.spin_ns, self.io.park_ns = spin_ns, park_ns
+        self.io.spin_ns, self.io.sleep_ns = spin_ns, sleep_ns
 
     def finish(self, machine: Machine, write: Callable[[Producer, bytes | bytearray], None]) -> int:
         """After the machine's loop, write the outputs that did not fit. Returns the bytes

@@ -74,7 +74,7 @@ COLLECT_EVERY_BYTES = 1024 * 1024
 short: at most a millisecond per 10,000 new objects."""
 RESTORE_RUN_BYTES = 1024 * 1024
 REPORT_NS = 100_000_000
-PARK_NS = 100_000_000
+SLEEP_NS = 100_000_000
 
 
 @define(eq=False)
@@ -217,7 +217,7 @@ class Logic:
     def _apply_fast_path(self) -> None:
         """Apply the entry that was taken, and those that follow while C can (entry_io.h)."""
         if self.spin_ns is not None and not self.more:
-            self._entry_io.allow_waiting(self.doorbell, self.spin_ns, PARK_NS)
+            self._entry_io.allow_waiting(self.doorbell, self.spin_ns, SLEEP_NS)
             self.doorbell.watch(self.watched)
         kept: list[tuple[int, bytes]] = []
         self.machine.apply_entries(self._entry_io.source, kept if self.has_peers else None)
@@ -240,7 +240,7 @@ class Logic:
 
     def sleep_ns(self) -> int:
         """Logic has no timers of its own: time arrives in entries."""
-        return PARK_NS
+        return SLEEP_NS
 
     def _apply_entry(self, slot: memoryview, tag: int) -> int:
         entry = slots.unpack_entry(slot)
@@ -506,7 +506,7 @@ class Logic:
         while not last:
             run = self.restore.peek(RESTORE_RUN_BYTES)
             if not run:
-                self.doorbell.wait(self.watched_restoring, 0, PARK_NS)
+                self.doorbell.wait(self.watched_restoring, 0, SLEEP_NS)
                 continue
             contents: list[bytes] = []
             for kind, tag, slot in slots.slots_of(run):
@@ -570,7 +570,7 @@ class Logic:
         for piece in pieces(memoryview(run), bytes_max):
             while not producer.write(piece):
                 self.counters.counters["waits_for_space"].add()
-                self.doorbell.wait((producer,), 0, PARK_NS)
+                self.doorbell.wait((producer,), 0, SLEEP_NS)
 
 
 def active_build_of(machine: Machine) -> ActiveBuild:

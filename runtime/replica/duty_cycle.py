@@ -9,7 +9,7 @@ from typing import Protocol
 
 from ...shm import Consumer, Producer, Waiter
 
-PARK_NS_MAX = 100_000_000
+SLEEP_NS_MAX = 100_000_000
 """The longest wait, after which Python runs signal handlers. No wake-up depends on it."""
 
 Ends = tuple[Consumer | Producer, ...]
@@ -52,4 +52,4 @@ def run(
         if not process.work() or not process.more:
             if run_fast_path is not None and run_fast_path():
                 continue
-            doorbell.wait(process.ends(), spin_ns, min(PARK_NS_MAX, process.sleep_ns()))
+            doorbell.wait(process.ends(), spin_ns, min(SLEEP_NS_MAX, process.sleep_ns()))

@@ -28,7 +28,7 @@ PRODUCER_LABELS = [
     "after tail",
     "flag seen",
     "flag taken",
-    "parking",
+    "sleeping",
     "woken",
 ]
 CONSUMER_LABELS = [
@@ -37,7 +37,7 @@ CONSUMER_LABELS = [
     "after head",
     "flag seen",
     "flag taken",
-    "parking",
+    "sleeping",
     "woken",
 ]
 
@@ -133,12 +133,12 @@ def test_python_receives_from_another_process_without_a_rescue(
 
 
 def receive_until_killed(
-    consumer: Consumer, process: subprocess.Popen[str], expected: int, *, park: bool
+    consumer: Consumer, process: subprocess.Popen[str], expected: int, *, sleeps: bool
 ) -> int:
-    """Receive until the producer has exited. `park` decides which steps the producer reaches."""
+    """Receive until the producer has exited. `sleeps` decides which steps the producer reaches."""
     ends = (consumer,)
     while process.poll() is None:
-        if park:
+        if sleeps:
             bell_of(consumer).wait(ends, 0, TIMEOUT_NS)
         expected = receive_available(consumer, expected)
     return receive_available(consumer, expected)
@@ -151,7 +151,7 @@ def test_a_producer_killed_at_any_instant_leaves_a_strict_prefix(
 ) -> None:
     """A new producer continues with the next sequence number, and has nothing to repair."""
     consumer = shared.consumer()
-    if label in ("parking", "woken"):  # The producer parks only if the ring is full.
+    if label in ("sleeping", "woken"):  # The producer sleeps only if the ring is full.
         process = shared.start(harness, "produce", 0, 2**40, (label, nth, signal.SIGKILL))
         bell = shared.bell("producer")
         expected = 0
@@ -161,7 +161,7 @@ def test_a_producer_killed_at_any_instant_leaves_a_strict_prefix(
             expected = receive_available(consumer, expected)
     else:
         process = shared.start(harness, "produce", 0, 2**40, (label, nth, signal.SIGKILL))
-        expected = receive_until_killed(consumer, process, 0, park=True)
+        expected = receive_until_killed(consumer, process, 0, sleeps=True)
     finish_killed(process)
     expected = receive_available(consumer, expected)
     assert consumer.used() == 0, "nothing half written is visible"
@@ -191,7 +191,7 @@ def test_a_consumer_killed_at_any_instant_is_replaced_and_loses_nothing(
     ring's head."""
     producer = shared.producer()
     process = shared.start(harness, "consume", 0, 2**40, (label, nth, signal.SIGKILL))
-    if label in ("parking", "woken"):  # The consumer parks only if the ring is empty.
+    if label in ("sleeping", "woken"):  # The consumer sleeps only if the ring is empty.
         bell, sent = shared.bell("consumer"), 0
         while process.poll() is None:
             if bell.armed() and producer.write(message(sent)):
@@ -280,9 +280,9 @@ def kill_a_producer_at_random(rng: random.Random, harness: Path, shared: SharedR
     label, nth = rng.choice(PRODUCER_LABELS[:6]), rng.randint(1, 300)
     consumer = shared.consumer()
     process = shared.start(harness, "produce", 0, 2**40, (label, nth, signal.SIGKILL))
-    # The flag of a consumer that never parks is not set.
-    park = label.startswith("flag") or rng.random() < 0.8
-    expected = receive_until_killed(consumer, process, 0, park=park)
+    # The flag of a consumer that never sleeps is not set.
+    sleeps = label.startswith("flag") or rng.random() < 0.8
+    expected = receive_until_killed(consumer, process, 0, sleeps=sleeps)
     finish_killed(process)
     process = shared.start(harness, "produce", expected, 200)
     assert receive(consumer, expected, expected + 200) == expected + 200
@@ -292,7 +292,7 @@ def kill_a_producer_at_random(rng: random.Random, harness: Path, shared: SharedR
 def kill_a_consumer_at_random(rng: random.Random, harness: Path, shared: SharedRing) -> None:
     label, nth = rng.choice(CONSUMER_LABELS[:5]), rng.randint(1, 300)
     producer = shared.producer()
-    # A consumer sees the flag only if the producer parks, and with a core of its own the consumer
+    # A consumer sees the flag only if the producer sleeps, and with a core of its own the consumer
     # is too fast for that.
     with on_one_core() if label.startswith("flag") else contextlib.nullcontext():
         process = shared.start(harness, "consume", 0, 2**40, (label, nth, signal.SIGKILL))

@@ -147,15 +147,15 @@ class Window:
         """The percentage of time that the process ran, or waited for the disk or a core."""
         if not self.seconds:
             return None
-        # Only finished periods are recorded. Parks are short while awake periods may be long, so
-        # count the parks.
-        parked = self.histogram(process, "parked_ns").sum
+        # Only finished periods are recorded. Sleeps are short while awake periods may be long, so
+        # count the sleeps.
+        slept_ns = self.histogram(process, "parked_ns").sum
         if process not in self.after.cpu_ns or not self.after.histogram(process, "parked_ns").count:
             return None
-        return max(0.0, 100.0 - parked / (self.after.at_ns - self.before.at_ns) * 100)
+        return max(0.0, 100.0 - slept_ns / (self.after.at_ns - self.before.at_ns) * 100)
 
     def wakes_per_s(self, process: str) -> float:
-        """How often per second the process parked."""
+        """How often per second the process slept."""
         return self._doorbell(process, "parks") / self.seconds if self.seconds else 0.0
 
     def _doorbell(self, process: str, name: str) -> int:

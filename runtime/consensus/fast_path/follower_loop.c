@@ -8,7 +8,7 @@ enum { HEARTBEAT_COMMIT = 32, ROUND = 40 };
 
 enum { INTERRUPTED = 2 }; /* the result of a wait that a signal has ended; see shm/waiting.h */
 
-static const int64_t PARK_NS_MAX = 100000000;
+static const int64_t SLEEP_NS_MAX = 100000000;
 static const uint64_t FAST_INPUTS = FOLLOWER_PERSISTED | FOLLOWER_APPLIED | FOLLOWER_RECEIVE;
 enum { PERSISTED_AT = 1, APPLIED_AT = 2, RECEIVE_AT = 3 };
 
@@ -392,7 +392,7 @@ int follower_run(struct follower_loop *f, int64_t until_ns, int64_t spin_ns)
             continue;
         }
         int64_t wait_ns = (until_ns < f->tick_due_ns ? until_ns : f->tick_due_ns) - now_ns;
-        int woken = f->calls->wait(f->bell, should_spin(f, slept_at) ? spin_ns : 0, wait_ns < PARK_NS_MAX ? wait_ns : PARK_NS_MAX);
+        int woken = f->calls->wait(f->bell, should_spin(f, slept_at) ? spin_ns : 0, wait_ns < SLEEP_NS_MAX ? wait_ns : SLEEP_NS_MAX);
         slept_at = progress_marker(f);
         if (woken < 0)
             return FOLLOWER_BROKEN;

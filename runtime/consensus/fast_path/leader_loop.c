@@ -8,7 +8,7 @@ enum {
     TAIL_BYTES = WIRE_HARD_STATE_BYTES,
     TAKE_BYTES = 1024 * 1024   /* the maximum size of messages per iteration */
 };
-static const int64_t PARK_NS_MAX = 100000000;
+static const int64_t SLEEP_NS_MAX = 100000000;
 static const int FAST_INPUTS = LEADER_PERSISTED | LEADER_APPLIED | LEADER_RECEIVE | LEADER_INGRESS;
 enum { DONE = 0, IDLE = -1, INTERRUPTED = 2 /* the result of a wait that a signal has ended; see shm/waiting.h */ };
 
@@ -467,7 +467,7 @@ int leader_run(struct leader_loop *l, int64_t until_ns, int64_t spin_ns)
         if (l->group.until_ns)
             due_ns = smaller(due_ns, l->group.until_ns);
         int64_t wait_ns = due_ns - l->calls->monotonic_ns();
-        wait_ns = wait_ns < 0 ? 0 : smaller(wait_ns, PARK_NS_MAX);
+        wait_ns = wait_ns < 0 ? 0 : smaller(wait_ns, SLEEP_NS_MAX);
         int woken = l->calls->wait(l->bell, should_spin(l, slept_at) ? spin_ns : 0, wait_ns);
         slept_at = progress_marker(l);
         if (woken < 0)

@@ -16,7 +16,7 @@ from leftfold.runtime.consensus.snapshot_schedule import SnapshotSchedule
 from leftfold.runtime.consensus.startup import Startup
 from leftfold.runtime.protocol.slots import BY_SCHEDULE
 from leftfold.runtime.replica.clock import Clock, LogTime
-from leftfold.runtime.replica.duty_cycle import PARK_NS_MAX
+from leftfold.runtime.replica.duty_cycle import SLEEP_NS_MAX
 from leftfold.shm import Producer
 
 TICK_NS = 5_000_000
@@ -72,7 +72,7 @@ def test_the_entry_that_compares_states_is_sent_at_once() -> None:
 
 def test_consensus_sleeps_while_the_other_processes_start() -> None:
     startup: Any = Startup.__new__(Startup)
-    assert startup.sleep_ns() == PARK_NS_MAX
+    assert startup.sleep_ns() == SLEEP_NS_MAX
 
 
 def test_log_time_does_not_go_back_when_a_term_starts_within_an_iteration() -> None:
