@@ -49,6 +49,7 @@ from . import lifetimes, strict_mode
 from .change_log import ChangeLog
 from .failures import Failure, Failures, stack_of
 from .targets import Target, Targets
+from .witness import Witness
 
 T = TypeVar("T")
 OK = int(Status.OK)
@@ -98,6 +99,7 @@ class Executor(ABC):
         self._position = position
         self._slots = slots
         self._watch = watch
+        self.witness = Witness()
         self._rules = rules
         self._failures = failures
         self.quarantined = state.quarantined
@@ -176,6 +178,11 @@ class Executor(ABC):
 
     def run_imported(self, command: EncodedCommand, cause: object) -> Answer:
         """Run a command from a stream, within the request that delivered it."""
+        answer = self._run_imported(command, cause)
+        self.witness.command(self.context.position, command, cause, answer)
+        return answer
+
+    def _run_imported(self, command: EncodedCommand, cause: object) -> Answer:
         if self.context.position in self._skips:
             return Status.SKIPPED, 0, SKIPPED_TEXT
         id = self._position[2] = command.message_id
@@ -187,6 +194,10 @@ class Executor(ABC):
             return self._run_command(target, id, command.version, command.key, command.body)
         finally:
             self.context._cause = None
+
+    def note_failure(self, status: Status, reason: object) -> None:
+        """Tell the witness why the running timer, result or imported message has no effect."""
+        self.witness.failed(self.context.position, status, reason)
 
     def note_actor(self, route: Route, key: bytes) -> None:
         """Record the actor that is running, which is blamed if replicas diverge here."""
@@ -229,7 +240,9 @@ class Executor(ABC):
 
     def run_timer(self, ordinal: int, timer: Timer) -> None:
         """Run the method of a timer that was removed, and park the timer if that fails."""
-        if (timer.actor_type, timer.key) not in self._state.quarantined:
+        if quarantine := self._state.quarantined.get((timer.actor_type, timer.key)):
+            self.witness.failed((self._state.index, ordinal), Status.QUARANTINED, quarantine)
+        else:
             self.begin(ordinal, timer.message_id)
             cause = TimerCause(timer.id, timer.deadline_ns, timer.body)
             target = self._timers[timer.message_id]
@@ -247,7 +260,9 @@ class Executor(ABC):
         self, actor_type: int, key: bytes, message: object, result: object, effect_key: str
     ) -> Failure | None:
         """Run an @on_result or @on_returned method. The caller parks what has failed."""
+        self.witness.result(self.context.position, actor_type, key, message, result)
         if self.context.position in self._skips:
+            self.note_failure(Status.SKIPPED, SKIPPED_TEXT.decode())
             return None
         id = self._position[2] = self._app.id_of(type(message)) or 0
         self.note_actor(self._app.results[actor_type, id], key)
@@ -259,9 +274,17 @@ class Executor(ABC):
     ) -> Failure | None:
         self.context._cause = cause
         try:
-            return self._execute_without_reply(target, key, message)
+            failure = self._execute_without_reply(target, key, message)
         finally:
             self.context._cause = None
+        if reason := failure or self._state.quarantined.get((target.actor.id, key)):
+            self.note_failure(Status.FAILED, reason)
+        return failure
+
+    def note_orphan(self, actor_type: int, key: bytes, message: object, result: object) -> None:
+        """Tell the witness that a post has returned to an actor that was deleted."""
+        self.witness.result(self.context.position, actor_type, key, message, result)
+        self.note_failure(Status.FAILED, lifetimes.ORPHANED)
 
     def run_query(self, id: int, version: int, key: bytes, body: bytes, caller: str = "") -> Answer:
         """Run a query on the state as it is."""

@@ -47,6 +47,7 @@ from .requests.effects import Effects
 from .requests.web_requests import WebRequests
 from .session_slots import SessionSlots
 from .transaction_executor import TransactionExecutor
+from .witness import Witness
 
 T = TypeVar("T")
 REFUSALS = {
@@ -119,6 +120,7 @@ class Machine:
         self._position = memoryview(bytearray(24)).cast("Q") if position is None else position
         self._strict = strict
         self._watch = watch
+        self._witness = Witness()
         self._metrics = figures
         self._load = load
         self._checks_calls: bool | None = None
@@ -154,6 +156,7 @@ class Machine:
             failures=self.failures,
         )
         self._executor.observe(self._reads, self._changed)
+        self._executor.witness = self._witness
         self._executor.begin_entry(state.index, state.time_ns)
         self._commands = _native.CommandLoop(
             executor=self._executor,
@@ -386,6 +389,10 @@ class Machine:
         self._reads, self._changed = reads, changed
         self._executor.observe(reads, changed)
 
+    def report_to(self, witness: Witness) -> None:
+        """Tell this witness what runs from now on (witness.py)."""
+        self._witness = self._executor.witness = witness
+
     @property
     def last_error(self) -> BaseException | None:
         """In strict mode: the exception of the last handler that failed."""
@@ -515,8 +522,12 @@ class Machine:
             timer = timers.by_id.get(id)
             if timer is None:
                 continue
-            if (state.index, ordinal) in self._skips:
+            position = state.index, ordinal
+            if timer.message_id != EFFECT or position in self._skips:
+                self._witness.timer(position, timer, id in timers.schedules)
+            if position in self._skips:
                 take_run(timers, timer, state.time_ns)
+                self._witness.failed(position, Status.SKIPPED, SKIPPED_TEXT.decode())
             elif timer.message_id == EFFECT:
                 self._executor.begin(ordinal, EFFECT)
                 Effects(self.app, state, self._executor).fire(timer)

@@ -134,8 +134,8 @@ class TransactionExecutor(Executor):
             self._transact(target, key, message)
         except FATAL:
             raise
-        except Rejected:
-            pass
+        except Rejected as rejected:
+            self.note_failure(Status.REJECTED, rejected)
         except BaseException as error:  # noqa: BLE001 (the handler's, whatever it is)
             return self._record(error, target, key, is_parked=True)
         return None

@@ -196,6 +196,7 @@ class Effects:
     def _deliver(self, timer: Timer, effect: PendingEffect, message: Any, result: Any) -> None:
         self.state.timers.take(timer.id)
         if is_orphaned(self.state, timer.actor_type, timer.key, effect):
+            self.executor.note_orphan(timer.actor_type, timer.key, message, result)
             self.state.timers.park(timer, ORPHANED)
             return
         failure = self.executor.run_result(timer.actor_type, timer.key, message, result, effect.key)

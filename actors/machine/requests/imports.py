@@ -57,12 +57,6 @@ def check_name(name: str) -> None:
         raise Rejected(f"a name has 1 to {STREAM_NAME_BYTES_MAX} bytes")
 
 
-def _dead_letter(source: Source, position: str, reason: str) -> None:
-    source.set_aside += 1
-    source.dead_letters.append(DeadLetter(position, shortened(reason)))
-    del source.dead_letters[:-DEAD_LETTERS_MAX]
-
-
 @define(eq=False)
 class Imports:
     """Handles the requests of importers."""
@@ -125,7 +119,7 @@ class Imports:
         cause = request.source, request.position, request.checksum, streams.forgotten
         failure = self._execute(request, source, cause)
         if failure is not None:
-            _dead_letter(source, request.position, failure)
+            self._dead_letter(source, request.position, failure)
         return Done(True)
 
     def note_stored(self, request: StoredDeadLetters) -> Done:
@@ -145,7 +139,7 @@ class Imports:
         cause = request.source, request.series, request.number
         failure = self._execute(request, source, cause)
         if failure is not None:
-            _dead_letter(source, f"{RETRY_MARK}{request.number}", failure)
+            self._dead_letter(source, f"{RETRY_MARK}{request.number}", failure)
         return Done(True)
 
     def discard(self, request: DiscardDeadLetters) -> Done:
@@ -154,6 +148,12 @@ class Imports:
         before = tracking.retried
         tracking.retried = max(before, min(request.up_to, tracking.stored))
         return Done(tracking.retried > before)
+
+    def _dead_letter(self, source: Source, position: str, reason: str) -> None:
+        self.executor.note_failure(Status.BAD_REQUEST, reason)
+        source.set_aside += 1
+        source.dead_letters.append(DeadLetter(position, shortened(reason)))
+        del source.dead_letters[:-DEAD_LETTERS_MAX]
 
     def _tracked(self, name: str, series: int) -> tuple[Source, Tracking]:
         tracking = self.state.streams.tracking_of(name)
@@ -195,6 +195,7 @@ class Imports:
             return self._return_post(post, cause)
         failure = self._run(post.command, cause)
         if failure is not None:
+            self.executor.note_failure(Status.BAD_REQUEST, failure)
             source.returned += 1
             posted = post.stamp[1:3] if has_lifetimes else UNSET
             self.executor.emit_post(evolve(post, failure=shortened(failure), posted=posted), 1)
@@ -247,7 +248,9 @@ class Imports:
         except Exception as error:  # noqa: BLE001 (a validator may raise anything)
             return f"the returned post cannot be read: {describe_error(error)}"
         failure, is_orphan = None, is_orphaned(state, *sender, effect)
-        if sender not in state.quarantined and not is_orphan:
+        if is_orphan:
+            self.executor.note_orphan(*sender, message, returned)
+        elif sender not in state.quarantined:
             failure = self.executor.run_result(*sender, message, returned, effect.key)
             if failure is None:
                 quarantine = state.quarantined.get(sender)

@@ -1,0 +1,37 @@
+"""Tells a tool about the executions that neither an entry's slots nor its replies describe.
+
+A timer has no slot and no reply, and a command inside a system request is answered in that request's
+terms. A witness only listens: nothing that it does may change the state or the outputs. Replicas use
+this class, which ignores everything; tools/history/steps.py has the one that takes notes.
+"""
+
+from ..machine_state.timers import Timer
+from ..post import EncodedCommand
+from ..protocol.slot_layout import Status
+
+Position = tuple[int, int]
+
+
+class Witness:
+    """A timer or a result has succeeded unless `failed` follows at the same position."""
+
+    def command(
+        self,
+        position: Position,
+        command: EncodedCommand,
+        cause: object,
+        answer: tuple[int, int, bytes],
+    ) -> None:
+        """A will, or a command inside a system request, has been answered."""
+
+    def timer(self, position: Position, timer: Timer, is_scheduled: bool) -> None:
+        """A timer is about to run."""
+
+    def result(
+        self, position: Position, actor_type: int, key: bytes, message: object, result: object
+    ) -> None:
+        """An actor is about to get the result of an effect, or a returned post."""
+
+    def failed(self, position: Position, status: Status, reason: object) -> None:
+        """What is at this position did not take effect. Only the first call for it names the
+        cause: an importer's request also passes on the failure of its command."""
