@@ -44,9 +44,13 @@ class Acknowledged:
         except (OSError, ShmError, KeyError):
             return cls()
 
+    def digest_of(self, index: int) -> int:
+        """The digest, if the word is for this entry; otherwise 0."""
+        return self.word & _LOW if self.word >> 32 == index & _LOW else 0
+
     def contradicts(self, index: int, digest: int) -> bool:
         """Whether the word is for this entry, but has a different digest."""
-        return self.word >> 32 == index & _LOW and self.word & _LOW not in (0, digest)
+        return self.digest_of(index) not in (0, digest)
 
     def reaches(self, index: int) -> bool:
         """Whether the word is for this entry or a later one."""

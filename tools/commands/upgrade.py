@@ -2,7 +2,7 @@
 
 New code takes effect automatically once all voters have been restarted with it
 (runtime/consensus/upgrades.py). This command shows the progress, rolls the new build back, and
-activates it again. Before a rollout, it checks the new code against the log.
+activates it again. Before a rollout, it checks the new code, Python and libraries against the log.
 """
 
 import json as json_module
@@ -13,12 +13,14 @@ from typing import Annotated, Any
 
 import msgspec
 from cyclopts import Parameter
+from rich.console import Console
 
 from ...actors.protocol.rules import NEWEST
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.build_names import Build
 from ...runtime.protocol.slots import CONTROL_STATUS, CONTROL_UPGRADE
 from ..history.log_reader import open_history
+from ..history.replay_check import ReplayCheck, Span
 from ..history.upgrade_check import UpgradeCheck, check_upgrade
 from ..replicas import local_cluster
 from ..replicas.admin_client import Address
@@ -64,7 +66,8 @@ def upgrade(
         Undo --back: activate the build that all voters were started with.
     check
         Replay the last commands of the log with this app, as module:attribute in the current
-        directory, and show which replies and states would differ. Nothing is changed.
+        directory, and show which replies and states would differ. Run it under a new Python, or
+        with new libraries, to check those too. Nothing is changed.
     last
         With --check: how many recent commands to replay.
     json
@@ -214,6 +217,7 @@ def _print_check(result: UpgradeCheck) -> None:
     if result.refused:
         console.print(f"error: {result.refused}")
         return
+    _print_replay(console, result.replay)
     if not result.commands:
         console.print("The log holds no command that could be replayed.")
         return
@@ -243,3 +247,44 @@ def _print_check(result: UpgradeCheck) -> None:
         return
     console.print(f"It leaves {counted(result.state.actors, 'actor')} in a different state:")
     print_fields(console, result.state.to_dict(), "was", "would be")
+
+
+def _print_replay(console: Console, replay: ReplayCheck) -> None:
+    """Report on Python and the libraries, unless they are the same and nothing differs."""
+    if replay.passes:
+        if replay.changes and replay.compared:
+            console.print(f"{replay.changes} The replay still matches what clients received.")
+        elif replay.changes:
+            console.print(
+                f"warning: {replay.changes} Whether that changes any result is unknown, because "
+                "the log records no digests of these entries. Upgrade leftfold first, let it serve "
+                "some commands, and check again."
+            )
+        return
+    cause = replay.changes or (
+        "Python and the libraries have the versions with which it first ran, so look for a changed "
+        "file, or a handler that is not deterministic."
+    )
+    console.print(f"error: The active build gives other results here than on the replicas. {cause}")
+    for span in replay.spans[:SHOWN_MAX]:
+        _print_span(console, span)
+    if replay.different > SHOWN_MAX:
+        console.print(f"  and {replay.different - SHOWN_MAX} more.")
+    if replay.state.actors:
+        actors = counted(replay.state.actors, "actor")
+        console.print(f"At entry {replay.snapshot}, the snapshot has {actors} in another state:")
+        print_fields(console, replay.state.to_dict(), "was", "would be")
+    console.print(
+        "A rolling restart would quarantine these actors. First roll out code whose results do not "
+        "depend on the change, or stop all replicas cleanly and change them together."
+    )
+
+
+def _print_span(console: Console, span: Span) -> None:
+    where = (
+        f"entry {span.last}" if span.first == span.last else f"entries {span.first} to {span.last}"
+    )
+    which = f"at least one of {span.commands} answers" if span.commands > 1 else "the answer"
+    console.print(f"In {where}, {which} is not what clients received:")
+    for suspect in span.suspects:
+        console.print(suspect.summary())

@@ -19,5 +19,6 @@ state_difference.py  how two states of an actor differ
 answer_difference.py  which commands two builds answer differently
 build_difference.py  what another build of the app would have answered, in logs without sources
 upgrade_check.py     what new code would change, before it is rolled out
+replay_check.py      whether this Python and its libraries reproduce what clients received
 backup_manifest.py   what a backup holds, and how it is checked
 """

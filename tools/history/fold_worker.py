@@ -45,6 +45,7 @@ from ...actors.protocol.rules import NEWEST, Rules
 from ...actors.protocol.slot_layout import EntryKind
 from ...runtime.builds.app_build import build_of
 from ...runtime.errors import OperatorError
+from ...runtime.protocol.slots import EntryHeader
 from .builds import Builds, builds_of
 from .decoding import Line, lines_of
 from .fold import advance_to, apply, begin, check_index, entries_between, fold
@@ -163,14 +164,22 @@ def _outputs_of(
     outputs = Outputs()
     for entry, body in entries_between(history, first, last):
         apply(machine, entry, body, outputs)
-        lines = {line.get("ordinal", 0): line for line in lines_of(entry, body, machine.app)}
-        slots = by_ordinal(entry, body, bytes(machine.failures.explain(outputs.egress)))
+        egress = bytes(machine.failures.explain(outputs.egress))
         outputs.egress.clear()
-        if entry.kind != EntryKind.COMMANDS:
-            entry_line = lines.pop(0)
-            lines = {ordinal: entry_line | {"ordinal": ordinal} for ordinal in slots or (0,)}
-        for ordinal, line in lines.items():
-            yield line, slots.get(ordinal, [])
+        yield from outputs_by_command(machine.app, entry, body, egress)
+
+
+def outputs_by_command(
+    app: App, entry: EntryHeader, body: memoryview, egress: bytes
+) -> Iterator[tuple[Line, list[memoryview]]]:
+    """Each command of an applied entry, with its output slots."""
+    lines = {line.get("ordinal", 0): line for line in lines_of(entry, body, app)}
+    slots = by_ordinal(entry, body, egress)
+    if entry.kind != EntryKind.COMMANDS:
+        entry_line = lines.pop(0)
+        lines = {ordinal: entry_line | {"ordinal": ordinal} for ordinal in slots or (0,)}
+    for ordinal, line in lines.items():
+        yield line, slots.get(ordinal, [])
 
 
 def actors(

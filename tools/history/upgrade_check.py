@@ -3,7 +3,7 @@
 The last commands of a log are replayed twice, by the active build and by the new code, both from
 the state before the first of them. Then the answers are compared, and the states, both as the new
 code reads them; a new field that keeps its default is no difference. Each side runs in its own
-process.
+process. Both run under this Python and its libraries, so replay_check.py checks those separately.
 """
 
 from collections import deque
@@ -26,6 +26,7 @@ from .answer_difference import Answer, Difference, differences, read_answers
 from .comparison import Side, decode, pairs
 from .decoding import Line
 from .log_reader import History
+from .replay_check import ReplayCheck, check_replay
 from .state_difference import StateDifferences
 
 SHOWN_MAX = 1_000
@@ -56,12 +57,15 @@ class UpgradeCheck:
     state: StateDifferences = field(factory=StateDifferences)
     refused: str = ""
     """Why the new code cannot continue from the current state; empty if it can."""
+    replay: ReplayCheck = field(factory=ReplayCheck)
+    """How the active build, run here, differs from what the replicas recorded."""
 
     @property
     def passes(self) -> bool:
         """Whether nothing breaks, and nothing differs."""
         breaks = any(finding.breaks for finding in self.findings)
-        return not (breaks or self.refused or self.answers or self.state.actors)
+        differs = self.answers or self.state.actors or not self.replay.passes
+        return not (breaks or self.refused or differs)
 
     def to_dict(self) -> Line:
         """As plain values."""
@@ -80,6 +84,7 @@ class UpgradeCheck:
             "different_answers": self.answers,
             "answers": [attrs.asdict(difference) for difference in self.shown],
             "state": self.state.to_dict(),
+            "replay": attrs.asdict(self.replay) | {"state": self.replay.state.to_dict()},
         }
 
 
@@ -91,6 +96,7 @@ def check_upgrade(history: History, name: str, sources: Path, last: int) -> Upgr
     result = UpgradeCheck(str(new), first, history.last, commands)
     try:
         _compare(Side("The new code", history, name, sources), result)
+        result.replay = check_replay(history, name, sources, first)
     except OperatorError as error:
         result.refused = str(error)
     return result

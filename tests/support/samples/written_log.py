@@ -71,12 +71,14 @@ class WrittenLog:
         )
         return padded(head + encoded + body)
 
-    def append(self, kind: EntryKind, run: Sequence[bytes] = (), term: int = 1) -> int:
+    def append(
+        self, kind: EntryKind, run: Sequence[bytes] = (), term: int = 1, note: int = 0
+    ) -> int:
         """Write and sync one entry; returns its index."""
         index = self.journal.log_index.last + 1
         body = b"".join(run)
         head = slots.pack_entry_header(
-            index, term, START_NS + index * 1_000_000_000, kind, len(body)
+            index, term, START_NS + index * 1_000_000_000, kind, len(body), note=note
         )
         self.journal.write(padded(head + body))
         self.journal.sync()

@@ -1,0 +1,215 @@
+"""Whether this Python and its libraries replay a log to the results that clients received.
+
+Two replays under a new Python agree with each other, even if both differ from the past. So this one
+is compared with what the replicas recorded: the digests of their outputs (see
+runtime/logic/replay_digests.py), and the actors in the newest snapshot. A starting replica stops at
+the first digest that differs. This check continues from the recorded digest, to find the others.
+
+The replay needs the replica's hash seed, so it runs in its own process:
+
+    python -P -m leftfold.tools.history.replay_check DIRECTORY APP FIRST LAST
+"""
+
+import subprocess
+import sys
+from collections import deque
+from collections.abc import Iterable, Iterator
+from heapq import nsmallest
+from itertools import pairwise
+from pathlib import Path
+from zlib import crc32
+
+import msgspec
+from attrs import define, field, frozen
+
+from ...actors import App
+from ...actors.machine.machine import Machine
+from ...actors.machine.quarantines import QuarantineRecord
+from ...actors.protocol.slot_layout import SKIP_BODY, EntryKind
+from ...runtime.builds.build_loader import BuildLoader
+from ...runtime.errors import OperatorError
+from ...runtime.protocol.slots import EntryHeader, read_outputs_note
+from ...runtime.replica.acknowledged import Acknowledged
+from . import worker
+from .answer_difference import Difference
+from .builds import Builds, builds_of
+from .comparison import pairs
+from .fold import begin
+from .fold_worker import actors_of, outputs_by_command
+from .log_reader import History, open_history
+from .outputs import describe
+from .state_difference import StateDifferences
+
+SPANS_MAX = 1_000
+COMMANDS_MAX = 5
+KEPT_ENTRIES_MAX = 256
+
+Applied = tuple[EntryHeader, memoryview, bytes, App]
+"""An entry, its body, its outputs, and the App that applied it."""
+
+
+@frozen
+class Span:
+    """The entries between two recorded digests, at least one of which has other outputs now."""
+
+    first: int
+    last: int
+    commands: int
+    suspects: list[Difference]
+    """Some of their commands, with the new answers. Refusals come first, since they hold text."""
+
+
+@define
+class ReplayCheck:
+    """The result of the check."""
+
+    compared: int = 0
+    """How many recorded digests the replay was compared with."""
+    different: int = 0
+    spans: list[Span] = field(factory=list[Span])
+    """The first of the digests that differ."""
+    snapshot: int | None = None
+    """The entry at which the actors were compared with a snapshot."""
+    state: StateDifferences = field(factory=StateDifferences)
+    changes: str = ""
+    """A sentence that names what has changed since the build first ran: Python, or libraries."""
+
+    @property
+    def passes(self) -> bool:
+        """Whether nothing differs."""
+        return not (self.different or self.state.actors)
+
+    def forget_from(self, index: int) -> None:
+        """The replicas have settled the differences from this entry on."""
+        if not self.spans or self.spans[-1].last >= index:
+            self.spans = [span for span in self.spans if span.last < index]
+            self.different = len(self.spans)
+
+
+def check_replay(history: History, name: str, sources: Path, first: int) -> ReplayCheck:
+    """Replay the entries from about `first` on with the builds that ran them. `name` is the app in
+    `sources`. Raises OperatorError if they cannot be replayed."""
+    arguments = str(history.directory.resolve()), name, str(first), str(history.last)
+    with worker.start(
+        "replay_check", history.identity, sources, subprocess.PIPE, *arguments
+    ) as process:
+        output, errors = process.communicate()
+    if process.returncode:
+        raise OperatorError(f"The log cannot be replayed: {worker.error_text(process, errors)}")
+    return msgspec.json.decode(output.splitlines()[-1], type=ReplayCheck)
+
+
+def main() -> int:
+    """Replay in this process, and print the result on the last line: handlers may print too."""
+    directory, name, first, last = sys.argv[1:]
+    try:
+        history = open_history(Path(directory))
+        builds = builds_of(history, local_name=name)
+        result = _compare(history, builds, int(first), int(last))
+    except OperatorError as error:
+        print(error, file=sys.stderr)
+        return 1
+    print(f"\n{msgspec.json.encode(result).decode()}")
+    return 0
+
+
+def _compare(history: History, builds: Builds, first: int, last: int) -> ReplayCheck:
+    machine = begin(history, builds.app, _start(history, builds, first, last), load=builds.load)
+    start = machine.state.index
+    recorded = _recorded_digests(history, start, last)
+    newest = max((index for index in history.snapshots if index <= last), default=0)
+    result = ReplayCheck()
+    applied: deque[Applied] = deque(maxlen=KEPT_ENTRIES_MAX)
+    uncorrected, is_comparable = machine.digest, True
+    for entry, body in history.entries(start + 1, last):
+        index = entry.index
+        egress = machine.apply_entry(index, entry.time_ns, entry.kind, body)
+        uncorrected = crc32(egress, uncorrected)
+        if egress:
+            applied.append((entry, body, egress, machine.app))
+            is_comparable &= _is_original(machine, builds)
+        if entry.kind == EntryKind.QUARANTINE:
+            record = QuarantineRecord.read(bytes(body))
+            if record.is_first:  # It starts the digest again.
+                result.forget_from(0 if record.quarantine is None else record.quarantine.index)
+                start, uncorrected = index, machine.digest
+                applied.clear()
+        if index == newest and is_comparable:
+            stored = begin(history, builds.app, index, load=builds.load)
+            if stored.state.index == index:  # Otherwise that snapshot is damaged.
+                result.snapshot, recorded[index] = index, stored.digest
+                for actors in pairs(actors_of(stored), actors_of(machine)):
+                    result.state.add(*actors)
+        if index not in recorded:
+            continue
+        result.compared += is_comparable
+        if recorded[index] == uncorrected:  # Any difference so far was accepted by an operator.
+            result.forget_from(0)
+        elif recorded[index] != machine.digest and is_comparable:
+            result.different += 1
+            if len(result.spans) < SPANS_MAX:
+                result.spans.append(
+                    _span(applied[0][0].index if applied else start + 1, index, applied)
+                )
+        start, machine.state.digest = index, recorded[index]
+        applied.clear()
+    if machine.build is not None:
+        result.changes = BuildLoader.changes(machine.build)
+    return result
+
+
+def _start(history: History, builds: Builds, first: int, last: int) -> int:
+    """The entry after which the comparison begins. What an earlier build did is left out, once a
+    snapshot covers it: no replica will replay it, and the new build may be the remedy."""
+    upgrades = [
+        index
+        for (_, old), (index, new) in pairwise(builds.activations)
+        if (old.names, old.rules) != (new.names, new.rules)
+    ]
+    snapshots = [index for index in history.snapshots if index <= last]
+    covered = max((index for index in upgrades if index <= max(snapshots, default=0)), default=0)
+    return max(first - 1, min(at for at in snapshots if at >= covered) if covered else 0)
+
+
+def _is_original(machine: Machine, builds: Builds) -> bool:
+    """Whether the machine runs the code that wrote the log, and not a stand-in for it."""
+    build = machine.build
+    return build is not None and (bool(build.sources) or builds.local_record.is_called(build.name))
+
+
+def _recorded_digests(history: History, start: int, last: int) -> dict[int, int]:
+    """The digests that the replicas recorded for the entries after `start`, by index."""
+    recorded: dict[int, int] = {}
+    acknowledged = Acknowledged.read(history.directory)
+    for entry, body in history.entries(start + 1, last):
+        distance, digest = read_outputs_note(entry.note)
+        if distance:
+            recorded[entry.index - distance] = digest
+        if digest := acknowledged.digest_of(entry.index):
+            recorded[entry.index] = digest
+        if entry.kind == EntryKind.SKIP:  # The digests since that command include its outputs.
+            skipped = SKIP_BODY.unpack_from(body)[0]
+            recorded = {index: known for index, known in recorded.items() if index < skipped}
+    return recorded
+
+
+def _span(first: int, last: int, applied: Iterable[Applied]) -> Span:
+    answers = list(_answers(applied))
+    suspects = nsmallest(
+        COMMANDS_MAX,
+        answers,
+        key=lambda answer: all(output.get("status", "OK") == "OK" for output in answer.new),
+    )
+    return Span(first, last, len(answers), suspects)
+
+
+def _answers(applied: Iterable[Applied]) -> Iterator[Difference]:
+    for entry, body, egress, app in applied:
+        for line, slots in outputs_by_command(app, entry, body, egress):
+            if slots and line["kind"] not in ("open", "close"):
+                outputs = [describe(slot, app) for slot in slots]
+                yield Difference(line["index"], line["ordinal"], line, None, outputs)
+
+
+if __name__ == "__main__":
+    sys.exit(main())
