@@ -16,7 +16,7 @@ The logic process reads the log, waits for time, and sends the outputs.
 """
 
 from collections.abc import Callable, Iterable, Iterator
-from typing import Any, TypeVar
+from typing import Any, Self, TypeVar
 from zlib import crc32
 
 from attrs import Factory, define
@@ -480,7 +480,7 @@ class Machine:
         figures: memoryview | None = None,
         warn: reader.Warn | None = None,
         load: LoadBuild | None = None,
-    ) -> "Machine":
+    ) -> Self:
         """Restore a machine from snapshot chunks.
 
         If they name a build, and `load` is given, the machine uses that build's App.

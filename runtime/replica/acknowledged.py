@@ -63,6 +63,14 @@ def create(directory: Path) -> None:
         Counters.create(directory / NAME, {LOGIC: Schema(counters=(WORD,))})
 
 
+def store(directory: Path, acknowledged: Acknowledged) -> None:
+    """Write the file of a directory that no replica has used yet. Raises OSError."""
+    create(directory)
+    Counters.attach(directory / NAME, LOGIC).counters[WORD].word[0] = acknowledged.word
+    with (directory / NAME).open("rb") as file:
+        os.fsync(file.fileno())
+
+
 def attach(directory: Path) -> memoryview:
     """Map the word for writing."""
     return Counters.attach(directory / NAME, LOGIC, protected=True).counters[WORD].word

@@ -33,6 +33,10 @@ ELECTION_S = 10.0
 """How long a replica may be out of service before that deserves a warning."""
 
 
+class UnverifiedBackup(OperatorError):
+    """A backup was stored, but its replay differs from what clients received."""
+
+
 def parse_period(text: str) -> int:
     """Parse an interval such as 1h into seconds. Raises OperatorError."""
     match = re.fullmatch(r"([1-9]\d{0,5})([smhd])", text)
@@ -97,6 +101,10 @@ class Schedule:
         """Take a backup if one is due, and return the seconds until the next check."""
         try:
             self._take_if_due(now_s)
+        except UnverifiedBackup as error:  # Another attempt would store the same again.
+            self._record_failure(error, now_s)
+            self._done_period = self._failed_period
+            self.warn(str(error))
         except OperatorError as error:
             self._record_failure(error, now_s)
             retry_s = min(RETRY_S, self.every_s / 4)

@@ -10,7 +10,8 @@ The layout is in tools/history/backup_manifest.py. A failed backup is removed, a
 manifest is incomplete.
 
 A backup in a series (tools/backups/) is first written to the temporary directory, and restored and
-replayed there. Only then is it stored, and only after that do older ones expire.
+replayed there. Only then is it stored, and only after that do older ones expire. If the replay
+differs from what clients received, the backup fails, but is still stored: its data is intact.
 """
 
 import contextlib
@@ -34,7 +35,7 @@ from ...runtime.journal.segments import segment_name
 from ...runtime.replica.durable_files import create_directory, sync_directory
 from ...runtime.replica.identity import IDENTITY_NAME, load_identity
 from ...shm import die_with_parent
-from ..backups.schedule import Schedule, parse_period
+from ..backups.schedule import Schedule, UnverifiedBackup, parse_period
 from ..backups.series import Retention, StoredBackup, backups_among, describe_backup
 from ..backups.stores import Store, open_store
 from ..history.backup_manifest import NAME, Blocks, Manifest, Member, verify, verify_bytes
@@ -184,7 +185,9 @@ def add_backup(directory: Path, store: Store, retention: Retention) -> dict[str,
                     manifest = write_backup(history, destination)
             with unpacked(str(tar), scratch / "copy") as (copy, _):
                 (scratch / "restored").mkdir()
-                restore_history(open_history(copy), manifest.last, scratch / "restored")
+                copied = open_history(copy)
+                copied.acknowledged = history.acknowledged  # It covers the newest commands.
+                restore_history(copied, manifest.last, scratch / "restored")
             replayed = digest_log(scratch / "restored")
             # Round up, because backup names truncate to milliseconds.
             begins_s = time_ns_of(history, manifest.first) / NS_PER_S + 0.001
@@ -196,6 +199,13 @@ def add_backup(directory: Path, store: Store, retention: Retention) -> dict[str,
             f"Cannot check the backup: {reason}. Set TMPDIR to a directory with room for three "
             "times its size."
         ) from None
+    if replayed.difference:
+        raise UnverifiedBackup(
+            f"The backup {new.name} is stored, but is not verified, and no older one was removed. "
+            f"{replayed.difference} To restore it, use the libraries and version of Python that "
+            "the app ran with. If the replica is still running, `leftfold snapshot` makes later "
+            "backups independent of them."
+        )
     for stored in expired:
         store.remove(stored.name)
     return {

@@ -85,6 +85,7 @@ def diff(
         report = _between_positions(a, from_, to)
     else:
         report = _between_replays(a, b, from_, to)
+    _warn_of_differences(report["state"])
     if json:
         sys.stdout.buffer.write(json_for_terminals(msgspec.json.encode(report)) + b"\n")
         sys.stdout.buffer.flush()
@@ -268,6 +269,16 @@ def _sides_of(a: Side, b: Side) -> dict[str, Any]:
 
 
 # Human-readable output
+
+
+def _warn_of_differences(state: dict[str, Any]) -> None:
+    """Say which sides disagree with what clients received, whether or not they agree with each
+    other."""
+    a, b = state["a"]["difference"], state["b"]["difference"]
+    sides = {"both sides": a} if a == b else {"side A": a, "side B": b}
+    for label, difference in sides.items():
+        if difference:
+            print(f"leftfold: on {label}: {difference}", file=sys.stderr)
 
 
 def _print(report: dict[str, Any]) -> None:

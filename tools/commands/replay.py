@@ -7,6 +7,7 @@ replica may be running.
 
 import pdb  # noqa: T100 - the debugger is what this command offers.
 import sys
+from contextlib import redirect_stdout
 from pathlib import Path
 from types import CodeType, FrameType
 from typing import Annotated, Any
@@ -20,6 +21,7 @@ from ...actors.machine.machine import Machine, Outputs
 from ...actors.protocol.plain_text import json_for_terminals, one_line
 from ...runtime.errors import OperatorError
 from ..history.builds import Builds, builds_of
+from ..history.checked_replay import Replay
 from ..history.condition import Condition
 from ..history.decoding import Line, lines_of
 from ..history.fold import (
@@ -86,7 +88,38 @@ def replay(
     """
     history = open_history(directory)
     restart_in_environment_of(history.identity)
-    builds = builds_of(history, app)
+    # What the app prints must not get into the JSON.
+    with redirect_stdout(sys.stderr if json and not pdb else sys.stdout):
+        builds = builds_of(history, app)
+        index, ordinal = _last_command(
+            history, builds, to, from_, until, invariants=invariants, exact=exact
+        )
+        if pdb:
+            machine = _debug(history, builds, index, ordinal)
+            if machine is None:
+                return
+        else:
+            machine = fold(history, builds.app, index, ordinal, builds.load)
+            builds.warn_if_not_local(machine.build)
+    machine.warn()
+    if json:
+        fields = state_of(machine, ordinal) | {"difference": machine.difference() or None}
+        sys.stdout.buffer.write(json_for_terminals(msgspec.json.encode(fields)) + b"\n")
+    else:
+        _print(machine, index, ordinal, history)
+
+
+def _last_command(
+    history: History,
+    builds: Builds,
+    to: str | None,
+    from_: str | None,
+    until: str | None,
+    *,
+    invariants: bool,
+    exact: bool,
+) -> tuple[int, int | None]:
+    """The position that the options name, or that a search finds."""
     index, ordinal = parse_position(to) if to else (history.last, None)
     check_index(history, index)
     first, first_ordinal = parse_position(from_) if from_ else (1, None)
@@ -108,19 +141,7 @@ def replay(
             "--from only applies to --until: it is the first command to check. Use --to for a "
             "position."
         )
-    if pdb:
-        machine = _debug(history, builds, index, ordinal)
-        if machine is None:
-            return
-    else:
-        machine = fold(history, builds.app, index, ordinal, builds.load)
-        builds.warn_if_not_local(machine.build)
-    if json:
-        sys.stdout.buffer.write(
-            json_for_terminals(msgspec.json.encode(state_of(machine, ordinal))) + b"\n"
-        )
-    else:
-        _print(machine, index, ordinal, history)
+    return index, ordinal
 
 
 def state_of(machine: Machine, ordinal: int | None) -> Line:
@@ -213,7 +234,7 @@ class Breakpoint:
         return self.debugger.trace_dispatch
 
 
-def _debug(history: History, builds: Builds, index: int, ordinal: int | None) -> Machine | None:
+def _debug(history: History, builds: Builds, index: int, ordinal: int | None) -> Replay | None:
     """Replay to the position, and open the debugger there. Returns None if the user quits it."""
     position = memoryview(bytearray(24)).cast("Q")
     machine = begin(history, builds.app, index - 1, position, load=builds.load)
@@ -225,6 +246,7 @@ def _debug(history: History, builds: Builds, index: int, ordinal: int | None) ->
             apply(machine, entry, body, outputs)
             continue
         builds.warn_if_not_local(machine.build)
+        machine.warn()
         stop.codes = _codes_of(machine.app)
         sys.settrace(stop.trace)
         try:

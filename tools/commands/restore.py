@@ -7,6 +7,9 @@ cluster's members are dropped: the new cluster starts with this replica alone. I
 names them, so that it does not stand in for one of them while the old cluster runs
 (runtime/gateway/peers/origin.py). Everything is written to a temporary directory next to the
 target, which is renamed once it is complete and verified.
+
+The new replica checks its replay when it starts. If Python or a library has changed since the log
+was written, the restore replays it too, so that the operator learns of a difference at once.
 """
 
 import io
@@ -29,6 +32,7 @@ from cyclopts import Parameter
 
 from ...actors.protocol.slot_layout import EntryKind
 from ...raft import ConfigurationUnreadable, Membership
+from ...runtime.builds.build_loader import BuildLoader
 from ...runtime.errors import JournalFailed, OperatorError
 from ...runtime.journal.journal import Journal
 from ...runtime.journal.snapshot_store import snapshot_name
@@ -41,11 +45,15 @@ from ...runtime.protocol.snapshot_file import (
     read_header,
     read_trailer,
 )
+from ...runtime.replica import acknowledged
+from ...runtime.replica.acknowledged import Acknowledged
 from ...runtime.replica.durable_files import create_directory, sync_directory, write_new
 from ...runtime.replica.identity import IDENTITY_NAME, Identity
 from ..backups.series import StoredBackup, backups_among, choose, local_text
 from ..backups.stores import open_store
 from ..history.backup_manifest import MEMBER, damaged, verify
+from ..history.builds import recorded_builds
+from ..history.digest_worker import digest_log
 from ..history.log_reader import History, open_history, open_segments, read_history
 from ..history.moment import NS_PER_S, index_at, parse_moment, time_ns_of, time_text
 from ..history.start_point import DIRECTORY, snapshot_content
@@ -104,13 +112,21 @@ def restore(
         time_ns = time_ns_of(history, index)
         with _renamed_when_complete(directory) as staging:
             identity = restore_history(history, index, staging)
+    difference = _difference(directory)
     fields = {
         "directory": str(directory),
         "cluster_id": identity.cluster_id.hex(),
         "app": identity.app,
         "index": index,
         "time": datetime.fromtimestamp(time_ns / NS_PER_S, UTC).isoformat(timespec="milliseconds"),
+        "difference": difference or None,
     }
+    if difference:
+        print(
+            f"leftfold: {difference} The restored replica will not start until it has the "
+            "libraries and version of Python that the app ran with, or --accept-difference.",
+            file=sys.stderr,
+        )
     if json:
         print(msgspec.json.encode(fields).decode())
         return
@@ -118,6 +134,17 @@ def restore(
         f"Restored to entry {index}, of {time_text(time_ns)}, as cluster "
         f"{identity.cluster_id.hex()}. Start it with: leftfold run {identity.app} --dir {directory}"
     )
+
+
+def _difference(directory: Path) -> str:
+    """Where a replay of the restored log differs from what clients received, if the libraries that
+    it records have changed."""
+    try:
+        if any(map(BuildLoader.changes, recorded_builds(open_history(directory)))):
+            return digest_log(directory).difference
+    except OperatorError as error:
+        print(f"leftfold: The restore is complete, but was not checked. {error}", file=sys.stderr)
+    return ""
 
 
 def _require_empty(directory: Path) -> None:
@@ -260,9 +287,25 @@ def restore_history(history: History, index: int, directory: Path) -> Identity:
     header = _restore_snapshot(history, index, identity, directory)
     _restore_journal(history, index, identity, header, directory / "journal")
     _compare(history, index, directory, identity)
+    if (newest := _newest_digest(history, index)).word:
+        acknowledged.store(directory, newest)
     # Last: a directory without an identity is never served.
     assert write_new(directory / IDENTITY_NAME, identity.to_json())
     return identity
+
+
+def _newest_digest(history: History, index: int) -> Acknowledged:
+    """The newest known digest of an entry up to `index`. The entry that records it is cut off."""
+    if history.acknowledged.digest_of(index):
+        return history.acknowledged
+    newest = Acknowledged()
+    for entry, _ in history.entries(index + 1, index + slots.DISTANCE_MAX):
+        distance, digest = slots.read_outputs_note(entry.note)
+        if entry.kind == EntryKind.SKIP or (distance and entry.index - distance > index):
+            break  # After a SKIP entry, the digests describe a replay that leaves a command out.
+        if distance:
+            newest = Acknowledged(Acknowledged.pack(entry.index - distance, digest))
+    return newest
 
 
 def _members(history: History) -> dict[int, str]:

@@ -7,6 +7,7 @@ directory.
 
 import difflib
 import sys
+from contextlib import redirect_stdout
 from itertools import islice
 from pathlib import Path
 from typing import Annotated
@@ -82,7 +83,8 @@ def state(
     if target is not None:
         described = _ask(target, actor, key, _app_for_keys(app, address, directory))
     else:
-        described = _replay(directory, actor, key, at, app)
+        with redirect_stdout(sys.stderr):  # The app may print.
+            described = _replay(directory, actor, key, at, app)
     text = msgspec.json.format(msgspec.json.encode(described), indent=2)
     sys.stdout.buffer.write(json_for_terminals(text) + b"\n")
     sys.stdout.buffer.flush()
@@ -138,6 +140,7 @@ def _replay(directory: Path, actor: str, key: str, at: str | None, app: str | No
         parse_key(actor_named(expected, actor), key)
     machine = fold(history, builds.app, index, ordinal, builds.load)
     builds.warn_if_not_local(machine.build)
+    machine.warn()
     type_ = actor_named(machine.app, actor)
     parsed = parse_key(type_, key)
     try:

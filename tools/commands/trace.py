@@ -8,12 +8,12 @@ the last entries that this replica sequenced as leader.
 
 import json as json_module
 import re
+import sys
 import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Annotated, Any
 
-import msgspec
 from attrs import asdict
 from rich.table import Table
 
@@ -21,8 +21,9 @@ from ...actors.protocol.slot_layout import COMMAND, EntryKind, SlotType
 from ...runtime.errors import OperatorError
 from ...runtime.metrics.entry_times import TRACED_HISTOGRAMS, table_name_of, took_ns
 from ...runtime.protocol.slots import EntryHeader, slots_of
+from ..history.checked_replay import CONSEQUENCE
+from ..history.comparison import Side
 from ..history.decoding import Line, decoders_of, lines_of
-from ..history.fold_worker import commands
 from ..history.log_reader import History, open_history
 from ..history.outputs import command_text, output_text
 from ..metrics.hops import Trails, by_duration, hops_of, read_trails, waterfall
@@ -76,6 +77,8 @@ def trace(
     leader = max(trails, key=lambda trail: max(trail.sequenced_ns, default=0), default=None)
     history = open_history(directories[0] if leader is None else leader.directory)
     report = describe_command(history, bytes.fromhex(session), request, app)
+    if report["difference"]:
+        print(f"leftfold: {report['difference']} {CONSEQUENCE}", file=sys.stderr)
     index = report["entry"]["index"]
     hops = hops_of(trails, index)
     for trail in trails:  # An earlier leader may have sequenced it.
@@ -131,11 +134,13 @@ def describe_command(
     lines = list(lines_of(entry, body, app))
     batch = _batch_of(history, entry.index)
     reply: Line | None = None
+    difference = ""
     can_replay = history.earliest is not None and entry.index > history.earliest
     if decoders is not None and app is not None and can_replay:
         decoders.warn_if_not_local(decoders.record_at(entry.index))
-        applied = [msgspec.json.decode(line) for line in commands(history, decoders, entry.index)]
-        reply = next(line for line in applied if line.get("ordinal") == ordinal)["outputs"][-1]
+        side = Side("The log", history, name or history.identity.app, Path.cwd(), name is None)
+        applied, difference = side.checked_commands(entry.index)
+        reply = applied[ordinal]["outputs"][-1]
         reply = {name: value for name, value in (reply or {}).items() if name != "raw"}
     return {
         "session": session.hex(),
@@ -145,6 +150,7 @@ def describe_command(
         "batch": batch,
         "sent_again": [f"{again.index}.{at}" for again, _, at in occurrences[1:]],
         "reply": reply,
+        "difference": difference or None,
         "took_ns": timings(history.directory, entry.index),
     }
 

@@ -4,6 +4,7 @@ log_reader.py        the log of a directory: its range and its entries
 open_files.py        files kept open, so that a running replica cannot remove them meanwhile
 start_point.py       the nearest snapshot from which a replay can begin
 fold.py              the machine at a position of the log
+checked_replay.py    whether its results are those that clients received
 builds.py            the code that replays it: the builds of the app that the log names
 refused_builds.py    which of those builds never became active
 log_position.py      INDEX and INDEX.ORDINAL as people write them

@@ -176,9 +176,8 @@ def builds_of(
             table = logged.ids()
             app = _numbered(logged.local_app, table)
         return Builds(app)
-    before, builds = _before(history)
-    bodies = [builds[0], *(bytes(body) for _, body in history.build_entries())]
-    known = [record for body in bodies if (record := BuildRecord.read(body)) is not None]
+    before, _ = _before(history)
+    known = recorded_builds(history)
     app_name = local_name or history.identity.app
     if not known:
         with code_of_a_log():
@@ -205,6 +204,13 @@ def builds_of(
     result.activations = named_builds(history, result.app)
     result.stored_ids = _stored_ids(history)
     return result
+
+
+def recorded_builds(history: History) -> list[BuildRecord]:
+    """The builds that the retained log names, oldest first. None of them is imported."""
+    _, (oldest, _, _) = _before(history)
+    bodies = [oldest, *(bytes(body) for _, body in history.build_entries())]
+    return [record for body in bodies if (record := BuildRecord.read(body)) is not None]
 
 
 def _numbered(app: App, table: dict[str, int]) -> App:

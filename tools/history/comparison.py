@@ -55,8 +55,13 @@ class Side:
 
     def commands(self, index: int) -> dict[int, Line]:
         """The commands of one entry by ordinal, with their outputs."""
+        return self.checked_commands(index)[0]
+
+    def checked_commands(self, index: int) -> tuple[dict[int, Line], str]:
+        """The same, and where the replay up to there differs from what clients received."""
         with self.trace("entry", index) as trace:
-            return {line["ordinal"]: line for line in map(decode, trace.lines())}
+            *lines, verdict = map(decode, trace.lines())
+        return {line["ordinal"]: line for line in lines}, verdict["difference"]
 
 
 @define

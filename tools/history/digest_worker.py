@@ -23,7 +23,7 @@ from ...runtime.protocol.slots import slots_of
 from .builds import builds_of
 from .fold import apply, begin, entries_between, environment_of
 from .log_reader import open_history
-from .worker import command_for
+from .worker import command_for, take_stdout
 
 
 @frozen(kw_only=True)
@@ -35,6 +35,8 @@ class LogDigest:
     outputs_digest: str
     commands: int
     events: dict[str, int]
+    difference: str
+    """See `Replay.difference`."""
 
 
 def digest_log(directory: Path, index: int | None = None) -> LogDigest:
@@ -56,7 +58,9 @@ def main() -> int:
     """Replay in this process, and print the result."""
     directory = Path(sys.argv[1])
     try:
-        print(json.dumps(_fold(directory, [int(index) for index in sys.argv[2:]])))
+        with take_stdout() as result:
+            digest = _fold(directory, [int(index) for index in sys.argv[2:]])
+            result.write(json.dumps(digest).encode())
     except OperatorError as error:
         print(error, file=sys.stderr)
         return 1
@@ -87,6 +91,7 @@ def _fold(directory: Path, wanted: list[int]) -> dict[str, Any]:
         "outputs_digest": f"{machine.digest:08x}",
         "commands": commands,
         "events": dict(events),
+        "difference": machine.difference(),
     }
 
 

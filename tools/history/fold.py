@@ -3,12 +3,14 @@
 The same code, seeds and environment give the same state (I7). Python is therefore restarted if the
 environment differs in a way that could affect a replay: the hash seed, the time zone, the locale.
 `load` gives the code of each build that the log names (builds.py); without it, `app` replays
-everything.
+everything. A tool that shows results must also show the machine's `warning` (checked_replay.py).
 """
 
 import os
 import sys
 from collections.abc import Iterable, Iterator
+
+from attrs import astuple
 
 from ...actors import App
 from ...actors.limits import Limits
@@ -21,6 +23,7 @@ from ...runtime.errors import OperatorError
 from ...runtime.protocol.slots import EntryHeader, padded, slots_of
 from ...runtime.replica.identity import Identity
 from ..terminal.progress_bar import progress
+from .checked_replay import CutEntry, Replay
 from .log_reader import History
 from .start_point import restore_nearest
 
@@ -75,7 +78,7 @@ def begin(
     position: memoryview | None = None,
     watch: Watch | None = None,
     load: LoadBuild | None = None,
-) -> Machine:
+) -> Replay:
     """A machine at `index`, or as close before it as possible.
 
     It comes from the newest snapshot up to `index`, or is new, at the log's beginning. Raises
@@ -92,8 +95,7 @@ def begin(
         machine = None
     if machine is None:
         return new_machine(history, app, position, watch, load)
-    for skipped in history.skips:
-        machine.skip(*skipped)
+    machine.follow(history)
     return machine
 
 
@@ -103,7 +105,7 @@ def new_machine(
     position: memoryview | None = None,
     watch: Watch | None = None,
     load: LoadBuild | None = None,
-) -> Machine:
+) -> Replay:
     """A machine at the log's beginning. Raises OperatorError if the log does not begin at 1."""
     if history.first != 1:
         raise OperatorError(_nothing_before(history))
@@ -111,7 +113,7 @@ def new_machine(
     state = empty(limits)
     if load is None and app is not app.written:  # It has the ids of the log's own builds.
         state.ids = dict(app.ids)
-    machine = Machine(
+    machine = Replay(
         app,
         limits,
         history.identity.hash_seed,
@@ -120,8 +122,7 @@ def new_machine(
         watch=watch,
         load=load,
     )
-    for skipped in history.skips:
-        machine.skip(*skipped)
+    machine.follow(history)
     return machine
 
 
@@ -131,10 +132,12 @@ def with_watch(
     skips: Iterable[tuple[int, int]],
     load: LoadBuild | None,
     strict: bool = False,
-) -> Machine:
+) -> Replay:
     """A machine that takes over this one's state, with another watch."""
     app, limits, seed, state = machine.app, machine.limits, machine.seed, machine.state
-    watched = Machine(app, limits, seed, strict=strict, state=state, watch=watch, load=load)
+    watched = Replay(app, limits, seed, strict=strict, state=state, watch=watch, load=load)
+    if isinstance(machine, Replay):
+        watched.take_check_of(machine)
     for skipped in skips:
         watched.skip(*skipped)
     return watched
@@ -146,7 +149,7 @@ def entries_between(
     """The entries from `first` up to a position; the last one is cut after the ordinal."""
     for entry, body in history.entries(first, index):
         if entry.index == index and ordinal is not None and entry.kind == EntryKind.COMMANDS:
-            yield entry, cut(body, ordinal)
+            yield CutEntry(*astuple(entry)), cut(body, ordinal)
         else:
             yield entry, body
 
@@ -169,8 +172,11 @@ def body_count(body: memoryview) -> int:
 
 
 def apply(machine: Machine, entry: EntryHeader, body: memoryview, outputs: Outputs) -> None:
-    """Apply one entry."""
-    machine.apply(entry.index, entry.time_ns, entry.kind, body, outputs=outputs)
+    """Apply one entry; a `Replay` also checks it."""
+    if isinstance(machine, Replay):
+        outputs.egress += machine.replay(entry, body)
+    else:
+        machine.apply(entry.index, entry.time_ns, entry.kind, body, outputs=outputs)
 
 
 def fold(
@@ -179,7 +185,7 @@ def fold(
     index: int,
     ordinal: int | None = None,
     load: LoadBuild | None = None,
-) -> Machine:
+) -> Replay:
     """The machine at a position of the log."""
     # Snapshots hold whole entries, so a position within an entry needs the state before it.
     machine = begin(history, app, index if ordinal is None else index - 1, load=load)

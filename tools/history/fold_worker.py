@@ -4,7 +4,7 @@ comparison.py to read.
 python -P -m leftfold.tools.history.fold_worker outputs DIRECTORY APP SOURCES FIRST LAST
     a MARK for each entry: what the entry is, and the digest of all outputs up to it
 python -P -m leftfold.tools.history.fold_worker entry DIRECTORY APP SOURCES INDEX
-    a JSON line for each command of one entry, with its outputs
+    a JSON line for each command of one entry, with its outputs; then one with `Replay.difference`
 python -P -m leftfold.tools.history.fold_worker answers DIRECTORY APP SOURCES FIRST LAST
     for each command, and each entry of timers: INDEX ORDINAL, the command as JSON and its outputs
     as JSON, separated by tabs
@@ -24,6 +24,7 @@ python -P -m leftfold.tools.history.fold_worker upgraded DIRECTORY APP SOURCES F
 APP replays all entries; without one (`-`) the builds that the log names do (builds.py).
 """
 
+import os
 import struct
 import sys
 import zlib
@@ -47,11 +48,12 @@ from ...runtime.builds.app_build import build_of
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.slots import EntryHeader
 from .builds import Builds, builds_of
+from .checked_replay import Replay
 from .decoding import Line, lines_of
 from .fold import advance_to, apply, begin, check_index, entries_between, fold
 from .log_reader import BUILD_KINDS, History, open_history
 from .outputs import by_ordinal, describe
-from .refused_builds import MARKER
+from .worker import take_stdout
 
 MARK = struct.Struct("<QII")
 """The index, a crc of the entry (kind, log time and body), and the machine's digest of outputs."""
@@ -63,6 +65,7 @@ FROM_LOG = "-"
 def main() -> int:
     """Write the result of one operation. On failure, print the error and return 1."""
     operation, directory, name, sources, *rest = sys.argv[1:]
+    result = take_stdout()
     try:
         history = open_history(Path(directory))
         if operation in ("baseline", "upgraded"):
@@ -71,7 +74,8 @@ def main() -> int:
             builds = builds_of(history, None if name == FROM_LOG else name, Path(sources))
         numbers = [int(number) for number in rest]
         if operation == "build":
-            sys.stdout.write(build_of(builds.app, name.partition(":")[0]).text)
+            result.write(build_of(builds.app, name.partition(":")[0]).text.encode())
+            result.flush()
             return 0
         operations: dict[str, Any] = {
             "outputs": marks,
@@ -84,14 +88,13 @@ def main() -> int:
             "upgraded": upgraded,
         }
         for chunk in operations[operation](history, builds, *numbers):
-            sys.stdout.buffer.write(chunk)
-        sys.stdout.buffer.flush()
+            result.write(chunk)
+        result.flush()
     except OperatorError as error:
         print(error, file=sys.stderr)
         return 1
     except BrokenPipeError:
-        sys.stdout = None
-        return 0
+        os._exit(0)  # The reader has seen enough, and nothing can be flushed.
     return 0
 
 
@@ -107,7 +110,7 @@ def marks(history: History, builds: Builds, first: int, last: int) -> Iterator[b
         yield MARK.pack(entry.index, content, machine.digest)
 
 
-def _before(history: History, builds: Builds, first: int) -> Machine:
+def _before(history: History, builds: Builds, first: int) -> Replay:
     machine = begin(history, builds.app, first - 1, load=builds.load)
     advance_to(machine, history, first - 1)
     return machine
@@ -127,15 +130,16 @@ def unchanged(history: History, builds: Builds, first: int, last: int) -> Iterat
         before = machine.state.build
         advance_to(machine, history, entry.index)
         if machine.state.build == before:
-            yield b"\n%b%d\n" % (MARKER, entry.index)
+            yield b"%d\n" % entry.index
 
 
 def commands(history: History, builds: Builds, index: int) -> Iterator[bytes]:
-    """The commands of one entry with their outputs."""
+    """The commands of one entry with their outputs, then the verdict on the replay."""
     machine = _before(history, builds, index)
     for line, slots in _outputs_of(machine, history, index, index):
         described = [describe(slot, machine.app) | {"raw": bytes(slot).hex()} for slot in slots]
         yield _line(line | {"outputs": described})
+    yield _line({"difference": machine.difference()})
 
 
 def answers(history: History, builds: Builds, first: int, last: int) -> Iterator[bytes]:
@@ -199,6 +203,7 @@ def actors(
             "sessions": len(state.sessions),
             "timers": len(state.timers.by_id),
             "events": len(state.events),
+            "difference": machine.difference() or None,
         }
     )
     yield from actors_of(machine, by_id)

@@ -27,6 +27,7 @@ from ...runtime.journal.records import decode_record_header as decode_record
 from ...runtime.journal.segments import list_segments, read_header
 from ...runtime.protocol import slots
 from ...runtime.protocol.slots import EntryHeader
+from ...runtime.replica.acknowledged import Acknowledged
 from ...runtime.replica.identity import Identity, load_identity
 from .open_files import LISTINGS_MAX, OpenFile
 from .start_point import open_snapshots
@@ -53,6 +54,10 @@ class History:
     extents: dict[int, Extent] = field(factory=dict[int, Extent], init=False)
     build_indexes: set[int] = field(factory=set[int], init=False)
     """Where an entry of BUILD_KINDS was written; a later leader may have overwritten it."""
+    acknowledged: Acknowledged = field(factory=Acknowledged, init=False)
+    """The replica's digest of its newest applied entry, which no entry may record yet."""
+    has_warned: bool = field(default=False, init=False)
+    """Whether the user has been told that a replay of this log differs."""
 
     @property
     def first(self) -> int:
@@ -138,8 +143,10 @@ class History:
 def open_history(directory: Path) -> History:
     """Read the log of a replica, running or not. Raises OperatorError if there is none."""
     identity = load_identity(directory)
+    acknowledged = Acknowledged.read(directory)  # First, so that the log has its entry.
     snapshots = open_snapshots(directory)  # Before the segments: see start_point.py.
     history = read_history(directory, identity, open_segments(directory / "journal"))
+    history.acknowledged = acknowledged
     history.snapshots = {
         index: file for index, file in snapshots.items() if history.first - 1 <= index
     }

@@ -70,7 +70,7 @@ def _first_interval(
     start, size = first, 0
     with progress("narrowing", last - first + 1, "entries") as advance:
         for entry, body in history.entries(first, last):
-            machine.apply_entry(entry.index, entry.time_ns, entry.kind, body)
+            machine.replay(entry, body)
             size += len(body) or COMMAND_BYTES
             actors = machine.state.actors_count
             due = max(INTERVAL_COMMANDS, actors) if interval is None else interval
@@ -80,4 +80,5 @@ def _first_interval(
                     return start, entry.index, size // COMMAND_BYTES, actors
                 start, size = entry.index + 1, 0
                 advance(entry.index - first)
+    machine.warn()
     return None

@@ -15,14 +15,10 @@ from ...actors.protocol.build_record import BuildRecord
 from ...actors.snapshot import format as snapshot_format
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.slots import read_outputs_note
-from ...runtime.replica.acknowledged import Acknowledged
 from . import worker
 from .builds import Builds, named_builds
 from .log_reader import History
 from .start_point import snapshot_content
-
-MARKER = b"unchanged "
-"""Starts each line of the worker's result, since handlers may print too."""
 
 
 def leave_out_refused(builds: Builds, history: History) -> None:
@@ -41,8 +37,7 @@ def leave_out_refused(builds: Builds, history: History) -> None:
         reason = worker.error_text(process, errors).splitlines()[-1]
         print(f"leftfold: assuming that no build was refused: {reason}", file=sys.stderr)
         return
-    lines = (line for line in output.splitlines() if line.startswith(MARKER))
-    unchanged = [int(line.removeprefix(MARKER)) for line in lines]
+    unchanged = [int(line) for line in output.splitlines()]
     builds.activations = named_builds(history, builds.app, unchanged)
 
 
@@ -69,7 +64,7 @@ def _stored_build(history: History, index: int) -> BuildRecord | None:
 def _was_applied(history: History, index: int) -> bool:
     if max(history.snapshots, default=0) >= index:
         return True
-    return Acknowledged.read(history.directory).reaches(index) or any(
+    return history.acknowledged.reaches(index) or any(
         (distance := read_outputs_note(entry.note)[0]) and entry.index - distance >= index
         for entry, _ in history.entries(index + 1, history.last)
     )

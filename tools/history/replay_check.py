@@ -29,7 +29,6 @@ from ...actors.protocol.slot_layout import SKIP_BODY, EntryKind
 from ...runtime.builds.build_loader import BuildLoader
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.slots import EntryHeader, read_outputs_note
-from ...runtime.replica.acknowledged import Acknowledged
 from . import worker
 from .answer_difference import Difference
 from .builds import Builds, builds_of
@@ -96,12 +95,13 @@ def check_replay(history: History, name: str, sources: Path, first: int) -> Repl
         output, errors = process.communicate()
     if process.returncode:
         raise OperatorError(f"The log cannot be replayed: {worker.error_text(process, errors)}")
-    return msgspec.json.decode(output.splitlines()[-1], type=ReplayCheck)
+    return msgspec.json.decode(output, type=ReplayCheck)
 
 
 def main() -> int:
-    """Replay in this process, and print the result on the last line: handlers may print too."""
+    """Replay in this process, and print the result."""
     directory, name, first, last = sys.argv[1:]
+    output = worker.take_stdout()
     try:
         history = open_history(Path(directory))
         builds = builds_of(history, local_name=name)
@@ -109,7 +109,8 @@ def main() -> int:
     except OperatorError as error:
         print(error, file=sys.stderr)
         return 1
-    print(f"\n{msgspec.json.encode(result).decode()}")
+    with output:
+        output.write(msgspec.json.encode(result))
     return 0
 
 
@@ -180,12 +181,11 @@ def _is_original(machine: Machine, builds: Builds) -> bool:
 def _recorded_digests(history: History, start: int, last: int) -> dict[int, int]:
     """The digests that the replicas recorded for the entries after `start`, by index."""
     recorded: dict[int, int] = {}
-    acknowledged = Acknowledged.read(history.directory)
     for entry, body in history.entries(start + 1, last):
         distance, digest = read_outputs_note(entry.note)
         if distance:
             recorded[entry.index - distance] = digest
-        if digest := acknowledged.digest_of(entry.index):
+        if digest := history.acknowledged.digest_of(entry.index):
             recorded[entry.index] = digest
         if entry.kind == EntryKind.SKIP:  # The digests since that command include its outputs.
             skipped = SKIP_BODY.unpack_from(body)[0]

@@ -97,6 +97,7 @@ def _search(
             except Found:
                 break
             advance(entry.index - start_index)
+    machine.warn()
     return start_index
 
 
@@ -123,7 +124,8 @@ def find_broken(
         return bool(violations)
 
     before = max(history.earliest or 0, first[0] - 1)
-    if before and is_broken(fold(history, app, before, load=load)):
+    if before and is_broken(start := fold(history, app, before, load=load)):
+        start.warn()
         raise OperatorError(
             f"Before entry {before + 1}, where the search begins, {violations[0]}. The command "
             "that caused it is older: search from an earlier position, or in a backup."

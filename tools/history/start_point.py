@@ -12,12 +12,12 @@ from pathlib import Path
 from ...actors import ActorsError, App
 from ...actors.limits import Limits
 from ...actors.machine.execution import Watch
-from ...actors.machine.machine import Machine
 from ...actors.snapshot.reader import LoadBuild
 from ...runtime.errors import CorruptSnapshot, OperatorError
 from ...runtime.journal.snapshot_store import list_snapshots
 from ...runtime.protocol.snapshot_file import contents, read_header
 from ...runtime.replica.identity import Identity
+from .checked_replay import Replay
 from .open_files import LISTINGS_MAX, OpenFile
 
 DIRECTORY = "snapshots"
@@ -60,7 +60,7 @@ def restore_nearest(
     position: memoryview | None = None,
     watch: Watch | None = None,
     load: LoadBuild | None = None,
-) -> Machine | None:
+) -> Replay | None:
     """The machine of the newest of these snapshots up to `index`; None if there is none.
 
     Raises OperatorError if there are some, and none of them can be used.
@@ -86,11 +86,11 @@ def _restore(
     position: memoryview | None,
     watch: Watch | None,
     load: LoadBuild | None,
-) -> Machine:
+) -> Replay:
     limits = Limits(**identity.limits)
     chunks = snapshot_content(file, identity, index)
     try:
-        machine = Machine.restore(
+        machine = Replay.restore(
             app, limits, identity.hash_seed, chunks, position=position, watch=watch, load=load
         )
     except ActorsError as refused:

@@ -5,9 +5,11 @@ The process has the replica's hash seed, time zone and locale (I7), imports the 
 sources, and writes no compiled files there.
 """
 
+import os
 import subprocess
 import sys
 from pathlib import Path
+from typing import BinaryIO
 
 from ...runtime.replica.identity import Identity
 from .fold import environment_of
@@ -42,6 +44,14 @@ def start(
         stdout=subprocess.PIPE,
         stderr=errors,
     )
+
+
+def take_stdout() -> BinaryIO:
+    """In the worker: the stream for its result. What the app prints from now on is dropped."""
+    result = open(os.dup(sys.stdout.fileno()), "wb")  # noqa: SIM115 - it lives as long as the process.
+    with open(os.devnull, "wb") as nowhere:
+        os.dup2(nowhere.fileno(), sys.stdout.fileno())
+    return result
 
 
 def error_text(process: "subprocess.Popen[bytes]", errors: bytes) -> str:

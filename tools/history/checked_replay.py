@@ -1,0 +1,167 @@
+"""A machine that replays a log, and knows whether its results are those that clients received.
+
+The check is the one that a replica makes when it starts (runtime/logic/replay_digests.py), and has
+the same blind spots. An entry's digest is recorded by a later entry, and under load only some
+entries have one. So if a replay stops at an entry without one, a fork continues to the next.
+"""
+
+import os
+import sys
+from contextlib import suppress
+from typing import TYPE_CHECKING, NoReturn
+
+from attrs import define
+
+from ...actors.machine.machine import Machine
+from ...runtime.builds.build_loader import BuildLoader
+from ...runtime.logic.replay_digests import ReplayDigests
+from ...runtime.protocol.slots import DISTANCE_MAX, EntryHeader, read_outputs_note
+from ...shm import die_with_parent
+
+if TYPE_CHECKING:
+    from .log_reader import History
+
+CONSEQUENCE = (
+    "What is shown comes from this replay. To see what clients received, use the code, libraries "
+    "and version of Python that the app ran with."
+)
+
+
+@define
+class CutEntry(EntryHeader):
+    """The header of an entry whose body is cut short, so that no digest describes its outputs."""
+
+
+class Replay(Machine):
+    """Entries that are applied through `replay` are checked; those through `apply_entry` are not."""
+
+    _history: "History"
+    _digests: ReplayDigests
+    _checked: int
+    """The last entry that `_digests` has seen."""
+    _before_cut: str | None
+
+    def follow(self, history: "History") -> None:
+        """This is the log that continues the machine's state. Call it before the first entry."""
+        self._history, self._digests = history, ReplayDigests(history.acknowledged)
+        self._checked, self._before_cut = self.state.index, None
+        self._digests.restart(self.state.index)
+        for position in history.skips:
+            self.skip(*position)
+            self._digests.skip(*position)
+
+    def extend(self, history: "History") -> None:
+        """The same log has been opened again, and may have grown."""
+        self._history, self._digests.acknowledged = history, history.acknowledged
+
+    def take_check_of(self, other: "Replay") -> None:
+        """Continue the check of the machine whose state this one has taken over."""
+        self._history, self._digests = other._history, other._digests
+        self._checked, self._before_cut = other._checked, other._before_cut
+
+    def replay(self, entry: EntryHeader, body: memoryview) -> bytes:
+        """Apply the next entry, and return its outputs."""
+        if isinstance(entry, CutEntry):
+            self._before_cut = self._difference_through(entry.index)
+            return self.apply_entry(entry.index, entry.time_ns, entry.kind, body)
+        if self._checked != self.state.index:
+            self._resume()
+        self._digests.before(entry)
+        outputs = self.apply_entry(entry.index, entry.time_ns, entry.kind, body)
+        self._digests.after(entry, body, self.digest, self.app)
+        self._checked = entry.index
+        return outputs
+
+    def difference(self) -> str:
+        """Where the results so far differ from those that clients received, and which libraries
+        have changed; empty if no recorded digest contradicts them."""
+        if self._before_cut is not None:
+            return self._before_cut
+        return self._difference_through(self.state.index)
+
+    def warning(self) -> str:
+        """The difference, for someone who is about to read results; empty if there is none."""
+        difference = self.difference()
+        return difference and f"{difference} {CONSEQUENCE}"
+
+    def warn(self) -> None:
+        """Print the warning on stderr, unless another replay of this `History` has printed one."""
+        if not self._history.has_warned and (warning := self.warning()):
+            self._history.has_warned = True
+            print(f"leftfold: {warning}", file=sys.stderr)
+
+    @property
+    def known_difference(self) -> str:
+        """The difference that the entries replayed so far have revealed. It costs nothing."""
+        verdict = self._digests.verdict
+        if not verdict.is_wrong:
+            return ""
+        changes = "" if self.build is None else BuildLoader.changes(self.build)
+        return f"{verdict.message} {changes}".strip()
+
+    def _resume(self) -> None:
+        """Some entries were applied unchecked, so their digests are unknown."""
+        self._checked = self.state.index
+        if not self._digests.verdict.is_wrong:
+            self._digests.restart(self._checked)
+
+    def _difference_through(self, index: int) -> str:
+        if self._checked != self.state.index:
+            self._resume()
+        if self._digests.verdict.is_wrong or self._digests.agreed >= index:
+            return self.known_difference
+        witness = self._witness_of(index)
+        if witness is None:
+            return self.known_difference
+        entry, covered = witness
+        if covered > self.state.index:
+            return self._difference_in_fork(entry.index)
+        self._digests.before(entry)
+        return self.known_difference
+
+    def _witness_of(self, index: int) -> tuple[EntryHeader, int] | None:
+        """The first entry that records the digest of `index` or a later entry, and which one that
+        is. Without one, the entry that records the newest digest."""
+        history, witness = self._history, None
+        for entry, _ in history.entries(self.state.index + 1, index + DISTANCE_MAX):
+            distance, _ = read_outputs_note(entry.note)
+            if distance:
+                witness = entry, entry.index - distance
+                if witness[1] >= index:
+                    break
+            if history.acknowledged.digest_of(entry.index):
+                return entry, entry.index
+        return witness
+
+    def _difference_in_fork(self, last: int) -> str:
+        """What a replay up to `last` reveals. This machine stays where it is."""
+        reading, writing = os.pipe()
+        parent, child = os.getpid(), os.fork()
+        if not child:
+            self._report_from_fork(parent, last, writing)
+        os.close(writing)
+        with open(reading, "rb") as pipe:
+            difference = pipe.read().decode(errors="replace")
+        with suppress(ChildProcessError):  # The caller may leave its children to the kernel.
+            os.waitpid(child, 0)
+        return difference
+
+    def _report_from_fork(self, parent: int, last: int, pipe: int) -> NoReturn:
+        try:
+            die_with_parent(parent)
+            sys.settrace(None)
+            silence = os.open(os.devnull, os.O_WRONLY)
+            for descriptor in (1, 2):  # Handlers may print.
+                os.dup2(silence, descriptor)
+            # A watch belongs to the caller's own replay, and may raise to stop it.
+            ahead = Replay(self.app, self.limits, self.seed, state=self.state, load=self._load)
+            ahead.take_check_of(self)
+            for position in self._skips:
+                ahead.skip(*position)
+            for entry, body in self._history.entries(self.state.index + 1, last):
+                ahead.replay(entry, body)
+                if ahead.known_difference:
+                    break
+            os.write(pipe, ahead.known_difference.encode(errors="replace"))
+        finally:
+            os._exit(0)
