@@ -9,11 +9,11 @@ and the sender's `@on_returned` method gets it.
 import re
 from collections.abc import Mapping
 from typing import Annotated, Literal
-from uuid import UUID
 
 import msgspec
 from attrs import evolve, frozen
 
+from .codec.field_types import FIELD_TYPES
 from .limits import CLUSTER_NAME_MAX
 from .message import message_id, message_names
 from .schema.routes import Key
@@ -22,7 +22,9 @@ POST = 0
 """The message id and the actor type of an event that holds a post."""
 CLUSTER_NAME = re.compile(rf"[A-Za-z0-9_-]{{1,{CLUSTER_NAME_MAX}}}")
 CLUSTER_NAME_RULE = f"the name of a cluster has 1 to {CLUSTER_NAME_MAX} letters, digits, - and _"
-KEY_TYPES: dict[str, type] = {"str": str, "int": int, "bytes": bytes, "UUID": UUID}
+KEY_TYPES: dict[str, type] = {
+    row.name: row.cls for row in FIELD_TYPES if row.cls and row.can_be_actor_key
+}
 
 Uint16 = Annotated[int, msgspec.Meta(ge=0, le=65_535)]
 Int63 = Annotated[int, msgspec.Meta(ge=0, le=(1 << 63) - 1)]

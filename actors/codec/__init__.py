@@ -1,5 +1,6 @@
 """Messages and state as msgpack.
 
+field_types.py     the table of supported types
 message_codec.py   decides which classes C can encode and decode itself; message_codec.c does it
 message_base.c     the base of all message classes, with fast construction
 msgpack_writer.h   writes msgpack from C
@@ -8,4 +9,5 @@ records.py         attrs classes and dataclasses alike
 set_order.py       sets in sorted order
 unions.py          unions of classes, tagged by name
 json_values.py     the same values as JSON
+json_input.py      messages from JSON
 """

@@ -1,48 +1,161 @@
-"""Messages as JSON, and back, for HTTP, streams and the tools.
+"""Any value of a field as JSON: the one conversion behind HTTP, streams and the tools.
 
 A set is a sorted array, a datetime is an RFC 3339 string, and a member of a union of classes is an
-object whose `$type` names its class.
+object whose `$type` names its class. What JSON cannot express is written in another way, so a value
+of a supported type never raises:
+
+    a dict whose keys are not all text or numbers, or look alike    an array of [key, value] pairs
+    an integer longer than parsers accept                           a string, in hexadecimal
+    a lone surrogate                                                its escape sequence, as text
+
+Nothing is changed, and no code of the application runs. json_input.py reads this JSON.
 """
 
-from typing import Any, TypeVar
+import math
+import re
+from base64 import b64encode
+from collections.abc import Callable
+from contextlib import suppress
+from enum import Enum
+from functools import lru_cache
+from types import MemberDescriptorType
+from typing import Any, Final, cast
 
+import attrs
 import msgspec
 
 from .. import _native
-from .set_order import convert_sorted
-from .unions import decode_member, tagged
+from ..table import Table
+from .field_types import SCALARS
+from .message_codec import CLASSES_MAX
+from .records import field_names, is_record
+from .set_order import in_order
+from .unions import TAG, tag_of, tagged
 
-T = TypeVar("T")
-
-
-def to_builtins(value: object) -> Any:
-    """As dicts, lists, strings and numbers."""
-    return convert_sorted(msgspec.to_builtins, _native.with_sorted_sets(_with_tags, value))
-
-
-def encode_json(value: object) -> bytes:
-    """The JSON of a message, or of plain values that hold messages."""
-    return _native.with_sorted_sets(_encode_json, value)
-
-
-def decode_json(text: bytes | msgspec.Raw, cls: type[T]) -> T:
-    """Raises msgspec's errors."""
-    return msgspec.json.decode(text, type=cls, dec_hook=decode_union)
+INTEGER_CHARACTERS_MAX = 4_300
+"""Python and msgspec refuse longer decimal integers, which take quadratic time to convert."""
+DEPTH_MAX = 100
+_TOO_LOW, _TOO_HIGH = -(10 ** (INTEGER_CHARACTERS_MAX - 1)), 10**INTEGER_CHARACTERS_MAX
+_TEXTS = frozenset(row.cls for row in SCALARS.values() if row.group == "text")
+_NUMBER_AS_KEY = re.compile(rb',"(?:-?[0-9][-0-9.e]*|nan|-?inf)":')
+"""Finds any key that may repeat an earlier one, as 1 does after "1"."""
+_TOO_LOW_TO_READ = re.compile(rb"-[0-9]{%d}" % INTEGER_CHARACTERS_MAX)
+"""msgspec counts the sign when it reads an integer, but not when it writes one."""
 
 
-def decode_union(union: Any, value: object) -> object:
-    """The `dec_hook` for decoding JSON."""
-    return decode_member(union, value, _convert)
+@attrs.frozen
+class JsonFormat:
+    """The points on which the released formats differ."""
+
+    bytes_text: Callable[[bytes], str]
+    is_for_state: bool
+    """State is shown with its fields in declaration order and its non-finite floats as strings. A
+    quarantined actor may hold anything, so cycles are cut off and a foreign value is only named.
+
+    Otherwise a value is as msgspec writes it, with null for a non-finite float. Until then, such
+    floats, tuples and numeric keys stay what they are, for the tools that print Python's notation.
+    """
 
 
-def _convert(value: object, hint: Any) -> object:
-    return msgspec.convert(value, hint, str_keys=True, dec_hook=decode_union)
+STATE: Final = JsonFormat(bytes.hex, is_for_state=True)
+MESSAGES: Final = JsonFormat(lambda data: b64encode(data).decode(), is_for_state=False)
 
 
-def _encode_json(value: object) -> bytes:
-    return msgspec.json.encode(_with_tags(value))
+def encode_json(value: object, format: JsonFormat = MESSAGES) -> bytes:
+    """The JSON of a value, or of dicts and lists that hold values."""
+    if format is MESSAGES:
+        # msgspec writes the common case many times faster, with the same result.
+        with suppress(TypeError, ValueError):
+            text = _native.with_sorted_sets(_encode_directly, value)
+            if not (_NUMBER_AS_KEY.search(text) or _TOO_LOW_TO_READ.search(text)):
+                return text
+    return msgspec.json.encode(to_plain(value, format))
 
 
-def _with_tags(value: object) -> object:
-    """What a plain method returns may itself be the member of a union."""
-    return tagged(value) if hasattr(value, "__message_id__") else tagged([value])[0]
+def to_plain(value: object, format: JsonFormat = MESSAGES) -> Any:
+    """The value as dicts, lists, strings and numbers, which `msgspec.json` can write."""
+    return _plain(value, format, not _is_message(value), 0)
+
+
+def _is_message(value: object) -> bool:
+    """A message has no tag of its own, but what a plain method returns may be in a union."""
+    return hasattr(type(value), "__message_id__")
+
+
+def _encode_directly(value: object) -> bytes:
+    return msgspec.json.encode(tagged(value) if _is_message(value) else tagged([value])[0])
+
+
+def _plain(value: Any, format: JsonFormat, may_have_tag: bool, depth: int) -> Any:
+    cls = cast(type[Any], type(value))
+    if cls is str:
+        return value if value.isascii() else value.encode(errors="backslashreplace").decode()
+    if cls is int:
+        return value if _TOO_LOW < value < _TOO_HIGH else hex(value)
+    if cls is bool or value is None:
+        return value
+    if cls is float:
+        return str(value) if format.is_for_state and not math.isfinite(value) else value
+    if cls is bytes:
+        return format.bytes_text(value)
+    if cls in _TEXTS:
+        return msgspec.to_builtins(value)
+    if format.is_for_state and depth == DEPTH_MAX:
+        return "..."
+    depth += 1
+    if issubclass(cls, Enum):
+        return _plain(value._value_, format, False, depth)
+    if is_record(cls):
+        return _plain_record(value, format, may_have_tag, depth)
+    may_have_tag |= format.is_for_state
+    if issubclass(cls, dict | Table):
+        return _plain_dict(value, format, may_have_tag, depth)
+    if issubclass(cls, list | tuple | set | frozenset):
+        members = in_order(list(value)) if issubclass(cls, set | frozenset) else value
+        items = [_plain(member, format, may_have_tag, depth) for member in members]
+        return tuple(items) if issubclass(cls, tuple) and not format.is_for_state else items
+    try:
+        return msgspec.to_builtins(value)
+    except TypeError:
+        return f"<{cls.__qualname__}>" if format.is_for_state else value
+
+
+def _plain_record(value: Any, format: JsonFormat, may_have_tag: bool, depth: int) -> dict[str, Any]:
+    cls = cast(type[Any], type(value))
+    tag = tag_of(cls) if may_have_tag else None
+    with_unions = vars(cls).get("__union_fields__", ())
+    is_as_declared = format.is_for_state or tag or (with_unions and (may_have_tag or depth == 1))
+    fields: dict[str, Any] = {TAG: tag} if tag else {}
+    for name in field_names(cls) if is_as_declared else _encoded_order(cls):
+        if (field := getattr(value, name, None)) is not msgspec.UNSET:
+            fields[name] = _plain(field, format, format.is_for_state or name in with_unions, depth)
+    return fields
+
+
+@lru_cache(CLASSES_MAX)
+def _encoded_order(cls: type) -> list[str]:
+    """msgspec writes an attrs instance's `__dict__`, and then the slots of each class by name."""
+    names = field_names(cls)
+    if not attrs.has(cls):
+        return names
+    slots = [
+        name
+        for base in cls.__mro__
+        for name in sorted(names)
+        if isinstance(vars(base).get(name), MemberDescriptorType)
+        or name in vars(base).get("__watched_slots__", ())
+    ]
+    return list(dict.fromkeys([name for name in names if name not in slots] + slots))
+
+
+def _plain_dict(mapping: Any, format: JsonFormat, may_have_tag: bool, depth: int) -> Any:
+    pairs = [
+        [_plain(key, format, False, depth), _plain(item, format, may_have_tag, depth)]
+        for key, item in mapping.items()
+    ]
+    by_text = {str(key): item for key, item in pairs if isinstance(key, str | int | float)}
+    if len(by_text) < len(pairs):
+        return pairs
+    if format.is_for_state:
+        return by_text
+    return {str(key) if type(key) is bool else key: item for key, item in pairs}

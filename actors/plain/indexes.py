@@ -20,6 +20,7 @@ import attrs
 from msgspec import inspect
 
 from .. import _native
+from ..codec.field_types import scalar_class
 from ..codec.message_codec import KINDS
 from ..errors import DefinitionError, IndexViolated, Rejected
 from ..machine_state.state import State
@@ -27,7 +28,7 @@ from ..protocol.failure import WrongValue
 from ..protocol.plain_text import shown
 from ..schema.routes import ActorType, decode_key
 from ..table import Table
-from ..transaction.shapes import SCALARS, converter, hint_of, slot_owner
+from ..transaction.shapes import converter, hint_of, slot_owner
 
 T = TypeVar("T")
 ABSENT, PRESENT, END = b"\0", b"\1", b"\xff"
@@ -119,7 +120,7 @@ def _kinds(info: inspect.Type) -> set[type]:
         return {member.value.__class__ for member in info.cls}
     if isinstance(info, inspect.LiteralType):
         return set(map(type, info.values))
-    return {SCALARS.get(type(info), object)}
+    return {scalar_class(info) or object}
 
 
 def build(actor: ActorType, state: State, *, checks: bool = False) -> dict[str, _native.Index]:

@@ -17,6 +17,7 @@ from typing import Any
 
 from attrs import Factory, define, frozen
 
+from ..codec.field_types import BY_NAME
 from ..codec.unions import TAG
 from .schema import Type, split_type, text_of
 
@@ -25,25 +26,6 @@ Limits = dict[str, Any]
 
 # A float represents every integer up to this one exactly.
 FLOAT_EXACT_MAX = 1 << 53
-
-GROUPS = {
-    "int": "number",
-    "list": "array",
-    "sequence": "array",
-    "tuple": "array",
-    "set": "array",
-    "frozenset": "array",
-    "dict": "map",
-    "class": "map",
-    "str": "text",
-    "bytes": "text",
-    "date": "text",
-    "datetime": "text",
-    "timedelta": "text",
-    "UUID": "text",
-    "Decimal": "text",
-}
-"""A union holds at most one type of each group, and reads the group's bytes as that type."""
 
 
 @frozen
@@ -255,7 +237,7 @@ def group_of(schema: Schema, type_: Type) -> str:
         values = list(schema["enums"][inner].values())
     if values:
         return "number" if isinstance(values[0], int) else "text"
-    return GROUPS.get(kind, kind)
+    return BY_NAME[kind].group or kind
 
 
 def _is_among(value: Any, values: Iterable[Any]) -> bool:

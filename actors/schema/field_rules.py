@@ -16,6 +16,7 @@ from typing import Any, get_args, get_origin, get_type_hints
 import attrs
 import msgspec.inspect
 
+from ..codec.field_types import FIELD_TYPES, SCALARS
 from ..codec.records import is_frozen
 from ..codec.unions import expanded
 from ..errors import DefinitionError
@@ -24,21 +25,7 @@ from ..table import Table, table_hint
 from .annotations import GENERIC, generic_field, prepare_annotations
 from .default_values import DefaultValue, can_change
 
-SCALARS = (
-    msgspec.inspect.NoneType,
-    msgspec.inspect.BoolType,
-    msgspec.inspect.IntType,
-    msgspec.inspect.FloatType,
-    msgspec.inspect.StrType,
-    msgspec.inspect.BytesType,
-    msgspec.inspect.DateType,
-    msgspec.inspect.DateTimeType,
-    msgspec.inspect.TimeDeltaType,
-    msgspec.inspect.UUIDType,
-    msgspec.inspect.DecimalType,
-    msgspec.inspect.EnumType,
-    msgspec.inspect.LiteralType,
-)
+LEAVES = (*SCALARS, msgspec.inspect.EnumType, msgspec.inspect.LiteralType)
 
 REMEDIES: dict[str, str] = {
     "AnyType": "Any and object lose the type; name the type",
@@ -57,8 +44,9 @@ ANY_REMEDY = (
     "use numbers, text, bytes, datetime, list, tuple, dict, set, dataclasses or @state classes"
 )
 SETS = (msgspec.inspect.SetType, msgspec.inspect.FrozenSetType)
-UNORDERED = (msgspec.inspect.FloatType, msgspec.inspect.DecimalType)
-"""NaN cannot be ordered, and equal values such as 1.0 and 1.00 are distinguishable."""
+NO_MEMBERS = tuple(
+    row.info for row in FIELD_TYPES if not row.can_be_member and row.cls is not Table
+)
 
 
 def check_body(cls: type, kind: str) -> None:
@@ -168,7 +156,7 @@ def _culprit(cls: type) -> str:
 
 
 def _check_type(info: msgspec.inspect.Type, where: str, seen: set[type]) -> None:
-    if isinstance(expanded(info), SCALARS):
+    if isinstance(expanded(info), LEAVES):
         return
     if isinstance(info, msgspec.inspect.DataclassType):
         if info.cls in seen:
@@ -226,7 +214,7 @@ def _check_member(info: msgspec.inspect.Type, where: str, ancestors: tuple[type,
             )
         for field in () if cls in ancestors else info.fields:
             _check_member(field.type, where, (*ancestors, cls))
-    elif isinstance(info, (*UNORDERED, *SETS, msgspec.inspect.ListType, msgspec.inspect.DictType)):
+    elif isinstance(info, NO_MEMBERS):
         name = type(info).__name__.removesuffix("Type")
         raise DefinitionError(
             f"{where}: sets are kept sorted, and a {name} has no reliable order; use a list, or "

@@ -32,6 +32,7 @@ import attrs
 import msgspec.inspect
 from attrs import Factory, define
 
+from ..codec.field_types import SCALARS
 from ..codec.unions import expanded
 from ..message import is_boxed, message_versions
 from ..table import table_hint
@@ -47,19 +48,6 @@ equates them.
 Type = Any
 """A word or a dict, as described above."""
 
-WORDS: dict[type, str] = {
-    msgspec.inspect.NoneType: "None",
-    msgspec.inspect.BoolType: "bool",
-    msgspec.inspect.IntType: "int",
-    msgspec.inspect.FloatType: "float",
-    msgspec.inspect.StrType: "str",
-    msgspec.inspect.BytesType: "bytes",
-    msgspec.inspect.DateType: "date",
-    msgspec.inspect.DateTimeType: "datetime",
-    msgspec.inspect.TimeDeltaType: "timedelta",
-    msgspec.inspect.UUIDType: "UUID",
-    msgspec.inspect.DecimalType: "Decimal",
-}
 LIMITS = ("gt", "ge", "lt", "le", "multiple_of", "min_length", "max_length", "pattern")
 HOOKS = ("__attrs_pre_init__", "__attrs_post_init__")
 
@@ -161,9 +149,8 @@ class Description:
         limits = {
             name: limit for name in LIMITS if (limit := getattr(info, name, None)) is not None
         }
-        word = WORDS.get(type(info))
-        if word is not None:
-            return {word: None, **limits} if limits else word
+        if scalar := SCALARS.get(type(info)):
+            return {scalar.name: None, **limits} if limits else scalar.name
         match info:
             case msgspec.inspect.ListType():
                 return {"list": self.type(info.item_type), **limits}

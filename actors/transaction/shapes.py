@@ -6,14 +6,13 @@ unchanged. Any other value is encoded and decoded, which converts it or says wha
 
 import dataclasses
 from collections.abc import Callable, Iterable
-from datetime import UTC, date, datetime, timedelta
+from datetime import UTC, datetime
 from decimal import Decimal
 from enum import IntEnum
 from functools import cache
 from sys import intern, maxsize
-from types import MemberDescriptorType, NoneType
+from types import MemberDescriptorType
 from typing import Annotated, Any, Literal, Union, cast, get_args, get_origin
-from uuid import UUID
 
 import attrs
 import msgspec
@@ -21,6 +20,7 @@ from msgspec import inspect
 
 from .. import _native
 from .._native import Shape
+from ..codec.field_types import BY_NAME, scalar_class
 from ..codec.integers import decoder, encode
 from ..codec.message_codec import KINDS
 from ..codec.records import HOOKS, field_names, is_frozen
@@ -36,19 +36,6 @@ Kind = IntEnum(
 )
 IS_MUTABLE, HAS_CONTAINERS, IS_RECURSIVE = 1, 2, 4
 CONTAINERS: dict[type, Kind] = {list: Kind.LIST, dict: Kind.DICT, set: Kind.SET, Table: Kind.TABLE}
-SCALARS: dict[type, type] = {
-    inspect.NoneType: NoneType,
-    inspect.BoolType: bool,
-    inspect.IntType: int,
-    inspect.FloatType: float,
-    inspect.StrType: str,
-    inspect.BytesType: bytes,
-    inspect.DateType: date,
-    inspect.DateTimeType: datetime,
-    inspect.TimeDeltaType: timedelta,
-    inspect.UUIDType: UUID,
-    inspect.DecimalType: Decimal,
-}
 LIMITS = ("gt", "ge", "lt", "le", "multiple_of", "min_length", "max_length", "pattern")
 
 Part = tuple[Shape, str, type | None]
@@ -124,7 +111,7 @@ class Shapes:
         holds, values = 0, list[Shape]()
         info = expanded(info)
         for member in map(expanded, info.types) if isinstance(info, inspect.UnionType) else (info,):
-            cls = SCALARS.get(type(member))
+            cls = scalar_class(member)
             if isinstance(member, inspect.DateTimeType) or (cls is not None and _limits(member)):
                 continue  # Each value is converted, which checks it.
             if cls in KINDS:
@@ -151,7 +138,7 @@ class Shapes:
                 for field in info.fields
             ]
             return self._define(shape, Kind.OBJECT, cls, fields, function=_validator(cls))
-        if cls := info.cls if isinstance(info, inspect.EnumType) else SCALARS.get(type(info)):
+        if cls := info.cls if isinstance(info, inspect.EnumType) else scalar_class(info):
             # `holds` says here whether equal values are indistinguishable.
             return self._define(shape, Kind.LEAF, cls, holds=cls is not Decimal)
         kind, cls, inside = _container(info)
@@ -253,7 +240,6 @@ def _limits(info: inspect.Type) -> dict[str, Any]:
 
 def hint_of(info: inspect.Type) -> Any:
     """The type hint that msgspec describes in this way."""
-    hint: Any
     if isinstance(info, inspect.CustomType) and info.cls in DATES:
         return info.cls
     if items := table_hint(info):
@@ -266,9 +252,8 @@ def hint_of(info: inspect.Type) -> Any:
         return cast(Any, Literal)[info.values]
     if isinstance(info, inspect.DataclassType | inspect.EnumType):
         return info.cls
-    if type(info) in SCALARS:
-        hint = SCALARS[type(info)]
-    else:
+    hint: Any = scalar_class(info)
+    if hint is None:
         kind, cls, inside = _container(info)
         arguments = (*map(hint_of, inside), *([...] if kind is Kind.SEQUENCE else []))
         hint = cast(Any, cls)[arguments]
@@ -279,7 +264,9 @@ def hint_of(info: inspect.Type) -> Any:
 def converter(hint: Any) -> Callable[[Any], Any]:
     """Returns a value as a snapshot would restore it: the value itself, if the two are the same."""
     decode = cache(lambda: decoder(hint))  # Most types never need one.
-    moment = SCALARS[inspect.DateTimeType]  # freezegun replaces the name `datetime`.
+    moment = cast(
+        type[datetime], BY_NAME["datetime"].cls
+    )  # freezegun replaces the name `datetime`.
     takes_moments = hint is moment or (get_origin(hint) is Union and moment in get_args(hint))
 
     def convert(value: Any) -> Any:

@@ -22,10 +22,9 @@ from pathlib import Path
 from threading import Lock
 from typing import Any
 
-import msgspec
 from attrs import define, field
 
-from ...actors.codec.json_values import to_builtins
+from ...actors.codec.json_values import encode_json, to_plain
 from ...actors.schema.routes import Key
 
 PROCESSES_MAX = 1_000_000
@@ -37,12 +36,12 @@ Outcome = Callable[[Any, Any], Any]
 
 def described(message: Any) -> tuple[str, Any]:
     """The class's name, and the fields."""
-    return type(message).__name__.lower(), to_builtins(message)
+    return type(message).__name__.lower(), to_plain(message)
 
 
 def outcome(message: Any, reply: Any) -> Any:
     """The fields of the reply."""
-    return to_builtins(reply)
+    return to_plain(reply)
 
 
 def _first_process() -> int:
@@ -121,7 +120,7 @@ class Recorder:
         }
         # After `close`, late outcomes are dropped. An operation without one counts as unknown.
         if self._fd >= 0:
-            os.write(self._fd, msgspec.json.encode(line) + b"\n")
+            os.write(self._fd, encode_json(line) + b"\n")
 
     def release(self, process: int) -> None:
         """Make this process number available again."""

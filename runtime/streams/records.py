@@ -10,11 +10,9 @@ out none. A post carries its command as msgpack, which keeps every value as it i
 """
 
 import codecs
-import dataclasses
 import re
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from functools import cache
-from itertools import count
 from typing import Any, NamedTuple, cast
 
 import attrs
@@ -22,11 +20,10 @@ import msgspec
 from attrs import Factory, define, field, frozen
 
 from ...actors.app import App
-from ...actors.codec import json_values
 from ...actors.codec.integers import decode_untyped
-from ...actors.codec.unions import TAG, tag_of
+from ...actors.codec.json_input import NESTING, decode_json, unknown_field
+from ...actors.codec.json_values import encode_json
 from ...actors.limits import OUTSIDE_BYTES_MAX, POST_BYTES_MAX
-from ...actors.machine.requests.inspection import plain
 from ...actors.machine_state.retained_events import Position
 from ...actors.machine_state.streams import SinkEnd
 from ...actors.message import message_names
@@ -43,7 +40,7 @@ from ..errors import OperatorError
 Format = Callable[[Event[Any]], object]
 """A user's own format: bytes, a string, or any JSON value. None skips the event."""
 
-encode_json = msgspec.json.Encoder().encode
+_encode_line = msgspec.json.Encoder().encode
 
 
 def position_text(position: Position) -> str:
@@ -122,7 +119,7 @@ class EventRecords:
         if self.format is None:
             if version != app.versions.get(id, 0):
                 body = app.lift(id, version, body)
-            value = _fields_json(decode_untyped(body))
+            value = encode_json(decode_untyped(body))
         else:
             message = app.decode(id, body, version)
             formatted = self.format(
@@ -130,11 +127,11 @@ class EventRecords:
             )
             if formatted is None:
                 return None
-            payload = value = json_values.encode_json(formatted)
+            payload = value = encode_json(formatted)
             if isinstance(formatted, bytes | str):
                 payload = formatted if isinstance(formatted, bytes) else formatted.encode()
         actor, name = app.actor_types[actor_type].cls.__name__, app.messages[id].__name__
-        line = encode_json(
+        line = _encode_line(
             {
                 "position": position_text(position),
                 "time_ns": time_ns,
@@ -150,13 +147,6 @@ class EventRecords:
         )
 
 
-def _fields_json(fields: object) -> bytes:
-    try:
-        return encode_json(fields)
-    except TypeError:  # A dict whose keys JSON cannot have, such as tuples.
-        return encode_json(plain(fields))
-
-
 @frozen
 class PostRecords:
     """Makes records of the posts from the cluster `sender` to the cluster `to`."""
@@ -168,7 +158,7 @@ class PostRecords:
         if event.message_id != POST or (post := decode_post(event.body)).to != self.to:
             return None
         head = {"position": position_text(event.position), "time_ns": event.time_ns}
-        line = encode_json(head | {"sender": self.sender, "post": post})
+        line = _encode_line(head | {"sender": self.sender, "post": post})
         return Record(event.position, event.time_ns, "posts", "", self.to, line, line, line)
 
 
@@ -186,7 +176,6 @@ class _Incoming(msgspec.Struct, forbid_unknown_fields=True):
     to: msgspec.Raw = msgspec.Raw(b"null")
 
 
-NESTING = frozenset[type]((dict, list))
 POST_START = re.compile(rb'{"position":"[0-9.]+","time_ns":[0-9]+,"sender":"[^"]+","post":')
 _decode_incoming = msgspec.json.Decoder(_Incoming).decode
 _decode_fields = msgspec.json.Decoder(dict[str, Any]).decode
@@ -249,15 +238,16 @@ class MessageReader:
         if incoming.version not in (None, routes[0].versions.current):
             text = encode_json(routes[0].versions.lift(incoming.version or 0, fields))
             fields = _decode_fields(text)
-        _refuse_unknown(cls, fields, incoming.message)
+        is_flat = NESTING.isdisjoint(map(type, fields.values()))
+        is_known = is_flat and fields.keys() <= _field_names(cls)  # This spares most the search.
+        if not is_known and (unknown := unknown_field(fields, cls)):
+            path = "".join(f".{step.label}" for step in unknown.path)
+            raise ValueError(f"{incoming.message}{path} has no field {unknown.name}")
         try:
             key = msgspec.json.decode(incoming.key, type=key_type)
         except msgspec.ValidationError as error:
             raise ValueError(f'"key": {error}') from None
-        command = json_values.decode_json(text, cls)
-        if not NESTING.isdisjoint(map(type, fields.values())):
-            _refuse_unknown_within(command, fields, incoming.message)
-        return self._command(key, command)
+        return self._command(key, decode_json(text, cls))
 
     def _command(self, key: Key | None, command: object) -> Content:
         route = self.app.route_for(type(command))
@@ -275,34 +265,5 @@ class MessageReader:
 
 
 @cache
-def _field_names(cls: type) -> frozenset[str] | None:
-    """None for a class that has no named fields."""
-    if attrs.has(cls):
-        return frozenset(attrs.fields_dict(cls))
-    if dataclasses.is_dataclass(cls):
-        return frozenset(field.name for field in dataclasses.fields(cls))
-    return None
-
-
-def _refuse_unknown(cls: type, source: dict[str, Any], path: str) -> None:
-    """Reject fields that the class lacks. msgspec ignores them, but the sender meant something."""
-    names = _field_names(cls)
-    if names is not None and not names.issuperset(source):
-        raise ValueError(f"{path} has no field {min(source.keys() - names)}")
-
-
-def _refuse_unknown_within(value: Any, source: Any, path: str) -> None:
-    """Check the objects within a decoded value against the JSON that it was decoded from."""
-    parts: Iterable[tuple[Any, Any, Any]] = ()
-    cls, is_object = value.__class__, source.__class__ is dict
-    if is_object and _field_names(cls) is not None:
-        fields = {name: item for name, item in source.items() if name != TAG or not tag_of(cls)}
-        _refuse_unknown(cls, fields, path)
-        parts = ((name, getattr(value, name), item) for name, item in fields.items())
-    elif is_object and hasattr(value, "values"):
-        parts = zip(source, value.values(), source.values(), strict=False)
-    elif not is_object and issubclass(cls, list | tuple | set | frozenset):
-        parts = zip(count(), value, source, strict=False)
-    for name, part, item in parts:
-        if item.__class__ in NESTING:
-            _refuse_unknown_within(part, item, f"{path}.{name}")
+def _field_names(cls: type) -> frozenset[str]:
+    return frozenset(attrs.fields_dict(cls))

@@ -6,16 +6,14 @@ A request is held to the same rules as a WebSocket frame: a field that its class
 from collections.abc import Callable, Iterable
 from functools import lru_cache
 from http import HTTPStatus
-from typing import Any, cast
+from typing import Any
 from urllib.parse import unquote
 
 import msgspec
 import msgspec.inspect
 from aiohttp import web
 
-from ...actors.codec.json_values import decode_json, decode_union
-from ...actors.codec.records import field_names, is_record
-from ...actors.codec.unions import TAG, tag_of
+from ...actors.codec.json_input import decode_json, from_plain, unknown_field
 from ...actors.schema.routes import encode_key
 from ..protocol.client_frames import KEY_BYTES_MAX
 
@@ -73,7 +71,7 @@ def message_of_body(cls: type[object], body: bytes) -> tuple[object, Any]:
     """The message in a JSON body, and its plain values. Raises Problem."""
     plain = _validated(lambda: msgspec.json.decode(body))
     message = _validated(lambda: decode_json(body, cls))
-    _check_fields(plain, message, "$")
+    _check_fields(plain, cls)
     return message, plain
 
 
@@ -89,10 +87,8 @@ def message_of_parameters(cls: type[object], parameters: Iterable[tuple[str, str
             plain.setdefault(name, []).append(value)
         else:
             plain.setdefault(name, value)
-    message = _validated(
-        lambda: msgspec.convert(plain, cls, strict=False, str_keys=True, dec_hook=decode_union)
-    )
-    _check_fields(plain, message, "$")
+    message = _validated(lambda: from_plain(plain, cls, strict=False))
+    _check_fields(plain, cls)
     return message
 
 
@@ -107,26 +103,13 @@ def _validated(decode: Callable[[], Any]) -> Any:
         raise bad_request("A value of the request is not valid.") from None
 
 
-def _check_fields(plain: Any, value: Any, where: str) -> None:
-    """Raise for a field of the plain values that the decoded ones have dropped."""
-    pending = [(plain, value, where)]
-    while pending:
-        plain, value, where = pending.pop()
-        if isinstance(plain, dict) and is_record(value.__class__):
-            known = field_names(value.__class__)
-            for name, inner in cast(dict[str, Any], plain).items():
-                if name == TAG and inner == tag_of(value.__class__):
-                    continue
-                if name not in known:
-                    names = ", ".join(known) or "none"
-                    raise bad_request(f"`{where}` has no field `{name}`; its fields are: {names}.")
-                pending.append((inner, getattr(value, name), f"{where}.{name}"))
-        elif isinstance(plain, dict) and isinstance(value, dict):
-            pairs = zip(cast(Any, plain).values(), cast(Any, value).values(), strict=False)
-            pending += ((*pair, f"{where}[...]") for pair in pairs)
-        elif isinstance(plain, list) and isinstance(value, list | tuple):
-            pairs = zip(cast(Any, plain), cast(Any, value), strict=False)
-            pending += ((*pair, f"{where}[{at}]") for at, pair in enumerate(pairs))
+def _check_fields(plain: object, cls: type) -> None:
+    if unknown := _validated(lambda: unknown_field(plain, cls)):
+        path = "".join(
+            f".{label}" if is_field else f"[{label}]" for label, is_field in unknown.path
+        )
+        names = ", ".join(unknown.known) or "none"
+        raise bad_request(f"`${path}` has no field `{unknown.name}`; its fields are: {names}.")
 
 
 @lru_cache(maxsize=1024)

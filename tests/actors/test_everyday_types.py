@@ -43,7 +43,8 @@ from leftfold import (
     timer,
 )
 from leftfold.actors.codec import integers
-from leftfold.actors.codec.json_values import decode_json, encode_json, to_builtins
+from leftfold.actors.codec.json_input import decode_json
+from leftfold.actors.codec.json_values import encode_json, to_plain
 from leftfold.actors.codec.set_order import SetOrder
 from leftfold.actors.errors import StrictViolation
 from leftfold.actors.schema.field_compatibility import FieldComparison
@@ -125,7 +126,7 @@ def test_sets_are_encoded_in_sorted_order(number: int) -> None:
     tags = frozenset("abcdefghij")
     receipt = Receipt(number, datetime(2026, 1, 1, tzinfo=UTC), tags)
     assert integers.decode_untyped(integers.encode(receipt))["tags"] == sorted(tags)
-    assert to_builtins(receipt)["tags"] == json.loads(encode_json(receipt))["tags"] == sorted(tags)
+    assert to_plain(receipt)["tags"] == json.loads(encode_json(receipt))["tags"] == sorted(tags)
 
 
 def test_a_set_elsewhere_in_the_process_does_not_change_other_bytes(
@@ -139,9 +140,9 @@ def test_a_set_elsewhere_in_the_process_does_not_change_other_bytes(
         by_card: dict[str, list[Card]]
 
     minted = Minted(2**70, {"a": [Card(1, Suit.SPADES)]})
-    with_sets = integers.encode(minted), json.dumps(to_builtins(minted))
+    with_sets = integers.encode(minted), json.dumps(to_plain(minted))
     monkeypatch.setattr(SetOrder, "is_encoded_sorted", False)
-    assert (integers.encode(minted), json.dumps(to_builtins(minted))) == with_sets
+    assert (integers.encode(minted), json.dumps(to_plain(minted))) == with_sets
 
 
 def test_other_apps_and_other_code_keep_pythons_set_order() -> None:

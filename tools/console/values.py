@@ -11,7 +11,7 @@ from itertools import islice
 from typing import Any, Final, cast
 
 from ...actors.codec.integers import decode_untyped, encode
-from ...actors.machine.requests.inspection import plain
+from ...actors.codec.json_values import STATE, to_plain
 from ...actors.simulation.source import fields_of, is_record
 
 Row = dict[str, Any]
@@ -26,7 +26,7 @@ DIFFERENCES_MAX = 100
 
 def label_of(key: object) -> str:
     """The label of a dict key or an actor's key."""
-    return key if type(key) is str else str(plain(key))
+    return key if type(key) is str else str(to_plain(key, STATE))
 
 
 def is_container(value: object) -> bool:
@@ -80,7 +80,7 @@ def fingerprint(value: object) -> bytes:
     try:
         return encode(value)
     except (TypeError, ValueError, RecursionError):  # A quarantined actor may hold anything.
-        return encode(repr(plain(value)))
+        return encode(repr(to_plain(value, STATE)))
 
 
 def decoded(body: bytes) -> Any:
@@ -93,7 +93,7 @@ def text_of(value: Any, depth: int = 0) -> str | None:
     if value is ABSENT:
         return None
     if not is_container(value):
-        scalar = plain(value)
+        scalar = to_plain(value, STATE)
         text = json.dumps(scalar, ensure_ascii=False) if isinstance(scalar, str) else str(scalar)
         return text if len(text) <= TEXT_MAX or not depth else f"{text[:TEXT_MAX]}…"
     is_named = isinstance(value, Mapping) or is_record(value.__class__)

@@ -14,7 +14,7 @@ import attrs
 import msgspec
 
 from ...actors import ActorsError, App
-from ...actors.codec.json_values import to_builtins
+from ...actors.codec.json_values import STATE, to_plain
 from ...actors.machine.quarantines import QuarantineRecord
 from ...actors.machine.requests.system import DECODERS, inner_command
 from ...actors.message import message_names, message_version
@@ -124,7 +124,7 @@ def describe(
     if message_id == SYSTEM and version in DECODERS:
         with suppress(ValueError):
             request = DECODERS[version](body)
-            name, fields = type(request).__name__, msgspec.to_builtins(request)
+            name, fields = type(request).__name__, to_plain(request)
             return {"message": name, "actor": "leftfold", "key": "", "fields": fields}
     if app is None:
         return raw
@@ -133,7 +133,7 @@ def describe(
         return raw | {"undecoded": "no handler of the app takes this message"}
     try:
         decoded_key = app.decode_key(route.actor.id, key)
-        fields = to_builtins(app.decode(message_id, body, version))
+        fields = to_plain(app.decode(message_id, body, version))
     except (msgspec.DecodeError, ValueError, ActorsError) as error:
         return raw | {"message": route.message.__name__, "undecoded": str(error)}
     if message_names(route.message):  # A call reads best in the order of its parameters.
@@ -141,6 +141,6 @@ def describe(
     return {
         "message": route.message.__name__,
         "actor": actor_name(route.actor),
-        "key": decoded_key.hex() if isinstance(decoded_key, bytes) else decoded_key,
+        "key": to_plain(decoded_key, STATE),
         "fields": fields,
     }

@@ -1,9 +1,7 @@
 """The outputs of applied commands as plain values: replies and events, by the command's ordinal."""
 
-import msgspec
-
 from ...actors import App
-from ...actors.codec.json_values import to_builtins
+from ...actors.codec.json_values import STATE, to_plain
 from ...actors.message import is_boxed
 from ...actors.post import POST, decode_post
 from ...actors.private_events import decode_audience
@@ -64,7 +62,7 @@ def _event(slot: memoryview, app: App, renamed: App | None) -> Line:
         bytes(slot)
     )
     if tag == POST:
-        fields = msgspec.to_builtins(decode_post(body))
+        fields = to_plain(decode_post(body))
         return {"event": "Post", "number": number, "actor": "leftfold", "key": "", "fields": fields}
     key = app.decode_key(actor_type, encoded_key)
     cls, actor = app.messages[tag], app.actor_types[actor_type]
@@ -74,7 +72,7 @@ def _event(slot: memoryview, app: App, renamed: App | None) -> Line:
         "event": cls.__name__,
         "number": number,
         "actor": actor_name(actor),
-        "key": key.hex() if isinstance(key, bytes) else key,
+        "key": to_plain(key, STATE),
     }
     if audience:
         line["to"] = decode_audience(audience)
@@ -82,7 +80,7 @@ def _event(slot: memoryview, app: App, renamed: App | None) -> Line:
 
 
 def _fields(app: App, tag: int, content: bytes, version: int | None) -> Line:
-    return {"fields": to_builtins(app.decode(tag, content, version))}
+    return {"fields": to_plain(app.decode(tag, content, version))}
 
 
 def output_text(output: Line | None) -> str:

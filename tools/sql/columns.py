@@ -20,7 +20,7 @@ import msgspec
 from attrs import define, field
 from msgspec import inspect as info
 
-from ...actors.machine.requests.inspection import plain
+from ...actors.codec.json_values import STATE, to_plain
 from ...actors.table import Table, table_hint
 
 pa: Any = importlib.import_module("pyarrow")  # It has no type annotations.
@@ -193,7 +193,7 @@ class Converter:
             case _:
                 pass
         return json_strings(
-            [None if value is None else encode_json(plain(value)) for value in values]
+            [None if value is None else encode_json(to_plain(value, STATE)) for value in values]
         )
 
     def checked(

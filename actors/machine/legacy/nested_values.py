@@ -6,16 +6,13 @@ rely on their tests instead, which check all values.
 """
 
 from collections.abc import Callable
-from datetime import date, timedelta
-from decimal import Decimal
 from sys import intern
-from types import NoneType
 from typing import Any, get_args
-from uuid import UUID
 
 from msgspec import inspect
 
 from ... import _native
+from ...codec.field_types import scalar_class
 from ...codec.message_codec import state_fields
 from ...table import Table, table_hint
 
@@ -26,18 +23,6 @@ scalar, `(item,)` for a sequence, `(key, value)` for a mapping, a list of shapes
 tuple, and the shapes of its fields by name for a nested object."""
 
 OWN_ACTORS = __name__.removesuffix("machine.legacy.nested_values")
-SCALARS: dict[type, tuple[type, ...]] = {
-    inspect.NoneType: (NoneType,),
-    inspect.BoolType: (bool,),
-    inspect.IntType: (int,),
-    inspect.FloatType: (float, int),
-    inspect.StrType: (str,),
-    inspect.BytesType: (bytes,),
-    inspect.DateType: (date,),
-    inspect.TimeDeltaType: (timedelta,),
-    inspect.UUIDType: (UUID,),
-    inspect.DecimalType: (Decimal,),
-}
 
 
 def shapes_of(cls: type) -> dict[str, Shape]:
@@ -84,5 +69,9 @@ def _shape(info: inspect.Type, parts: dict[type, dict[str, Shape]]) -> Shape:
             return {info.cls: None}
         case inspect.LiteralType():
             return dict.fromkeys(map(type, info.values))
+        case inspect.FloatType():
+            return {float: None, int: None}
+        case inspect.DateTimeType():  # These cluster versions never checked one.
+            return None
         case _:
-            return dict.fromkeys(SCALARS.get(type(info), ())) or None
+            return {cls: None} if (cls := scalar_class(info)) else None

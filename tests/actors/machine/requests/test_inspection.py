@@ -13,11 +13,11 @@ from sample_bank import Deposit, Hold, Misbehave
 from sample_bank import app as bank_app
 
 from leftfold.actors import App, Command, Context, actor, handler, message
+from leftfold.actors.codec.json_values import STATE, to_plain
 from leftfold.actors.ledger import Ledger
 from leftfold.actors.ledger import app as ledger_app
 from leftfold.actors.limits import Limits
 from leftfold.actors.machine.machine import Machine
-from leftfold.actors.machine.requests.inspection import plain
 from leftfold.actors.protocol.slot_layout import COMMAND, REPLY, SlotType, Status, padded
 from leftfold.actors.snapshot import large_fields
 from leftfold.actors.table import Table
@@ -163,7 +163,7 @@ def test_an_actor_too_large_for_a_reply_is_refused_up_front() -> None:
     ],
 )
 def test_every_value_has_a_json_representation(value: Any, expected: Any) -> None:
-    converted = plain(value)
+    converted = to_plain(value, STATE)
 
     assert json.loads(json.dumps(converted)) == expected
     if isinstance(expected, dict):
@@ -174,4 +174,4 @@ def test_a_cyclic_value_is_truncated() -> None:
     value: list[Any] = []
     value.append(value)
 
-    assert "..." in json.dumps(plain(value))
+    assert "..." in json.dumps(to_plain(value, STATE))

@@ -1,0 +1,72 @@
+"""The types that a field may have: one row for each, which the checks, the schema and the tools read.
+
+How a value is written as JSON is in json_values.py, and docs/reference/field-types.md shows both.
+"""
+
+from datetime import date, datetime, timedelta
+from decimal import Decimal
+from types import NoneType
+from typing import Final, Literal
+from uuid import UUID
+
+import attrs
+from msgspec import inspect
+
+from ..table import Table
+
+
+@attrs.frozen
+class FieldType:
+    """A supported type, or a family of them, such as all enums."""
+
+    name: str
+    """The word for it in a schema, which describes a Table as a dict."""
+    info: type[inspect.Type]
+    """The class of msgspec's description."""
+    cls: type | None
+    """The class of its values; None for a family whose members have different ones."""
+    group: Literal["None", "bool", "number", "float", "text", "array", "map"] | None
+    """A union holds at most one type of each group, and reads the group's bytes as that type. None
+    if the group depends on the declared values."""
+    can_be_member: bool = True
+    """Whether a set may hold it, which takes immutable values with a reliable order. NaN has no
+    order, and the equal decimals 1.0 and 1.00 are distinguishable."""
+    can_be_actor_key: bool = False
+
+
+_SCALARS = (
+    FieldType("None", inspect.NoneType, NoneType, "None"),
+    FieldType("bool", inspect.BoolType, bool, "bool"),
+    FieldType("str", inspect.StrType, str, "text", can_be_actor_key=True),
+    FieldType("int", inspect.IntType, int, "number", can_be_actor_key=True),
+    FieldType("float", inspect.FloatType, float, "float", can_be_member=False),
+    FieldType("bytes", inspect.BytesType, bytes, "text", can_be_actor_key=True),
+    FieldType("date", inspect.DateType, date, "text"),
+    FieldType("datetime", inspect.DateTimeType, datetime, "text"),
+    FieldType("timedelta", inspect.TimeDeltaType, timedelta, "text"),
+    FieldType("UUID", inspect.UUIDType, UUID, "text", can_be_actor_key=True),
+    FieldType("Decimal", inspect.DecimalType, Decimal, "text", can_be_member=False),
+)
+FIELD_TYPES: Final = (
+    *_SCALARS,
+    FieldType("enum", inspect.EnumType, None, None),
+    FieldType("literal", inspect.LiteralType, None, None),
+    FieldType("list", inspect.ListType, list, "array", can_be_member=False),
+    FieldType("sequence", inspect.VarTupleType, tuple, "array"),
+    FieldType("tuple", inspect.TupleType, tuple, "array"),
+    FieldType("set", inspect.SetType, set, "array", can_be_member=False),
+    FieldType("frozenset", inspect.FrozenSetType, frozenset, "array", can_be_member=False),
+    FieldType("dict", inspect.DictType, dict, "map", can_be_member=False),
+    FieldType("Table", inspect.CustomType, Table, "map", can_be_member=False),
+    FieldType("class", inspect.DataclassType, None, "map"),
+    FieldType("union", inspect.UnionType, None, None),
+)
+BY_NAME: Final = {row.name: row for row in FIELD_TYPES}
+SCALARS: Final[dict[type, FieldType]] = {row.info: row for row in _SCALARS}
+"""The types that have neither parts nor declared values, by the class of msgspec's description."""
+
+
+def scalar_class(info: inspect.Type) -> type | None:
+    """The class of a scalar type's values; None for any other type."""
+    row = SCALARS.get(type(info))
+    return None if row is None else row.cls

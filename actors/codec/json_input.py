@@ -1,0 +1,205 @@
+"""Reads messages from JSON, for HTTP and for imports.
+
+msgspec reads and validates the common case. The forms that json_values.py uses where JSON has none
+(pairs for a dict, and strings for non-finite floats, huge integers and boolean keys) are translated
+by the declared type, and then validated in the same way.
+"""
+
+import re
+from collections.abc import Iterable, Iterator
+from decimal import Decimal
+from functools import lru_cache
+from itertools import chain, count, repeat
+from typing import Any, NamedTuple, TypeVar, cast
+
+import msgspec
+from msgspec import inspect
+
+from .field_types import FIELD_TYPES
+from .message_codec import CLASSES_MAX
+from .unions import TAG, decode_member, expanded, tag_of
+
+T = TypeVar("T")
+
+NON_FINITE = ("nan", "inf", "-inf")
+HEXADECIMAL = re.compile(r"-?0x[0-9a-f]+")
+BOOLEAN_KEYS = {"True": True, "False": False, "true": True, "false": False}
+_TEXTS = tuple(row.info for row in FIELD_TYPES if row.group == "text")
+_ARRAYS = tuple(row.info for row in FIELD_TYPES if row.group == "array")
+NESTING = frozenset[type]((dict, list))
+# A float would round a number that is meant for a Decimal.
+_decode_exactly = msgspec.json.Decoder(float_hook=Decimal).decode
+_type_info = lru_cache(CLASSES_MAX)(inspect.type_info)
+
+
+def decode_json(text: bytes | msgspec.Raw, cls: type[T]) -> T:
+    """The message in a JSON document. Raises msgspec's errors."""
+    try:
+        return msgspec.json.decode(text, type=cls, dec_hook=_decode_union)
+    except msgspec.ValidationError:
+        return from_plain(_decode_exactly(text), cls)
+
+
+def from_plain(data: object, cls: type[T], *, strict: bool = True) -> T:
+    """The message in parsed JSON. Unless `strict`, numbers and the like may be strings, as in a
+    query string. Raises msgspec's errors."""
+    translated = _translated(data, _type_info(cls))
+    return msgspec.convert(translated, cls, strict=strict, str_keys=True, dec_hook=_decode_union)
+
+
+def _decode_union(union: Any, value: object) -> object:
+    return decode_member(union, value, _convert)
+
+
+def _convert(value: object, hint: Any) -> object:
+    return msgspec.convert(value, hint, str_keys=True, dec_hook=_decode_union)
+
+
+def alternatives(info: inspect.Type) -> list[inspect.Type]:
+    """The members of a union, or else just the type."""
+    info = expanded(info)
+    if isinstance(info, inspect.Metadata):
+        return alternatives(info.type)
+    if isinstance(info, inspect.UnionType):
+        return [inner for member in info.types for inner in alternatives(member)]
+    return [info]
+
+
+def _find(members: list[inspect.Type], kind: type[T] | tuple[type[T], ...]) -> T | None:
+    return next((member for member in members if isinstance(member, kind)), None)
+
+
+def _translated(data: Any, info: inspect.Type, *, is_key: bool = False) -> Any:
+    """What msgspec accepts for this data. Data that does not fit is left for it to refuse."""
+    members = alternatives(info)
+    if type(data) is Decimal:
+        is_exact = _find(members, inspect.DecimalType) and not _find(members, inspect.FloatType)
+        return data if is_exact else _float(data)
+    if type(data) is str:
+        return data if _find(members, _TEXTS) else _from_text(data, members)
+    if type(data) is list:
+        return _from_array(cast(list[Any], data), members, is_key)
+    if type(data) is dict:
+        return _from_object(cast(dict[str, Any], data), members, is_key)
+    return data
+
+
+def _float(number: Decimal) -> float:
+    return msgspec.json.decode(str(number), type=float)  # It refuses what would overflow.
+
+
+def _from_text(text: str, members: list[inspect.Type]) -> object:
+    if _find(members, inspect.FloatType) and text in NON_FINITE:
+        return float(text)
+    if _find(members, inspect.IntType) and HEXADECIMAL.fullmatch(text):
+        return int(text, 16)
+    return text
+
+
+def _item_types(members: list[inspect.Type]) -> Iterable[inspect.Type] | None:
+    """The types of an array's items, without end; None if no member is written as an array."""
+    array = cast(Any, _find(members, _ARRAYS))
+    if isinstance(array, inspect.TupleType):
+        return chain(array.item_types, repeat(inspect.AnyType()))
+    return array and repeat(array.item_type)
+
+
+def _record_type(fields: Any, members: list[inspect.Type]) -> inspect.DataclassType | None:
+    """The class that an object stands for."""
+    records = [member for member in members if isinstance(member, inspect.DataclassType)]
+    if len(records) > 1:
+        records = [record for record in records if tag_of(record.cls) == fields.get(TAG)]
+    return records[0] if records else None
+
+
+def _from_array(items: list[Any], members: list[inspect.Type], is_key: bool) -> object:
+    if types := _item_types(members):
+        typed = zip(items, types, strict=False)
+        return tuple(_translated(item, info, is_key=is_key) for item, info in typed)
+    mapping = _find(members, inspect.DictType)
+    if mapping is None or not all(map(_is_pair, items)):
+        return items
+    pairs = [
+        (_translated(key, mapping.key_type, is_key=True), _translated(item, mapping.value_type))
+        for key, item in items
+    ]
+    try:
+        return dict(pairs)
+    except TypeError:
+        raise msgspec.ValidationError("A key of a dict is not of its declared type") from None
+
+
+def _is_pair(item: Any) -> bool:
+    return item.__class__ is list and len(item) == 2
+
+
+def _from_object(fields: dict[str, Any], members: list[inspect.Type], is_key: bool) -> object:
+    if mapping := _find(members, inspect.DictType):
+        keys = alternatives(mapping.key_type)
+        return {
+            _from_name(name, keys): _translated(item, mapping.value_type)
+            for name, item in fields.items()
+        }
+    record = _record_type(fields, members)
+    if record is None:
+        return fields
+    translated = fields | {
+        field.name: _translated(fields[field.name], field.type)
+        for field in record.fields
+        if field.name in fields
+    }
+    return _convert(translated, record.cls) if is_key else translated
+
+
+def _from_name(name: str, members: list[inspect.Type]) -> object:
+    """A dict's key. msgspec itself reads the numbers that are written as names."""
+    if _find(members, _TEXTS):
+        return name
+    if name in BOOLEAN_KEYS:
+        literal = _find(members, inspect.LiteralType)
+        if _find(members, inspect.BoolType) or (literal and name not in literal.values):
+            return BOOLEAN_KEYS[name]
+    return _from_text(name, members)
+
+
+class Step(NamedTuple):
+    """One step from a value to a part of it."""
+
+    label: str
+    is_field: bool = False
+
+
+class UnknownField(NamedTuple):
+    """A field in the JSON that the class of its object lacks."""
+
+    path: tuple[Step, ...]
+    name: str
+    known: list[str]
+
+
+def unknown_field(data: object, cls: type) -> UnknownField | None:
+    """The first one in parsed JSON. msgspec drops it silently, but the sender meant something."""
+    return next(_unknown_fields(data, _type_info(cls), ()), None)
+
+
+def _unknown_fields(
+    data: Any, info: inspect.Type, path: tuple[Step, ...]
+) -> Iterator[UnknownField]:
+    members, is_object = alternatives(info), data.__class__ is dict
+    parts: Iterable[tuple[object, Any, inspect.Type]] = ()
+    record = _record_type(data, members) if is_object else None
+    if record:
+        known = {field.name: field.type for field in record.fields}
+        for name, item in data.items():
+            if name not in known and not (name == TAG and item and item == tag_of(record.cls)):
+                yield UnknownField(path, name, list(known))
+        parts = ((name, data.get(name), inner) for name, inner in known.items())
+    elif not is_object and (types := _item_types(members)):
+        parts = zip(count(), data, types, strict=False)
+    elif mapping := _find(members, inspect.DictType):
+        pair = inspect.TupleType((mapping.key_type, mapping.value_type))
+        items = data.items() if is_object else enumerate(data)
+        parts = ((label, item, mapping.value_type if is_object else pair) for label, item in items)
+    for label, item, inner in parts:
+        if item.__class__ in NESTING:
+            yield from _unknown_fields(item, inner, (*path, Step(str(label), record is not None)))

@@ -1,0 +1,134 @@
+"""Every supported type, nested in every other, as JSON and back."""
+
+import json
+import math
+from datetime import date
+from decimal import Decimal
+from typing import Any
+
+import attrs
+import msgspec
+import pytest
+from samples.edge_values import HUGE, SAMPLES, Cash, Point, Voucher, nestings
+
+from leftfold import message
+from leftfold.actors.actor import KEY_CLASSES
+from leftfold.actors.codec import integers, set_order
+from leftfold.actors.codec.field_types import FIELD_TYPES
+from leftfold.actors.codec.json_input import decode_json, unknown_field
+from leftfold.actors.codec.json_values import MESSAGES, STATE, encode_json, to_plain
+
+each_sample = pytest.mark.parametrize("sample", SAMPLES, ids=lambda sample: sample.name)
+
+
+@pytest.fixture(autouse=True)
+def sorted_sets():
+    set_order.install()  # An App does this if it declares a set.
+
+
+def message_of(hint: Any) -> Any:
+    return message(id=1)(type("Carrier", (), {"__annotations__": {"value": hint}}))
+
+
+def test_the_samples_cover_the_table_of_types():
+    in_messages = {row.name for row in FIELD_TYPES} - {"Table"}
+    assert {sample.name for sample in SAMPLES} == in_messages
+    assert {row.cls for row in FIELD_TYPES if row.can_be_actor_key} == set(KEY_CLASSES)
+
+
+@each_sample
+def test_every_value_is_written_as_strict_json(sample):
+    for hint, value in nestings(sample):
+        sent = message_of(hint)(value)
+        for format in (STATE, MESSAGES):
+            text = encode_json(sent, format)
+            assert text == msgspec.json.encode(to_plain(sent, format)), hint
+            json.loads(text, object_pairs_hook=without_duplicates, parse_constant=pytest.fail)
+
+
+def without_duplicates(pairs):
+    assert len(dict(pairs)) == len(pairs)
+
+
+@each_sample
+def test_what_is_written_is_read_back_exactly(sample):
+    # Messages write a non-finite float as null, so a sender uses the strings of the other format.
+    format = STATE if sample.name == "float" else MESSAGES
+    for hint, value in nestings(sample):
+        cls = message_of(hint)
+        text = encode_json(cls(value), format)
+        assert integers.encode(decode_json(text, cls)) == integers.encode(cls(value)), hint
+        assert unknown_field(json.loads(text), cls) is None
+
+
+@pytest.mark.parametrize(
+    ("value", "state", "messages"),
+    [
+        (b"\xff\xfe", "fffe", "//4="),
+        (-math.inf, "-inf", None),
+        ({(1, 2): b"\xff"}, [[[1, 2], "ff"]], [[[1, 2], "/w=="]]),
+        ({None: 1}, [[None, 1]], [[None, 1]]),
+        ({True: 1}, {"True": 1}, {"True": 1}),
+        ({1e22: 1}, {"1e+22": 1}, {"1e22": 1}),
+        ({"1": "text", 1: "int"}, [["1", "text"], [1, "int"]], [["1", "text"], [1, "int"]]),
+        ([-HUGE], [hex(-HUGE)], [hex(-HUGE)]),
+        ("a\udc80", "a\\udc80", "a\\udc80"),
+    ],
+    ids=range(9),
+)
+def test_the_two_formats(value, state, messages):
+    assert json.loads(encode_json(value, STATE)) == state
+    assert json.loads(encode_json(value)) == messages
+
+
+def test_fields_keep_the_order_that_each_format_was_released_with():
+    @attrs.frozen
+    class Deeper(Point):
+        z: int
+        a: int
+
+    value = Deeper(1, b"", 2, 3)
+    assert list(to_plain(value, STATE)) == ["y", "x", "z", "a"]
+    assert list(to_plain(value)) == list(msgspec.to_builtins(value))
+
+
+def test_a_member_of_a_union_has_its_tag_even_on_its_own():
+    message_of(Cash | Voucher)
+    assert to_plain(Cash(1), STATE) == to_plain(Cash(1)) == {"$type": "Cash", "cents": 1}
+
+
+def test_a_decimal_beside_pairs_keeps_all_its_digits():
+    cls = message_of(dict[tuple[int], Decimal])
+    read = decode_json(b'{"value": [[[1], 1.10000000000000000001]]}', cls)
+    assert read.value == {(1,): Decimal("1.10000000000000000001")}
+
+
+@pytest.mark.parametrize(
+    ("hint", "text", "error"),
+    [
+        (float, "null", "Expected `float`, got `null` - at `$.value`"),
+        (float, '"1.5"', "Expected `float`, got `str` - at `$.value`"),
+        (float, "1e999", "Number out of range"),
+        (int, "1.5", "Expected `int`, got `float` - at `$.value`"),
+        (dict[tuple[int, int], str], '[[[1], "a"]]', "Expected `array` of length 2"),
+        (dict[tuple[int, int], str], '[[[1, 2], "a", 3]]', "Expected `object`, got `array`"),
+        (dict[int, str], '[[[1], "a"]]', "A key of a dict is not of its declared type"),
+        (dict[tuple[date], str], '[[["soon"], "a"]]', "Invalid RFC3339 encoded date"),
+    ],
+)
+def test_a_wrong_value_is_refused(hint, text, error):
+    with pytest.raises(msgspec.ValidationError) as raised:
+        decode_json(f'{{"value": {text}}}'.encode(), message_of(hint))
+    assert error in str(raised.value)
+
+
+@pytest.mark.parametrize(
+    ("hint", "data"),
+    [
+        (dict[tuple[int], Cash], [[[1], {"cents": 1, "tip": 2}]]),
+        (dict[Point, int], [[{"x": "", "y": 1, "tip": 2}, 1]]),
+        (set[Cash | Voucher], [{"$type": "Cash", "cents": 1, "tip": 2}]),
+    ],
+)
+def test_an_unknown_field_is_found_anywhere(hint, data):
+    assert unknown_field({"value": data}, message_of(hint)).name == "tip"
