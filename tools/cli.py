@@ -24,6 +24,7 @@ from cyclopts import (
 
 from ..actors.protocol.plain_text import several_lines
 from ..runtime.errors import OperatorError
+from ..runtime.protocol.release import VERSION
 from .terminal.log_lines import ERROR, is_journal
 from .terminal.spellings import respell
 
@@ -103,12 +104,6 @@ def _module_of(command: str) -> str:
     return f"{command}_" if iskeyword(command) else command.replace("-", "_")
 
 
-def _version() -> str:
-    from importlib.metadata import version
-
-    return version("leftfold")
-
-
 def _apply_settings(app: App, commands: tuple[str, ...], arguments: ArgumentCollection) -> None:
     """Fill in the options of `leftfold run` and `web` from the environment and leftfold.toml."""
     if commands == ("run",):
@@ -126,7 +121,7 @@ cli = App(
     help="Replicated domain actors: plain Python folded over a durable log.\n\n"
     "Every command that takes a data directory accepts `--dir DIR`, and every command that talks "
     "to a cluster accepts `--connect HOST:PORT,...`.",
-    version=_version,
+    version=VERSION,
     config=_apply_settings,
     help_format="markdown",
     default_parameter=Parameter(negative=(), show_default=_shown_default),

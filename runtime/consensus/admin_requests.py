@@ -10,12 +10,13 @@ lose the change, and its successor would then give the same id to another replic
 import json
 from typing import Any
 
-from attrs import define, field, frozen
+from attrs import asdict, define, field, frozen
 
 from ...raft import Change, Progress, Raft, Refused, Role
 from ..errors import OperatorError
 from ..protocol import slots
 from ..protocol.build_names import Build
+from ..protocol.release import Release
 from ..replica.host_address import host_and_port
 from ..replica.identity import Identity
 from .admin_replies import AdminReplies, status
@@ -186,6 +187,7 @@ class AdminRequests:
         raft, membership = self.raft, self.raft.membership
         addresses = self.peers.addresses()
         offers, active = self.upgrades.offers_of_voters(), self.upgrades.active
+        releases = {**self.peers.releases, raft.id: Release.running()}
         listed: list[dict[str, Any]] = []
         for id in sorted(membership.members):
             progress = raft.progress.get(id)
@@ -204,6 +206,7 @@ class AdminRequests:
                     "match": match,
                     "state": self._state(progress),
                     "offers": str(offers[id].build) if id in offers else "",
+                    **asdict(releases.get(id, Release())),
                 }
             )
         return {

@@ -29,6 +29,7 @@ from ..protocol import raft_messages, slots
 from ..protocol.build_offer import BuildOffer
 from ..protocol.condition import Condition
 from ..protocol.digests import AskOrdinals, Digests, Diverged, OrdinalDigests, StateDigest
+from ..protocol.release import UNNUMBERED, Release
 from ..protocol.replay_verdict import AskSnapshot, SnapshotPart
 from ..protocol.transfer_slots import ReadChunk, pack_read_chunk, unpack_chunk
 from ..replica.host_address import host_of, is_numeric
@@ -83,6 +84,8 @@ class PeerMessages:
     """The PEERS slot, while it waits for room in `send`."""
     offers: dict[int, BuildOffer] = field(factory=dict[int, BuildOffer], init=False)
     """What the linked replicas offer (upgrades.py)."""
+    releases: dict[int, Release] = field(factory=dict[int, Release], init=False)
+    """The leftfold and the Python of each linked replica."""
     _had_link: bool = field(default=False, init=False)
     offer: BuildOffer = field(factory=BuildOffer, init=False)
     """What this replica offers."""
@@ -234,17 +237,23 @@ class PeerMessages:
             return 0
         for kind, tag, slot in slots.slots_of(run):
             if kind == slots.LINK:
-                replica, serves, address, offers = slots.unpack_link(slot)
+                replica, serves, address, offers, release = slots.unpack_link(slot)
                 if tag == slots.LINK_UP:
                     self.serves[replica] = serves
                     self.listens[replica] = address
-                    self.offers[replica] = BuildOffer.read(offers)
+                    offer = self.offers[replica] = BuildOffer.read(offers)
+                    self.releases[replica] = (
+                        Release.read(release)
+                        if release
+                        else Release(UNNUMBERED, offer.build.python)
+                    )
                     self.clocks.ask(replica)
                     self._gain_link()
                 else:
                     self.serves.pop(replica, None)
                     self.listens.pop(replica, None)
                     self.offers.pop(replica, None)
+                    self.releases.pop(replica, None)
                     self._lose_link(replica)
             else:
                 assert kind == slots.RAFT_MESSAGE, f"a link carried a slot of type {kind}"

@@ -56,6 +56,12 @@ class Build:
         """Whether only the first release has named it."""
         return bool(self.names) and all(map(FIRST.fullmatch, self.names))
 
+    @property
+    def python(self) -> str | None:
+        """The version of the Python that named it, such as "3.11", if a name includes that."""
+        match = FIRST.fullmatch(self.first_text())
+        return match and f"{match[2]}.{match[3]}"
+
     def with_entropy(self) -> "Build":
         """This build with one more name, which tells leaders that it uses `context.secure_rng`."""
         first, *rest = self.names

@@ -673,23 +673,25 @@ def unpack_peers(slot: memoryview) -> Peers:
     )
 
 
-def pack_link(replica: int, serves: str, *, up: bool, offers: str = "", address: str = "") -> bytes:
+def pack_link(
+    replica: int, serves: str, *, up: bool, offers: str = "", address: str = "", release: str = ""
+) -> bytes:
     """The gateway tells consensus that the connection to a replica came up or went down.
 
     `serves` is the address at which that replica serves clients, `address` the one at which it
-    listens for other replicas, and `offers` what it reported about its build
-    (runtime/gateway/peers/handshake.py).
+    listens for other replicas, and `offers` and `release` what it reported about its build and
+    its leftfold (runtime/gateway/peers/handshake.py).
     """
-    text = f"{serves}\n{address}\n{offers}".encode()
+    text = f"{serves}\n{address}\n{release}\n{offers}".encode()
     tag = LINK_UP if up else LINK_DOWN
     return _fill(_LINK.pack(_LINK.size + len(text), LINK, tag, replica) + text)
 
 
-def unpack_link(slot: memoryview) -> tuple[int, str, str, str]:
-    """Return (replica, its address for clients, the one for replicas, `offers`) of a LINK. The tag
-    says up or down."""
-    serves, address, offers = bytes(slot[_LINK.size :]).decode().split("\n", 2)
-    return _LINK.unpack_from(slot)[3], serves, address, offers
+def unpack_link(slot: memoryview) -> tuple[int, str, str, str, str]:
+    """Return (replica, its address for clients, the one for replicas, `offers`, `release`) of a
+    LINK. The tag says up or down."""
+    serves, address, release, offers = bytes(slot[_LINK.size :]).decode().split("\n", 3)
+    return _LINK.unpack_from(slot)[3], serves, address, offers, release
 
 
 # Packets from logic's child, which encodes a snapshot, to the journal, on a socket

@@ -27,6 +27,7 @@ from ...actors.limits import Limits
 from ...shm import Counters, ShmError
 from ..errors import EXIT_JOURNAL_FAILED, JournalFailed, OperatorError
 from ..metrics import recording
+from ..protocol.release import Release
 from ..replica import acknowledged, duty_cycle, shared_memory
 from ..replica.clock import Clock
 from ..replica.config import NS_PER_S, GatewayLimits, ReplicaConfig
@@ -257,6 +258,7 @@ def _peers(
         serves=address_text((serving, port)),
         build="",
         resp=resp_address,
+        release=str(Release.running()),
     )
     return Peers(
         own,

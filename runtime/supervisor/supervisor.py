@@ -39,6 +39,7 @@ from ..errors import OperatorError
 from ..gateway.listeners import require_addresses
 from ..metrics import definitions as metrics
 from ..metrics import recording
+from ..protocol.release import Release
 from ..replica import acknowledged, start_options
 from ..replica.config import ReplicaConfig
 from ..replica.identity import IDENTITY_NAME, Identity, lock_directory, new_identity, open_identity
@@ -569,6 +570,7 @@ class Supervisor:
             "state": self.state,
             "generation": self.generation,
             "app": self.config.app,
+            **attrs.asdict(Release.running()),
             "address": self.address[0] if self.address else None,
             "port": self.address[1] if self.address else None,
             "resp_port": self.resp_port,

@@ -11,16 +11,16 @@ import time
 from contextlib import suppress
 from datetime import UTC
 from email.utils import parsedate_to_datetime
-from importlib.metadata import version
 
 import httpx
 from attrs import frozen
 
 from ...actors.effect import PermanentError, RetryAfter
 from ...actors.webhook import Response, Webhook
+from ..protocol.release import VERSION
 from .webhook_secrets import Secrets
 
-USER_AGENT = f"leftfold/{version('leftfold')}"
+USER_AGENT = f"leftfold/{VERSION}"
 BODY_BYTES_MAX = 32 << 10
 TRY_AGAIN = frozenset((408, 425, 429))
 

@@ -5,7 +5,6 @@ import re
 import subprocess
 import sys
 from collections.abc import Iterator
-from importlib.metadata import version
 from pathlib import Path
 from typing import Any, get_args
 
@@ -13,6 +12,7 @@ import pytest
 from cyclopts import App, Parameter
 
 from leftfold.runtime.errors import OperatorError
+from leftfold.runtime.protocol.release import VERSION
 from leftfold.tools import cli
 from leftfold.tools.cli import COMMANDS, call
 from leftfold.tools.commands import doctor
@@ -219,7 +219,7 @@ def test_ctrl_c_is_quiet_during_import_and_at_exit(moment: str) -> None:
 
     assert process.returncode == 130
     assert process.stderr == ""
-    assert process.stdout == (version("leftfold") + "\n" if moment == "the end" else "")
+    assert process.stdout == (VERSION + "\n" if moment == "the end" else "")
 
 
 def test_ctrl_c_stays_ignored_where_the_caller_had_it_ignored() -> None:
@@ -234,7 +234,7 @@ def test_ctrl_c_stays_ignored_where_the_caller_had_it_ignored() -> None:
     )
 
     assert process.returncode == 0
-    assert process.stdout == version("leftfold") + "\n"
+    assert process.stdout == VERSION + "\n"
 
 
 def test_a_closed_pipe_causes_no_traceback(tmp_path: Path) -> None:
@@ -268,7 +268,7 @@ def test_completion_installs_for_the_shell_that_asks(tmp_path: Path) -> None:
 
 
 def test_the_version_is_the_packages() -> None:
-    assert leftfold("--version").stdout.strip() == version("leftfold")
+    assert leftfold("--version").stdout.strip() == VERSION
 
 
 def test_help_groups_the_commands_by_task(capsys: pytest.CaptureFixture[str]) -> None:

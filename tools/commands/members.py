@@ -15,6 +15,7 @@ from ...runtime.protocol.slots import CONTROL_MEMBERS
 from ..replicas.admin_client import Address
 from ..replicas.find_leader import ask, candidates, find_leader
 from ..replicas.local_cluster import DEFAULT_DIRECTORY
+from ..replicas.member_releases import add_releases
 from ..terminal.console import stdout_console
 from ..terminal.option_ranges import Seconds
 from ..terminal.spellings import Connect
@@ -81,6 +82,7 @@ def members(
     for member in membership["members"]:
         if member["id"] == membership["id"]:
             member["serves"] = member["serves"] or f"{leader[0]}:{leader[1]}"
+    add_releases(membership)
     if json:
         print(json_module.dumps(membership))
     else:
@@ -124,7 +126,8 @@ def _show(membership: dict[str, Any]) -> None:
     for heading in ("replica", "kind", "listens for replicas", "serves clients", "state"):
         table.add_column(heading)
     table.add_column("lag", justify="right")
-    table.add_column("")
+    for heading in ("leftfold", "Python", ""):
+        table.add_column(heading)
     for member in membership["members"]:
         is_leader = member["id"] == membership["leader"]
         state = STATES.get(member["state"], member["state"]) if member["heard"] else "unreachable"
@@ -139,6 +142,8 @@ def _show(membership: dict[str, Any]) -> None:
             member["serves"],
             "leader" if is_leader else state,
             lag,
+            member["release"] or "",
+            member["python"] or "",
             build,
         )
         table.add_row(*row)

@@ -3,7 +3,8 @@
 Almost everything comes from two files in the replica's directory: `replica.json`, which the
 supervisor replaces, and the memory-mapped `counters`, which the processes write. So it costs the
 replica nothing, and works even after a kill -9. A running replica is also asked which build is
-active and whether its clock is right, and its leader is asked about pending effects and streams.
+active, whether its clock is right and what its peers run, and its leader is asked about pending
+effects and streams.
 """
 
 import json as json_module
@@ -22,6 +23,7 @@ from ...runtime.errors import OperatorError
 from ...runtime.gateway.tls_renewal import expiry_warning
 from ...runtime.logic.failure_reports import failure_lines
 from ...runtime.logic.quarantine_reports import quarantine_lines
+from ...runtime.protocol.release import UNNUMBERED, Release
 from ...runtime.protocol.slots import CONTROL_MEMBERS, CONTROL_STATUS
 from ...runtime.replica.config import KIB, MIB, TransportLimits
 from ...runtime.replica.host_address import parse_address
@@ -31,6 +33,7 @@ from ...shm import HistogramSnapshot
 from ..replicas.admin_client import AdminClient, address_of
 from ..replicas.backup_record import backup_lines, backup_status
 from ..replicas.health import health_of
+from ..replicas.member_releases import add_releases
 from ..replicas.status_file import DEFAULT_DIRECTORY, FINAL_STATES, Sample, is_leftfold, take_sample
 from ..replicas.system_client import overview_fields, overview_lines
 from ..terminal.console import stdout_console
@@ -131,6 +134,8 @@ def make_report(directory: Path, before: Sample, after: Sample) -> dict[str, Any
         "state": record["state"],
         "alive": alive.get("supervisor", False),
         "app": record.get("app"),
+        "release": record.get("release", UNNUMBERED),
+        "python": record.get("python"),
         "address": record.get("address"),
         "port": record.get("port"),
         "generation": record["generation"],
@@ -139,7 +144,7 @@ def make_report(directory: Path, before: Sample, after: Sample) -> dict[str, Any
         "quarantined": record.get("quarantined"),
         "stuck": record.get("stuck") if alive.get("supervisor") else None,
         **ask_replica(directory),
-        **_overview(directory),
+        **_ask_cluster(directory),
         "backup": backup_status(directory, time.time()),
         "certificate_end_s": _counter(after, "gateway", "certificate_end_s") or None,
         "processes": {name: {"pid": pid, "alive": alive[name]} for name, pid in pids.items()},
@@ -186,18 +191,25 @@ def ask_replica(directory: Path) -> dict[str, Any]:
     return {name: reply.get(name) for name in names}
 
 
-def _overview(directory: Path) -> dict[str, Any]:
-    """Effects, holds and sources, according to the leader; None if it does not answer."""
+def _ask_cluster(directory: Path) -> dict[str, Any]:
+    """The members' releases according to the replica, and effects, holds and sources according to
+    its leader. The values are None if there is no answer."""
+    fields: dict[str, Any] = dict.fromkeys(("members", "effects", "holds", "sources"))
     address = address_of(directory)
     if address is not None:
         with suppress(OperatorError):
             with AdminClient(address, REPLY_TIMEOUT_S) as client:
                 members = json_module.loads(client.control(CONTROL_MEMBERS).body)
+            add_releases(members)
+            fields["members"] = [
+                {name: member[name] for name in ("id", "release", "python")}
+                for member in members["members"]
+            ]
             if members["leader"] != members["id"]:
                 address = parse_address(members["leader_serves"] or "")
             with AdminClient(address, REPLY_TIMEOUT_S) as client:
-                return overview_fields(client.query(ReadOverview()))
-    return dict.fromkeys(("effects", "holds", "sources"))
+                fields |= overview_fields(client.query(ReadOverview()))
+    return fields
 
 
 def _counter(sample: Sample, role: str, name: str) -> int | None:
@@ -262,6 +274,7 @@ def _headline(report: dict[str, Any]) -> Text:
     lines.extend(quarantine_lines(report["quarantined"]))
     if report["alive"] and report["port"]:
         lines.append(f"listens on {report['address']}:{report['port']}")
+    lines.extend(_release_lines(report))
     if report["build"]:
         other = other_offer(report)
         offers = f"; this replica offers build {other}" if other else ""
@@ -297,6 +310,22 @@ def _headline(report: dict[str, Any]) -> Text:
             + ", ".join(f"{rate:.0f} {name}/s" for name, rate in report["rates_per_s"].items())
         )
     return Text("\n".join(lines))
+
+
+def _release_lines(report: dict[str, Any]) -> list[str]:
+    """One line for each combination of leftfold and Python among the members."""
+    members: list[dict[str, Any]] = report["members"] or []
+    if len(members) < 2:
+        verb = "runs" if report["alive"] else "ran"
+        return [f"{verb} {Release(report['release'], report['python'])}"]
+    ids: dict[Release, list[str]] = {}
+    for member in members:
+        ids.setdefault(Release(member["release"], member["python"]), []).append(str(member["id"]))
+    return [
+        f"replica{'s' * (len(group) > 1)} {', '.join(group)}: "
+        + (str(release) if release.release else "not reached, so the release is unknown")
+        for release, group in ids.items()
+    ]
 
 
 def _retention_line(log: dict[str, int]) -> str:

@@ -10,6 +10,8 @@ in their header tells them apart:
     NAMES     8  text: what the replica offers (build_offer.py), perhaps a line "resp HOST:PORT" with its
                  address for Redis clients, and the initial members, if the cluster has not begun
                  yet; follows a HELLO whose `instance` announces it
+    RELEASE   8  text: its leftfold and Python (release.py); follows NAMES if that offers cluster
+                 version 7 or later
     REFUSED   8  text: the reason, one sentence; then the connection is closed
     ALIVE        empty: shows that the replica is alive when Raft has nothing to send
 
@@ -21,6 +23,7 @@ First-release replicas (c87f290) compare the Python version and the one build st
 and reject a peer that differs in either. HELLO therefore carries the values that they expect.
 NAMES, which they mistake for an ALIVE, carries the names by which later replicas compare builds.
 First-release replicas draw all 64 bits of `instance`; in later ones the upper half is NAMES_FOLLOW.
+Replicas that do not know RELEASE mistake it for an ALIVE too.
 
 Guarantees: `read_hello` accepts any bytes, and raises nothing but NotAPeer. `object_to` returns the
 reason to reject a replica, or None.
@@ -42,7 +45,9 @@ from ...replica.host_address import host_and_port
 PROTOCOL_VERSION = 1
 MAGIC = b"leftpeer"
 HELLO, REFUSED, ALIVE = 1, 2, 3
-NAMES = ALIVE
+NAMES = RELEASE = ALIVE
+RELEASE_SINCE = 7
+"""Replicas that support this cluster version send RELEASE."""
 NAMES_FOLLOW = 0x6E616D65
 RAFT_LINK, BULK_LINK = 1, 2
 LINKS = {RAFT_LINK: "messages", BULK_LINK: "bulk"}
@@ -79,7 +84,7 @@ class NotAPeer(LeftfoldError):
 
 @frozen(kw_only=True)
 class Hello:
-    """The contents of HELLO and NAMES: who sends them, and to which replica."""
+    """The contents of HELLO, NAMES and RELEASE: who sends them, and to which replica."""
 
     cluster_id: bytes
     source: int
@@ -100,12 +105,15 @@ class Hello:
     """The initial members as given to the replica (slots.Peers); empty once bootstrapped."""
     resp: str = ""
     """The address for Redis clients; empty if there is none."""
+    release: str = ""
+    """The leftfold and the Python that it runs, as `Release` writes them; empty if it is too old
+    to say."""
     python: tuple[int, int] = field(default=sys.version_info[:2])
     """The version of Python, which first-release replicas compare with their own."""
     version: int = PROTOCOL_VERSION
 
     def encode(self) -> bytes:
-        """Encode HELLO, and NAMES if `names_follow`."""
+        """Encode HELLO, and the frames that it announces."""
         build = Build.read(self.build).first_text(self.python)
         strings = [text.encode()[:TEXT_BYTES_MAX] for text in (self.address, self.serves, build)]
         length = _HELLO.size + sum(map(len, strings))
@@ -129,7 +137,10 @@ class Hello:
             return frame
         founders = f"\n{FOUNDERS}{self.founders}" if self.founders else ""
         resp = f"\n{RESP_LINE}{self.resp}" if self.resp else ""
-        return frame + _text_frame(NAMES, self.offers + resp + founders, NAMES_BYTES_MAX)
+        frame += _text_frame(NAMES, self.offers + resp + founders, NAMES_BYTES_MAX)
+        if self.rules >= RELEASE_SINCE:
+            frame += _text_frame(RELEASE, self.release, NAMES_BYTES_MAX)
+        return frame
 
     @property
     def offers(self) -> str:
@@ -143,7 +154,7 @@ class Hello:
 
 
 def read_hello(data: bytes | bytearray) -> tuple[Hello, int] | None:
-    """Decode the HELLO, and NAMES if it follows, at the start of `data`.
+    """Decode the HELLO at the start of `data`, and the frames that it announces.
 
     Returns it and its length in bytes, or None if it is not complete yet. Raises NotAPeer.
     """
@@ -178,17 +189,20 @@ def read_hello(data: bytes | bytearray) -> tuple[Hello, int] | None:
     hello = _read(bytes(data[:length]))
     if not hello.names_follow:
         return hello, end
-    if len(data) < end + slots.HEADER_BYTES:
+    if (frame := _read_text_frame(data, end)) is None:
         return None
-    length, kind, tag = slots.HEADER.unpack_from(data, end)
-    if (kind, tag) != (slots.PEER, NAMES) or not slots.HEADER_BYTES < length <= NAMES_BYTES_MAX:
+    names, end = frame
+    if not names:
         raise NotAPeer("it sent a malformed handshake")
-    if len(data) < end + slots.padded(length):
-        return None
-    lines = [*map(read_text, data[end + slots.HEADER_BYTES : end + length].split(b"\n"))]
+    lines = [*map(read_text, names.split(b"\n"))]
     founders = lines.pop().removeprefix(FOUNDERS) if lines[-1].startswith(FOUNDERS) else ""
     resp = lines.pop().removeprefix(RESP_LINE) if lines[-1].startswith(RESP_LINE) else ""
     offer = BuildOffer.read("\n".join(lines))
+    release = b""
+    if offer.rules >= RELEASE_SINCE:
+        if (frame := _read_text_frame(data, end)) is None:
+            return None
+        release, end = frame
     complete = evolve(
         hello,
         build=offer.build.text,
@@ -196,8 +210,20 @@ def read_hello(data: bytes | bytearray) -> tuple[Hello, int] | None:
         has_sources=offer.has_sources,
         founders=founders,
         resp=resp,
+        release=read_text(release[:TEXT_BYTES_MAX]),
     )
-    return complete, end + slots.padded(length)
+    return complete, end
+
+
+def _read_text_frame(data: bytes | bytearray, at: int) -> tuple[bytes, int] | None:
+    """The text of the NAMES or RELEASE at `at`, and where it ends; None if it is not complete."""
+    if len(data) < at + slots.HEADER_BYTES:
+        return None
+    length, kind, tag = slots.HEADER.unpack_from(data, at)
+    if (kind, tag) != (slots.PEER, ALIVE) or not slots.HEADER_BYTES <= length <= NAMES_BYTES_MAX:
+        raise NotAPeer("it sent a malformed handshake")
+    end = at + slots.padded(length)
+    return None if len(data) < end else (bytes(data[at + slots.HEADER_BYTES : at + length]), end)
 
 
 def _read(frame: bytes) -> Hello:

@@ -166,7 +166,12 @@ class LinkStatus:
         for replica, hello in up.items():
             if self._sent.get(replica) != hello and self.receive.write(
                 slots.pack_link(
-                    replica, hello.serves, up=True, offers=hello.offers, address=hello.address
+                    replica,
+                    hello.serves,
+                    up=True,
+                    offers=hello.offers,
+                    address=hello.address,
+                    release=hello.release,
                 )
             ):
                 self._sent[replica] = hello

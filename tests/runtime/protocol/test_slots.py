@@ -141,12 +141,17 @@ def test_peers_and_link_slots_round_trip() -> None:
         assert slots.unpack_peers(_read(slots.pack_peers(peers))) == peers
     for up, tag in ((True, slots.LINK_UP), (False, slots.LINK_DOWN)):
         slot = slots.pack_link(
-            7, "127.0.0.3:7700", up=up, offers="rules 2\nnew\nold", address="bank-7:7800"
+            7,
+            "127.0.0.3:7700",
+            up=up,
+            offers="rules 2\nnew\nold",
+            address="bank-7:7800",
+            release="r",
         )
         assert next(slots.slots_of(memoryview(slot)))[1] == tag
         assert slots.unpack_link(_read(slot)) == (
             *(7, "127.0.0.3:7700", "bank-7:7800"),
-            "rules 2\nnew\nold",
+            *("rules 2\nnew\nold", "r"),
         )
 
 

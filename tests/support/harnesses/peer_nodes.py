@@ -140,7 +140,7 @@ class Node:
         while run := self.receive.peek():
             for kind, tag, slot in slots.slots_of(run):
                 if kind == slots.LINK:
-                    links.append((tag, *slots.unpack_link(slot)))
+                    links.append((tag, *slots.unpack_link(slot)[:4]))
             self.receive.release(len(run))
         return links
 

@@ -39,6 +39,7 @@ NEWER = attrs.evolve(
     python=(3, 9),
 )
 """A greeting from a replica newer than the first release."""
+NUMBERED = attrs.evolve(NEWER, rules=7, release="leftfold 0.2.0 on Python 3.15.0")
 IDS = st.integers(1, 2**64 - 1)
 STRINGS = st.text(max_size=60).filter(str.isprintable)
 
@@ -66,7 +67,7 @@ def test_a_greeting_round_trips_whatever_follows_it(greeting: Hello, trailing: b
     assert read_hello(frame + trailing) == (greeting, len(frame))
 
 
-@pytest.mark.parametrize("greeting", [OTHER, NEWER])
+@pytest.mark.parametrize("greeting", [OTHER, NEWER, NUMBERED])
 def test_an_incomplete_greeting_is_not_decoded_yet(greeting: Hello) -> None:
     frame = greeting.encode()
     for cut in range(len(frame)):
@@ -83,6 +84,14 @@ def test_a_first_release_replica_can_read_the_greeting() -> None:
     )
     assert (kind, alive) == (slots.PEER, ALIVE)
     assert bytes(names[8:]).decode() == f"{NEWER.build}\nfounders {NEWER.founders}"
+
+
+def test_the_release_goes_in_a_frame_that_older_replicas_treat_as_a_keepalive() -> None:
+    """In NAMES, they would take it for a name of the build."""
+    _, (_, _, names), (kind, tag, release) = slots.slots_of(memoryview(NUMBERED.encode()))
+
+    assert bytes(names[8:]).decode() == f"rules 7\n{NEWER.build}\nfounders {NEWER.founders}"
+    assert (kind, tag, bytes(release[8:]).decode()) == (slots.PEER, ALIVE, NUMBERED.release)
 
 
 @pytest.mark.parametrize("trailing", [OTHER.encode(), struct.pack("<IHH", 8, slots.PEER, ALIVE)])

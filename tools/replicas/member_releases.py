@@ -1,0 +1,46 @@
+"""Completes a replica's list of members with the release and the Python of each.
+
+A replica reports those of the members that it is linked to. One of release 0.1.0 reports none, so
+its peers are asked instead: during a rolling upgrade, some of them know.
+"""
+
+import json
+from contextlib import suppress
+from typing import Any
+
+from ...runtime.errors import OperatorError
+from ...runtime.protocol.release import UNNUMBERED
+from ...runtime.protocol.slots import CONTROL_MEMBERS
+from ...runtime.replica.host_address import parse_address
+from .admin_client import AdminClient
+
+REPLY_TIMEOUT_S = 1.0
+
+
+def add_releases(membership: dict[str, Any]) -> None:
+    """Give each member the keys `release` and `python`, with None for what nobody can tell."""
+    members = {member["id"]: member for member in membership["members"]}
+    if all("release" in member for member in members.values()):
+        return
+    for id, member in members.items():
+        member.update(release=UNNUMBERED if id == membership["id"] else None, python=None)
+    for member in members.values():
+        if member["release"] is not None:
+            continue
+        for listed in _listed_by(member, membership["cluster"]):
+            if listed["id"] == member["id"]:
+                listed.setdefault("release", UNNUMBERED)
+            if listed["id"] in members and listed.get("release"):
+                members[listed["id"]].update(release=listed["release"], python=listed.get("python"))
+
+
+def _listed_by(member: dict[str, Any], cluster: str) -> list[dict[str, Any]]:
+    """That member's own list; empty if it does not answer, or if another replica does."""
+    with (
+        suppress(OperatorError),
+        AdminClient(parse_address(member["serves"]), REPLY_TIMEOUT_S) as client,
+    ):
+        reply = json.loads(client.control(CONTROL_MEMBERS).body)
+        if (reply["cluster"], reply["id"]) == (cluster, member["id"]):
+            return reply["members"]
+    return []
