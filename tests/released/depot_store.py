@@ -1,5 +1,5 @@
 """Stores the depot's data: a large Table, two builds, pending effects, an exporter's retention
-hold, an importer's position and a quarantined actor.
+hold, an importer's position and a failed command, which quarantined its actor in 1acb925.
 
 The archive of a killed replica has only a log. That of a stopped one also has snapshots.
 """

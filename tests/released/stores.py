@@ -1,11 +1,13 @@
-"""Data that a release stored, and how to read it: five apps, killed, stopped and backed up.
+"""Data that a release stored, and how to read it: seven apps, killed, stopped and backed up.
 
 To record a release, install its wheel into an environment, and run with that environment's Python:
 
     python tests/released/stores.py tests/released/COMMIT
 
 That writes the data, the expected answers, the public API and the code. The tests in this folder
-pick up every recorded release.
+pick up every recorded release. Add its replicated strings too (test_replicated_strings.py). The
+data holds the path of this folder, so record from a copy at a neutral path, such as /tmp/leftfold.
+Never edit an app that has been recorded: the logs name its build.
 """
 
 import contextlib
@@ -29,6 +31,7 @@ if __name__ == "__main__":
 
 import app as pieces
 import depot_store
+import plain_stores
 from processes.replica import RunningReplica, replica
 from surface import surface
 
@@ -123,7 +126,19 @@ STORED = {
     "ledger": Stored("leftfold.actors.ledger:app", transfer, read_ledger),
     "exchange": Stored("leftfold.actors.exchange:app", trade, read_book),
     "tickets": Stored("leftfold.actors.tickets:app", sell, read_seats),
+    "library": Stored("library:app", plain_stores.run_library, plain_stores.read_library),
+    "cards": Stored("leftfold.actors.cards:app", plain_stores.play_cards, plain_stores.read_chips),
 }
+
+
+def releases_with(app: str) -> list[str]:
+    """The releases that have stored data of this app."""
+    return [release for release in RELEASES if (HERE / release / f"{app}-killed.tar.xz").exists()]
+
+
+def expected_answers(release: str, app: str, end: str) -> Answers:
+    """What reading the app's stored data must return."""
+    return json.loads((HERE / release / "expected.json").read_text())[f"{app}-{end}"]
 
 
 def unpack(release: Path, app: str, end: str, directory: Path) -> None:

@@ -18,12 +18,19 @@ from leftfold.tools.cli import call
 MODULES = (
     *("actors", "actors.testing", "actors.exchange", "actors.ledger", "actors.tickets"),
     *("", "actors.game", "actors.webhook", "actors.float_functions"),
-    *("actors.cache", "runtime.client", "runtime.blocking_client", "runtime.errors"),
+    *(
+        "testing",
+        "actors.cards",
+        "actors.cache",
+        "runtime.client",
+        "runtime.blocking_client",
+        "runtime.errors",
+    ),
 )
 """Every module that a user may import, relative to `leftfold`; "" is the package itself."""
 POSITIONAL = ("POSITIONAL_ONLY", "POSITIONAL_OR_KEYWORD")
 OPTION = re.compile(r"(?<![\w-])--[a-z][a-z0-9-]+")
-COMMAND = re.compile(r"^│ ([a-z]+) +", re.MULTILINE)
+COMMAND = re.compile(r"^│ ([a-z][a-z-]*) +", re.MULTILINE)
 
 Parameters = list[list[Any]] | None
 

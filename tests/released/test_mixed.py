@@ -1,6 +1,8 @@
 """Replicas and clients of each release in tests/released interoperate with the current ones."""
 
+import json
 import os
+import platform
 import subprocess
 import sys
 import tarfile
@@ -15,7 +17,9 @@ from stores import HERE, RELEASES
 
 from leftfold.actors.protocol.rules import NEWEST
 from leftfold.runtime.errors import OperatorError
+from leftfold.runtime.protocol.release import UNNUMBERED, VERSION
 from leftfold.runtime.protocol.slots import CONTROL_SNAPSHOT, CONTROL_STATUS
+from leftfold.tools.cli import call
 
 CLIENT = """
 import signal, sys
@@ -183,6 +187,42 @@ def test_a_client_and_a_replica_of_two_releases_work_together(
     cleanup.append(work)
     work.wait_for_more()
     work.check()
+
+
+@pytest.mark.campaign
+def test_status_shows_the_release_of_each_member_of_a_mixed_cluster(
+    release: Path, tmp_path: Path, cleanup: list[Any], capsys: pytest.CaptureFixture[str]
+) -> None:
+    """It makes no difference whether the replica that is asked is an old one or a new one."""
+    running = Mixed(tmp_path, "clumsy:app")
+    cleanup.append(running)
+    for id in running.initial_members:
+        running.start(id, release if id == 1 else None)
+    running.wait_ready()
+    python = platform.python_version()
+    old = {"id": 1, "release": UNNUMBERED, "python": "{}.{}".format(*sys.version_info)}
+    expected = [old, *({"id": id, "release": VERSION, "python": python} for id in (2, 3))]
+
+    def printed(*command: object) -> str:
+        call([*map(str, command)])
+        return capsys.readouterr().out
+
+    def shown(*command: object) -> list[dict[str, Any]]:
+        members = json.loads(printed(*command, "--json"))["members"] or []
+        return [{name: member[name] for name in old} for member in members]
+
+    connect = "--connect={}:{}".format(*running.serves[1])
+    for command in (("status", running.path(1)), ("status", running.path(2)), ("members", connect)):
+        wait_until(lambda command=command: shown(*command) == expected, f"{command} shows all")
+
+    running.kill(3)
+    lines = (
+        f"replica 1: leftfold {UNNUMBERED} on Python {old['python']}\n"
+        f"replica 2: leftfold {VERSION} on Python {python}\n"
+        "replica 3: not reached, so the release is unknown\n"
+    )
+    wait_until(lambda: lines in printed("status", running.path(2)), "replica 3 is missed")
+    assert f"ran leftfold {VERSION} on Python {python}\n" in printed("status", running.path(3))
 
 
 @pytest.mark.campaign

@@ -6,15 +6,18 @@ from pathlib import Path
 
 import pytest
 from processes.replica import wait_until
-from stores import ENDS, HERE, RELEASES, STORED, serving, unpack
+from stores import ENDS, HERE, RELEASES, STORED, expected_answers, releases_with, serving, unpack
 from surface import missing, surface
 
+from leftfold.tools.cli import COMMANDS
+
 QUICK = {"piece-killed", "ledger-stopped", "exchange-killed", "tickets-backup"}
-"""A sample that covers each app and each way of ending. `make campaign` opens every combination."""
+"""A sample that covers each way of ending, and each app that test_released_plain.py does not open.
+`make campaign` opens every combination."""
 STORES = [
     pytest.param(release, app, end, marks=[] if f"{app}-{end}" in QUICK else pytest.mark.campaign)
-    for release in RELEASES
     for app in STORED
+    for release in releases_with(app)
     for end in ENDS
 ]
 
@@ -26,12 +29,17 @@ def test_everything_that_a_release_offered_is_still_there(release: str) -> None:
     assert [*missing(before, surface())] == []
 
 
+def test_the_surface_has_every_command() -> None:
+    """It is read from the help text, where a pattern could miss some."""
+    assert {command.split()[0] for command in surface()["commands"]} == dict(COMMANDS).keys()
+
+
 @pytest.mark.parametrize(("release", "app", "end"), STORES)
 def test_data_that_a_release_stored_opens_intact(
     release: str, app: str, end: str, tmp_path: Path
 ) -> None:
     """The replica starts without any options."""
-    expected = json.loads((HERE / release / "expected.json").read_text())[f"{app}-{end}"]
+    expected = expected_answers(release, app, end)
     unpack(HERE / release, app, end, tmp_path / "replica")
     with serving(app, tmp_path / "replica") as (_, client):
         # A timer that became due since then fires just after the start.

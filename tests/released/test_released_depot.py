@@ -8,26 +8,28 @@ import depot
 import pytest
 from depot_store import PARCELS, command, import_and_export, serving, stock
 from processes.replica import DEADLINE_S, wait_until
-from stores import HERE, unpack
+from stores import HERE, expected_answers, releases_with, unpack
 
-from leftfold import BlockingClient, Quarantined
+from leftfold import BlockingClient, NoSuchActor, Quarantined
 from leftfold.tools.cli import call
-
-RELEASES = sorted(path.parent.name for path in HERE.glob("*/depot-killed.tar.xz"))
 
 
 @pytest.mark.parametrize("end", ["stopped", pytest.param("killed", marks=pytest.mark.campaign)])
-@pytest.mark.parametrize("release", RELEASES)
+@pytest.mark.parametrize("release", releases_with("depot"))
 def test_a_stored_depot_keeps_working(release: str, end: str, tmp_path: Path, capsys) -> None:
-    expected = json.loads((HERE / release / "expected.json").read_text())[f"depot-{end}"]
+    expected = expected_answers(release, "depot", end)
     assert expected["parcels"] == PARCELS and expected["senders"] == ["ann", "bob"]
     directory = tmp_path / "replica"
     unpack(HERE / release, "depot", end, directory)
 
     with serving(directory, 2) as running, BlockingClient("127.0.0.1", running.port) as client:
         assert stock(client) == expected
-        with pytest.raises(Quarantined, match="the conveyor is jammed"):
-            client.ask("south", depot.Receive(1))
+        if release == "1acb925":  # Later releases roll a failed command back.
+            with pytest.raises(Quarantined, match="the conveyor is jammed"):
+                client.ask("south", depot.Receive(1))
+        else:
+            with pytest.raises(NoSuchActor):
+                client.query("south", depot.Count())
 
         assert call(["streams", f"--connect=127.0.0.1:{running.port}", "--json"]) == 0
         assert "shipped.jsonl" in capsys.readouterr().out, "the exporter's hold"
