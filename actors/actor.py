@@ -34,6 +34,8 @@ from .determinism.handler_code import check_factories, check_method
 from .effect import is_effect
 from .errors import DefinitionError
 from .message import check_id, is_message, message_class, note_key
+from .schema.aliases import without_alias
+from .schema.class_scope import referent, signature_of
 from .schema.default_values import with_own_defaults
 from .schema.field_rules import check_body, check_fields, check_types
 from .versions import Versions, check_version, upcasters, versions_of
@@ -275,6 +277,7 @@ def actor(
     Its fields are its state, and each needs a default.
     """
     check_id(0 if id is None else id, "@actor(")  # pyright: ignore[reportUnnecessaryComparison]
+    key = without_alias(key)
     if key not in KEY_CLASSES:
         raise DefinitionError(f"@actor(key={key!r}): {KEY_RULE}")
     check_version(version, oldest, f"@actor(id={id}, ")
@@ -375,7 +378,7 @@ def checked_method(
             f"{where}: @command, @timer and the options of @query are for methods with ordinary "
             "arguments, in a subclass of Actor[...]"
         )
-    parameters = list(inspect.signature(function).parameters.values())
+    parameters = list(signature_of(function).parameters.values())
     positional = [p for p in parameters if p.kind in (p.POSITIONAL_ONLY, p.POSITIONAL_OR_KEYWORD)]
     counts, expected = PARAMETERS[mark.kind]
     if (
@@ -401,18 +404,17 @@ def checked_method(
 
 
 def _annotation(function: FunctionType, parameter: inspect.Parameter, where: str) -> object:
-    """The annotation of a parameter, evaluated if it is a string."""
+    """The annotation of a parameter, evaluated, and without an alias."""
     annotation = parameter.annotation
     if annotation is parameter.empty:
         raise DefinitionError(f"{where}: annotate `{parameter.name}` with its @message class")
-    if not isinstance(annotation, str):
-        return annotation
     module = sys.modules.get(function.__module__)
     names = {**vars(module), **function.__globals__} if module else function.__globals__
     try:
-        return eval(annotation, names)
+        return without_alias(referent(annotation, names))
     except NameError as error:
+        name = getattr(annotation, "__forward_arg__", annotation)
         raise DefinitionError(
-            f"{where}: {annotation} is not defined yet; define message classes at module level, "
+            f"{where}: {name} is not defined yet; define message classes at module level, "
             "above the actor"
         ) from error

@@ -86,7 +86,7 @@ class App:
         """The globals of the module that creates the App, where its invariants are."""
         self.name = name
         self.build = build
-        self._contents = Contents(actors, functions)
+        self._contents = Contents(actors, functions, self.namespace)
         if not self._contents.actors:
             raise DefinitionError(f"App {name!r} has no actors")
         self._resp = {name: message_class(sent) for name, sent in (resp or {}).items()}

@@ -19,6 +19,7 @@ from collections.abc import Callable, Iterable
 from typing import Any, TypeVar
 
 from .errors import ContextMisuse, DefinitionError
+from .schema.class_scope import signature_of
 
 F = TypeVar("F", bound=Callable[..., Iterable[str | None]])
 DefaultAudience = Callable[[Any, Any], Iterable[str | None]]
@@ -60,7 +61,7 @@ def default_audience(cls: type) -> DefaultAudience | None:
         raise DefinitionError(f"{cls.__qualname__}: {listed} are marked @audience; keep one")
     name = names.pop()
     method = getattr(cls, name)
-    count = len(inspect.signature(method).parameters)
+    count = len(signature_of(method).parameters)
     if count not in (1, 2):
         raise DefinitionError(f"{cls.__qualname__}.{name} must take (self) or (self, context)")
     return method if count == 2 else lambda actor, _: method(actor)

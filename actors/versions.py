@@ -38,6 +38,7 @@ from attrs import frozen
 from .codec.integers import encode, read_extension
 from .errors import DefinitionError, UnreadableVersion, UpcastFailed
 from .protocol.failure import describe_error
+from .schema.class_scope import signature_of
 
 Fields: TypeAlias = dict[str, Any]
 """The plain values of an object by field name, which an `@upcast` method takes and returns.
@@ -202,7 +203,7 @@ def upcasters(cls: type) -> list[tuple[str, Lift, int]]:
         function: Any = method.__func__
         if not inspect.isfunction(function) or not _is_plain(function):
             raise DefinitionError(f"{where} must be a plain function that returns the fields")
-        parameters = list(inspect.signature(function).parameters.values())
+        parameters = list(signature_of(function).parameters.values())
         positional = [
             p for p in parameters if p.kind in (p.POSITIONAL_ONLY, p.POSITIONAL_OR_KEYWORD)
         ]

@@ -93,7 +93,9 @@ def state_fields(cls: type) -> tuple[tuple[str, int], ...]:
     """These fields, each with the kinds of values that it may hold."""
     hints = get_type_hints(cls, include_extras=True)
     names = [field.name for field in attrs.fields(cls) if _has_own_slot(cls, field.name)]
-    holds = [(name, _set_of_kinds(hints[name])) for name in names]
+    # The cluster versions that use this check have never applied it to a `type` statement's alias.
+    aliased = vars(cls).get("__aliased__", ())
+    holds = [(name, _set_of_kinds(hints[name])) for name in names if name not in aliased]
     fields = [
         (name, kinds) for name, kinds in holds if kinds and len(name.encode()) <= NAME_BYTES_MAX
     ]

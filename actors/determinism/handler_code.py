@@ -21,6 +21,7 @@ import attrs
 
 from .. import _native
 from ..errors import DefinitionError
+from ..lazy_imports import import_libraries, names_in
 from ..protocol.rules import Definitions
 from .advice import CLOCK, ENVIRONMENT, OUTSIDE, RANDOMNESS, THREADS
 
@@ -105,6 +106,7 @@ def check_factories(cls: type) -> None:
 
 def _check_function(cls: type, function: FunctionType, where: str, seen: set[CodeType]) -> None:
     """Check a function, and the functions of its module and class that it refers to."""
+    import_libraries(function.__globals__, names_in(function.__code__))
     names = vars(builtins) | function.__globals__
     for name, cell in zip(function.__code__.co_freevars, function.__closure__ or (), strict=True):
         names[name] = UNKNOWN

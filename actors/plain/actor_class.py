@@ -28,6 +28,8 @@ from ..actor import Declaration, Mark, Method, checked_method, define_actor
 from ..context import Context
 from ..errors import DefinitionError
 from ..message import check_id, former_names, is_message, message_class
+from ..schema.aliases import has_default, without_alias
+from ..schema.class_scope import signature_of
 from ..schema.field_rules import check_nothing_cached
 from ..schema.routes import decode_key
 from ..versions import check_version, versions_of
@@ -93,13 +95,19 @@ def _check_no_hidden_state(cls: type) -> None:
 
 def _key_type(cls: type) -> type | None:
     """None: it is a generic base, and a subclass names the type."""
-    for base in cls.__mro__:
-        for written in vars(base).get("__orig_bases__", ()):
-            if isinstance(get_origin(written), ActorClass) and isinstance(
-                get_args(written)[0], type
-            ):
-                return get_args(written)[0]
-    return None
+    key = _key_hint(cls)
+    key = without_alias(cast(Any, key).__default__ if has_default(key) else key)
+    return key if isinstance(key, type) else None
+
+
+def _key_hint(written: Any) -> Any:
+    """What a class, or a base such as `Base[int]`, passes on to `Actor[...]`."""
+    cls = get_origin(written) or written
+    key: Any = K
+    for base in vars(cls).get("__orig_bases__", cls.__bases__):
+        if isinstance(key, TypeVar) and isinstance(get_origin(base) or base, ActorClass):
+            key = _key_hint(base)
+    return dict(zip(cls.__parameters__, get_args(written), strict=False)).get(key, key)
 
 
 def _methods(cls: type, names: tuple[str, ...], key: type | None) -> Iterable[Method]:
@@ -129,10 +137,8 @@ def _methods(cls: type, names: tuple[str, ...], key: type | None) -> Iterable[Me
 def _takes_message(function: FunctionType) -> bool:
     """Whether a query is written in the other style, `(self, query: SomeCommand)`."""
     second = function.__code__.co_varnames[1 : function.__code__.co_argcount][:1]
-    try:
-        hint = function.__annotations__.get("".join(second))
-    except NameError:  # From Python 3.14 on, for a class that is defined later.
-        return False
+    parameter = signature_of(function).parameters.get("".join(second))
+    hint = parameter and parameter.annotation
     hint = function.__globals__.get(hint) if isinstance(hint, str) else hint
     return isinstance(hint, type) and is_message(hint) and hasattr(hint, "__orig_bases__")
 

@@ -15,6 +15,7 @@ from .. import _native
 from ..actor import Declaration, Method, declaration
 from ..effect import is_effect
 from ..errors import DefinitionError
+from ..lazy_imports import import_own_modules
 from ..message import message_id, message_names
 from ..protocol.assigned_ids import ACTOR, Claim
 from ..protocol.rules import Definitions
@@ -30,11 +31,15 @@ KEYLESS = "App"
 class Contents:
     """The classes of one App."""
 
-    def __init__(self, classes: Iterable[type], functions: Iterable[object]) -> None:
+    def __init__(
+        self, classes: Iterable[type], functions: Iterable[object], namespace: dict[str, Any]
+    ) -> None:
+        """`namespace`: the globals of the module that creates the App."""
         classes = list(classes)
+        modules = [sys.modules.get(cls.__module__) for cls in classes]
+        import_own_modules([namespace, *map(vars, filter(None, modules))])
         self.actors = [(cls, complete_declaration(cls)) for cls in classes]
         self.keyless: type | None = None
-        modules = [sys.modules.get(cls.__module__) for cls in classes]
         nearby = [
             value
             for module in filter(None, modules)

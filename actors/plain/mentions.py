@@ -5,16 +5,19 @@ name in turn, in any module of the application. The result depends on the code a
 else a process has imported, so all replicas agree on it.
 """
 
+import builtins
 import sys
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
-from types import CodeType, FunctionType, ModuleType
-from typing import cast
+from types import FunctionType, ModuleType
+from typing import Any, cast
 
 from .. import _native
+from ..lazy_imports import names_in, values_named
 from ..message import is_message
 
 OWN = __name__.partition(".")[0]
+MAPPINGS = (dict, getattr(builtins, "frozendict", dict))
 
 
 def messages_named_by(roots: Iterable[object]) -> list[type]:
@@ -55,10 +58,11 @@ def _named_by(thing: object, packages: set[str]) -> Iterator[object]:
         yield from filter(None, (thing.fget, thing.fset))
     elif isinstance(thing, type):
         for base in thing.__mro__:
-            yield from () if _is_library(base, packages) else vars(base).values()
-    elif type(thing) in (dict, list, tuple):  # Such as a table of event classes.
-        items = cast("dict[object, object] | list[object]", thing)
-        values = items.values() if isinstance(items, dict) else items
+            members = {} if _is_library(base, packages) else vars(base)
+            # From Python 3.14 on, a function holds the annotations. They do not count as code.
+            yield from (members[name] for name in members if not name.startswith("__annotate"))
+    elif type(thing) in (*MAPPINGS, list, tuple):  # Such as a table of event classes.
+        values = cast(Any, thing).values() if type(thing) in MAPPINGS else cast(Any, thing)
         yield from (value for value in values if isinstance(value, type | FunctionType))
     elif isinstance(thing, FunctionType):
         yield getattr(thing, "__wrapped__", None)
@@ -67,22 +71,15 @@ def _named_by(thing: object, packages: set[str]) -> Iterator[object]:
 
 
 def _named_by_function(function: FunctionType) -> Iterator[object]:
-    names = list(dict.fromkeys(_names(function.__code__)))
-    values = [function.__globals__[name] for name in names if name in function.__globals__]
+    names = list(dict.fromkeys(names_in(function.__code__)))
+    values = values_named(function.__globals__, names, function.__qualname__)
     for cell in function.__closure__ or ():
         with suppress(ValueError):  # The cell is still empty.
             values.append(cell.cell_contents)
     for value in values:  # The loop appends whatever `module.name` may refer to.
         if isinstance(value, ModuleType):
-            inside = (vars(value)[name] for name in names if name in vars(value))
+            inside = values_named(vars(value), names, function.__qualname__)
             values += [
                 candidate for candidate in inside if not any(candidate is known for known in values)
             ]
     yield from values
-
-
-def _names(code: CodeType) -> Iterator[str]:
-    yield from code.co_names
-    for constant in code.co_consts:
-        if isinstance(constant, CodeType):
-            yield from _names(constant)

@@ -8,7 +8,6 @@ class, the method builds that message. On an actor it is a call, under a savepoi
 """
 
 import inspect
-import sys
 from collections.abc import Callable, Iterable
 from copy import deepcopy
 from functools import update_wrapper, wraps
@@ -35,6 +34,7 @@ from ..determinism.handler_code import check_method
 from ..errors import DefinitionError
 from ..message import Command, former_names, is_boxed, make_message, note_key
 from ..protocol.failure import WrongReply
+from ..schema.class_scope import signature_of, type_parameters
 from ..schema.default_values import can_change
 from ..schema.routes import reply_types
 from ..transaction.shapes import Shapes
@@ -233,7 +233,7 @@ def make_method(
     ]
     where = names[0]
     check_plain_function(function, where)
-    signature = _signature(function)
+    signature = signature_of(function)
     parameters = list(signature.parameters.values())
     if cls is not None and not parameters:
         raise DefinitionError(f"{where} must take self")
@@ -241,6 +241,8 @@ def make_method(
     parameters = parameters[cls is not None or takes_context :]
     body: dict[str, Any] = {"__module__": function.__module__, "__doc__": function.__doc__}
     body["__annotations__"] = {parameter.name: parameter.annotation for parameter in parameters}
+    if generic := type_parameters(function):
+        body["__type_params__"] = tuple(generic.values())  # Quoted annotations may name them.
     for parameter in parameters:
         _check_parameter(parameter, where, len(parameters))
         default = attrs.NOTHING if parameter.default is parameter.empty else parameter.default
@@ -291,19 +293,9 @@ def _with_own_defaults(function: FunctionType, signature: inspect.Signature) -> 
     return call
 
 
-def _signature(function: FunctionType) -> inspect.Signature:
-    if sys.version_info >= (
-        3,
-        14,
-    ):  # Annotations are evaluated on demand, and may name later classes.
-        import annotationlib
-
-        return inspect.signature(function, annotation_format=annotationlib.Format.FORWARDREF)
-    return inspect.signature(function)
-
-
 def _is_context(annotation: object) -> bool:
-    return annotation is Context or str(annotation).rpartition(".")[2] == "Context"
+    name = getattr(annotation, "__forward_arg__", annotation)
+    return annotation is Context or str(name).rpartition(".")[2] == "Context"
 
 
 def _check_parameter(parameter: inspect.Parameter, where: str, count: int) -> None:

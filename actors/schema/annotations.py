@@ -1,12 +1,15 @@
 """Rewrites the annotations of a class, and of the classes inside it, into types that msgspec decodes.
 
 A union of classes becomes a `TaggedUnion` (codec/unions.py), and a `datetime` must have a time zone.
-Every other annotation is left as it was written. Generic classes and recursive aliases are refused
-here, since msgspec would fail on them without naming the field.
+An alias is replaced by what it stands for. Every other annotation is left as it was written. Generic
+classes and recursive aliases are refused here, since msgspec would fail on them without naming the
+field.
 """
 
+import re
 import sys
 import typing
+from collections.abc import Iterator
 from datetime import datetime
 from functools import cache
 from types import GenericAlias, UnionType
@@ -20,12 +23,13 @@ from ..codec.records import field_names, is_record, store_defaults_in_instances
 from ..codec.unions import TaggedUnion, is_tagged_union
 from ..errors import DefinitionError
 from ..table import Table, dict_hint
+from .aliases import alias_in, value_of
+from .class_scope import evaluated, hiding_members, own_annotations, type_parameters
 
 AWARE = msgspec.Meta(tz=True)
 DATETIME = (datetime,)
 """In a tuple, because freezegun patches module-level names."""
-ALIAS = getattr(typing, "TypeAliasType", ())
-GENERIC = "generic classes are not supported; write one class for each type"
+GENERIC = "generic classes and methods are not supported; write one for each type"
 RECURSIVE = "are not supported; use a @state class that holds itself, or keep JSON as a str"
 
 
@@ -72,47 +76,53 @@ def _reaches(field: Contents, holders: dict[type, frozenset[str]]) -> bool:
 
 def _prepare(cls: type) -> dict[str, Contents]:
     fields: dict[str, Contents] = {}
-    for name in field_names(cls):
-        owner = next((base for base in cls.__mro__ if name in _annotations(base)), None)
-        if owner is None:
-            continue  # field_rules.py refuses it.
-        hint = _evaluated(owner, name)
+    for name, owner, hint in _hints(cls):
         contents = fields[name] = Contents()
         rewritten = _rewrite(hint, f"{cls.__qualname__}.{name}", contents, ())
-        if rewritten is not hint:
-            owner.__annotations__ = {**_annotations(owner), name: rewritten}
+        if rewritten is hint:
+            continue
+        owner.__annotations__ = {**own_annotations(owner), name: rewritten}
+        if any(map(alias_in, (hint, *get_args(hint)))):  # For `state_fields` in message_codec.py.
+            cast(Any, owner).__aliased__ = {*vars(owner).get("__aliased__", ()), name}
     return fields
 
 
-def _annotations(cls: type) -> dict[str, Any]:
-    if sys.version_info >= (3, 14):  # Annotations are evaluated lazily (PEP 649).
-        import annotationlib
+def _hints(cls: type) -> Iterator[tuple[str, type, Any]]:
+    """Each field, with the class that annotates it and its type. field_rules.py refuses a field
+    without an annotation."""
+    annotated = {base: own_annotations(base) for base in cls.__mro__}
+    for name in field_names(cls):
+        owner = next((base for base, names in annotated.items() if name in names), None)
+        if owner is not None:
+            yield name, owner, _evaluated(owner, name, annotated[owner][name])
 
-        return annotationlib.get_annotations(cls)
-    return vars(cls).get("__annotations__", {})
 
-
-def _evaluated(owner: type, name: str) -> Any:
-    """One annotation, with the names that msgspec would see."""
+def _evaluated(owner: type, name: str, written: Any) -> Any:
+    """One annotation. If it is a string that a member would mislead, the class keeps the result,
+    since msgspec and `get_type_hints` evaluate it as well."""
     module = getattr(sys.modules.get(owner.__module__), "__dict__", {})
-    parameters = {
-        parameter.__name__: parameter for parameter in getattr(owner, "__type_params__", ())
-    }
-    holder = type("Holder", (), {"__annotations__": {name: _annotations(owner)[name]}})
-    names = {**vars(owner), **parameters}
-    return typing.get_type_hints(holder, names, module, include_extras=True)[name]
+    hiding = hiding_members(vars(owner), module)
+    members = {known: value for known, value in vars(owner).items() if known not in hiding}
+    members |= type_parameters(owner)
+    hint = evaluated(written, module, members)
+    if hiding and hint != written and not hiding.isdisjoint(re.findall(r"\w+", str(written))):
+        owner.__annotations__ = {**own_annotations(owner), name: hint}
+    return hint
 
 
 def _rewrite(hint: Any, where: str, contents: Contents, aliases: tuple[Any, ...]) -> Any:
     """Return the same object if nothing changes. `aliases` are those being expanded."""
     origin, arguments = get_origin(hint), get_args(hint)
-    if isinstance(hint, ALIAS):
-        if hint in aliases:
-            raise DefinitionError(f"{where}: recursive aliases such as {hint} {RECURSIVE}")
-        value = hint.__value__
-        rewritten = _rewrite(value, where, contents, (*aliases, hint))
-        return hint if rewritten is value else rewritten
-    if not aliases and isinstance(hint, typing.ForwardRef):
+    if (alias := alias_in(hint)) is not None:
+        if alias in aliases:
+            raise DefinitionError(f"{where}: recursive aliases such as {alias} {RECURSIVE}")
+        given = tuple(_rewrite(part, where, contents, aliases) for part in arguments)
+        try:
+            value = value_of(alias, given)
+        except DefinitionError as error:
+            raise DefinitionError(f"{where}: {error}") from error
+        return _rewrite(value, where, contents, (*aliases, alias))
+    if isinstance(hint, typing.ForwardRef):
         # get_type_hints resolves every quoted name, except an alias that it is already expanding.
         name = hint.__forward_arg__
         raise DefinitionError(f"{where}: recursive aliases such as {name} {RECURSIVE}")
@@ -128,6 +138,10 @@ def _rewrite(hint: Any, where: str, contents: Contents, aliases: tuple[Any, ...]
         if inner in DATETIME and AWARE in arguments:
             return hint
         rewritten = _rewrite(inner, where, contents, aliases)
+        if rewritten is inner and aliases and get_origin(inner) is Table:
+            table = cast(Any, Table)[get_args(inner)]
+            if get_args(table)[1] not in arguments:  # Its note still has the alias's parameters.
+                return table
         if rewritten is inner or (dict_hint(inner) and get_origin(rewritten) is Annotated):
             return hint if rewritten is inner else rewritten
         return cast(Any, Annotated)[(rewritten, *arguments[1:])]
@@ -182,9 +196,8 @@ def _tagged_union(alternatives: tuple[Any, ...]) -> type[TaggedUnion]:
 
 def generic_field(root: type) -> str | None:
     """The first field of this class that has a type variable or a generic class, if there is one."""
-    for name in field_names(root):
-        owner = next((base for base in root.__mro__ if name in _annotations(base)), None)
-        if owner is not None and _is_generic(_evaluated(owner, name)):
+    for name, _, hint in _hints(root):
+        if _is_generic(hint):
             return f"{root.__qualname__}.{name}"
     return None
 

@@ -7,8 +7,7 @@ App is created.
 """
 
 import dataclasses
-import sys
-from collections.abc import Collection, Iterator
+from collections.abc import Iterator
 from contextlib import suppress
 from functools import cached_property
 from typing import Any, get_args, get_origin, get_type_hints
@@ -23,6 +22,7 @@ from ..errors import DefinitionError
 from ..protocol.rules import Definitions
 from ..table import Table, table_hint
 from .annotations import GENERIC, generic_field, prepare_annotations
+from .class_scope import own_annotations
 from .default_values import DefaultValue, can_change
 
 LEAVES = (*SCALARS, msgspec.inspect.EnumType, msgspec.inspect.LiteralType)
@@ -37,6 +37,9 @@ REMEDIES: dict[str, str] = {
     "MemoryViewType": "use bytes",
     "deque": "use a list",
     "defaultdict": "use a dict, and its setdefault",
+    "frozendict": "use a dict",
+    "FrozenDictType": "use a dict",
+    "Template": "a t-string holds arbitrary objects; use a str",
     "Counter": "use dict[T, int]",
     "OrderedDict": "use a dict, which keeps its order",
 }
@@ -56,7 +59,7 @@ def check_body(cls: type, kind: str) -> None:
         raise DefinitionError(f"{name}: @{kind} applies attrs itself; remove attrs' decorator")
     if "__del__" in vars(cls):
         raise DefinitionError(f"{name}: __del__ runs at moments that differ; remove it")
-    annotations = _annotated(cls)
+    annotations = own_annotations(cls)
     for attribute, value in vars(cls).items():
         if attribute.startswith("__") or attribute in annotations:
             continue
@@ -66,15 +69,6 @@ def check_body(cls: type, kind: str) -> None:
             f"{name}.{attribute} has no annotation, so it would not be encoded; "
             f"write `{attribute}: <type> = ...`, or ClassVar for a constant"
         )
-
-
-def _annotated(cls: type) -> Collection[str]:
-    """The names that the class's own body annotates. Their types need not be defined yet."""
-    if sys.version_info >= (3, 14):  # Annotations are evaluated lazily (PEP 649).
-        import annotationlib
-
-        return annotationlib.get_annotations(cls, format=annotationlib.Format.FORWARDREF)
-    return vars(cls).get("__annotations__", {})
 
 
 def check_fields(cls: type, owner: str) -> None:

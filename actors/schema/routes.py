@@ -7,7 +7,7 @@ and the machine, so none of those depends on the App.
 import sys
 from collections.abc import Callable
 from types import NoneType, UnionType
-from typing import Any, ForwardRef, Union, get_args, get_origin
+from typing import Any, Union, get_args, get_origin
 from uuid import UUID
 
 import attrs
@@ -20,6 +20,8 @@ from ..errors import DefinitionError, UnreadableVersion
 from ..message import Command, box_of, is_message, message_id, message_names
 from ..private_events import DefaultAudience, default_audience
 from ..versions import Versions
+from .aliases import without_alias
+from .class_scope import referent, type_parameters
 
 Key = str | int | bytes | UUID
 Decode = Callable[[bytes], Any]
@@ -157,16 +159,17 @@ def reply_types(message: type) -> tuple[type, ...]:
         if get_origin(base) in (Command, Effect)
     ]
     hint = vars(message).get("__returns__", declared[0] if declared else None)
-    if isinstance(hint, ForwardRef):
-        hint = hint.__forward_arg__
-    if isinstance(hint, str):
-        try:
-            hint = eval(hint, vars(sys.modules[message.__module__]))
-        except NameError as error:
-            raise DefinitionError(
-                f"{message.__qualname__}: the reply {hint} is not defined at module level"
-            ) from error
-    parts = get_args(hint) if get_origin(hint) in (Union, UnionType) else (hint,)
+    can_box = "__returns__" in vars(message) or (is_effect(message) and message_names(message))
+    module = getattr(sys.modules.get(message.__module__), "__dict__", {})
+    try:
+        hint = referent(hint, module | type_parameters(message))
+        # Logs hold the replies of plain methods that are declared by an alias in boxes.
+        parts = _alternatives(hint, through_aliases=not can_box)
+    except NameError as error:
+        name = getattr(hint, "__forward_arg__", hint)
+        raise DefinitionError(
+            f"{message.__qualname__}: the reply {name} is not defined at module level"
+        ) from error
     replies = tuple(NoneType if part is None else part for part in parts)
     wrong = [
         reply
@@ -182,7 +185,7 @@ def reply_types(message: type) -> tuple[type, ...]:
     is_ambiguous = len(named) > 1 and not is_effect(message)
     if not wrong and not is_ambiguous:
         return replies
-    if "__returns__" in vars(message) or (is_effect(message) and message_names(message)):
+    if can_box:
         message.__box__ = box_of(message, hint)  # type: ignore[attr-defined]
         return reply_types(message)
     if wrong:
@@ -190,6 +193,14 @@ def reply_types(message: type) -> tuple[type, ...]:
             f"{message.__qualname__}: a reply is a @message class or None, not {wrong[0]!r}"
         )
     raise DefinitionError(f"{message.__qualname__}: give its replies ids; only one may be without")
+
+
+def _alternatives(hint: Any, *, through_aliases: bool) -> tuple[Any, ...]:
+    hint = without_alias(hint) if through_aliases else hint
+    if get_origin(hint) not in (Union, UnionType):
+        return (hint,)
+    parts = (_alternatives(part, through_aliases=through_aliases) for part in get_args(hint))
+    return tuple(part for inner in parts for part in inner)
 
 
 _decode_names = msgspec.msgpack.Decoder(dict[str, msgspec.Raw]).decode

@@ -20,6 +20,7 @@ from weakref import WeakKeyDictionary
 from attrs import frozen
 
 from ...actors import App
+from ...actors.lazy_imports import import_own_modules
 from ...actors.settings import AppSettings, use_settings
 from ..errors import OperatorError
 from ..replica.settings_file import SettingsFile
@@ -117,7 +118,9 @@ def load_module(name: str, directory: Path = Path("."), failure_hint: str = "") 
         sys.path.insert(0, where)
     importlib.invalidate_caches()
     try:
-        return importlib.import_module(name)
+        module = importlib.import_module(name)
+        import_own_modules([vars(module)])
+        return module
     except ModuleNotFoundError as error:
         if error.name is None or not (name == error.name or name.startswith(f"{error.name}.")):
             raise OperatorError(

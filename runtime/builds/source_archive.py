@@ -34,7 +34,7 @@ NAMES_BYTES = 4 * 1024
 """The space reserved for the rest of that body."""
 FILE_BYTES_MAX = 4 * 1024 * 1024
 """A larger data file is not even tried."""
-IMPORT = re.compile(r"^\s*(?:import|from)\s+(\w+)", re.MULTILINE)
+IMPORT = re.compile(r"^\s*(?:lazy\s+)?(?:import|from)\s+(\w+)", re.MULTILINE)
 
 
 @frozen

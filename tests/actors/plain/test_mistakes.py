@@ -1,6 +1,5 @@
 """Mistakes that a new user makes fail their command, with the cause and the remedy."""
 
-import sys
 from dataclasses import dataclass
 from typing import Generic, TypeVar
 
@@ -17,7 +16,6 @@ from leftfold import (
     effect,
     timer,
 )
-from leftfold.actors.schema import annotations
 
 
 @effect
@@ -92,8 +90,8 @@ class Box(Generic[T]):
 @pytest.mark.parametrize(
     ("hint", "remedy"),
     [
-        (Box[int], "generic classes .* write one class for each type"),
-        (list[Box[int]], "generic classes .* write one class for each type"),
+        (Box[int], "generic classes .* write one for each type"),
+        (list[Box[int]], "generic classes .* write one for each type"),
         (Json, "recursive aliases such as Json .* use a @state class that holds itself"),
         (Tree, "recursive aliases such as Tree .* use a @state class that holds itself"),
     ],
@@ -109,28 +107,3 @@ def test_an_unsupported_type_is_refused_when_the_class_is_defined(hint, remedy):
         class Clerk(Actor[str]):
             @command
             def put(self, content: hint) -> None: ...
-
-
-class StandInAlias:
-    """A stand-in for the result of a `type` statement, which Python 3.11 lacks."""
-
-    __value__: object
-
-    def __repr__(self) -> str:
-        return "Nested"
-
-
-def test_a_recursive_type_statement_is_refused_when_the_class_is_defined(monkeypatch):
-    if sys.version_info >= (3, 12):
-        names = {}
-        exec("type Nested = int | list[Nested]", names)  # noqa: S102
-        nested = names["Nested"]
-    else:
-        monkeypatch.setattr(annotations, "ALIAS", StandInAlias)
-        nested = StandInAlias()
-        nested.__value__ = int | list[nested]
-
-    with pytest.raises(DefinitionError, match=r"Shelf\.items: recursive aliases such as Nested "):
-
-        class Shelf(Actor[str]):
-            items: tuple[nested, ...] = ()

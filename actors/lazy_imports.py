@@ -1,0 +1,113 @@
+"""Carries out the lazy imports of Python 3.15 that an application's definition depends on.
+
+Until it is first used, a lazily imported name holds a placeholder. But events, functions and
+invariants are found among a module's globals, and every replica must find the same ones, whatever it
+has used so far. So the application's own modules are imported when its App is created. A library is
+imported early only if a handler names it; one that only a worker needs stays lazy.
+"""
+
+import sys
+import types
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from importlib.util import find_spec
+from typing import Any
+
+from .errors import DefinitionError
+from .protocol.rules import Definitions
+
+OWN = __name__.partition(".")[0]
+PLACEHOLDER: Any = getattr(types, "LazyImportType", None)
+
+
+def import_own_modules(namespaces: Iterable[dict[str, Any]]) -> None:
+    """Import what these modules lazily import from the application, and so on from there. A name
+    that cannot be imported yet stays lazy."""
+    if PLACEHOLDER is None:
+        return
+    waiting = list(namespaces)
+    packages = {_top(namespace.get("__name__")) for namespace in waiting}
+    seen = set(map(id, waiting))
+    while waiting:
+        namespace = waiting.pop()
+        for name, value in list(namespace.items()):
+            if type(value) is PLACEHOLDER:
+                modules = [_target(value), _target(value).rpartition(".")[0]]
+                if not _is_own(modules[0], packages):
+                    continue
+                with suppress(ImportError):
+                    namespace[name] = value.resolve()
+            elif issubclass(type(value), types.ModuleType):
+                modules = [vars(value).get("__name__")]
+            elif issubclass(type(value), type | types.FunctionType):
+                modules = [value.__module__]
+            else:
+                continue
+            for module in modules:
+                inner = getattr(sys.modules.get(str(module)), "__dict__", None)
+                if inner is not None and id(inner) not in seen:
+                    seen.add(id(inner))
+                    waiting += [inner] if _is_own(str(module), packages) else []
+
+
+def import_libraries(namespace: dict[str, Any], names: Iterable[str]) -> None:
+    """Import those of these names that come from libraries. Unlike the application's modules, they
+    cannot depend on a class that is still being defined. A library that is missing stays lazy."""
+    packages = {_top(namespace.get("__name__"))}
+    for name in names if PLACEHOLDER is not None else ():
+        value: Any = namespace.get(name)
+        if type(value) is PLACEHOLDER and not _is_own(_target(value), packages):
+            with suppress(ImportError):
+                namespace[name] = value.resolve()
+
+
+def values_named(namespace: dict[str, Any], names: list[str], where: str) -> list[Any]:
+    """The values that these names have in a module, imported if they are lazy. `where` is the code
+    that names them, for the error message."""
+    module = namespace.get("__name__")
+    for name in names if PLACEHOLDER is not None else ():
+        value: Any = namespace.get(name)
+        try:
+            if type(value) is PLACEHOLDER:
+                namespace[name] = value.resolve()
+            elif value is None and f"{module}.{name}" in vars(sys)["lazy_modules"]:
+                getattr(sys.modules.get(str(module)), name, None)  # `lazy import package.name`
+        except ImportError as error:
+            target = f"{module}.{name}" if value is None else _target(value)
+            if Definitions.are_checked and _is_own(target, {_top(module)}):
+                raise DefinitionError(
+                    f"{where} uses {name}, whose lazy import fails when the App is created: {error}; "
+                    "if that is a cycle, create the App in a module that no other one imports"
+                ) from error
+    return [namespace[name] for name in names if name in namespace]
+
+
+def names_in(code: types.CodeType) -> Iterator[str]:
+    """The globals and attributes that this code names, with the functions within it."""
+    yield from code.co_names
+    for constant in code.co_consts:
+        if isinstance(constant, types.CodeType):
+            yield from names_in(constant)
+
+
+def _target(placeholder: object) -> str:
+    """The dotted name that it imports. Only its `repr` tells, short of importing it."""
+    return repr(placeholder).partition("'")[2].rpartition("'")[0]
+
+
+def _top(module: object) -> str:
+    return str(module).partition(".")[0]
+
+
+def _is_own(module: str, packages: set[str]) -> bool:
+    """Whether a module, which need not be imported, is in one of these packages or next to them."""
+    top = _top(module)
+    if top == OWN or top in sys.stdlib_module_names:
+        return False
+    if top in packages:
+        return True
+    with suppress(ImportError, ValueError):
+        if (spec := find_spec(top)) is not None:
+            places = spec.submodule_search_locations or [spec.origin or ""]
+            return not any("-packages/" in place for place in places)
+    return False

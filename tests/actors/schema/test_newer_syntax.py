@@ -1,0 +1,443 @@
+"""Each Python's syntax for types and imports gives the same app as that of 3.11, or a clear error.
+
+The sources are strings, and a case exists only on the Pythons that can parse it."""
+
+import importlib
+import sys
+from datetime import UTC, date, datetime
+from pathlib import Path
+from textwrap import dedent
+from types import ModuleType
+
+import pytest
+from imported_modules import imports_undone
+from samples.app_sources import write
+
+from leftfold import DefinitionError, Folded
+from leftfold.runtime.builds.app_build import build_of
+from leftfold.runtime.builds.build_loader import BuildLoader
+from leftfold.runtime.builds.source_archive import SourceArchive
+
+HEAD = """
+from dataclasses import dataclass
+from datetime import date, datetime
+from typing import TYPE_CHECKING, Annotated, ClassVar, Generic, Literal, Optional, TypeVar
+from msgspec import Meta
+from leftfold import *
+"""
+FUTURE = "from __future__ import annotations\n"
+
+
+def since(cases: dict[str, tuple]) -> list:
+    """The cases for this Python. Each begins with the first minor version that has its syntax."""
+    return [
+        pytest.param(*rest, id=name)
+        for name, (minor, *rest) in cases.items()
+        if sys.version_info >= (3, minor)
+    ]
+
+
+@pytest.fixture
+def load(tmp_path: Path):
+    """Imports the module `shop`, with others next to it. Each call replaces the earlier modules."""
+    folders: list[Path] = []
+
+    def load(source: str, first: str = "", **others: str) -> ModuleType:
+        for name, module in list(sys.modules.items()):
+            if str(tmp_path) in str(vars(module).get("__file__")):
+                del sys.modules[name]
+        files = {
+            f"{name.replace('_', '/', 1)}.py": first + HEAD + dedent(text)
+            for name, text in {"shop": source, **others}.items()
+        }
+        files["shop.py"] += "\napp = App(actors=[Shop])\n"
+        folders.append(write(tmp_path / str(len(folders)), files))
+        sys.path.insert(0, str(folders[-1]))
+        return importlib.import_module("shop")
+
+    with imports_undone():
+        yield load
+
+
+# Types
+
+RECORDS = """
+@dataclass(frozen=True)
+class Cash:
+    cents: int
+
+@state
+class Card:
+    digits: str
+"""
+HOLDER = """
+class Shop(Actor[str]):
+    held: {hint} = {default}
+
+    @command
+    def put(self, value: {argument}) -> {argument}:
+        self.held = {stored}
+        return value
+"""
+NOON = "datetime.fromisoformat('2026-01-01T12:00+00:00')"
+ALIASES = {
+    "none": (11, "X = int | None", "X", "Optional[int]", "None", "1"),
+    "scalar": (12, "type X = int", "X", "int", "0", "1"),
+    "float": (12, "type X = float", "X", "float", "0", "1.5"),
+    "limit": (12, "type X = Annotated[int, Meta(ge=0)]", "X", "Annotated[int, Meta(ge=0)]", "0", "1"),
+    "literal": (12, "type X = Literal['a']", "X | None", "Literal['a'] | None", "None", "'a'"),
+    "union": (12, "type X = Cash | Card", "X | None", "Cash | Card | None", "None", "Card('1')"),
+    "member": (12, "type X = Cash", "X | Card", "Cash | Card", "Cash(0)", "Card('1')"),
+    "quoted": (12, "type X = list['Cash']", "X", "list[Cash]", "[]", "[Cash(1)]"),
+    "of another": (12, "type X = list[Y]\ntype Y = datetime", "X", "list[datetime]", "[]", f"[{NOON}]"),
+    "generic": (12, "type X[T] = set[T]", "X[str]", "set[str]", "set()", "{'b', 'a'}"),
+    "identity": (12, "type X[T] = T", "X[int]", "int", "0", "1"),
+    "order": (12, "type X[V, K] = dict[K, V]", "X[int, str]", "dict[str, int]", "{}", "{'a': 1}"),
+    "twice": (12, "type X[T] = list[T]", "X[X[int]]", "list[list[int]]", "[]", "[[1]]"),
+    "generic union": (12, "type X[T] = T | Card", "X[Cash]", "Cash | Card", "Cash(0)", "Cash(1)"),
+    "variadic": (12, "type X[*T] = tuple[*T]", "X[int, str]", "tuple[int, str]", "0, ''", "(1, 'a')"),
+    "default": (13, "type X[T = int] = list[T]", "X", "list[int]", "[]", "[1]"),
+    "one default": (13, "type X[K, V = int] = dict[K, V]", "X[str]", "dict[str, int]", "{}", "{'a': 1}"),
+}  # fmt: skip
+
+
+@pytest.mark.parametrize("first", ["", FUTURE], ids=["objects", "strings"])
+@pytest.mark.parametrize(("alias", "hint", "plain", "default", "value"), since(ALIASES))
+def test_an_alias_is_the_type_that_it_stands_for(load, first, alias, hint, plain, default, value):
+    def outcome(definition: str, hint: str) -> tuple:
+        holder = HOLDER.format(hint=hint, argument=hint, default=default, stored="value")
+        shop = load(f"{RECORDS}\n{definition}\n{holder}", first)
+        fold, sent = Folded(shop.app), eval(value, vars(shop))
+        assert fold.at(shop.Shop, "a").put(sent) == sent == fold.actor(shop.Shop, "a").held
+        fold.check_replay()
+        return shop.app.schema(), shop.app.has_sets
+
+    assert outcome(alias, hint) == outcome("", plain)
+
+
+SHOPS = {
+    "table": (11, "Prices = Table[str, int]", "Actor[str]", "Prices"),
+    "table alias": (12, "type Prices = Table[str, int]", "Actor[str]", "Prices"),
+    "generic table": (12, "type ByName[V] = Table[str, V]", "Actor[str]", "ByName[int]"),
+    "key alias": (12, "type Name = str", "Actor[Name]", "Table[str, int]"),
+    "key parameter": (11, "T, K = TypeVar('T'), TypeVar('K')\nclass Base(Actor[K], Generic[T, K]): ...", "Base[bytes, str]", "Table[str, int]"),
+    "generic base": (12, "class Base[K](Actor[K]): ...", "Base[str]", "Table[str, int]"),
+    "other parameter": (12, "class Base[T](Actor[str]): ...", "Base[int]", "Table[str, int]"),
+    "default key": (13, "class Base[K = str](Actor[K]): ...", "Base", "Table[str, int]"),
+}  # fmt: skip
+SHOP = """
+class Shop({}):
+    prices: {} = Table()
+
+    @command
+    def put(self, cents: int) -> None:
+        self.prices[self.key] = cents
+"""
+
+
+@pytest.mark.parametrize(("definition", "base", "hint"), since(SHOPS))
+def test_keys_and_tables_may_be_declared_indirectly(load, definition, base, hint):
+    expected = load(SHOP.format("Actor[str]", "Table[str, int]")).app.schema()
+    shop = load(definition + SHOP.format(base, hint))
+    fold = Folded(shop.app)
+
+    fold.at(shop.Shop, "a").put(1)
+
+    fold.check_replay()
+    assert shop.app.schema() == expected and dict(fold.actor(shop.Shop, "a").prices) == {"a": 1}
+
+
+MESSAGES = """
+{before}
+@message(id=1)
+class Paid:
+    cents: int
+
+@message(id=2)
+class Pay(Command[{reply}]):
+    cents: int
+
+@actor(id=1, key={key})
+class Shop:
+    @handler
+    def pay(self, command: {command}, context: {context}) -> {result}:
+        return Paid(command.cents)
+
+    @audience
+    def readers(self) -> {readers}:
+        return []
+"""
+PLAINLY = {"before": "", "reply": "Paid | None", "key": "str", "command": "Pay"}
+PLAINLY |= {"context": "Context", "result": "Paid", "readers": "list[str]"}
+HANDLERS = {
+    "quoted": (11, {"reply": "'Paid | None'", "command": "'Pay'"}),
+    "reply": (12, {"before": "type R = Paid | None", "reply": "R"}),
+    "part of a reply": (12, {"before": "type R = Paid", "reply": "R | None"}),
+    "command": (12, {"before": "type C = Pay", "command": "C"}),
+    "key": (12, {"before": "type K = str", "key": "K"}),
+    "only for type checkers": (14, {"context": "Ctx", "result": "Result", "readers": "Names"}),
+}
+
+
+@pytest.mark.parametrize("changes", since(HANDLERS))
+def test_message_classes_may_be_named_indirectly(load, changes):
+    expected = load(MESSAGES.format(**PLAINLY)).app.schema()
+    shop = load(MESSAGES.format(**PLAINLY | changes))
+
+    assert shop.app.schema() == expected
+    assert Folded(shop.app).ask("a", shop.Pay(1)) == shop.Paid(1)
+
+
+HIDING = """
+@dataclass
+class Offer:
+    tags: set[str]
+    until: date | None
+
+    def set(self) -> None: ...
+
+@event
+class Listed:
+    date: date
+    bytes: bytes
+
+class Shop(Actor[str]):
+    MOST: ClassVar[int] = 2
+    offers: list[Offer] = []
+    opened: date | None = None
+    int_values: dict[str, int] = {}
+
+    @command
+    def list(self, tags: list[str], until: date) -> list[Offer]:
+        self.offers.append(Offer(set(tags), until))
+        self.context.emit(Listed(until, b""))
+        return self.offers
+
+    @property
+    def dict(self) -> None: ...
+
+    date: str = ""
+"""
+
+
+@pytest.mark.parametrize("first", ["", FUTURE], ids=["objects", "strings"])
+def test_a_member_does_not_hide_the_type_of_the_same_name(load, first):
+    shop = load(HIDING, first)
+    fold, day = Folded(shop.app), date(2026, 1, 1)
+
+    assert fold.at(shop.Shop, "a").list(["new"], day) == [shop.Offer({"new"}, day)]
+    assert fold.events[0].message == shop.Listed(day, b"")
+    fold.check_replay()
+
+
+LATER = """
+class Shop(Actor[str]):
+    last: Line | None = None
+    lines: dict[str, list[Line]] = {}
+    paid: Cash | Line | None = None
+
+    @command
+    def add(self, line: Line, more: tuple[Line, ...] = ()) -> Early | Added:
+        self.last = self.paid = line
+        self.lines[self.key] = [line, *more]
+        self.context.start(Notify(line))
+        return Added(line)
+
+    @query
+    def every(self) -> dict[str, list[Line]]:
+        return self.lines
+
+    @query
+    def count(self, query: Count) -> Added:
+        return Added(self.last)
+
+    @on_result
+    def notified(self, effect: Notify, result: Line | GaveUp) -> None: ...
+
+@command
+def add_anywhere(context: Context, line: Line) -> Line | None:
+    return line
+
+@state
+class Line:
+    at: datetime
+    next: Line | None = None
+
+@message(id=9)
+class Added:
+    line: Line
+"""
+EARLIER = """
+@message(id=8)
+class Early:
+    pass
+
+@message(id=7)
+class Count(Command["Added"]):
+    pass
+
+@effect
+class Notify(Effect["Line"]):
+    line: Line
+"""
+
+
+@pytest.mark.parametrize("first", since({"strings": (11, FUTURE), "deferred": (14, "")}))
+def test_an_annotation_may_name_a_class_that_is_defined_later(load, first):
+    expected = load(RECORDS + EARLIER + LATER, FUTURE).app.schema()
+    shop = load(RECORDS + EARLIER + LATER, first)
+    fold, noon = Folded(shop.app), datetime(2026, 1, 1, 12, tzinfo=UTC)
+    line = shop.Line(noon, shop.Line(noon))
+
+    assert shop.app.schema() == expected
+    assert fold.at(shop.Shop, "a").add(line) == shop.Added(line) == fold.query("a", shop.Count())
+    assert fold.at(shop.Shop, "a").every() == {"a": [line]}
+    assert fold.ask(shop.add_anywhere(line)) == line
+    fold.check_replay()
+
+
+def test_an_app_is_the_same_build_on_every_python(load):
+    """An event that only an annotation names is not emitted, although from 3.14 on that is code."""
+    source = HIDING.replace("    opened:", "    last: Closed | None = None\n    opened:")
+    shop = load("@event\nclass Closed:\n    pass\n" + source)
+
+    assert shop.Closed not in shop.app.messages.values()
+    assert str(build_of(shop.app, "shop")) == "ddabd89422a4c305"
+
+
+FIELD = "class Shop(Actor[str]):\n    held: {} | None = None\n"
+METHOD = "class Shop(Actor[str]):\n    @command\n    def put{}: ...\n"
+REFUSALS = {
+    "undefined": (11, FIELD.format("list['Missing']"), "Shop: a field's type is not defined"),
+    "recursive": (12, "type J = int | list[J]\n" + FIELD.format("J"), "Shop.held: recursive aliases such as J "),
+    "mutually recursive": (12, "type A[T] = list[B[T]]\ntype B[T] = T | A[T]\n" + FIELD.format("A[int]"), "Shop.held: recursive aliases such as A "),
+    "too many arguments": (12, "type A[T] = list[T]\n" + FIELD.format("A[int, str]"), r"Shop.held: give one type for each parameter of A\[T\]"),
+    "no arguments": (12, "type A[T] = list[T]\n" + FIELD.format("A"), "Shop.held: give one type for each"),
+    "undefined in an alias": (12, "type A = list[Missing]\n" + FIELD.format("A"), "Shop: a field's type is not defined"),
+    "generic state": (12, "@state\nclass Box[T]:\n    item: T\n", "Box.item: generic classes"),
+    "generic event": (12, "@event\nclass Box[T]:\n    item: T\n", "Box.item: generic classes"),
+    "generic record": (12, "@dataclass\nclass Box[T]:\n    item: T\n" + FIELD.format("Box[int]"), "Shop.held: generic classes"),
+    "generic record in an alias": (12, "@dataclass\nclass Box[T]:\n    item: T\ntype B = Box[int]\n" + FIELD.format("B"), "Shop.held: generic classes"),
+    "generic actor": (12, "class Shop[T](Actor[str]):\n    items: list[T] = []\n", "Shop.items: generic classes"),
+    "generic method": (12, METHOD.format("[T](self, item: T) -> None"), "Shop.put.item: generic classes and methods"),
+    "generic reply": (12, METHOD.format("[T](self) -> list[T]"), "Shop.put:reply.value: generic classes and methods"),
+    "default parameter": (13, "@state\nclass Box[T = int]:\n    item: T\n", "Box.item: generic classes"),
+    "undefined argument": (14, METHOD.format("(self, item: Missing) -> None"), "Shop.put: a field's type is not defined"),
+    "undefined reply": (14, METHOD.format("(self) -> Missing"), "Shop.put: the reply Missing is not defined"),
+    "later message": (14, "@actor(id=1, key=str)\nclass Shop:\n    @handler\n    def put(self, command: Put, context): ...", "Put is not defined yet"),
+    "t-string": (14, "from string.templatelib import Template\n" + FIELD.format("Template"), "Shop.held: Template is refused: .*use a str"),
+    "frozendict": (15, FIELD.format("frozendict[str, int]"), "Shop.held: .* is refused: use a dict"),
+    "lazy clock": (15, "lazy from time import time\n" + METHOD.format("(self) -> float: return time()#"), "uses time.time"),
+    "lazy module": (15, "lazy import random\n" + METHOD.format("(self) -> float: return random.random()#"), "uses random.random"),
+}  # fmt: skip
+
+
+@pytest.mark.parametrize("first", ["", FUTURE], ids=["objects", "strings"])
+@pytest.mark.parametrize(("source", "error"), since(REFUSALS))
+def test_what_cannot_work_is_refused_with_its_place(load, first, source, error):
+    with pytest.raises(DefinitionError, match=error):
+        load(source, first)
+
+
+# Imports
+
+SELLER = """
+{imports}
+
+class Shop(Actor[str]):
+    @command
+    def sell(self, cents: int) -> int:
+        self.context.emit({sold}(cents))
+        return Till.at(self.key).add(cents)
+"""
+OTHERS = {
+    "parts___init__": "",
+    "parts_events": "@event\nclass Sold:\n    cents: int\n",
+    "tills": """
+        class Till(Actor[str]):
+            cents: int = 0
+
+            @command
+            def add(self, cents: int) -> int:
+                self.cents += cents
+                return self.cents
+
+        @query
+        def version() -> int:
+            return 1
+    """,
+}
+TILLS = "from tills import Till, version"
+IMPORTS = {
+    "eager": (11, f"from parts.events import Sold\n{TILLS}", "Sold"),
+    "listed": (11, f"__lazy_modules__ = ['parts.events', 'tills']\nfrom parts.events import Sold\n{TILLS}", "Sold"),
+    "name": (15, f"lazy from parts.events import Sold\nlazy {TILLS}", "Sold"),
+    "module": (15, f"lazy from parts import events\nlazy {TILLS}", "events.Sold"),
+    "dotted": (15, f"lazy import parts.events\nlazy {TILLS}", "parts.events.Sold"),
+    "two dotted": (15, f"lazy import parts.events\nlazy import parts.more\n{TILLS}", "parts.events.Sold"),
+    "handed on": (15, f"lazy from parts.more import Sold\n{TILLS}", "Sold"),
+    "frozendict": (15, f"from parts import events\nBY = frozendict(a=events.Sold)\n{TILLS}", "BY['a']"),
+}  # fmt: skip
+
+
+@pytest.mark.parametrize(("imports", "sold"), since(IMPORTS))
+def test_what_is_imported_lazily_belongs_to_the_app_and_to_its_build(load, imports, sold):
+    source = SELLER.format(imports=imports, sold=sold) + "\nfull = App(actors=[Shop, Till])"
+    shop = load(source, **OTHERS, parts_more="lazy from .events import Sold")
+    fold = Folded(shop.full)
+
+    assert fold.at(shop.Shop, "a").sell(3) == 3 and fold.events[0].message.cents == 3
+    assert "version" in shop.app.ids
+    loader = BuildLoader.of(shop.full, "shop:full", Path(shop.__file__).parent)
+    assert not loader.unkept
+    assert {"parts.events", "tills"} <= SourceArchive.unpack(loader.offered.sources).modules.keys()
+
+
+MUTUAL = """
+    {lazy}import {other}
+
+    @state
+    class {name}Note:
+        text: str = ""
+
+    class {name}(Actor[str]):
+        note: {other}.{other_name}Note | None = None
+
+        @command
+        def keep(self, note: {other}.{other_name}Note) -> {other}.{other_name}Note:
+            self.note = note
+            return note
+"""
+
+
+@pytest.mark.parametrize(
+    ("first", "lazy"),
+    since(
+        {"eager": (11, FUTURE, ""), "strings": (15, FUTURE, "lazy "), "objects": (15, "", "lazy ")}
+    ),
+)
+def test_modules_may_name_each_others_types(load, first, lazy):
+    source = MUTUAL.format(lazy=lazy, name="Shop", other="tills", other_name="Till")
+    tills = MUTUAL.format(lazy=lazy, name="Till", other="front", other_name="Shop")
+    shop = load("from front import Shop", first, front=source, tills=tills)
+    note = sys.modules["tills"].TillNote("hello")
+
+    assert Folded(shop.app).at(shop.Shop, "a").keep(note) == note
+    Folded(shop.App(actors=[sys.modules["tills"].Till])).check_replay()
+
+
+if sys.version_info >= (3, 15):
+
+    def test_a_library_that_no_handler_names_stays_lazy_but_is_recorded(load):
+        shop = load("lazy import wave, absent\nlazy import cronsim\n" + METHOD.format("(self)"))
+
+        assert type(vars(shop)["wave"]) is type(vars(shop)["cronsim"]) is not ModuleType
+        assert "cronsim" in SourceArchive.of(shop.app, "shop:app").extras.libraries
+
+    def test_a_lazy_import_that_a_handler_needs_must_succeed(load):
+        source = "lazy from tills import Sold\n" + METHOD.format(
+            "(self): self.context.emit(Sold())#"
+        )
+
+        with pytest.raises(DefinitionError, match="Shop.put uses Sold, whose lazy import fails"):
+            load(source, tills="from shop import app")
