@@ -47,7 +47,7 @@ def evaluated(hint: Any, module: dict[str, Any], members: dict[str, Any]) -> Any
     precedence over a class's members. Raises NameError if one is not defined yet."""
     holder = type("Holder", (), {"__annotations__": {"hint": hint}})
     try:
-        return typing.get_type_hints(holder, members, module, include_extras=True)["hint"]
+        return typing.get_type_hints(holder, dict(members), module, include_extras=True)["hint"]
     except (ImportError, AttributeError) as error:  # Its module may still be being imported.
         raise NameError(str(error)) from error
 

@@ -439,5 +439,5 @@ if sys.version_info >= (3, 15):
             "(self): self.context.emit(Sold())#"
         )
 
-        with pytest.raises(DefinitionError, match="Shop.put uses Sold, whose lazy import fails"):
+        with pytest.raises(DefinitionError, match=r"Shop.put uses Sold, whose lazy import fails"):
             load(source, tills="from shop import app")
