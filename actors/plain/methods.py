@@ -38,6 +38,7 @@ from ..schema.class_scope import signature_of, type_parameters
 from ..schema.default_values import can_change
 from ..schema.routes import reply_types
 from ..transaction.shapes import Shapes
+from .pickling import make_picklable
 
 if TYPE_CHECKING:
     from .actor_class import Actor
@@ -265,6 +266,7 @@ def make_method(
         _with_own_defaults(function, signature), message, mark.kind == "query", MethodType
     )
     update_wrapper(method, function, updated=())
+    make_picklable(method, cls, name)
     method.declared = Method(
         mark.kind, mark.internal, message, function, takes_context, where, as_handler, mark.creates
     )

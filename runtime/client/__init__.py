@@ -7,6 +7,9 @@ errors.py               what a call can raise
 asyncio_connection.py   one connection of `Client`
 asyncio_batch.py        `ask_many` of `Client`
 deadlines.py            the deadlines of its calls, on one timer
+blocking_socket.py      the socket of `BlockingClient`
+turns.py                how its threads take turns
+outcomes.py             the outcomes that an exception kept a call from returning
 cluster_client.py       what both clients have in common
 service_client.py       the client of workers, exporters and importers
 session.py              requests, their answers, and what to send again; no I/O
@@ -31,7 +34,7 @@ from importlib import import_module
 from typing import TYPE_CHECKING
 
 from ...actors.message import Command
-from ..protocol.client_frames import BEFORE_ALL, Position
+from ..protocol.client_frames import BEFORE_ALL, OLDEST_RETAINED, Position
 from .blocking_client import BlockingClient
 from .cluster_client import ClusterClient
 from .codec import Call, Event, EventFilter, Reply, call
@@ -66,6 +69,7 @@ from .errors import (
 )
 from .failover import reason_of
 from .history import Recording
+from .outcomes import outcomes_of
 from .session import why
 from .subscriptions import Subscription
 
@@ -87,6 +91,7 @@ _WITH_ASYNCIO = {
 
 __all__ = [
     "BEFORE_ALL",
+    "OLDEST_RETAINED",
     "ActorFailed",
     "AnswerForgotten",
     "BadRequest",
@@ -129,6 +134,7 @@ __all__ = [
     "WindowQueue",
     "WrongCluster",
     "call",
+    "outcomes_of",
     "reason_of",
     "why",
 ]

@@ -2,14 +2,25 @@
 awaited for a list of replies or iterated for a stream of them."""
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterable, Callable, Coroutine, Generator, Iterable
+from collections.abc import (
+    AsyncGenerator,
+    AsyncIterable,
+    Callable,
+    Coroutine,
+    Generator,
+    Iterable,
+    Iterator,
+)
 from contextlib import aclosing
 from typing import Any, TypeVar
 
 from .batch import CHUNK, Batch, Item
+from .outcomes import attach, outcomes_of
 from .request import Request
 
 Reply = TypeVar("Reply")
+Start = Callable[[bool], AsyncGenerator[None, None]]
+"""Begins `send_all`. The argument says whether the deadline applies to each command."""
 
 
 class Replies(Coroutine[Any, Any, list[Reply | Exception]]):
@@ -18,25 +29,32 @@ class Replies(Coroutine[Any, Any, list[Reply | Exception]]):
     It is a coroutine, so that it can also be passed to `create_task`.
     """
 
-    def __init__(self, start: Callable[[bool], AsyncGenerator[list[Any], None]]) -> None:
-        self._start = start
-        self._list = self._collect()  # It also warns if the replies are never awaited.
-
-    async def _collect(self) -> list[Reply | Exception]:
-        async with aclosing(self._start(False)) as chunks:
-            return [outcome async for chunk in chunks for outcome in chunk]
-
-    async def _stream(self) -> AsyncGenerator[Reply | Exception, None]:
-        async with aclosing(self._start(True)) as chunks:
-            async for chunk in chunks:
-                for outcome in chunk:
-                    yield outcome
+    def __init__(self, batch: Batch, start: Start) -> None:
+        self._batch, self._start = batch, start
+        self._list = _collect(batch, start)  # It also warns if the replies are never awaited.
+        self._stream: AsyncGenerator[Reply | Exception, None] | None = None
 
     def __aiter__(self) -> AsyncGenerator[Reply | Exception, None]:
         if self._list.cr_frame is None or self._list.cr_suspended:  # pyright: ignore
             raise RuntimeError("the replies of ask_many can be read only once")
         self._list.close()
-        return self._stream()
+        self._stream = _stream(self._batch, self._start)
+        return self._stream
+
+    async def stop(self) -> list[Reply | Exception]:
+        """After leaving `async for` early: read no more of the input, and return the outcomes of the
+        commands that were sent but not yielded."""
+        if self._stream is None:
+            raise RuntimeError("`stop` ends a stream: iterate over the replies first")
+        self._batch.is_stopped = True
+        outcomes: list[Reply | Exception] = []
+        try:
+            async for outcome in self._stream:
+                outcomes.append(outcome)
+        except BaseException as error:
+            attach(error, outcomes + outcomes_of(error))
+            raise
+        return outcomes
 
     def __await__(self) -> Generator[Any, None, list[Reply | Exception]]:
         return self._list.__await__()
@@ -51,25 +69,49 @@ class Replies(Coroutine[Any, Any, list[Reply | Exception]]):
         self._list.close()
 
 
-async def outcomes_of(
+async def _collect(batch: Batch, start: Start) -> list[Any]:
+    try:
+        async with aclosing(start(False)) as steps:
+            async for _ in steps:
+                pass
+    except BaseException as error:
+        attach(error, batch.close())
+        raise
+    return batch.outcomes
+
+
+async def _stream(batch: Batch, start: Start) -> AsyncGenerator[Any, None]:
+    unread: Iterator[Any] = iter(())
+    try:
+        async with aclosing(start(True)) as steps:
+            async for _ in steps:
+                unread, batch.outcomes = iter(batch.outcomes), []
+                for outcome in unread:
+                    yield outcome
+    except BaseException as error:
+        attach(error, [*unread, *batch.close()])
+        raise
+
+
+async def send_all(
     batch: Batch,
     pairs: Iterable[Item[Any]] | AsyncIterable[Item[Any]],
     watch: Callable[[list[Request]], None],
-) -> AsyncGenerator[list[Any], None]:
-    """Send the commands, and yield their outcomes in chunks. `watch` gets each new request."""
+) -> AsyncGenerator[None, None]:
+    """Send the commands, and yield whenever `batch.outcomes` may have grown. `watch` gets each new
+    request."""
     if isinstance(pairs, AsyncIterable):
-        chunks = _from_async(batch, pairs, watch)
+        steps = _from_async(batch, pairs, watch)
     else:
-        chunks = _from_iterable(batch, pairs, watch)
-    try:
-        async with aclosing(chunks):
-            async for chunk in chunks:
-                yield chunk
-        while batch.requests:
-            await _oldest(batch)
-            yield batch.take()
-    finally:
-        batch.close()
+        steps = _from_iterable(batch, pairs, watch)
+    async with aclosing(steps):
+        async for _ in steps:
+            yield
+    while batch.requests:
+        await _oldest(batch)
+        yield batch.take()
+    if batch.input_error is not None and not batch.is_stopped:
+        raise batch.input_error
 
 
 def _oldest(batch: Batch) -> Request:
@@ -81,9 +123,9 @@ def _oldest(batch: Batch) -> Request:
 
 async def _from_iterable(
     batch: Batch, pairs: Iterable[Item[Any]], watch: Callable[[list[Request]], None]
-) -> AsyncGenerator[list[Any], None]:
-    unread, count = iter(pairs), batch.room
-    while True:
+) -> AsyncGenerator[None, None]:
+    unread, count = batch.read(pairs), batch.room
+    while not batch.is_stopped:
         added = batch.add(unread, count)
         watch(added)
         if len(added) < count:
@@ -100,7 +142,7 @@ async def _from_iterable(
 
 async def _from_async(
     batch: Batch, pairs: AsyncIterable[Item[Any]], watch: Callable[[list[Request]], None]
-) -> AsyncGenerator[list[Any], None]:
+) -> AsyncGenerator[None, None]:
     """A task of its own reads the input, so that replies are not held up while that is idle."""
     changed = asyncio.Event()
 
@@ -112,6 +154,8 @@ async def _from_async(
                 while not (room := batch.room):
                     changed.clear()
                     await changed.wait()
+            if batch.is_stopped:
+                return
             watch(batch.add((pair,), 1))
             room -= 1
             changed.set()
@@ -119,7 +163,7 @@ async def _from_async(
     reader = asyncio.create_task(read())
     reader.add_done_callback(lambda _: changed.set())
     try:
-        while not reader.done():
+        while not (reader.done() or batch.is_stopped):
             if batch.requests:
                 await _oldest(batch)
                 yield batch.take()
@@ -127,6 +171,10 @@ async def _from_async(
             else:
                 changed.clear()
                 await changed.wait()
-        reader.result()
+        if reader.done():
+            try:
+                reader.result()
+            except Exception as error:  # noqa: BLE001 - It is raised after the last outcome.
+                batch.input_error = error
     finally:
         reader.cancel()

@@ -30,9 +30,9 @@ from ...actors._native import encode_request, wake
 from ...actors.message import Command
 from ...actors.schema.routes import Key
 from ..protocol import client_frames as frames
-from ..protocol.client_frames import BEFORE_ALL, Position
+from ..protocol.client_frames import OLDEST_RETAINED, Position
 from . import failover
-from .asyncio_batch import Replies, outcomes_of
+from .asyncio_batch import Replies, send_all
 from .asyncio_connection import Connection, set_done
 from .batch import Item
 from .cluster_client import ClusterClient
@@ -111,18 +111,20 @@ class Client(ClusterClient):
                 link.transport.write(frames.close_session(self.session.id))
             link.transport.close()
             link.writable = False
-            await asyncio.wait({link.lost}, timeout=self.connect_s)
-        if self._runner is not None:
-            self._runner.cancel()
-            with contextlib.suppress(asyncio.CancelledError):
-                await self._runner
-            self._runner = None
+        # Before the first await, which a cancelled task never gets past.
         if self.session.dead is None:
             self.session.expire(ClientClosed("the client was closed"))
         self._deadlines.set(inf)
-        # Pending calls record their outcome in the event loop's next iteration.
-        await asyncio.sleep(0)
-        self._stop_recording()
+        runner, self._runner = self._runner, None
+        try:
+            if link is not None and link.transport is not None:
+                await asyncio.wait({link.lost}, timeout=self.connect_s)
+        finally:
+            if runner is not None:
+                runner.cancel()
+            # Pending calls record their outcome in the event loop's next iteration.
+            asyncio.get_running_loop().call_soon(self._stop_recording)
+        await (asyncio.sleep(0) if runner is None else asyncio.wait({runner}))
 
     def _running_loop(self) -> asyncio.AbstractEventLoop:
         loop = asyncio.get_running_loop()
@@ -157,7 +159,7 @@ class Client(ClusterClient):
         try:  # As `_wait`, without the cost of a second coroutine.
             await request
         except BaseException as error:
-            self._abandon(request, error)
+            self._interrupted(request, error)
             raise
         if request.settled and request.recording is None:
             return request.outcome()
@@ -173,11 +175,11 @@ class Client(ClusterClient):
 
         `await client.ask_many(pairs)` returns a list, and the deadline applies to the whole call.
         `async for reply in client.ask_many(pairs)` streams in constant memory, and the deadline
-        applies to each command.
+        applies to each command. If an exception ends either, see `outcomes_of`.
         """
         limit_s = self.deadline_s if deadline_s is None else deadline_s
 
-        def start(per_command: bool) -> AsyncGenerator[list[Any], None]:
+        def start(per_command: bool) -> AsyncGenerator[None, None]:
             loop = self._running_loop()
             end_s = loop.time() + limit_s
 
@@ -187,9 +189,10 @@ class Client(ClusterClient):
                     request.deadline_s = due_s
                 self._watch(due_s)
 
-            return outcomes_of(self._batch(), pairs, watch)
+            return send_all(batch, pairs, watch)
 
-        return Replies(start)
+        batch = self._batch()
+        return Replies(batch, start)
 
     @overload
     async def query(
@@ -205,7 +208,7 @@ class Client(ClusterClient):
         try:  # See `ask`.
             await request
         except BaseException as error:
-            self._abandon(request, error)
+            self._interrupted(request, error)
             raise
         if request.settled and request.recording is None:
             return request.outcome()
@@ -247,7 +250,7 @@ class Client(ClusterClient):
         try:
             await request
         except BaseException as error:
-            self._abandon(request, error)
+            self._interrupted(request, error)
             raise
         return self._outcome(request)
 
@@ -299,7 +302,7 @@ class Client(ClusterClient):
         *,
         actor: type | None = None,
         key: Key | None = None,
-        after: Position | None = BEFORE_ALL,
+        after: Position | None = OLDEST_RETAINED,
         all_private: bool = False,
     ) -> AsyncGenerator[Event[Any], None]: ...
     @overload
@@ -309,7 +312,7 @@ class Client(ClusterClient):
         message: type[M] | tuple[type[M], ...],
         actor: type | None = None,
         key: Key | None = None,
-        after: Position | None = BEFORE_ALL,
+        after: Position | None = OLDEST_RETAINED,
         all_private: bool = False,
     ) -> AsyncGenerator[Event[M], None]: ...
     def subscribe(
@@ -318,7 +321,7 @@ class Client(ClusterClient):
         message: type | tuple[type, ...] | None = None,
         actor: type | None = None,
         key: Key | None = None,
-        after: Position | None = BEFORE_ALL,
+        after: Position | None = OLDEST_RETAINED,
         all_private: bool = False,
     ) -> AsyncGenerator[Event[Any], None]:
         """Iterate over the events after a position, each once and in order, even across reconnects:

@@ -1,11 +1,11 @@
 """The commands of one `ask_many` call: it keeps the window full, and returns outcomes in order.
 
-It reads no further in its input than the window has room, so its memory use is constant. No I/O;
-both clients use it.
+It reads no further in its input than the window has room, so its memory use is constant. However
+the call ends, each command that it took from its input has an outcome. No I/O; both clients use it.
 """
 
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 from typing import Any, TypeAlias, TypeVar
 
@@ -15,7 +15,7 @@ from ...actors._native import encode_request, submit_pairs, take_replies
 from ...actors.errors import Rejected
 from ...actors.message import Command
 from ...actors.schema.routes import Key
-from .errors import ClientError, Unknown
+from .errors import ClientError
 from .request import Request
 from .session import Session
 
@@ -34,11 +34,27 @@ class Batch:
     session: Session
     encode: Callable[[Any, Any, bool], Request]
     outcome: Callable[[Request], Any]
-    abandon: Callable[[Request, BaseException], None]
+    withdraw: Callable[[Request], Any]
     routes: dict[type, Any]
     """Messages of these classes need nothing but the encoder in C (codec.py)."""
     requests: deque[Request] = field(factory=deque[Request], init=False)
     """The requests whose outcomes were not taken yet, in order."""
+    outcomes: list[Any] = field(factory=list[Any], init=False)
+    """Those that were taken, until the client removes them; an exception is a failure."""
+    input_error: Exception | None = field(default=None, init=False)
+    """What the input raised. The client raises it once the earlier commands have outcomes."""
+    is_stopped: bool = field(default=False, init=False)
+    """The caller wants no more of the input to be read."""
+    _taking: tuple[Request | None, int] = field(default=(None, 0), init=False)
+    """The request that `take` handled last, and where its outcome goes."""
+
+    def read(self, pairs: Iterable[Item[Any]]) -> Iterator[Item[Any]]:
+        """The input, which ends at its first error."""
+        try:
+            for pair in pairs:  # noqa: UP028 - `yield from` would close the caller's generator.
+                yield pair
+        except Exception as error:  # noqa: BLE001
+            self.input_error = error
 
     @property
     def room(self) -> int:
@@ -63,32 +79,37 @@ class Batch:
             submit(request)
         return list(islice(reversed(self.requests), len(self.requests) - before))
 
-    def take(self, *, overdue: bool = False) -> list[Any]:
-        """The outcomes that are known, up to the first that is not; an exception is a failure.
+    def take(self, *, overdue: bool = False) -> None:
+        """Move the outcomes that are known to `outcomes`, up to the first that is not.
 
         `overdue`: the deadline has passed, so give up on the remaining requests as well.
         """
-        requests, outcome = self.requests, self.outcome
-        outcomes: list[Any] = []
+        requests, outcomes = self.requests, self.outcomes
         take_replies(requests, outcomes)
         while requests and (overdue or requests[0].settled or requests[0].overdue):
-            request = requests.popleft()
+            request = requests[0]
+            self._taking = request, len(outcomes)
             try:
                 is_simple = request.settled and request.recording is None
-                outcomes.append(request.outcome() if is_simple else outcome(request))
+                outcome = request.outcome() if is_simple else self.outcome(request)
             except (Rejected, ClientError) as error:
-                outcomes.append(error)
+                outcome = error
             except Exception as error:
                 if not (request.settled and _repeats(error, request.outcome)):
                     raise
-                outcomes.append(error)
-        return outcomes
+                outcome = error
+            outcomes.append(outcome)
+            requests.popleft()
 
-    def close(self) -> None:
-        """The call has ended. Commands that were not sent yet never will be."""
-        for request in self.requests:
-            self.abandon(request, Unknown(request.number))
+    def close(self) -> list[Any]:
+        """The call has ended: return all outcomes that the client has not removed. Commands that were
+        not sent yet never will be."""
+        request, position = self._taking
+        if self.requests and self.requests[0] is request and len(self.outcomes) > position:
+            self.requests.popleft()  # A signal interrupted `take` between its last two steps.
+        self.outcomes += map(self.withdraw, self.requests)
         self.requests.clear()
+        return self.outcomes
 
 
 def _repeats(error: Exception, function: Callable[..., Any], *arguments: Any) -> bool:

@@ -14,13 +14,13 @@ it, and the next call reconnects.
 """
 
 import os
-import select
 import socket
 import ssl
 import time
+from collections import deque
 from collections.abc import Generator, Iterable
-from contextlib import AbstractContextManager
-from threading import RLock
+from functools import partial
+from math import inf
 from types import TracebackType
 from typing import Any, Self, TypeVar, cast, overload
 
@@ -30,26 +30,32 @@ from ...actors.message import Command
 from ...actors.plain.proxy import ActorType, proxy
 from ...actors.schema.routes import Key
 from ..protocol import client_frames as frames
-from ..protocol.client_frames import BEFORE_ALL, Position
+from ..protocol.client_frames import OLDEST_RETAINED, Position
 from . import failover
 from .batch import CHUNK, Item
-from .cluster_client import ClusterClient, Link
+from .blocking_socket import Wait, open_socket, waiter
+from .cluster_client import NOT_SENT, ClusterClient, Link
 from .codec import ATTEMPT_S, Event, EventFilter, M, position_of
-from .errors import ClientClosed, NotApplied, Unknown
+from .errors import ClientClosed, Disconnected, NotApplied, TimedOut, Unknown
+from .outcomes import attach
 from .request import Request
 from .session import Session
-from .subscriptions import Subscription
+from .subscriptions import Subscription, Subscriptions
+from .turns import HOLD_S, Turns
 
 Reply = TypeVar("Reply")
 
 NOT_YET = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
-HOLD_S = 0.05
 HANDOVER_S = 0.0001
-"""How long a thread that waits for events holds the client, and how long it then yields it."""
+"""How long a thread leaves the client to the others after its turn."""
 
 
 A = TypeVar("A")
 K = TypeVar("K")
+
+
+def _nothing() -> None:
+    pass
 
 
 class _Leave(Exception):
@@ -70,16 +76,17 @@ class BlockingClient(ClusterClient):
     """
 
     _socket: socket.socket | None = field(default=None, init=False)
-    _poll: "select.poll | None" = field(default=None, init=False)
+    _wait_for_socket: Wait | None = field(default=None, init=False)
     _link: Link = field(factory=Link, init=False, repr=False)
     _greet_by_s: float | None = field(default=None, init=False)
     """When the gateway must have sent its greeting; None once it has."""
     _unsent: bytes = field(default=b"", init=False)
-    _lock: AbstractContextManager[Any] = field(factory=RLock, init=False)
+    _turns: Turns = field(factory=Turns, init=False)
+    _closing: bool = field(default=False, init=False)
     _in_step: bool = field(default=False, init=False)
     _process: int = field(factory=os.getpid, init=False)
     """The process to which the session belongs."""
-    _child_locks: dict[int, Any] = field(factory=dict[int, Any], init=False)
+    _child_turns: dict[int, Turns] = field(factory=dict[int, Turns], init=False)
     """The lock of a forked child, by its process id."""
     _pumped_s: float = field(default=0.0, init=False)
     _waiting: set[Request] = field(factory=set[Request], init=False)
@@ -109,8 +116,14 @@ class BlockingClient(ClusterClient):
         self.close()
 
     def close(self) -> None:
-        """Close the connection, and the session unless `keep` is set or an outcome is unknown."""
-        self._check_process()
+        """Close the connection, and the session unless `keep` is set or an outcome is unknown.
+        Calls that wait in other threads raise ClientClosed."""
+        turns = self._one_thread()
+        self._closing = True  # The thread whose turn it is sees this, and closes the client.
+        turns.run(self._close)
+        self._stop_recording()
+
+    def _close(self) -> None:
         if self._socket is not None:
             if (
                 not self.keep
@@ -125,7 +138,6 @@ class BlockingClient(ClusterClient):
             self._drop()
         if self.session.dead is None:
             self.session.expire(ClientClosed("the client was closed"))
-        self._stop_recording()
 
     # Asking
 
@@ -143,7 +155,7 @@ class BlockingClient(ClusterClient):
     def ask(self, key: Any, command: Any = None, *, deadline_s: float | None = None) -> Any:
         """Execute the command exactly once on the actor with this key, and return its reply:
         `cents = client.ask("alice", Account.deposit(100))`."""
-        return self._ask(key, command, False, deadline_s)
+        return self._outcome(self._call(key, command, False, deadline_s))
 
     def ask_many(
         self,
@@ -152,23 +164,32 @@ class BlockingClient(ClusterClient):
         deadline_s: float | None = None,
     ) -> list[Reply | Exception]:
         """Send many commands, pipelined. Return their replies in order, or exceptions for failures:
-        `replies = client.ask_many((name, Account.deposit(1)) for name in names)`."""
-        replies: list[Reply | Exception] = []
-        with self._one_thread():
-            deadline, unread = self._deadline(deadline_s), iter(pairs)
-            batch, has_more = self._batch(), True
-            try:
-                in_time = True
-                while has_more or batch.requests:
-                    if has_more:
-                        count = batch.room if in_time else CHUNK
-                        has_more = len(batch.add(unread, count)) == count
-                    if in_time and batch.requests and not batch.requests[0].settled:
-                        in_time = self._pump(deadline, wait=not (has_more and batch.room))
-                    replies += batch.take(overdue=not in_time)
-            finally:
-                batch.close()
-        return replies
+        `replies = client.ask_many((name, Account.deposit(1)) for name in names)`. If an
+        exception ends the call, see `outcomes_of`."""
+        turns, deadline = self._one_thread(), self._deadline(deadline_s)
+        return turns.run(
+            lambda: self._ask_many(pairs, deadline),
+            deadline,
+            lambda: [Disconnected(NOT_SENT) for _ in pairs],
+        )
+
+    def _ask_many(self, pairs: Iterable[Item[Any]], deadline: float) -> list[Any]:
+        batch, has_more, in_time = self._batch(), True, True
+        try:
+            unread = batch.read(pairs)
+            while has_more or batch.requests:
+                if has_more:
+                    count = batch.room if in_time else CHUNK
+                    has_more = len(batch.add(unread, count)) == count
+                if in_time and batch.requests and not batch.requests[0].settled:
+                    in_time = self._pump(deadline, wait=not (has_more and batch.room))
+                batch.take(overdue=not in_time)
+            if batch.input_error is not None:
+                raise batch.input_error
+        except BaseException as error:
+            attach(error, batch.close())
+            raise
+        return batch.outcomes
 
     @overload
     def query(
@@ -179,7 +200,7 @@ class BlockingClient(ClusterClient):
     def query(self, key: Any, query: Any = None, *, deadline_s: float | None = None) -> Any:
         """Run a linearizable query, which sees every command acknowledged before it:
         `cents = client.query("alice", Account.balance())`."""
-        return self._ask(key, query, True, deadline_s)
+        return self._outcome(self._call(key, query, True, deadline_s))
 
     def query_with_position(
         self, key: Key, query: Command[Reply], *, deadline_s: float | None = None
@@ -188,32 +209,45 @@ class BlockingClient(ClusterClient):
 
         `events(after=position)` yields exactly the events that the answer does not reflect.
         """
-        with self._one_thread():
-            request = self._request(key, query, True)
-            self.session.submit(request)
-            return self._wait(request, self._deadline(deadline_s)), position_of(request)
+        request = self._call(key, query, True, deadline_s)
+        return self._outcome(request), position_of(request)
 
-    def _ask(
+    def _call(
         self, key: Key, message: Command[Any], is_query: bool, deadline_s: float | None
-    ) -> Any:
-        lock, deadline = self._one_thread(), self._deadline(deadline_s)
+    ) -> Request:
+        """Send a request, and wait until it is settled or overdue."""
+        turns, deadline = self._one_thread(), self._deadline(deadline_s)
         request = self._request(key, message, is_query)
-        try:
-            # Another thread that is waiting for its own reply may send this request too.
-            if joins := self._in_step:
-                self._waiting.add(request)
-                self.session.defer(request)
-            with lock:
-                if joins:
-                    self._waiting.discard(request)
-                    self.session.admit()
-                else:
-                    self.session.submit(request)
-                return self._wait(request, deadline)
-        finally:
-            if self._waiting:
+        joins = self._in_step  # Another thread that waits for its own reply may send this too.
+
+        def in_turn() -> None:
+            if joins:
                 self._waiting.discard(request)
-                time.sleep(HANDOVER_S)  # Otherwise this thread would retake the lock at once.
+                self.session.admit()
+            else:
+                self.session.submit(request)
+            self._wait(request, deadline)
+
+        try:
+            try:
+                if joins:
+                    self._waiting.add(request)
+                    self.session.defer(request)
+                turns.run(in_turn, deadline, _nothing, lambda: request.settled)
+            finally:
+                if not request.number:  # From here on, no other thread may send it.
+                    self.session.retract(request)
+                if self._waiting:
+                    self._waiting.discard(request)
+                    time.sleep(HANDOVER_S)  # Otherwise this thread would retake the lock at once.
+        except BaseException as error:
+            self._interrupted(request, error)
+            raise
+        return request
+
+    def _make_room(self, request: Request) -> None:
+        # Out of turn, a withdrawn query keeps its place until it is answered.
+        self._turns.run(partial(super()._make_room, request), 0.0, _nothing)
 
     def resolve(
         self,
@@ -225,16 +259,22 @@ class BlockingClient(ClusterClient):
     ) -> Any:
         """Find the outcome of a request that raised Unknown. See Client.resolve."""
         number = request.request if isinstance(request, Unknown) else request
-        with self._one_thread():
-            unresolved = self._unresolved.pop(number, None)
-            if unresolved is not None:
-                return self._wait(unresolved, self._deadline(deadline_s))
+        turns, deadline = self._one_thread(), self._deadline(deadline_s)
+        unresolved = self._unresolved.pop(number, None)
+        if unresolved is None:
             try:
                 return self._resolved(number, key, command)
             except NotApplied:
                 if key is None or command is None:
                     raise
             return self.ask(key, command, deadline_s=deadline_s)
+        try:
+            wait = partial(self._wait, unresolved, deadline)
+            turns.run(wait, deadline, _nothing, lambda: unresolved.settled)
+        except BaseException as error:
+            self._interrupted(unresolved, error)
+            raise
+        return self._outcome(unresolved)
 
     @overload
     def events(
@@ -242,7 +282,7 @@ class BlockingClient(ClusterClient):
         *,
         actor: type | None = None,
         key: Key | None = None,
-        after: Position | None = BEFORE_ALL,
+        after: Position | None = OLDEST_RETAINED,
         all_private: bool = False,
         silence_s: float | None = None,
     ) -> Generator[Event[Any], None, None]: ...
@@ -253,7 +293,7 @@ class BlockingClient(ClusterClient):
         message: type[M] | tuple[type[M], ...],
         actor: type | None = None,
         key: Key | None = None,
-        after: Position | None = BEFORE_ALL,
+        after: Position | None = OLDEST_RETAINED,
         all_private: bool = False,
         silence_s: float | None = None,
     ) -> Generator[Event[M], None, None]: ...
@@ -263,7 +303,7 @@ class BlockingClient(ClusterClient):
         message: type | tuple[type, ...] | None = None,
         actor: type | None = None,
         key: Key | None = None,
-        after: Position | None = BEFORE_ALL,
+        after: Position | None = OLDEST_RETAINED,
         all_private: bool = False,
         silence_s: float | None = None,
     ) -> Generator[Event[Any], None, None]:
@@ -273,22 +313,29 @@ class BlockingClient(ClusterClient):
         `silence_s` ends the iteration after that long without an event. For the other arguments,
         see Client.subscribe.
         """
-        with self._one_thread():
-            wanted = EventFilter.of(actor, key, message)
+        turns, deadline = self._one_thread(), self._deadline(silence_s)
+        wanted = EventFilter.of(actor, key, message)
+
+        def subscribe() -> Generator[Event[Any], None, None]:
             subscription = self.session.subscribe(
                 wanted.actor_type,
                 wanted.key,
                 after,
-                lambda: None,
+                _nothing,
                 all_private=all_private,
                 named=wanted,
             )
             events = self._events(wanted, subscription, silence_s)
             next(events)
-            deadline = self._deadline(silence_s)
             while subscription.number in self.session.subscriptions.starting:
                 if not self._pump(deadline):
                     break  # It begins as soon as there is a connection.
+            return events
+
+        # A short silence is no reason to fail while another thread has its turn.
+        events = turns.run(subscribe, max(deadline, self._deadline(None)), _nothing)
+        if events is None:
+            raise TimedOut("other threads kept the client busy until the deadline")
         return events
 
     def _events(
@@ -299,19 +346,11 @@ class BlockingClient(ClusterClient):
             yield cast(Any, None)  # Consumed by `events`, so that an unread stream is cleaned up.
             deadline = None
             while True:
-                deadline = deadline or time.monotonic() + (1e9 if silence_s is None else silence_s)
-                with self._one_thread():
-                    received = subscriptions.next_events(subscription)
-                    if not received:
-                        now_s = time.monotonic()
-                        if now_s >= deadline:
-                            return
-                        self._pump(min(deadline, now_s + HOLD_S))
-                        received = subscriptions.next_events(subscription)
-                    # Prefetch the next page, unless the session has ended: `_pump` could then
-                    # raise its error before these events are yielded.
-                    if received and subscriptions.out and self.session.dead is None:
-                        self._pump(time.monotonic() + HOLD_S, wait=False)
+                deadline = deadline or time.monotonic() + (inf if silence_s is None else silence_s)
+                receive = partial(self._next_events, subscriptions, subscription, deadline)
+                received = self._one_thread().run(receive, deadline, _nothing)
+                if received is None:
+                    return
                 if not received:
                     time.sleep(HANDOVER_S)
                 for event in wanted.events(received):
@@ -320,13 +359,30 @@ class BlockingClient(ClusterClient):
         finally:
             subscriptions.unsubscribe(subscription)
 
+    def _next_events(
+        self, subscriptions: Subscriptions, subscription: Subscription, deadline: float
+    ) -> deque[frames.EventFrame] | None:
+        """The events that arrive within one turn; None if there are none by the deadline."""
+        received = subscriptions.next_events(subscription)
+        if not received:
+            now_s = time.monotonic()
+            if now_s >= deadline:
+                return None
+            self._pump(min(deadline, now_s + HOLD_S))
+            received = subscriptions.next_events(subscription)
+        # Prefetch the next page, unless the session has ended: `_pump` could then raise its error
+        # before these events are yielded.
+        if received and subscriptions.out and self.session.dead is None:
+            self._pump(time.monotonic() + HOLD_S, wait=False)
+        return received
+
     def _deadline(self, limit_s: float | None) -> float:
         return time.monotonic() + (self.deadline_s if limit_s is None else limit_s)
 
-    def _one_thread(self) -> AbstractContextManager[Any]:
+    def _one_thread(self) -> Turns:
         """Threads that share the client take turns."""
         self._check_process()
-        return self._lock
+        return self._turns
 
     def _check_process(self) -> None:
         """In a forked child, start a new session and connection: the inherited ones belong to the
@@ -335,21 +391,22 @@ class BlockingClient(ClusterClient):
         if self._process == process:
             return
         # A thread of the parent may hold its lock. All threads of the child get the same new one.
-        self._lock = self._child_locks.setdefault(process, RLock())
-        with self._lock:
-            if self._process != process:
-                self._leave_parent()
-                self._process = process  # Last, so that an interrupted change is repeated.
+        self._turns = self._child_turns.setdefault(process, Turns())
+        self._turns.run(self._leave_parent)
 
     def _leave_parent(self) -> None:
+        if self._process == os.getpid():
+            return  # Another thread was first.
         inherited = self.session
         self._drop()
         inherited.expire(ClientClosed("the request was made by the parent process"))
         self._unresolved.clear()
         self._waiting.clear()
         self.session = Session(cluster_id=inherited.cluster_id, caller=inherited.caller)
+        self._closing = False
         if self._recorder is not None:
             self._begin_recording()
+        self._process = os.getpid()  # Last, so that an interrupted change is repeated.
 
     def _begin_step(self) -> None:
         """Begin to change the session or the connection.
@@ -366,15 +423,10 @@ class BlockingClient(ClusterClient):
         if self.session.dead is not None:
             raise self.session.dead
 
-    def _wait(self, request: Request, deadline: float) -> Any:
-        """Wait for the outcome of a request, and return the reply or raise the error."""
-        try:
-            while not request.settled and self._pump(deadline):
-                pass
-        except BaseException as error:
-            self._abandon(request, error)
-            raise
-        return self._outcome(request)
+    def _wait(self, request: Request, deadline: float) -> None:
+        """Wait until the request is settled, or the deadline has passed."""
+        while not request.settled and self._pump(deadline):
+            pass
 
     # The connection
 
@@ -383,6 +435,9 @@ class BlockingClient(ClusterClient):
 
         Without `wait`, receive only what has arrived already.
         """
+        if self._closing and self.session.dead is None:
+            self._close()
+            return True
         now_s = time.monotonic()
         if deadline <= now_s:
             return False
@@ -393,7 +448,7 @@ class BlockingClient(ClusterClient):
             if self._socket is None:
                 self._check_alive()
                 if not self._connect(deadline):
-                    return False
+                    return self._closing  # Then the next step fails the requests.
             if self.session.refusal is not None:
                 self._refused(self.session.refusal, deadline)
             self._exchange(deadline - time.monotonic() if wait else 0.0)
@@ -415,18 +470,15 @@ class BlockingClient(ClusterClient):
     def _connect(self, deadline: float) -> bool:
         """Connect to the next address, after any backoff. Returns False past the deadline."""
         address, pause_s = self._addresses.next(time.monotonic())
-        time.sleep(max(0.0, min(pause_s, deadline - time.monotonic())))
+        self._pause(pause_s, deadline)
+        if self._closing:
+            return False
         attempt_s = ATTEMPT_S if self._addresses.several else self.connect_s
         left_s = min(attempt_s, deadline - time.monotonic())
         if left_s <= 0:
             return False
-        self._socket = socket.create_connection(address, left_s)
-        self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        if self._tls is not None:
-            self._socket = self._tls.wrap_socket(self._socket, server_hostname=address[0])
-        self._socket.setblocking(False)
-        self._poll = select.poll()
-        self._poll.register(self._socket, select.POLLIN)
+        self._socket = open_socket(address, self._tls, time.monotonic() + left_s)
+        self._wait_for_socket = waiter(self._socket)
         self._link = Link()
         self._unsent = frames.hello(self.session.cluster_id, self.token)
         now_s = time.monotonic()
@@ -436,7 +488,7 @@ class BlockingClient(ClusterClient):
         return True
 
     def _exchange(self, left_s: float) -> None:
-        assert self._socket is not None and self._poll is not None
+        assert self._socket is not None and self._wait_for_socket is not None
         if not self._unsent:
             self._unsent = self.session.outgoing()
         if self._unsent:
@@ -444,14 +496,11 @@ class BlockingClient(ClusterClient):
                 self._unsent = self._unsent[self._socket.send(self._unsent) :]
             except NOT_YET:
                 pass
-        wanted = select.POLLIN | (select.POLLOUT if self._unsent else 0)
-        self._poll.modify(self._socket, wanted)
-        ready = self._poll.poll(max(0.0, min(left_s, self._check_liveness())) * 1000)
-        for _, events in ready:
-            if events & ~select.POLLOUT:
-                self._receive(self._socket)
-                while isinstance(self._socket, ssl.SSLSocket) and self._socket.pending():
-                    self._receive(self._socket)  # `poll` does not see what TLS has buffered.
+        timeout_s = max(0.0, min(left_s, self._check_liveness(), HOLD_S))
+        if self._wait_for_socket(bool(self._unsent), timeout_s):
+            self._receive(self._socket)
+            while isinstance(self._socket, ssl.SSLSocket) and self._socket.pending():
+                self._receive(self._socket)  # `poll` does not see what TLS has buffered.
 
     def _check_liveness(self) -> float:
         """How long to wait for data. Raises _Leave if the replica has been silent for too long."""
@@ -486,8 +535,14 @@ class BlockingClient(ClusterClient):
         if departure := self._rejected(self._link, refusal):
             raise _Leave(departure)
         self._link.retries += 1
-        time.sleep(max(0.0, min(self._addresses.pause_s(), deadline - time.monotonic())))
+        self._pause(self._addresses.pause_s(), deadline)
         self.session.retry()
+
+    def _pause(self, pause_s: float, deadline: float) -> None:
+        """Sleep, but not past the deadline or the client's closing."""
+        end_s = min(time.monotonic() + pause_s, deadline)
+        while not self._closing and (left_s := end_s - time.monotonic()) > 0:
+            time.sleep(min(left_s, HOLD_S))
 
     def _drop(self) -> None:
         if self._socket is not None:

@@ -20,14 +20,26 @@ from .batch import Batch
 from .codec import CONNECT_S, DEADLINE_S, Codec, call
 from .credentials import Credentials
 from .errors import ClientError, Disconnected, DiskFull, TimedOut, Unknown, WrongCluster
-from .failover import Ban, Departure, Retry, depart, on_error, on_exception, on_rejection
+from .failover import (
+    FORBIDDEN,
+    Ban,
+    Departure,
+    Retry,
+    TryNext,
+    depart,
+    on_error,
+    on_exception,
+    on_rejection,
+)
 from .history import Recorder
 from .liveness import PATIENCE_S, Liveness
+from .outcomes import attach
 from .reconnect import Address, Addresses
 from .request import Request
 from .session import DISK_FULL, Session, why
 from .session_resume import Resumption
 
+NOT_SENT = "earlier requests kept the client busy until the deadline: the command was not sent"
 RECEIVE_BYTES = 64 * 1024
 UNRESOLVED_MAX = 4096
 """How many commands a client remembers for `resolve`, in addition to a full window."""
@@ -135,6 +147,9 @@ class ClusterClient:
                 if isinstance(frame, frames.Welcome) and not session.connected_now:
                     session.connected(frame)
                 elif isinstance(frame, frames.Error):
+                    if frame.code == FORBIDDEN and session.connected_now:
+                        session.subscriptions.forbid(frame.text)
+                        return TryNext(frame.text)
                     return on_error(frame)
                 elif session.connected_now:
                     session.receive(frame)
@@ -187,7 +202,7 @@ class ClusterClient:
 
     def _batch(self) -> Batch:
         routes = self._codec.routes if self._recorder is None else {}
-        return Batch(self.session, self._request, self._outcome, self._abandon, routes)
+        return Batch(self.session, self._request, self._outcome, self._withdraw, routes)
 
     def _outcome(self, request: Request) -> Any:
         """The wait is over: return the reply or raise the error, and record it."""
@@ -206,7 +221,8 @@ class ClusterClient:
         """The call ends with this error. A command that may still be applied is kept for `resolve`."""
         if request.recording is not None:
             request.recording.ended(error)
-        if request.settled:
+        # Another thread may have settled it just after it was found overdue.
+        if request.settled and not isinstance(error, Unknown):
             return
         if request.number and not request.is_query:
             self.session.pin(request.number, request)
@@ -215,8 +231,31 @@ class ClusterClient:
                 del self._unresolved[next(iter(self._unresolved))]
             return
         request(None, Disconnected("the request was withdrawn"))
+        self._make_room(request)
+
+    def _make_room(self, request: Request) -> None:
+        """Give the place of a withdrawn request to the next one."""
         self.session.forget_query(request.number)
         self.session.admit()
+
+    def _withdraw(self, request: Request) -> Any:
+        """The call ends without returning this command's outcome: what is known of it."""
+        if request.settled:
+            try:
+                return self._outcome(request)
+            except Exception as failure:  # noqa: BLE001 - It is the outcome.
+                return failure
+        unsent = Disconnected("the call ended before the command was sent")
+        outcome = Unknown(request.number, request.reason) if request.number else unsent
+        self._abandon(request, outcome)
+        return outcome
+
+    def _interrupted(self, request: Request, error: BaseException) -> None:
+        """A cancellation or a signal ends a single call."""
+        if request.is_query:
+            self._abandon(request, error)
+        else:
+            attach(error, [self._withdraw(request)])
 
     def _unopened(self) -> ClientError:
         """No session was opened in time."""
@@ -232,7 +271,7 @@ class ClusterClient:
             return TimedOut("the query was not answered in time")
         if request.number:
             return Unknown(request.number, request.reason)
-        return Disconnected("the window stayed full until the deadline: the command was not sent")
+        return Disconnected(NOT_SENT)
 
     def _resolved(self, number: int, key: Key | None, command: Command[Any] | None) -> Any:
         """How a request of an earlier process ended. Raises NotApplied if it was not applied."""

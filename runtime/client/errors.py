@@ -24,6 +24,8 @@ whether it may be sent again.
 `Rejected` is the actors' own class, so that handler tests and clients catch the same exception.
 """
 
+from typing import Any
+
 from ...actors.errors import Rejected
 from ...actors.protocol.slot_layout import Status
 from ..errors import LeftfoldError
@@ -45,6 +47,16 @@ class ClientError(LeftfoldError):
     """Whether the command changed anything; None if that is unknown."""
     may_retry: bool = False
     """Whether a retry makes sense: it changed nothing, and may succeed later."""
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        # By default a copy calls the class with `args`, which holds only the message here.
+        return _blank, (type(self), self.args), vars(self)
+
+
+def _blank(cls: type[ClientError], args: tuple[object, ...]) -> ClientError:
+    error = cls.__new__(cls)
+    error.args = args
+    return error
 
 
 class Disconnected(ClientError):
@@ -76,6 +88,8 @@ class ClientClosed(Disconnected):
 
     applied = None
     may_retry = False
+    request: int | None = None
+    """The number of the pending command. A client that resumes the session can `resolve` it."""
 
 
 class WrongCluster(Disconnected):

@@ -26,7 +26,9 @@ from .session import DRAINING, NOT_LEADER, why
 RETRIES_MAX = 3
 """How often a replica that is not ready is retried before the client tries another one."""
 
-FATAL_ERRORS = {2, 3, 17}
+FORBIDDEN = 17
+"""The code of ERROR for a subscription that the token's role does not permit."""
+FATAL_ERRORS = {2, 3, FORBIDDEN}
 """Codes of ERROR after which reconnecting cannot help: wrong version, wrong cluster, forbidden."""
 
 

@@ -29,6 +29,8 @@ clients own the sockets, the clock, the backoff and the choice of a replica.
 
 import secrets
 from collections.abc import Callable
+from contextlib import suppress
+from copy import copy
 from typing import Any
 
 from ...actors._native import SessionCore
@@ -36,7 +38,15 @@ from ...actors.protocol.slot_layout import COMMAND, SlotType, Status
 from .._native import lib
 from ..protocol import client_frames as frames
 from ..protocol.client_frames import KEY_BYTES_MAX, Position
-from .errors import BadRequest, DiskFull, OutOfOrder, SessionExpired, WrongCluster, failure_of
+from .errors import (
+    BadRequest,
+    ClientClosed,
+    DiskFull,
+    OutOfOrder,
+    SessionExpired,
+    WrongCluster,
+    failure_of,
+)
 from .key_checks import NAMED, KeyChecks, ids_in, unknown_name
 from .request import Request, Settle
 from .session_resume import PROBE, Resumption
@@ -167,6 +177,11 @@ class Session(SessionCore):
     def defer(self, request: Request) -> None:
         """Add a request to the backlog. Unlike `submit`, any thread may call this at any time."""
         (self._query_backlog if request.is_query else self._backlog).append(request)
+
+    def retract(self, request: Request) -> None:
+        """Take a request out of the backlog, if it is still there. Any thread may call this."""
+        with suppress(ValueError):
+            (self._query_backlog if request.is_query else self._backlog).remove(request)
 
     def admit(self) -> None:
         """Number the backlog as far as there is room, and fail requests that can never be sent."""
@@ -462,7 +477,7 @@ class Session(SessionCore):
         self._unsent.clear()
         self._unsent_queries.clear()
         for request in waiting:
-            request.settle(None, error)
+            request.settle(None, _with_number(error, request))
         self.admit()
         self.subscriptions.end(error)
 
@@ -585,6 +600,14 @@ def _filler(number: int, *, exposed: bool = False) -> Request:
     request = _own(number, _ignore)
     request.filler, request.exposed = True, exposed
     return request
+
+
+def _with_number(error: Exception, request: Request) -> Exception:
+    """The error that ends a pending request."""
+    if isinstance(error, ClientClosed) and not request.is_query:
+        error = copy(error)
+        error.request = request.number
+    return error
 
 
 def _ignore(reply: frames.Reply | frames.Answer | None, error: Exception | None) -> None:

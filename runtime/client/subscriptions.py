@@ -19,8 +19,8 @@ from attrs import define, field
 
 from ...actors.private_events import may_receive
 from ..protocol import client_frames as frames
-from ..protocol.client_frames import BEFORE_ALL, END_OF_INDEX, Position
-from .errors import EventsLost
+from ..protocol.client_frames import BEFORE_ALL, END_OF_INDEX, OLDEST_RETAINED, Position
+from .errors import EventsLost, Forbidden
 from .key_checks import ids_in, ids_query, unknown_name
 
 EVENTS_QUEUED_MAX = 4096
@@ -179,6 +179,12 @@ class Subscriptions:
         for subscription in self._by_number.values():
             subscription.wake()
 
+    def forbid(self, reason: str) -> None:
+        """The token's role does not permit private events: end the subscriptions that want them."""
+        for subscription in list(self._by_number.values()):
+            if subscription.all_private or subscription.caller:
+                self._fail(subscription, Forbidden(reason))
+
     def ask_again(self, number: int) -> bool:
         """A SUBSCRIBE was refused for now; whether it is still wanted."""
         subscription = self._by_number.get(number)
@@ -195,9 +201,7 @@ class Subscriptions:
             return
         ids = ids_in(answer)
         if named.actor_name and named.actor_name not in ids.assigned:
-            subscription.error = unknown_name(named.actor_name)
-            self.unsubscribe(subscription)
-            subscription.wake()
+            self._fail(subscription, unknown_name(named.actor_name))
             return
         subscription.actor_type = named.take_ids(ids.expected | ids.assigned)
         if len(ids.assigned) == len(named.names):
@@ -215,6 +219,8 @@ class Subscriptions:
             # "From now" means after all events of the index that logic had reached.
             subscription.position = (frame.index, END_OF_INDEX, END_OF_INDEX)
             self.starting.discard(subscription.number)
+        elif subscription.position is OLDEST_RETAINED:
+            subscription.position = BEFORE_ALL  # Events that are dropped from now on are a loss.
         self._retaining_part = frame.partial
         if frame.partial and not frame.count:
             self._fall_behind(subscription)
@@ -237,7 +243,13 @@ class Subscriptions:
         subscription = self._by_number.get(frame.request)
         if subscription is None:
             return
-        subscription.error = EventsLost(frame.floor)
+        if subscription.position is OLDEST_RETAINED:
+            subscription.position = frame.floor  # The retained events follow.
+        else:
+            self._fail(subscription, EventsLost(frame.floor))
+
+    def _fail(self, subscription: Subscription, error: Exception) -> None:
+        subscription.error = error
         self.unsubscribe(subscription)
         subscription.wake()
 

@@ -60,10 +60,23 @@ later_events = client.events(actor=Account, after=position)
 """
 
 BEFORE_ALL: Position = (0, 0, 0)
-"""The position before every event.
+"""The position before every event. It raises `EventsLost` once the first is no longer retained.
 
 ```python
 first = next(client.events(actor=Account, after=BEFORE_ALL))
+```
+"""
+
+
+class _OldestRetained(tuple[int, int, int]):
+    """Equal to BEFORE_ALL, which is what a replica is asked for; clients tell the two apart."""
+
+
+OLDEST_RETAINED: Position = _OldestRetained(BEFORE_ALL)
+"""Where a subscription starts by default: at the oldest event that the cluster still has.
+
+```python
+oldest = next(client.events(actor=Account, after=OLDEST_RETAINED))
 ```
 """
 END_OF_INDEX = 0xFFFF_FFFF

@@ -54,6 +54,7 @@ if TYPE_CHECKING:
     from leftfold.actors.testing import Folded
     from leftfold.runtime.client import (
         BEFORE_ALL,
+        OLDEST_RETAINED,
         ActorFailed,
         AnswerForgotten,
         BadRequest,
@@ -84,10 +85,12 @@ if TYPE_CHECKING:
         Unreadable,
         WindowExceeded,
         WrongCluster,
+        outcomes_of,
     )
 
 __all__ = [
     "BEFORE_ALL",
+    "OLDEST_RETAINED",
     "Actor",
     "ActorFailed",
     "ActorsError",
@@ -148,6 +151,7 @@ __all__ = [
     "on_result",
     "on_returned",
     "on_timer",
+    "outcomes_of",
     "query",
     "returned",
     "runs",

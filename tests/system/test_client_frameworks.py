@@ -1,4 +1,4 @@
-"""The clients work in gunicorn, uvicorn, Celery and pytest-asyncio.
+"""The clients work in Django, FastAPI, gunicorn, gevent, eventlet, Celery, anyio and pytest-asyncio.
 
 These are not development dependencies. Install them with `pip install --group frameworks`.
 """
@@ -34,6 +34,36 @@ def pay(cents):
 def service(request, start):
     start("200 OK", [])
     return [b"%d" % pay(int(request["QUERY_STRING"].removeprefix("cents=")))]
+""",
+    "in_django": """
+from django.conf import settings
+from django.core.wsgi import get_wsgi_application
+from django.http import HttpResponse
+from django.urls import path
+import paying
+settings.configure(ROOT_URLCONF=__name__, ALLOWED_HOSTS=["127.0.0.1"], SECRET_KEY="test")
+urlpatterns = [path("accounts/<int:cents>/payments", lambda _, cents: HttpResponse(paying.pay(cents)))]
+service = get_wsgi_application()
+""",
+    "in_anyio": """
+import anyio, pytest
+from leftfold import Client, ClientClosed, outcomes_of
+from leftfold.actors.ledger import Deposit
+async def main():
+    async with Client.connect("127.0.0.1:7700") as client:
+        with pytest.raises(TimeoutError) as raised, anyio.fail_after(0):
+            await client.ask("bank", Deposit("ann", 5))
+        (outcome,) = outcomes_of(raised.value)
+        reply = await client.resolve(outcome) if isinstance(outcome, Exception) else outcome
+        assert reply.cents == 5
+    with anyio.CancelScope() as scope:
+        async with Client.connect("127.0.0.1:7700") as client:
+            events = client.subscribe(after=None)
+            scope.cancel()
+            await anyio.sleep_forever()
+    with pytest.raises(ClientClosed):
+        await anext(events)
+anyio.run(main)
 """,
     "tasks": """
 from pathlib import Path
@@ -91,6 +121,9 @@ def running(command: str, *descriptors: int) -> Iterator[None]:
     "command",
     [
         "gunicorn paying:service --preload --workers 3 --threads 4 --bind fd://{}",
+        "gunicorn paying:service --workers 2 -k gevent --bind fd://{}",
+        "gunicorn paying:service --preload --workers 2 -k gevent --bind fd://{}",
+        "gunicorn in_django:service --preload --workers 2 --threads 4 --bind fd://{}",
         "gunicorn service:service --workers 2 -k uvicorn.workers.UvicornWorker --bind fd://{}",
         "uvicorn service:service --loop uvloop --fd {}",
     ],
@@ -112,13 +145,18 @@ def test_each_web_request_gets_its_own_answer(command: str) -> None:
         assert [*pool.map(pay, PAYMENTS)] == [*PAYMENTS]
 
 
-def test_each_celery_task_gets_its_own_answer(tmp_path: Path) -> None:
+@pytest.mark.parametrize("pool", ["prefork", "threads", "gevent", "eventlet"])
+def test_each_celery_task_gets_its_own_answer(pool: str, tmp_path: Path) -> None:
     Path("queue").mkdir()
     send = f"import tasks\nfor cents in {PAYMENTS}: tasks.pay.delay(cents)"
     subprocess.run([sys.executable, "-c", send], check=True)
-    with running("celery -A tasks worker --concurrency 3"):
+    with running(f"celery -A tasks worker --concurrency 3 --pool {pool}"):
         wait_until(lambda: len([*tmp_path.glob("*.paid")]) == len(PAYMENTS), "all are paid")
     assert {path.stem for path in tmp_path.glob("*.paid")} == {f"{n}-{n}" for n in PAYMENTS}
+
+
+def test_a_cancel_scope_of_anyio_loses_no_outcome_and_closes_the_client() -> None:
+    subprocess.run([sys.executable, "in_anyio.py"], check=True, timeout=60)
 
 
 def test_pytest_asyncio_gives_each_test_a_client() -> None:

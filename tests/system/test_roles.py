@@ -130,6 +130,9 @@ def test_clients_raise_forbidden_and_stay_usable(port):
         with pytest.raises(Forbidden, match="my-client has the role client") as refused:
             client.ask(requests.NO_KEY, requests.ReleaseHold("export"))
         assert refused.value.applied is False and client.ask("bob", PayIn(5)) == Balance(5)
+        with pytest.raises(Forbidden, match="needs the role gateway"):
+            next(client.events(all_private=True))
+        assert client.query("bob", Held()) == Balance(5)
     with BlockingClient(port=port, token="read!") as client:
         with pytest.raises(Forbidden, match="may only query and subscribe"):
             client.ask("bob", PayIn(5))

@@ -42,7 +42,8 @@ from leftfold.runtime.client.errors import (
     Unknown,
     Unreadable,
 )
-from leftfold.runtime.protocol.client_frames import Answer, Reply
+from leftfold.runtime.client.turns import Turns
+from leftfold.runtime.protocol.client_frames import BEFORE_ALL, Answer, Reply
 
 WINDOW = 64
 
@@ -263,7 +264,7 @@ def test_a_child_gets_one_new_session_despite_a_race_or_an_interrupt(
 
     def waits_or_has_ended() -> bool:
         frame = sys._current_frames().get(other.ident or 0)
-        return frame is None or frame.f_code.co_name == "_check_process"
+        return frame is None or frame.f_code is Turns.run.__code__
 
     def drop(client: BlockingClient) -> None:
         monkeypatch.undo()
@@ -760,7 +761,7 @@ def test_subscribing_to_events_that_are_no_longer_retained_raises() -> None:
     ):
         client.ask_many(("a", Write(1)) for _ in range(20))
         with pytest.raises(EventsLost) as lost:
-            next(client.events(actor=Cell))
+            next(client.events(actor=Cell, after=BEFORE_ALL))
         left = list(client.events(actor=Cell, after=lost.value.floor, silence_s=2.0))
     assert len(left) == 5
 

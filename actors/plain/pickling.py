@@ -1,0 +1,32 @@
+"""Lets `pickle` find the message class of a plain method, such as that of `Account.deposit(5)`.
+
+The class has the method's name, and that name leads to the method. So a message is pickled as its
+method and its fields.
+"""
+
+import copyreg
+from typing import Any
+
+from .. import _native
+
+
+def make_picklable(method: Any, cls: type | None, name: str) -> None:
+    """`cls` has the method under this name; None for a function."""
+
+    def reduce(message: object, _protocol: int) -> tuple[Any, ...]:
+        return _blank_message, (method,), *object.__reduce_ex__(message, 2)[2:]
+
+    # A string stands for a global of the method's module.
+    method.reduced = name if cls is None else (getattr, (cls, name))
+    method.message.__reduce_ex__ = reduce
+
+
+def _blank_message(method: Any) -> object:
+    return method.message.__new__(method.message)
+
+
+def _reduce_method(method: Any) -> Any:
+    return method.reduced
+
+
+copyreg.pickle(_native.Method, _reduce_method)

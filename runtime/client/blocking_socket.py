@@ -1,0 +1,94 @@
+"""The socket of the blocking client: opening it by a deadline, and waiting until it is ready.
+
+It also works where `select.poll` is missing, as it is under eventlet.
+"""
+
+import ipaddress
+import select
+import socket
+import ssl
+import threading
+import time
+from collections.abc import Callable
+from typing import Any
+
+from .reconnect import Address
+
+Wait = Callable[[bool, float], bool]
+"""(also for room to write, timeout in seconds): whether there is something to receive."""
+
+
+def open_socket(address: Address, tls: ssl.SSLContext | None, deadline: float) -> socket.socket:
+    """A connected, non-blocking socket. The deadline covers the name lookup and the handshake."""
+    error = OSError("the name has no address")
+    for host in _hosts_of(address, deadline):
+        try:
+            connected = socket.create_connection((host, address[1]), _left_s(deadline))
+        except OSError as failure:
+            error = failure
+            continue
+        try:
+            connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            if tls is not None:
+                connected.settimeout(_left_s(deadline))
+                connected = tls.wrap_socket(connected, server_hostname=address[0])
+            connected.setblocking(False)
+        except BaseException:
+            connected.close()
+            raise
+        return connected
+    raise error
+
+
+def waiter(connected: socket.socket) -> Wait:
+    """The function that waits for this socket. `select` takes only low descriptor numbers, so it
+    is the second choice."""
+
+    def by_select(to_write: bool, timeout_s: float) -> bool:
+        readable, _, failed = select.select(
+            [connected], [connected] if to_write else [], [connected], timeout_s
+        )
+        return bool(readable or failed)
+
+    def by_poll(to_write: bool, timeout_s: float) -> bool:
+        poll.register(connected, select.POLLIN | (select.POLLOUT if to_write else 0))
+        ready = poll.poll(timeout_s * 1000)
+        return bool(ready and ready[0][1] & ~select.POLLOUT)
+
+    if not hasattr(select, "poll"):
+        return by_select
+    poll = select.poll()
+    return by_poll
+
+
+def _left_s(deadline: float) -> float:
+    left_s = deadline - time.monotonic()
+    if left_s <= 0:
+        raise TimeoutError
+    return left_s
+
+
+def _hosts_of(address: Address, deadline: float) -> list[str]:
+    """The IP addresses of a host. `getaddrinfo` has no timeout, so a thread calls it."""
+    try:
+        ipaddress.ip_address(address[0])
+    except ValueError:
+        pass
+    else:
+        return [address[0]]
+    outcome: list[Any] = []
+
+    def look_up() -> None:
+        try:
+            outcome.append(socket.getaddrinfo(*address, type=socket.SOCK_STREAM))
+        except (OSError, UnicodeError) as error:
+            outcome.append(error)
+
+    thread = threading.Thread(target=look_up, name="leftfold name lookup", daemon=True)
+    thread.start()
+    thread.join(_left_s(deadline))
+    if not outcome:
+        raise TimeoutError
+    if isinstance(outcome[0], Exception):
+        raise outcome[0]
+    return [found[4][0] for found in outcome[0]]
