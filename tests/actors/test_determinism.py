@@ -22,7 +22,9 @@ ALLOWED = {  # Random is seeded from the position.
     ("actors/context.py", "random"),
     ("cache/execution.py", "random"),
     ("game/__init__.py", "random"),
-    ("machine/legacy/nested_values.py", "datetime"),  # Only as field types.
+    ("legacy/context.py", "datetime"),
+    ("legacy/context.py", "random"),
+    ("legacy/nested_values.py", "datetime"),  # Only as field types.
     ("actors/testing.py", "datetime"),
     ("plain/indexes.py", "datetime"),  # Likewise.
     ("transaction/shapes.py", "datetime"),  # Likewise.
