@@ -20,6 +20,7 @@ from attrs import frozen
 
 from . import _native
 from .errors import ActorsError, DefinitionError
+from .protocol.plain_text import str_of
 from .schema.routes import ActorType, Key, decode_key, encode_key
 
 if TYPE_CHECKING:
@@ -186,7 +187,8 @@ def _checked(
         if (detail := read(run)) is not None:
             yield BrokenInvariant(name, detail)
     except Exception as error:  # noqa: BLE001 - the application's, whatever it is
-        broken = BrokenInvariant(name, f": {type(error).__name__}: {error}".removesuffix(": "))
+        detail = f": {type(error).__name__}: {str_of(error)}"
+        broken = BrokenInvariant(name, detail.removesuffix(": "))
         broken.__cause__ = error
         yield broken
 

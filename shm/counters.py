@@ -116,6 +116,11 @@ class Snapshot:
     words: Mapping[str, tuple[int, ...]]
 
 
+def _clamped(value: int) -> int:
+    """The nearest value that a word can hold. A wrong metric must not end its process."""
+    return min(max(value, 0), (1 << 64) - 1)
+
+
 @define(eq=False)
 class Counter:
     """One word of the file, for its writer. It stays mapped as long as this object exists.
@@ -127,11 +132,17 @@ class Counter:
 
     def add(self, amount: int = 1) -> None:
         """Add `amount` to the counter."""
-        self.word[0] += amount
+        try:
+            self.word[0] += amount
+        except ValueError:
+            self.word[0] = _clamped(self.word[0] + amount)
 
     def set(self, value: int) -> None:
         """Set the counter, if it is used as a gauge."""
-        self.word[0] = value
+        try:
+            self.word[0] = value
+        except ValueError:
+            self.word[0] = _clamped(value)
 
     @property
     def value(self) -> int:
@@ -149,11 +160,14 @@ class Histogram:
 
     def record(self, value: int) -> None:
         """Record one value, usually in ns."""
-        lib.histogram_record(self.words, value)
+        try:
+            lib.histogram_record(self.words, value)
+        except OverflowError:
+            lib.histogram_record(self.words, _clamped(value))
 
     def record_n(self, value: int, count: int) -> None:
         """Record the same value several times."""
-        lib.histogram_record_n(self.words, value, count)
+        lib.histogram_record_n(self.words, _clamped(value), _clamped(count))
 
     def snapshot(self) -> HistogramSnapshot:
         """Return a copy of what was recorded."""

@@ -39,6 +39,7 @@ from ..protocol.failure import (
     WrongValue,
     describe_error,
     encoded_text,
+    reason_of,
 )
 from ..protocol.rules import Rules
 from ..protocol.slot_layout import AUDIENCE_SHIFT, Status
@@ -327,7 +328,7 @@ class Executor(ABC):
         if isinstance(error, FATAL):
             raise error
         if isinstance(error, Rejected):
-            return self._text(Status.REJECTED, error.reason)
+            return self._text(Status.REJECTED, reason_of(error))
         if self._strict:
             self.last_error = error
         name = self._queries[id].route.method.name

@@ -25,7 +25,7 @@ from ..errors import NoHoldsLeft, NoTimersLeft, Rejected, StrictViolation
 from ..machine_state.state import State
 from ..machine_state.timers import Timers
 from ..message import is_boxed
-from ..protocol.failure import Code, RefusedCall
+from ..protocol.failure import Code, RefusedCall, reason_of
 from ..protocol.slot_layout import Status
 from ..schema.routes import ActorType, encode_body
 from ..table import Table
@@ -178,7 +178,7 @@ class TransactionExecutor(Executor):
         if isinstance(error, FATAL):
             raise error
         if isinstance(error, Rejected):
-            return self._text(Status.REJECTED, error.reason)
+            return self._text(Status.REJECTED, reason_of(error))
         if isinstance(error, NoTimersLeft | NoHoldsLeft):
             return self._text(Status.REJECTED, f"{error}: try again later")
         failure = self._record(error, target, key, is_parked=False)

@@ -5,8 +5,10 @@ The message contains no traceback and no memory addresses, since both differ bet
 
 import re
 from enum import StrEnum
+from typing import Any, cast
 
 from ..limits import NOTE_BYTES_MAX
+from .plain_text import str_of
 
 TEXT_MAX = 300
 ADDRESS = re.compile(r"0x[0-9a-fA-F]+")
@@ -58,19 +60,23 @@ def describe_error(error: BaseException) -> str:
     if isinstance(error, RecursionError):
         # Its message depends on which call hit the limit, and so on the machine's own stack depth.
         return type(error).__name__
-    try:
-        text = str(error)
-    except Exception:  # noqa: BLE001
-        # Its __str__ is the application's and may fail as well.
-        text = "(no text)"
+    text = str_of(error)
     if len(text) > TEXT_MAX:
         text = text[:TEXT_MAX] + "..."
     return f"{type(error).__name__}: {ADDRESS.sub('0x', text)}"
 
 
+def reason_of(rejected: Exception) -> object:
+    """The reason of a `Rejected`. A subclass with its own `__init__` may not have set one."""
+    try:
+        return cast(Any, rejected).reason
+    except Exception:  # noqa: BLE001 (it may be a property of the application)
+        return rejected
+
+
 def encoded_text(text: object, bytes_max: int) -> bytes:
     """Encode a string for a reply: UTF-8, truncated to `bytes_max` at a character boundary."""
-    encoded = str(text).encode("utf-8", "backslashreplace")
+    encoded = str_of(text).encode("utf-8", "backslashreplace")
     return encoded[:bytes_max].decode("utf-8", "ignore").encode()
 
 

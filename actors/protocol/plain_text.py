@@ -14,9 +14,19 @@ _IN_JSON = re.compile(
 """Characters that JSON allows and terminals obey: DEL, C1, direction marks and line separators."""
 
 
+def str_of(value: object) -> str:
+    """`str(value)`, for a value of the application, whose `__str__` may fail in any way."""
+    try:
+        return str(value)
+    except (MemoryError, KeyboardInterrupt):  # These depend on the process, not on the value.
+        raise
+    except BaseException:  # noqa: BLE001 (such as SystemExit)
+        return "(no text)"
+
+
 def one_line(text: object) -> str:
     """Escape a string for use within one line."""
-    string = str(text)
+    string = str_of(text)
     return string if string.isprintable() else "".join(map(_escaped, string))
 
 

@@ -10,7 +10,8 @@ from typing import Any
 
 from attrs import define, field
 
-from ...actors.protocol.slot_layout import SlotType, Status, reply_slot
+from ...actors.protocol.failure import encoded_text
+from ...actors.protocol.slot_layout import REPLY, SlotType, Status, reply_slot
 from ...raft import Raft
 from ...shm import Producer
 from ..protocol import slots
@@ -34,11 +35,13 @@ class AdminReplies:
 
     def answer(self, control: slots.Control, index: int, fields: dict[str, Any]) -> None:
         """Answer with JSON."""
-        self._put(control, index, Status.OK, json.dumps(fields, ensure_ascii=False).encode())
+        text = json.dumps(fields, ensure_ascii=False)
+        self._put(control, index, Status.OK, text.encode(errors="backslashreplace"))
 
     def refuse(self, control: slots.Control, index: int, reason: str) -> None:
-        """Refuse, with the reason."""
-        self._put(control, index, Status.REJECTED, reason.encode())
+        """Refuse, with the reason. It may quote the request, so it is cut to fit."""
+        text = encoded_text(reason, self.send.slot_bytes_max - REPLY.size)
+        self._put(control, index, Status.REJECTED, text)
 
     def flush(self) -> int:
         """Send the answers that there is room for. Returns how many."""

@@ -19,6 +19,7 @@ from ..protocol.build_names import Build
 from ..protocol.release import Release
 from ..replica.host_address import host_and_port
 from ..replica.identity import Identity
+from ..replica.reporting import reporting
 from .admin_replies import AdminReplies, status
 from .log_clock import LogClock
 from .log_compaction import LogCompaction
@@ -73,20 +74,26 @@ class AdminRequests:
             case slots.CONTROL_SKIP if self.skips is not None:
                 self.skips.take(control, self._body(control))
             case slots.CONTROL_STATUS:
-                refusal = self.compaction.refusal
-                refusing = "" if refusal is None else refusal.text.decode()
-                fields = status(self.raft, self.snapshots, refusing)
-                fields |= {"id": self.identity.replica_id, "leader": self.raft.leader_id}
-                active = self.upgrades.active
-                offered = Build.read(self.upgrades.offered.names)
-                fields |= {"build": str(Build.read(active.names) or offered), "digest": digest}
-                fields |= {"offers": str(offered), "rules": active.rules}
-                fields |= {"needs_earlier_build": active.since > self.snapshots.taken}
-                fields |= {"clock": self.log_clock.status()}
-                self.admin_replies.answer(control, self.feed.fed, fields)
+                with reporting("The status", lambda sentence: self._refuse(control, sentence)):
+                    self.admin_replies.answer(control, self.feed.fed, self._status(digest))
             case _:
                 self._refuse(control, f"This replica does not support control {control.operation}.")
         return None
+
+    def _status(self, digest: int) -> dict[str, Any]:
+        refusal, active = self.compaction.refusal, self.upgrades.active
+        refusing = "" if refusal is None else refusal.text.decode(errors="replace")
+        offered = Build.read(self.upgrades.offered.names)
+        return status(self.raft, self.snapshots, refusing) | {
+            "id": self.identity.replica_id,
+            "leader": self.raft.leader_id,
+            "build": str(Build.read(active.names) or offered),
+            "digest": digest,
+            "offers": str(offered),
+            "rules": active.rules,
+            "needs_earlier_build": active.since > self.snapshots.taken,
+            "clock": self.log_clock.status(),
+        }
 
     def upgrade(self, control: slots.Control) -> bytes | None:
         """Activate the previous build (`back`), or the one that all voters offer (`now`)."""

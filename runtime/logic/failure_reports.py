@@ -12,8 +12,10 @@ from typing import TYPE_CHECKING, Any
 
 from attrs import define, field
 
+from ...actors.codec.json_values import STATE, to_plain
 from ...actors.protocol.plain_text import one_line
 from ...shm import monotonic_ns
+from ..replica.reporting import reporting
 
 if TYPE_CHECKING:
     from ...actors.machine.failures import Failure
@@ -59,9 +61,11 @@ class FailureReports:
         failures = machine.failures
         self._counts.update(failures.counts)
         for failure in sorted(failures.unreported.values(), key=lambda f: (f.index, f.ordinal)):
-            self._last.pop(failure.handler, None)
-            self._last[failure.handler] = _fields_of(failure, machine)
-            self._unreported.add(failure.handler)
+            with reporting(f"The report of a failure of {failure.handler}"):
+                fields = _fields_of(failure, machine)
+                self._last.pop(failure.handler, None)
+                self._last[failure.handler] = fields
+                self._unreported.add(failure.handler)
         self.ignore(machine)
 
     def poll(self, machine: "Machine") -> None:
@@ -69,6 +73,10 @@ class FailureReports:
         if not self.is_pending(machine) or (now_ns := self.clock_ns()) < self._due_ns:
             return
         self._due_ns = now_ns + REPORT_NS
+        with reporting("The report of failed handlers"):
+            self._send(machine, now_ns)
+
+    def _send(self, machine: "Machine", now_ns: int) -> None:
         self.collect(machine)
         parked = len(machine.state.timers.parked)
         if parked > self._parked and not self._unreported:  # After a start or a restore.
@@ -96,7 +104,7 @@ def _fields_of(failure: "Failure", machine: "Machine") -> Fields:
     return {
         "handler": failure.handler,
         "actor": failure.actor,
-        "key": failure.key.hex() if isinstance(failure.key, bytes) else failure.key,
+        "key": to_plain(failure.key, STATE),
         "index": failure.index,
         "ordinal": failure.ordinal,
         "code": str(failure.code),

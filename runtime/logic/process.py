@@ -55,6 +55,7 @@ from ..protocol.replay_verdict import Finding, ReplayVerdict
 from ..protocol.slots import pieces
 from ..replica.acknowledged import Acknowledged
 from ..replica.duty_cycle import Ends
+from ..replica.reporting import reporting
 from ..replica.running_command import APPLYING, IDLE, RUNNING, RunningCommand
 from . import culprits
 from .build_check import BuildCheck
@@ -459,7 +460,8 @@ class Logic:
         if status is not None:
             self._write_to_journal(slots.pack_snapshot_ended(self.child.index, status))
             broken = self.counters.counters["broken_invariants"]
-            self.child.invariants.collect(self.child.index, broken, self.report)
+            with reporting("The report of broken invariants"):
+                self.child.invariants.collect(self.child.index, broken, self.report)
             if status == EXIT_NOT_ENCODABLE and self.machine.active_rules.differences_settled:
                 self._propose_repair(*self.child.refused)
         digested = self.digest_child.ended()

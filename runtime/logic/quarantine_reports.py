@@ -12,9 +12,11 @@ from typing import TYPE_CHECKING, Any
 
 from attrs import define, field
 
+from ...actors.codec.json_values import STATE, to_plain
 from ...actors.protocol.failure import Code
 from ...actors.protocol.plain_text import one_line
 from ...shm import Counter, monotonic_ns
+from ..replica.reporting import reporting
 
 if TYPE_CHECKING:
     from ...actors.machine.machine import Machine
@@ -35,8 +37,7 @@ class QuarantineReports:
 
     def poll(self, machine: "Machine") -> None:
         """Report the actors that were quarantined since the last report."""
-        quarantined = machine.state.quarantined
-        count = len(quarantined)
+        count = len(machine.state.quarantined)
         if count == self.reported:
             return
         now_ns = self.clock_ns()
@@ -44,27 +45,25 @@ class QuarantineReports:
             return
         self.next_ns = now_ns + REPORT_NS
         self.counter.set(count)
-        newest = [
-            {
-                "actor": machine.app.actor_types[actor].name,
-                "key": machine.app.decode_key(actor, key),
-                "handler": quarantine.handler,
-                "index": quarantine.index,
-                "ordinal": quarantine.ordinal,
-                "code": quarantine.code,
-                "error": quarantine.error
-                + machine.refused_line(quarantine.index, quarantine.ordinal),
-            }
-            for (actor, key), quarantine in islice(reversed(quarantined.items()), NAMED_MAX)
-        ]
-        for record in newest:
-            if isinstance(record["key"], bytes):
-                record["key"] = record["key"].hex()
-            elif not isinstance(record["key"], str | int):
-                record["key"] = str(record["key"])
-        new = max(0, count - self.reported)
-        self.reported = count
-        self.report({"quarantined": {"count": count, "new": new, "newest": newest}})
+        new, self.reported = max(0, count - self.reported), count
+        with reporting("The report of quarantined actors"):
+            self.report({"quarantined": {"count": count, "new": new, "newest": _newest(machine)}})
+
+
+def _newest(machine: "Machine") -> list[dict[str, Any]]:
+    quarantined = machine.state.quarantined
+    return [
+        {
+            "actor": machine.app.actor_types[actor].name,
+            "key": to_plain(machine.app.decode_key(actor, key), STATE),
+            "handler": quarantine.handler,
+            "index": quarantine.index,
+            "ordinal": quarantine.ordinal,
+            "code": quarantine.code,
+            "error": quarantine.error + machine.refused_line(quarantine.index, quarantine.ordinal),
+        }
+        for (actor, key), quarantine in islice(reversed(quarantined.items()), NAMED_MAX)
+    ]
 
 
 def quarantine_lines(report: dict[str, Any] | None, *, new: bool = False) -> Iterator[str]:

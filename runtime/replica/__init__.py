@@ -8,6 +8,7 @@ topology.py         the table of the processes and of the rings between them
 shared_memory.py    creates and maps the rings
 duty_cycle.py       the main loop of consensus, journal and logic
 running_command.py  tells the supervisor which command logic is running
+reporting.py        keeps an error in a report from ending its process
 identity.py         the replica's identity and the lock of its directory
 durable_files.py    writes small files atomically and durably
 placement.py        assigns the processes to cores

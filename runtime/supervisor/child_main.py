@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING, Any
 from attrs import define
 from setproctitle import setproctitle
 
+from ...actors.codec.json_values import STATE, encode_json
 from ...actors.limits import Limits
 from ...shm import Counters, ShmError
 from ..errors import EXIT_JOURNAL_FAILED, JournalFailed, OperatorError
@@ -33,6 +34,7 @@ from ..replica.clock import Clock
 from ..replica.config import NS_PER_S, GatewayLimits, ReplicaConfig
 from ..replica.identity import Identity, load_identity, mark_begun, refuse_lost_journal
 from ..replica.placement import is_local, spin_ns
+from ..replica.reporting import reporting
 from ..replica.running_command import PID, RunningCommand
 from ..replica.topology import CONSENSUS, GATEWAY, JOURNAL, LOGIC
 
@@ -77,7 +79,10 @@ class ProcessContext:
 
     def report(self, fields: dict[str, Any]) -> None:
         """Send the supervisor a report: one line of JSON."""
-        os.write(self.reports, json.dumps(fields).encode() + b"\n")
+        with reporting("A report to the supervisor"):
+            unwritten = encode_json(fields, STATE) + b"\n"
+            while unwritten:  # A signal cuts a long write short.
+                unwritten = unwritten[os.write(self.reports, unwritten) :]
 
 
 def main(role: str, spec: dict[str, Any]) -> int:

@@ -21,6 +21,7 @@ from attrs import define, field
 from ...actors.protocol.slot_layout import COMMAND
 from ..replica import shared_memory
 from ..replica.config import ReplicaConfig
+from ..replica.reporting import reporting
 from ..replica.running_command import INDEX, OVERDUE, RunningCommand, failed_answer, fingerprint
 from ..replica.topology import LOGIC
 
@@ -73,7 +74,8 @@ class Stalls:
         running_ms = self._running_s * 1e3
         if running_ms >= config.handler_budget_ms and not self._has_stack:
             self._has_stack = True
-            self._report_stack(send_signal, replaying=not served)
+            with reporting("The stack of a slow handler", self._warn):
+                self._report_stack(send_signal, replaying=not served)
         elif query and running_ms >= config.query_budget_ms:
             self._interrupt(query, running_ms, send_signal)
         elif not query and running_ms >= STUCK_BUDGETS * config.handler_budget_ms:
@@ -83,6 +85,9 @@ class Stalls:
         """What is running, with the name of its message."""
         details = self.running.details()
         return details | {"name": self.names.get(str(details["message"]))}
+
+    def _warn(self, sentence: str) -> None:
+        self.observer("warning", {"sentence": sentence})
 
     def _report_stack(self, send_signal: Callable[[int], None], *, replaying: bool) -> None:
         """On SIGUSR1 faulthandler writes the stack of logic, while the handler continues."""
@@ -109,7 +114,7 @@ class Stalls:
             f"Stuck in the command at {where} ({message_name(details)}): no client is served until it "
             f"ends. If it never will, {remedy}."
         )
-        self.observer("warning", {"sentence": message})
+        self._warn(message)
         return details | {"sentence": message}
 
     def _interrupt(self, query: int, running_ms: float, send_signal: Callable[[int], None]) -> None:
@@ -118,7 +123,7 @@ class Stalls:
             self._interrupted_ms = running_ms
             self.running.words[OVERDUE] = query
             warning = f"{self._query()} has run for more than {budget_ms} ms, and is interrupted."
-            self.observer("warning", {"sentence": warning})
+            self._warn(warning)
         is_ignored = running_ms >= self._interrupted_ms + max(budget_ms, IGNORED_MS_MIN)
         send_signal(signal.SIGKILL if is_ignored else signal.SIGUSR2)
 
@@ -142,7 +147,7 @@ class Stalls:
             f"{self._query()} has crashed the logic process. It is answered with an error, and this "
             "replica refuses it until its next start."
         )
-        self.observer("warning", {"sentence": warning})
+        self._warn(warning)
         # Logic is gone, so `egress` still has only one producer (I2).
         attachment = memory.attach(LOGIC, generation)
         reason = "the query has crashed the replica's logic process"

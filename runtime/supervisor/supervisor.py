@@ -44,6 +44,7 @@ from ..replica import acknowledged, start_options
 from ..replica.config import ReplicaConfig
 from ..replica.identity import IDENTITY_NAME, Identity, lock_directory, new_identity, open_identity
 from ..replica.placement import Placement, is_local
+from ..replica.reporting import reporting
 from ..replica.running_command import RunningCommand
 from ..replica.shared_memory import SharedMemory, remove_leftovers
 from ..replica.topology import GATEWAY, JOURNAL, LOGIC, PROCESSES
@@ -59,6 +60,8 @@ replaying, ready, role, snapshot, warning, notice, handler_failed, quarantined, 
 draining, snapshotting, output, parked and stopped. It must not block.
 """
 
+DECISIVE = frozenset(("listening", "ready", "restart", "fatal"))
+"""The reports that start or stop the replica. An error in handling one must not be ignored."""
 WATCH_S = 0.1
 KILL_WAIT_S = 10.0
 RESTARTS_IN_ROW_MAX = 8
@@ -384,7 +387,8 @@ class Supervisor:
             if draining and (self.skip_drain or now > deadline):
                 return None
             if drained and self.snapshotting:
-                self._show_snapshot_progress()
+                with reporting("The progress of the snapshot", self._warn):
+                    self._show_snapshot_progress()
             if now >= check_at:
                 check_at = now + WATCH_S
                 self.placement.poll()
@@ -421,7 +425,17 @@ class Supervisor:
                 return
             *lines, child.buffer = (child.buffer + data).split(b"\n")
             for line in lines:
-                self._take_report(child, json.loads(line))
+                decisive = None
+                with reporting(f"A report from {child.name}", self._warn):
+                    if DECISIVE.isdisjoint(report := json.loads(line)):
+                        self._take_report(child, report)
+                    else:
+                        decisive = report
+                if decisive is not None:
+                    self._take_report(child, decisive)
+
+    def _warn(self, sentence: str) -> None:
+        self.observer("warning", {"sentence": sentence})
 
     def _read_output(self, child: Child) -> None:
         """Pass on the lines that a process has printed."""
@@ -489,7 +503,7 @@ class Supervisor:
             case {"restart": message}:
                 self._restart(message, report.get("unless_repeated"))
             case {"warning": message}:
-                self.observer("warning", {"sentence": message})
+                self._warn(message)
             case {"notice": message}:
                 self.observer("notice", {"sentence": message})
             case {"audit": records}:
@@ -584,11 +598,12 @@ class Supervisor:
         }
         path = self.config.directory / "replica.json"
         temporary = path.with_suffix(".new")
-        try:
-            temporary.write_text(json.dumps(record))
-            temporary.replace(path)
-        except OSError as error:  # Even if the disk is full, the supervisor must end its children.
-            self.observer("warning", {"sentence": f"Cannot write {path}: {error.strerror}."})
+        with reporting(f"An update of {path}", self._warn):
+            try:
+                temporary.write_text(json.dumps(record))
+                temporary.replace(path)
+            except OSError as error:  # Even on a full disk, the supervisor must end its children.
+                self._warn(f"Cannot write {path}: {error.strerror}.")
 
     def _last_generation(self) -> int:
         try:

@@ -11,9 +11,12 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any
 
 from attrs import define, field
+
+from ...runtime.replica.reporting import reporting
 
 EVENTS_MAX = 1024
 CLOSE_TIMEOUT_S = 2.0
@@ -77,7 +80,6 @@ class BackgroundOutput:
                     return
                 self._busy = True
                 event = self._events.popleft()
-            try:
+            # An OSError or a ValueError means closed or full. A later line may succeed.
+            with reporting("A line of output"), suppress(OSError, ValueError):
                 self.show(*event)
-            except (OSError, ValueError):  # Closed or full. A later line may succeed.
-                pass

@@ -22,7 +22,7 @@ from ... import _native
 from ...context import Send
 from ...errors import NoHoldsLeft, NoTimersLeft, Rejected, StrictViolation
 from ...machine_state.state import Quarantine
-from ...protocol.failure import Code, RefusedCall, WrongReply, describe_error
+from ...protocol.failure import Code, RefusedCall, WrongReply, describe_error, reason_of
 from ...protocol.slot_layout import Status
 from ...schema.routes import ActorType, encode_body
 from .. import quarantines, strict_mode
@@ -242,7 +242,7 @@ class QuarantiningExecutor(Executor):
         if created:
             del target.instances[key]
             self._state.actors_count -= 1
-        return self._text(Status.REJECTED, error.reason)
+        return self._text(Status.REJECTED, reason_of(error))
 
     def _save(self, actor: ActorType, key: bytes, is_new: bool) -> None:
         """A shared limit is reached: ensure that the command can be undone, or may use the
