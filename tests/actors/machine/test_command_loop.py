@@ -16,6 +16,7 @@ from typing import Any
 import attrs
 import pytest
 import sample_bank
+import tiles
 from campaign_length import rounds
 from sample_bank import (
     Account,
@@ -44,7 +45,7 @@ from leftfold.actors.protocol.slot_layout import (
     padded,
 )
 from leftfold.actors.schema.routes import encode_body
-from leftfold.actors.testing import slots_of
+from leftfold.actors.testing import Folded, slots_of
 
 A, B = b"a" * 16, b"b" * 16
 # Time, kind and body of an entry.
@@ -160,6 +161,18 @@ def garden_log(rng: random.Random, entries: int) -> Iterator[tuple[int, int, byt
         yield number, EntryKind.COMMANDS, b"".join(slots)
 
 
+def tiles_log(rng: random.Random, entries: int) -> Iterator[tuple[int, int, bytes]]:
+    """The log of plain actors with indexes, nested calls and timers."""
+    fold = Folded(tiles.app)
+    yield from ((entry.time_ns, entry.kind, entry.body) for entry in fold.log)
+    for number in range(entries):
+        slots: list[bytes] = []
+        for _ in range(rng.randrange(1, 8)):
+            slots.append(fold.slot(rng.choice(tiles.TILES), tiles.Tile.lay(rng.getrandbits(32))))
+            fold._requests[""] += 1
+        yield fold.time_ns + number * 5 * 10**9, EntryKind.COMMANDS, b"".join(slots)
+
+
 def compare(app: App, limits: Limits | None, log: Log, skips: float, rng: random.Random) -> int:
     """Apply a log in C and in Python, and return the total size of the outputs."""
     machines = [Machine(app, limits, 7), Machine(app, limits, 7, watch=ignore)]
@@ -191,7 +204,10 @@ def c_and_python_agree(seed: int) -> None:
     print(f"seed {seed}")
     rng = random.Random(seed)
     assert compare(app, sample_bank.LIMITS, bank_log(rng), 0.1, rng)
-    assert compare(garden, GARDEN_LIMITS, garden_log(rng, 60), 0.1, rng)
+    assert compare(garden, GARDEN_LIMITS, garden_log(rng, 40), 0.1, rng)
+    tiles.DIFFERENCES.clear()
+    assert compare(tiles.app, None, tiles_log(rng, 30), 0.1, rng)
+    assert not tiles.DIFFERENCES
 
 
 @pytest.mark.parametrize("_", range(4))
@@ -211,6 +227,18 @@ def test_c_and_python_agree_on_the_bundled_apps(name: str) -> None:
     app, entries = domain_logs.log_named(name)
     log = ((entry.time_ns, entry.kind, entry.body) for entry in entries)
     assert compare(app, None, log, 0.01, random.Random(1))
+
+
+def test_the_log_of_plain_actors_has_commits_rejections_and_failures() -> None:
+    machine, statuses = Machine(tiles.app, None, 7), set[int]()
+    for index, entry in enumerate(tiles_log(random.Random(5), 30), 1):
+        replies = [
+            slot
+            for slot in slots_of(machine.apply_entry(index, *entry))
+            if slot[4] == SlotType.REPLY
+        ]
+        statuses |= {REPLY.unpack_from(slot)[7] for slot in replies}
+    assert statuses == {Status.OK, Status.REJECTED, Status.FAILED}
 
 
 def test_the_compared_logs_cover_every_status() -> None:

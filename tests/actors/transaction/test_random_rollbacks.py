@@ -1,25 +1,26 @@
 """A failed command leaves the encoded state unchanged, whatever its handlers write and wherever
-they fail."""
+they fail. Indexes stay equal to a scan."""
 
 import os
 from collections import Counter
 from random import Random
 
 import pytest
-import random_writes
 from random_writes import KEYS, Peek, Scribble, app
+from tiles import DIFFERENCES, TILES, Tile, survey
 
 from leftfold import Folded
 from leftfold.actors.machine.machine import Machine
 from leftfold.actors.protocol.slot_layout import REPLY, EntryKind, Status
-from leftfold.actors.schema.routes import encode_body
+from leftfold.actors.schema.routes import NO_KEY, encode_body
 from leftfold.actors.testing import slots_of
 
 
 def actors_of(machine):
     state = machine.state
     timers = [*state.timers.by_id.values()], state.timers.next_id
-    return encode_body([[*state.actors[1].items()], state.actors_count, timers])
+    actors = [[*of_type.items()] for _, of_type in sorted(state.actors.items())]
+    return encode_body([actors, state.actors_count, timers])
 
 
 def restored(machine):
@@ -31,21 +32,26 @@ def run_commands(seed, count):
     """The fast-path machine runs throughout. The other is restored periodically, so it has none of
     the shared objects, holes or converted values that the first might have."""
     rng, fold, statuses = Random(seed), Folded(app, strict=False), Counter()
+    DIFFERENCES.clear()
     fast, slow = fold.machine, restored(fold.machine)
     for number in range(count):
         before, key = actors_of(fast), rng.choice(KEYS)
-        if number % 10 == 0:
-            slot = fold.slot(key, Peek(number))
+        if number % 5 == 0:
+            slot = (
+                fold.slot(key, Peek(number)) if number % 10 else fold.slot(NO_KEY, survey(number))
+            )
             assert fast.query(slot, 0) == slow.query(slot, 0)
             assert actors_of(fast) == before
-        kind, body = EntryKind.COMMANDS, fold.slot(key, Scribble(rng.getrandbits(32)))
+        command = rng.choice([Scribble, Scribble, Tile.lay])(rng.getrandbits(32))
+        key = key if isinstance(command, Scribble) else rng.choice(TILES)
+        kind, body = EntryKind.COMMANDS, fold.slot(key, command)
         if number % 200 == 199:
             kind, body, fold.time_ns = EntryKind.TIME, b"", fold.time_ns + 10**12
         else:
             fold._requests[""] += 1
         outputs = fold.apply(kind, body)
         assert slow.apply_entry(fast.state.index, fold.time_ns, kind, body) == outputs, number
-        assert not random_writes.DIFFERENCES, f"a call left something behind in command {number}"
+        assert not DIFFERENCES, f"command {number}"
         if kind == EntryKind.COMMANDS:
             *events, reply = slots_of(outputs)
             status = Status(REPLY.unpack_from(reply)[7])

@@ -150,6 +150,12 @@ def test_the_description_of_operations_is_configurable(tmp_path: Path) -> None:
     assert records == [(70, "add", 5), (70, "add", 5), (70, "add", 6), (70, "add", 11)]
 
 
+def cluster_of_cells(replicas: int) -> ScriptedCluster:
+    cluster = ScriptedCluster(cells.app, replicas)
+    cluster.fold.start_term()
+    return cluster
+
+
 def test_a_load_with_leader_changes_and_disconnects_passes_the_check(
     tmp_path: Path,
 ) -> None:
@@ -158,7 +164,7 @@ def test_a_load_with_leader_changes_and_disconnects_passes_the_check(
     rng = random.Random(seed)
     history = tmp_path / "history.jsonl"
     with (
-        ScriptedCluster(cells.app, 3) as cluster,
+        cluster_of_cells(3) as cluster,
         load(cluster.text, history, deadline_s=0.1, patience_s=0.1) as working,
     ):
         progress = working.report
@@ -182,7 +188,7 @@ def test_a_load_with_leader_changes_and_disconnects_passes_the_check(
 def test_the_check_detects_duplicated_and_lost_commands(tmp_path: Path, fault: str) -> None:
     """The test injects the fault by editing the machine's state."""
     with (
-        ScriptedCluster(cells.app, 1) as cluster,
+        cluster_of_cells(1) as cluster,
         load(cluster.text, tmp_path / "history.jsonl", clients=2) as working,
     ):
         counters = cluster.fold.machine.state.actors[90]

@@ -1,7 +1,8 @@
 """Actors whose handlers write at random to nested state, call each other, and fail at random points.
 
 A command carries the seed for everything it does. Around each failing call, the caller compares the
-bytes of every actor that the command has reached, and records any difference in `DIFFERENCES`.
+bytes of every actor that the command has reached, and records any difference in `DIFFERENCES`. The
+canvases also call the plain actors of tiles.py.
 """
 
 import bisect
@@ -11,6 +12,7 @@ from datetime import datetime, timedelta, timezone
 from random import Random
 
 import attrs
+from tiles import DIFFERENCES, Tile, call_tile
 
 from leftfold import (
     App,
@@ -30,7 +32,6 @@ from leftfold.actors.schema.routes import encode_body
 KEYS = range(4)
 ITEMS_MAX = 40
 LARGE_SHARE = 0.01
-DIFFERENCES = []
 
 
 @state
@@ -131,7 +132,9 @@ class Canvas:
         rng, writes = Random(command.seed), 0
         for _ in range(rng.randrange(8)):
             choice = rng.random()
-            if choice < 0.8:
+            if choice < 0.04:
+                writes += len(call_tile(rng, depth=2))
+            elif choice < 0.8:
                 write(self, rng)
                 writes += 1
             elif choice < 0.9 and command.depth < 4:
@@ -160,9 +163,9 @@ class Canvas:
 
 def everything(context):
     """The encoded actors, whatever they hold, and a summary of the command's outputs."""
-    actors = context._state.actors[1]
+    actors = [[*of_type.items()] for of_type in context._state.actors.values()]
     timers = context._state.timers
-    return encode_body([*actors.items()]), context._outputs_count(), timers.next_id
+    return encode_body(actors), context._outputs_count(), timers.next_id
 
 
 def call(rng, depth, context):
@@ -363,4 +366,4 @@ def change_mapping(mapping, rng, new, key=lambda key: key):
             mapping.clear()
 
 
-app = App(actors=[Canvas], name="random-writes")
+app = App(actors=[Canvas, Tile], name="random-writes")

@@ -18,6 +18,9 @@ from harnesses.socketless_connections import CLUSTER, pad, reply, request, subsc
 from leftfold.actors import App
 from leftfold.actors.limits import Limits
 from leftfold.actors.machine.machine import Machine, Outputs
+from leftfold.actors.protocol.build_record import BuildRecord
+from leftfold.actors.protocol.rules import NEWEST
+from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.runtime.gateway.listeners import listen
 from leftfold.runtime.gateway.process import Gateway, Identity
 from leftfold.runtime.replica.config import GatewayLimits
@@ -76,6 +79,12 @@ class Fold:
     def __init__(self, app: App, limits: Limits | None = None) -> None:
         self.machine = Machine(app, limits or Limits(), 1)
         self.index = 0
+
+    def start_term(self) -> None:
+        """Activate the newest cluster version, which plain actors need."""
+        self.index += 1
+        record = BuildRecord("", NEWEST).encode()
+        self.machine.apply_entry(self.index, self.index * 1000, EntryKind.TERM_START, record)
 
     def answer(self, slots: list[bytes]) -> bytes:
         body: list[bytes] = []

@@ -8,8 +8,9 @@ replies.
 
 The cluster runs the app `cells:app` (tests/support/apps). Each client sends one request at a time:
 it writes, reads or compare-and-sets a shared register, adds to a shared total, or adds to its own
-counter. If a client does not know whether a command was applied (`Unknown`), it resolves the
-outcome immediately or at the end.
+counter. Half of the registers are plain actors, which compare their indexes with a scan at each
+write. If a client does not know whether a command was applied (`Unknown`), it resolves the outcome
+immediately or at the end.
 
 `check()` asserts that the history of every key is linearizable, and that each client's own counter
 reflects exactly the commands that were answered (I9). The whole history stays in the file, for
@@ -28,14 +29,16 @@ from typing import Any
 
 import cells
 from attrs import define, field
-from cells import Increase, Look, Swap, Swapped, Value, Write
+from cells import Board, Increase, Look, Swap, Swapped, Value, Write
 from counting import Add, Read, Total
 from linearizability.checker import Counter as CounterModel
 from linearizability.checker import Operation, Register, check, read_history
 
+from leftfold import Rejected
 from leftfold.runtime.client.asyncio_client import Client
 from leftfold.runtime.client.errors import (
     NEVER_APPLIED,
+    ActorFailed,
     ClientError,
     NoSuchActor,
     TimedOut,
@@ -47,14 +50,15 @@ from processes.replica import shm_leftovers, wait_until
 
 RESOLVE_S = 60.0
 VALUES = 8
+BoardWrite, BoardSwap = type(Board.write(0)), type(Board.swap(0, 0))
 
 
 def describe(message: Any) -> tuple[str, Any]:
     """The operation's name in the models of linearizability/checker.py."""
     match message:
-        case Write():
+        case Write() | BoardWrite():
             return "write", message.value
-        case Swap():
+        case Swap() | BoardSwap():
             return "cas", [message.old, message.new]
         case Increase() | Add():
             return "add", message.amount
@@ -64,6 +68,8 @@ def describe(message: Any) -> tuple[str, Any]:
 
 def outcome(message: Any, reply: Any) -> Any:
     """The reply as a plain value."""
+    if isinstance(reply, int):
+        return reply
     return reply.done if isinstance(reply, Swapped) else reply.value
 
 
@@ -201,6 +207,7 @@ class Load:
             for worker in self.workers:
                 await stack.enter_async_context(worker.client)
             await asyncio.gather(*(self._drive(worker) for worker in self.workers))
+            await self._check_boards(self.workers[0].client)
             for worker in self.workers:
                 worker.final_total = Total(0, 0)
                 with contextlib.suppress(NoSuchActor):
@@ -208,17 +215,28 @@ class Load:
                         worker.key, Read(), deadline_s=RESOLVE_S
                     )
 
+    async def _check_boards(self, client: Client) -> None:
+        """After the last fault, read each board, and have every replica check its indexes."""
+        for number in range(self.keys):
+            key = f"{self.name} plain register {number}"
+            with contextlib.suppress(NoSuchActor):
+                await client.query(key, Board.look(), deadline_s=RESOLVE_S)
+            await client.ask(key, Board.write(0), deadline_s=RESOLVE_S)
+
     async def _drive(self, worker: Worker) -> None:
         rng = worker.rng
         while not self._stopping.is_set():
             kind = rng.random()
-            key = f"{self.name} {'register' if kind < 0.5 else 'total'} {rng.randrange(self.keys)}"
-            if kind < 0.2:
-                await self._ask(worker, key, Write(rng.randrange(VALUES)))
+            name, write, swap, look = "register" if kind < 0.5 else "total", Write, Swap, Look
+            if kind < 0.5 and rng.random() < 0.5:
+                name, write, swap, look = "plain register", Board.write, Board.swap, Board.look
+            key = f"{self.name} {name} {rng.randrange(self.keys)}"
+            if kind < 0.2:  # A board rejects -1, after it has changed its pegs.
+                await self._ask(worker, key, write(rng.randrange(-1, VALUES)))
             elif kind < 0.4:
-                await self._ask(worker, key, Swap(rng.randrange(VALUES), rng.randrange(VALUES)))
+                await self._ask(worker, key, swap(rng.randrange(VALUES), rng.randrange(VALUES)))
             elif kind < 0.5 or kind > 0.95:
-                await self._query(worker, key)
+                await self._query(worker, key, look())
             elif kind < 0.75:
                 await self._ask(worker, key, Increase(1 + rng.randrange(1000)))
             else:
@@ -238,7 +256,9 @@ class Load:
         except Unknown as unknown:
             self.report.unknown += 1
             worker.unresolved.append((unknown, amount))
-        except NEVER_APPLIED:
+        except ActorFailed:
+            raise  # An index differs from a scan.
+        except (Rejected, *NEVER_APPLIED):
             self.report.never_applied += 1
         except ClientError:
             if worker.client.session.dead is not None:
@@ -248,10 +268,10 @@ class Load:
             self._answered(worker, amount)
         self.report.wait_s = max(self.report.wait_s, time.monotonic() - began_s)
 
-    async def _query(self, worker: Worker, key: str) -> None:
+    async def _query(self, worker: Worker, key: str, query: Any) -> None:
         with contextlib.suppress(TimedOut, NoSuchActor):
-            reply: Value = await worker.client.query(key, Look(), deadline_s=self.deadline_s)
-            assert isinstance(reply, Value)
+            reply = await worker.client.query(key, query, deadline_s=self.deadline_s)
+            assert isinstance(reply, Value | int)
             self._answered(worker, 0)
 
     async def _resolve(self, worker: Worker, deadline_s: float) -> None:
@@ -260,6 +280,8 @@ class Load:
             await worker.client.resolve(unknown, deadline_s=deadline_s)
         except Unknown as again:
             worker.unresolved.append((again, amount))
+        except Rejected:
+            self.report.never_applied += 1
         else:
             self._answered(worker, amount)
 
