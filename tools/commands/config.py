@@ -1,7 +1,7 @@
 """`leftfold config`: the settings that `leftfold run` would use here, and the source of each.
 
-It checks names, types and ranges as `run` does, but starts nothing and never prints a token. It
-does not check whether addresses and certificates are usable.
+It checks the names, types and ranges in every table of the file as `run` and `web` do, but starts
+nothing and never prints a token. It does not check whether addresses and certificates are usable.
 """
 
 import json as json_module
@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Annotated
 
 import attrs
-from cyclopts import App, Parameter
+from cyclopts import App, Argument, Parameter
 
 from ...runtime.builds import load_app
 from ...runtime.replica.config import ReplicaConfig
@@ -19,8 +19,15 @@ from ...runtime.replica.start_options import START_NAME, StartOptions
 from ..backups.sidecar import backup_arguments
 from ..replicas.configured_app import configured_app
 from ..replicas.replica_tokens import HIDDEN
-from ..replicas.run_settings import Setting, misspelled_variables, options_of, settings_of
+from ..replicas.run_settings import (
+    Setting,
+    misspelled_variables,
+    options_of,
+    settings_of,
+    web_settings_of,
+)
 from .run import run
+from .web import web
 
 DEFAULT = "default"
 LAST_START = {"resp_port": "resp", "insecure": "insecure-i-know"}
@@ -46,6 +53,7 @@ def config(
     """
     file = SettingsFile.find(config)
     options = _options(file, directory)
+    web_table = {"web": _web_options(file)} if "web" in file.tables else {}
     warnings = list(misspelled_variables(list(options)))
     app_settings = {
         name: Setting(value, file.place("app", name)) for name, value in file.table("app").items()
@@ -63,7 +71,7 @@ def config(
         )
     for warning in warnings:
         print(f"leftfold: {warning}", file=sys.stderr)
-    tables = {"run": options, "app": app_settings}
+    tables = {"run": options, "app": app_settings, **web_table}
     if json:
         fields = {
             title: {name: attrs.asdict(setting) for name, setting in table.items()}
@@ -84,14 +92,7 @@ def _options(file: SettingsFile, directory: Path | None) -> dict[str, Setting]:
     explicit = settings_of(options, file)
     if directory is not None:
         explicit["dir"] = Setting(directory, "--dir")
-    if "token" in explicit:
-        explicit["token"] = Setting(
-            [HIDDEN for _ in explicit["token"].value], explicit["token"].source
-        )
-    defaults = {
-        name: Setting(None if option.required else option.field_info.default, DEFAULT)
-        for name, option in options.items()
-    }
+    defaults = _defaults(options)
     for name in ("host", "port", "election_ms"):
         default = attrs.fields_dict(ReplicaConfig)[name].default
         defaults[name.replace("_", "-")] = Setting(default, DEFAULT)
@@ -104,4 +105,21 @@ def _options(file: SettingsFile, directory: Path | None) -> dict[str, Setting]:
             and not (name == "token-file" and "token" in explicit)
         ):
             defaults[name] = Setting(value, str(data / START_NAME))
-    return defaults | explicit
+    return _without_tokens(defaults | explicit)
+
+
+def _web_options(file: SettingsFile) -> dict[str, Setting]:
+    options = options_of(App(default_command=web).assemble_argument_collection())
+    return _without_tokens(_defaults(options) | web_settings_of(options, file))
+
+
+def _defaults(options: dict[str, Argument]) -> dict[str, Setting]:
+    return {
+        name: Setting(None if option.required else option.field_info.default, DEFAULT)
+        for name, option in options.items()
+    }
+
+
+def _without_tokens(settings: dict[str, Setting]) -> dict[str, Setting]:
+    tokens = settings["token"]
+    return settings | {"token": Setting([HIDDEN for _ in tokens.value], tokens.source)}

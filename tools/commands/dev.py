@@ -1,7 +1,7 @@
 """`leftfold dev`: run a replica that restarts when its app is saved, and show changed answers.
 
 On each save the log's last commands are replayed twice, with the active code and with the saved
-code, and the answers are compared, as `leftfold upgrade --check` does. Then the replica restarts,
+code, and `leftfold upgrade --check` compares them; its warnings are shown too. Then the replica restarts,
 which activates the saved code and keeps the state. If the saved code cannot be imported, or cannot
 read the state, the replica keeps running unchanged.
 
@@ -35,6 +35,7 @@ from ..terminal.console import stdout_console
 from ..terminal.option_ranges import Port, between
 from ..terminal.plurals import counted
 from ..terminal.sigterm import sigterm_as_interrupt
+from .upgrade import print_different_actors, print_effects_on_data
 
 IGNORED = (".git", ".venv", "venv", "node_modules", "__pycache__", "build", "dist")
 REPLIES_SHOWN_MAX = 40
@@ -212,10 +213,22 @@ class Session:
         return result
 
     def show(self, result: dict[str, Any]) -> None:
-        """Print which answers differ."""
+        """Print what the check has found."""
+        print_effects_on_data(self.console, result)
+        replay = result["replay"]
+        if replay["different"] or replay["state"]["different_actors"]:
+            self.console.print(
+                "warning: The old code no longer gives the results that clients received: "
+                f"`leftfold upgrade --check {self.app}` lists them. {replay['changes']}".strip()
+            )
         if not result["build_has_sources"]:
             self.console.print("Answers are not compared: the log does not have the old sources.")
             return
+        self._show_answers(result)
+        if result["state"]["different_actors"]:
+            print_different_actors(self.console, result)
+
+    def _show_answers(self, result: dict[str, Any]) -> None:
         compared, count = counted(result["commands"], "command"), result["different_answers"]
         if not count:
             self.console.print(f"The new code answers the last {compared} as before.")

@@ -76,7 +76,7 @@ def run(
     any_build: bool = False,
     election_ms: Annotated[int, between(60, 60_000)] | None = None,
     raft_trace: str = "",
-    fast_path: bool = True,
+    fast_path: Annotated[bool, Parameter(negative="--no-fast-path")] = True,
     tls_certificate: str | None = None,
     tls_key: str | None = None,
     tls_authority: str | None = None,
@@ -187,8 +187,8 @@ def run(
         Log every Raft step to this file as a JSON line. A relative path is resolved against the
         replica's directory.
     fast_path
-        Run the common case of the consensus loop in C. Without it, Python runs the whole loop,
-        which is slower but easier to debug.
+        Run the common case of the consensus loop in C. With --no-fast-path, Python runs the whole
+        loop, which is slower but easier to debug.
     tls_certificate
         PEM file with this replica's certificate, for replicas and clients. A renewed file is
         reloaded without a restart.

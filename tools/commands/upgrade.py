@@ -8,6 +8,7 @@ activates it again. Before a rollout, it checks the new code, Python and librari
 import json as json_module
 import sys
 import time
+from contextlib import redirect_stdout
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -81,7 +82,8 @@ def upgrade(
         history = open_history(replica)
         if replica != directory and not json:
             print(f"leftfold: checking against the log in {replica}.", file=sys.stderr)
-        result = check_upgrade(history, check, Path.cwd(), last)
+        with redirect_stdout(sys.stderr):  # The app may print when it is imported.
+            result = check_upgrade(history, check, Path.cwd(), last)
         if json:
             print(msgspec.json.encode(result.to_dict() | {"directory": str(replica)}).decode())
         else:
@@ -212,8 +214,8 @@ def _print(report: dict[str, Any]) -> None:
 def _print_check(result: UpgradeCheck) -> None:
     console = stdout_console(soft_wrap=True, markup=False)
     console.print(f"active    {result.active or 'unknown'}\nnew       {result.new}")
-    for finding in sorted(result.findings, key=lambda finding: not finding.breaks):
-        console.print(f"{'error' if finding.breaks else 'warning'}: {finding.sentence}")
+    report = result.to_dict()
+    print_effects_on_data(console, report)
     if result.refused:
         console.print(f"error: {result.refused}")
         return
@@ -242,11 +244,32 @@ def _print_check(result: UpgradeCheck) -> None:
         console.print(difference.summary())
     if result.answers > SHOWN_MAX:
         console.print(f"  and {result.answers - SHOWN_MAX} more.")
-    if not result.state.actors:
+    if result.state.actors:
+        print_different_actors(console, report)
+    elif result.upcast.actors:
+        console.print("It leaves every actor in the same state as the upcasters do.")
+    else:
         console.print("It leaves every actor in the same state.")
-        return
-    console.print(f"It leaves {counted(result.state.actors, 'actor')} in a different state:")
-    print_fields(console, result.state.to_dict(), "was", "would be")
+
+
+def print_effects_on_data(console: Console, report: dict[str, Any]) -> None:
+    """Print what the upgrade does to stored data, given `UpgradeCheck.to_dict()`."""
+    for finding in sorted(report["findings"], key=lambda finding: not finding["breaks"]):
+        console.print(f"{'error' if finding['breaks'] else 'warning'}: {finding['sentence']}")
+    if count := report["upcast"]["different_actors"]:
+        console.print(f"The upcasters change {counted(count, 'actor')}:")
+        print_fields(console, report["upcast"], "is now", "after the upgrade")
+
+
+def print_different_actors(console: Console, report: dict[str, Any]) -> None:
+    """Print the actors that the new code would have left in another state."""
+    actors = counted(report["state"]["different_actors"], "actor")
+    if report["upcast"]["different_actors"]:  # Then the first column is not what is stored today.
+        console.print(f"It leaves {actors} in a different state than the upcasters do:")
+        print_fields(console, report["state"], "after the upgrade", "had the new code run")
+    else:
+        console.print(f"It leaves {actors} in a different state:")
+        print_fields(console, report["state"], "was", "would be")
 
 
 def _print_replay(console: Console, replay: ReplayCheck) -> None:

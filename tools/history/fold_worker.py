@@ -20,6 +20,8 @@ python -P -m leftfold.tools.history.fold_worker baseline DIRECTORY APP SOURCES F
 python -P -m leftfold.tools.history.fold_worker upgraded DIRECTORY APP SOURCES FIRST LAST
     a JSON line about the build that runs: the one active at LAST, or APP; its answers from the
     state before FIRST on; an empty line, and each actor as APP reads it (upgrade_check.py)
+python -P -m leftfold.tools.history.fold_worker upcast DIRECTORY APP SOURCES INDEX
+    two JSON lines for each actor that APP upcasts: as it is at INDEX, and as APP reads it
 
 APP replays all entries; without one (`-`) the builds that the log names do (builds.py).
 """
@@ -68,7 +70,7 @@ def main() -> int:
     result = take_stdout()
     try:
         history = open_history(Path(directory))
-        if operation in ("baseline", "upgraded"):
+        if operation in ("baseline", "upgraded", "upcast"):
             builds = builds_of(history, None, Path(sources), local_name=name)
         else:
             builds = builds_of(history, None if name == FROM_LOG else name, Path(sources))
@@ -86,6 +88,7 @@ def main() -> int:
             "unchanged": unchanged,
             "baseline": baseline,
             "upgraded": upgraded,
+            "upcast": upcast,
         }
         for chunk in operations[operation](history, builds, *numbers):
             result.write(chunk)
@@ -272,6 +275,17 @@ def upgraded(history: History, builds: Builds, first: int, last: int) -> Iterato
         machine.check_calls(True)  # As they will be for a new build.
     yield from _continue(machine, builds.local_record, history, first, last)
     yield from actors_of(machine)
+
+
+def upcast(history: History, builds: Builds, index: int) -> Iterator[bytes]:
+    """Each actor whose version the app in `sources` raises, before and after its upcasters."""
+    old = fold(history, builds.app, index, load=builds.load)
+    new = _take_over(old, history, builds.local_app)
+    for _, encoded, type_id in sorted(_keys(old, by_id=False)):
+        if old.app.actor_types[type_id].version != new.app.actor_types[type_id].version:
+            for machine in (old, new):
+                key = machine.app.decode_key(type_id, encoded)
+                yield _line(machine.describe(machine.app.actor_types[type_id].cls, key))
 
 
 def _under_newest_rules(

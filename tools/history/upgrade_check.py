@@ -4,6 +4,8 @@ The last commands of a log are replayed twice, by the active build and by the ne
 the state before the first of them. Then the answers are compared, and the states, both as the new
 code reads them; a new field that keeps its default is no difference. Each side runs in its own
 process. Both run under this Python and its libraries, so replay_check.py checks those separately.
+
+That comparison hides what upcasters do, so their effect on the current state is listed on its own.
 """
 
 from collections import deque
@@ -27,7 +29,7 @@ from .comparison import Side, decode, pairs
 from .decoding import Line
 from .log_reader import History
 from .replay_check import ReplayCheck, check_replay
-from .state_difference import StateDifferences
+from .state_difference import StateDifferences, actor_differences
 
 SHOWN_MAX = 1_000
 
@@ -55,6 +57,9 @@ class UpgradeCheck:
     shown: list[Difference] = field(factory=list[Difference])
     """The first of them."""
     state: StateDifferences = field(factory=StateDifferences)
+    """Between the result of the active build, as the new code reads it, and that of the new code."""
+    upcast: StateDifferences = field(factory=StateDifferences)
+    """What the new code's upcasters make of the current state. That is their job, so it passes."""
     refused: str = ""
     """Why the new code cannot continue from the current state; empty if it can."""
     replay: ReplayCheck = field(factory=ReplayCheck)
@@ -84,6 +89,7 @@ class UpgradeCheck:
             "different_answers": self.answers,
             "answers": [attrs.asdict(difference) for difference in self.shown],
             "state": self.state.to_dict(),
+            "upcast": self.upcast.to_dict(),
             "replay": attrs.asdict(self.replay) | {"state": self.replay.state.to_dict()},
         }
 
@@ -136,6 +142,23 @@ def _compare(side: Side, result: UpgradeCheck) -> None:
                 result.shown.append(difference)
         for old_line, new_line in pairs(*reversed(lines)):
             result.state.add(old_line, new_line)
+    if _raises_a_version(active["schema"], schema["schema"]):
+        _compare_upcast(side, result)
+
+
+def _raises_a_version(old: Line, new: Line) -> bool:
+    return any(
+        actor["version"] != new["actors"].get(id, actor)["version"]
+        for id, actor in old["actors"].items()
+    )
+
+
+def _compare_upcast(side: Side, result: UpgradeCheck) -> None:
+    with side.trace("upcast", result.last) as output:
+        actors = map(decode, output.lines())
+        for before, after in zip(actors, actors, strict=True):
+            if any(actor_differences(before, after)):
+                result.upcast.add(before, after)
 
 
 def _counted(answers: Iterator[Answer], advance: Advance) -> Iterator[Answer]:

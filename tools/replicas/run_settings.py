@@ -70,12 +70,17 @@ def fill_in_web(arguments: ArgumentCollection) -> None:
     options = options_of(arguments)
     file = SettingsFile.find(Path(flags["--config"]) if "--config" in flags else None)
     explicit = {name for name, option in options.items() if option.tokens}
+    for name, setting in web_settings_of(options, file).items():
+        if name not in explicit and not (name in TOKENS and explicit & TOKENS):
+            _set(name, options[name], setting)
+
+
+def web_settings_of(options: dict[str, Argument], file: SettingsFile) -> dict[str, Setting]:
+    """The settings under `[web]`, whose app defaults to that of `[run]`. Raises OperatorError."""
     settings = _from_file(options, file, "web")
     if isinstance(app := file.table("run").get("app"), str):
         settings.setdefault("app", Setting(app, file.place("run", "app")))
-    for name, setting in settings.items():
-        if name not in explicit and not (name in TOKENS and explicit & TOKENS):
-            _set(name, options[name], setting)
+    return settings
 
 
 def _set(name: str, option: Argument, setting: Setting) -> None:

@@ -283,3 +283,26 @@ def test_the_same_settings_join_a_cluster_once(file: Path, tmp_path: Path) -> No
         for _ in range(2):
             with running(LEFTFOLD_JOIN=f"{unused_address},127.0.0.1:{seed.port}"):
                 assert json.loads(identity.read_text())["replica_id"] == 2
+
+
+def test_config_checks_and_shows_the_web_section(file: Path, capsys: pytest.CaptureFixture[str]):
+    file.write_text('[web]\nport = 8081\norgin = ["https://play.example"]\n')
+    assert call(["config"]) == 1
+    assert ":3: there is no setting orgin. Did you mean origin?" in capsys.readouterr().err
+
+    file.write_text("[web]\nport = 80800\n")
+    assert call(["config"]) == 1
+    assert "leftfold.toml:2: port cannot be 80800" in capsys.readouterr().err
+
+    file.write_text('[web]\nport = 8081\ntoken = "swordfish"\n')
+    assert call(["config", "--json"]) == 0
+    output = capsys.readouterr().out
+    assert json.loads(output)["web"]["port"] == {"value": 8081, "source": "leftfold.toml:2"}
+    assert "swordfish" not in output
+
+
+def test_every_switch_that_is_on_by_default_can_be_turned_off():
+    assert parsed("a:b", "--no-fast-path")["fast_path"] is False
+    assert parsed("a:b", "--fast-path=false")["fast_path"] is False
+    for option in cli["run"].assemble_argument_collection():
+        assert option.field_info.default is not True or option.negatives, option.name

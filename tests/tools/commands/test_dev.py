@@ -14,9 +14,11 @@ import pytest
 from processes.console_server import RunningConsole
 from processes.replica import DEADLINE_S, shm_leftovers, wait_until
 
+from leftfold.actors.schema.compatibility import Incompatibility
 from leftfold.runtime.client.blocking_client import BlockingClient
 from leftfold.tools.cli import call
-from leftfold.tools.commands.dev import forget_compiled
+from leftfold.tools.commands.dev import Session, forget_compiled
+from leftfold.tools.history.upgrade_check import UpgradeCheck
 from leftfold.tools.replicas.status_file import is_leftfold
 
 BANK = """
@@ -195,3 +197,20 @@ def test_a_save_within_the_same_second_does_not_use_stale_bytecode(tmp_path: Pat
         fees.append(process.stdout.strip())
 
     assert fees == ["0", "1"]
+
+
+def test_a_save_passes_on_the_warnings_of_the_check(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    dropped = Incompatibility("actor", 1, False, "Poll: the data of nickname is dropped.")
+    check = UpgradeCheck("new", 1, 2, 1, is_known=True, findings=[dropped])
+    poll = {"actor": "Poll", "key": "lunch", "quarantine": None}
+    check.state.add(poll | {"state": {"votes": 1}}, poll | {"state": {"votes": 2}})
+    check.replay.different = 1
+
+    Session("polls:app", tmp_path, tmp_path, [], 200).show(check.to_dict())
+
+    output = capsys.readouterr().out
+    assert "warning: Poll: the data of nickname is dropped." in output
+    assert "no longer gives the results that clients received" in output
+    assert re.search(r"Poll +lunch +votes +1 +2", output)

@@ -235,3 +235,42 @@ def test_back_and_now_are_mutually_exclusive(tmp_path: Path) -> None:
     refused = upgrade(tmp_path, "--back", "--now", code=1)
 
     assert "Give one of --back, --now and --check." in refused.stderr
+
+
+DOUBLING = FIRST.replace("import App,", "import upcast, App,").replace(
+    "key=str)\nclass Till:\n    cents: int = 0\n",
+    """key=str, version=1)
+class Till:
+    cents: int = 0
+
+    @upcast(from_version=0)
+    @staticmethod
+    def double(fields):
+        print(fields)
+        return {"cents": 2 * fields["cents"]}
+""",
+)
+
+
+@pytest.mark.campaign
+@pytest.mark.parametrize("factor", [1, 2])
+def test_the_check_shows_what_an_upcaster_does(
+    sources: dict[str, Path], tmp_path: Path, factor: int
+) -> None:
+    """With a factor of 2, the new handler agrees with the upcaster."""
+    app = load_app(NAME, sources["first"])
+    log = WrittenLog(tmp_path / "data", app, NAME)
+    log.append(EntryKind.TERM_START, [record_of(sources["first"])])
+    log.commands(log.open_session())
+    log.commands(log.command("a", app.messages[2](100)))
+    log.close()
+    text = DOUBLING.replace("+= command", f"+= {factor} * command")
+    text = text.replace("Total(self.cents)", f"Total(self.cents // {factor})")
+    new = write_sources(tmp_path / "new", f"{text}\nprint('imported')")
+
+    output = upgrade(new, "--check", NAME, "--dir", log.directory, code=2 - factor).stdout
+
+    assert re.search(r"is now +after the upgrade *\nTill +a +cents +100 +200", output)
+    differs = r"after the upgrade +had the new code run *\nTill +a +cents +200 +100"
+    assert bool(re.search(differs, output)) == (factor == 1)
+    assert check(log, new, code=2 - factor)["upcast"]["different_actors"] == 1

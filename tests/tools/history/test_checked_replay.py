@@ -148,6 +148,7 @@ def test_entries_that_were_applied_unchecked_raise_no_false_alarm(shop):
     assert machine.difference() == ""
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize(
     "arguments",
     [
@@ -168,6 +169,7 @@ def test_a_tool_warns_once_and_its_json_survives_a_print(shop, arguments):
     assert "12102" in json.dumps(json.loads(done.stdout))
 
 
+@pytest.mark.campaign
 def test_a_backup_that_differs_fails_but_is_kept_and_its_restore_warns(shop):
     shop.acknowledge(4)
     series, restored = shop.root.parent / "series", shop.root.parent / "restored"
