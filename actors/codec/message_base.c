@@ -114,13 +114,12 @@ static PyObject *call_class(PyObject *type, PyObject *const *arguments, size_t c
     return new_message;
 }
 
-/* Otherwise messages are created and freed like any object, which is only slower. */
-static int is_layout_known(PyTypeObject *type)
+/* A class with an __init__ or __new__ of its own is called like any other. */
+static int has_plain_constructor(PyTypeObject *type)
 {
-    const struct type_object *parts = (struct type_object *)type, *of_classes = (void *)Py_TYPE((PyObject *)type);
     object_new = (newfunc)PyType_GetSlot(&PyBaseObject_Type, Py_tp_new);
-    return of_classes->call_offset == offsetof(struct type_object, call) && parts->init == message_init &&
-           parts->new == object_new;
+    return layout_of(Py_TYPE((PyObject *)type))->call_offset == offsetof(struct type_object, call) &&
+           layout_of(type)->init == message_init && layout_of(type)->new == object_new;
 }
 
 PyObject *set_by_position(PyObject *module, PyObject *arguments)
@@ -128,7 +127,7 @@ PyObject *set_by_position(PyObject *module, PyObject *arguments)
     (void)module;
     PyObject *names;
     struct message_class parsed = {0};
-    if (!PyArg_ParseTuple(arguments, "O!O!", &PyType_Type, &parsed.type, &PyTuple_Type, &names))
+    if (!require_known_layouts() || !PyArg_ParseTuple(arguments, "O!O!", &PyType_Type, &parsed.type, &PyTuple_Type, &names))
         return NULL;
     parsed.count = (size_t)PyTuple_Size(names);
     if (parsed.count > CODEC_FIELDS_MAX) {
@@ -150,7 +149,7 @@ PyObject *set_by_position(PyObject *module, PyObject *arguments)
         return NULL;
     }
     *class = parsed;
-    if (is_layout_known(parsed.type)) {
+    if (has_plain_constructor(parsed.type)) {
         struct type_object *parts = (struct type_object *)parsed.type;
         parts->call = call_class;
         class->keeps_spares = (size_t)parts->instance_bytes == sizeof(PyObject) + parsed.count * sizeof(PyObject *);

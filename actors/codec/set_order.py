@@ -2,10 +2,11 @@
 
 Python's own order depends on what was added and removed before, so it would differ after a restore.
 In an app that declares a set anywhere, every set and frozenset iterates in sorted order while a handler
-runs or a value is encoded (determinism/handler_calls.c). Other apps, and other
+runs or a value is encoded (determinism/sorted_sets.c). Other apps, and other
 code in the process, are not affected.
 """
 
+import builtins
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from datetime import date, datetime, timedelta
@@ -37,7 +38,9 @@ def install() -> None:
     """Enable sorted iteration of sets in the call mode SORTED_SETS."""
     _native.intercept_set_iteration(in_order)
     # These read a set's table without iterating it.
-    for function in (cast(Any, dict).fromkeys, sorted):
+    mappings: list[Any] = [dict, vars(builtins).get("frozendict", dict)]
+    joins = "".join, b"".join, bytearray().join
+    for function in (sorted, *joins, *(mapping.fromkeys for mapping in mappings)):
         _native.intercept(function, _native.SORTED_SETS, None)  # C sorts their first argument.
     _native.intercept(set[object]().pop, _native.SORTED_SETS, _pop)
     _native.intercept(list[object]().extend, _native.SORTED_SETS, _extend)

@@ -5,4 +5,8 @@ handler_code.py    checks a handler's bytecode when its class is defined
 handler_calls.py   checks the calls that a handler makes while it runs; with handler_calls.c
 secure_random.py   random numbers that clients cannot predict
 portable_math.py   `**` and `math` with the same results on every machine
+portable_sum.c     `sum` with the results of a chosen Python
+python_versions.py which Python's results an entry gets
+sorted_sets.c      sets in sorted order, for codec/set_order.py
+unpacking.py       the same for `*members`
 """

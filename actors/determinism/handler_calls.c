@@ -5,9 +5,7 @@
  * them. Outside of handlers, and in other threads, the call goes straight to the original. A
  * handler that makes no such call only pays for setting `running`.
  *
- * The stable ABI can read these fields but not write them. So this file relies on the leading
- * layout of two of CPython's objects, and checks what it finds there against the ABI before it
- * writes.
+ * Both places are private to CPython (type_object.h).
  */
 #include "handler_calls.h"
 #include "type_object.h"
@@ -25,9 +23,11 @@ static struct intercepted functions[INTERCEPTED_MAX];
 static size_t functions_count;
 static hashfunc original_hash;
 static ternaryfunc original_power;
-static PyObject *power_substitute;
+static PyObject *power_substitute, *choose_sum;
 
 static __thread struct running_handler running;
+
+int running_mode(void) { return running.mode; }
 
 struct handler_thread begin_handlers(void)
 {
@@ -62,8 +62,7 @@ PyObject *end_refused(PyObject *new_result)
     return NULL;
 }
 
-/* Call Python with interception off. Steals the reference; returns NULL with an exception set. */
-static PyObject *call_unintercepted(PyObject *function, PyObject *new_arguments, PyObject *named)
+PyObject *call_unintercepted(PyObject *function, PyObject *new_arguments, PyObject *named)
 {
     if (!new_arguments)
         return NULL;
@@ -94,12 +93,21 @@ static PyObject *substitute(struct intercepted *function, PyObject *self, PyObje
     return new_result;
 }
 
+static PyObject *call_with_members(const struct intercepted *function, PyObject *self, PyObject *items)
+{
+    PyObject *new_items = in_reading_order(items), *new_result = new_items ? function->original.ml_meth(self, new_items) : NULL;
+    Py_XDECREF(new_items);
+    return new_result;
+}
+
 /* METH_NOARGS, METH_O and METH_VARARGS */
 __attribute__((noinline)) static PyObject *call_simple(struct intercepted *function, PyObject *self, PyObject *argument)
 {
-    /* The one method with an argument that is intercepted for sets is list.extend. */
+    /* The methods with an argument that are intercepted for sets are list.extend, and `join`, which has no substitute. */
     if (!applies(function, self) || (function->mode == SORTED_SETS && argument && !PyAnySet_Check(argument)))
         return function->original.ml_meth(self, argument);
+    if (function->substitute == Py_None)
+        return call_with_members(function, self, argument);
     if (!(function->original.ml_flags & METH_VARARGS))
         return substitute(function, self, &argument, argument != NULL, NULL);
     PyObject *new_first = Py_BuildValue("(N)", PyCFunction_New(&function->original, self));
@@ -120,12 +128,35 @@ static inline PyObject *call_original(const struct intercepted *function, PyObje
     return CAST(fast_function, function->original.ml_meth)(self, arguments, count);
 }
 
+static int choose_sum_version(void)
+{
+    PyObject *new_version = call_unintercepted(choose_sum, Py_BuildValue("(i)", running.mode & ANY_SUM), NULL);
+    int version = new_version ? (int)PyLong_AsLong(new_version) : 0;
+    Py_XDECREF(new_version);
+    return version;
+}
+
+/* Interception stays on, since a generator is the handler's own code. The original refuses wrong arguments. */
+static PyObject *call_sum(const struct intercepted *function, PyObject *self, PyObject *const *arguments, Py_ssize_t count,
+                          PyObject *names)
+{
+    Py_ssize_t total = count + (names ? Py_SIZE(names) : 0);
+    PyObject *start = total == 2 ? arguments[1] : NULL;
+    if (!count || total > 2 || (total > count && PyUnicode_CompareWithASCIIString(PyTuple_GetItem(names, 0), "start") != 0) ||
+        (start && (PyUnicode_Check(start) || PyBytes_Check(start) || PyByteArray_Check(start))))
+        return call_original(function, self, arguments, count, names);
+    choose_sum = function->substitute;
+    return portable_sum(arguments[0], start, choose_sum_version);
+}
+
 /* METH_FASTCALL, with and without METH_KEYWORDS */
 __attribute__((noinline)) static PyObject *call_fast(struct intercepted *function, PyObject *self,
                                                      PyObject *const *arguments, Py_ssize_t count, PyObject *names)
 {
     if (!applies(function, self))
         return call_original(function, self, arguments, count, names);
+    if (function->mode == ANY_SUM)
+        return call_sum(function, self, arguments, count, names);
     if (function->mode != SORTED_SETS)
         return substitute(function, self, arguments, count, names);
     /* dict.fromkeys and sorted get a list in place of a set. Interception stays on: a sort key is the handler's own code. */
@@ -201,26 +232,22 @@ static Py_hash_t hash_as_before(PyObject *object)
     return hash;
 }
 
-static PyObject *unknown_python(PyObject *object)
-{
-    return PyErr_Format(PyExc_RuntimeError, "leftfold cannot intercept %R in this Python: use an older one", object);
-}
-
 static PyObject *intercept(PyObject *module, PyObject *arguments)
 {
     (void)module;
     PyObject *object, *instead, *only_self = NULL;
     int mode;
-    if (!PyArg_ParseTuple(arguments, "O!iO|O", &PyCFunction_Type, &object, &mode, &instead, &only_self))
+    if (!require_known_layouts() || !PyArg_ParseTuple(arguments, "O!iO|O", &PyCFunction_Type, &object, &mode, &instead, &only_self))
         return NULL;
     PyMethodDef *definition = ((struct function_object *)object)->definition;
     if (find(definition))
         Py_RETURN_NONE;
-    struct type_object *type = (struct type_object *)Py_TYPE(object);
+    struct type_object *type = layout_of(&PyCFunction_Type);
     PyCFunction entry = functions_count < INTERCEPTED_MAX ? entry_point(functions_count, definition->ml_flags) : NULL;
-    if (!entry || definition->ml_meth != PyCFunction_GetFunction(object) ||
-        (void *)type->hash != PyType_GetSlot(&PyCFunction_Type, Py_tp_hash))
-        return unknown_python(object);
+    if (!entry || definition->ml_meth != PyCFunction_GetFunction(object)) {
+        refuse_python("a built-in function cannot be intercepted");
+        return NULL;
+    }
     if (!original_hash) {
         original_hash = type->hash;
         type->hash = hash_as_before;
@@ -255,100 +282,16 @@ static PyObject *intercept_power(PyObject *module, PyObject *replacement)
     (void)module;
     if (original_power)
         Py_RETURN_NONE;
-    void *volatile type = &PyFloat_Type; /* volatile: the compiler must assume nothing about its layout */
-    struct number_methods *methods = ((struct type_object *)type)->number;
-    if (!methods || (void *)methods->power != PyType_GetSlot(type, Py_nb_power))
-        return unknown_python(type);
+    if (!require_known_layouts())
+        return NULL;
+    struct number_methods *methods = layout_of(&PyFloat_Type)->number;
     power_substitute = Py_NewRef(replacement);
     original_power = methods->power;
     methods->power = power;
     Py_RETURN_NONE;
 }
 
-/* The order of sets; see codec/set_order.py */
-
-static getiterfunc original_set_iterator;
-static PyObject *sort_members;
-
-PyObject *sorted_members(PyObject *set)
-{
-    if (!sort_members)
-        return PySequence_List(set);
-    PyObject *new_iterator = original_set_iterator(set);
-    PyObject *new_members = new_iterator ? PySequence_List(new_iterator) : NULL;
-    Py_XDECREF(new_iterator);
-    if (!new_members || Py_SIZE(new_members) < 2)
-        return new_members;
-    return call_unintercepted(sort_members, Py_BuildValue("(N)", new_members), NULL);
-}
-
-static PyObject *iterate_set(PyObject *set)
-{
-    if (!(running.mode & SORTED_SETS))
-        return original_set_iterator(set);
-    PyObject *new_members = sorted_members(set), *new_iterator = new_members ? PyObject_GetIter(new_members) : NULL;
-    Py_XDECREF(new_members);
-    return new_iterator;
-}
-
-/* From Python 3.13 on, a list reads a set's table without iterating it. */
-
-static PyObject *(*original_list_call)(PyObject *, PyObject *const *, size_t, PyObject *);
-static binaryfunc original_list_concatenate;
-
-static int needs_sorting(PyObject *items)
-{
-    return PyAnySet_CheckExact(items) && running.mode & SORTED_SETS;
-}
-
-static PyObject *call_list(PyObject *class, PyObject *const *arguments, size_t count, PyObject *names)
-{
-    /* The highest bit of the count is a flag. */
-    if (count << 1 == 2 && !names && needs_sorting(arguments[0]))
-        return sorted_members(arguments[0]);
-    return original_list_call(class, arguments, count, names);
-}
-
-static PyObject *concatenate_list(PyObject *list, PyObject *items)
-{
-    if (!needs_sorting(items))
-        return original_list_concatenate(list, items);
-    PyObject *new_members = sorted_members(items);
-    PyObject *new_result = new_members ? original_list_concatenate(list, new_members) : NULL;
-    Py_XDECREF(new_members);
-    return new_result;
-}
-
-PyObject *list_of_items(PyObject *items)
-{
-    return needs_sorting(items) ? sorted_members(items) : PySequence_List(items);
-}
-
-static PyObject *intercept_set_iteration(PyObject *module, PyObject *sort)
-{
-    (void)module;
-    if (sort_members)
-        Py_RETURN_NONE;
-    void *volatile types[] = {&PySet_Type, &PyFrozenSet_Type};
-    void *original = PyType_GetSlot(&PySet_Type, Py_tp_iter);
-    for (size_t at = 0; at < 2; at++)
-        if ((void *)((struct type_object *)types[at])->iterate != original)
-            return unknown_python(types[at]);
-    void *volatile list_type = &PyList_Type;
-    struct type_object *list = list_type;
-    if ((void *)list->new != PyType_GetSlot(list_type, Py_tp_new) || !list->call ||
-        (void *)list->sequence->concatenate_in_place != PyType_GetSlot(list_type, Py_sq_inplace_concat))
-        return unknown_python(list_type);
-    original_list_call = list->call;
-    list->call = call_list;
-    original_list_concatenate = list->sequence->concatenate_in_place;
-    list->sequence->concatenate_in_place = concatenate_list;
-    sort_members = Py_NewRef(sort);
-    original_set_iterator = ((struct type_object *)types[0])->iterate;
-    for (size_t at = 0; at < 2; at++)
-        ((struct type_object *)types[at])->iterate = iterate_set;
-    Py_RETURN_NONE;
-}
+/* For Python */
 
 static PyObject *with_sorted_sets(PyObject *module, PyObject *const *arguments, Py_ssize_t count)
 {
@@ -361,8 +304,6 @@ static PyObject *with_sorted_sets(PyObject *module, PyObject *const *arguments, 
     running.mode = mode;
     return new_result;
 }
-
-/* For Python */
 
 static PyObject *if_checked(PyObject *module, PyObject *const *arguments, Py_ssize_t count)
 {
@@ -402,7 +343,6 @@ static PyMethodDef methods[] = {
     {"intercept", intercept, METH_VARARGS,
      "(built-in function, mode, substitute[, the only self]): in this mode, substitute(original, ...) is called."},
     {"intercept_power", intercept_power, METH_O, "(substitute): it computes `**` of two floats, in PORTABLE_FLOATS."},
-    {"intercept_set_iteration", intercept_set_iteration, METH_O, "(sort): in SORTED_SETS, sets iterate over sort(members)."},
     {"with_sorted_sets", CAST(PyCFunction, with_sorted_sets), METH_FASTCALL, "(function, value): call it in SORTED_SETS."},
     {"if_checked", CAST(PyCFunction, if_checked), METH_FASTCALL,
      "(checks by event, event, details): in CHECKED_CALLS, call check(event, details), if there is one."},
@@ -416,5 +356,7 @@ int add_handler_calls(PyObject *module)
 {
     return PyModule_AddFunctions(module, methods) == 0 && PyModule_AddIntMacro(module, PORTABLE_FLOATS) == 0 &&
            PyModule_AddIntMacro(module, CHECKED_CALLS) == 0 && PyModule_AddIntMacro(module, TRACKED_WRITES) == 0 &&
-           PyModule_AddIntMacro(module, SORTED_SETS) == 0;
+           PyModule_AddIntMacro(module, SORTED_SETS) == 0 && PyModule_AddIntMacro(module, TABLE_ORDER) == 0 &&
+           PyModule_AddIntMacro(module, SUM_3_11) == 0 && PyModule_AddIntMacro(module, SUM_3_12) == 0 &&
+           PyModule_AddIntMacro(module, SUM_3_14) == 0 && PyModule_AddIntMacro(module, ANY_SUM) == 0;
 }

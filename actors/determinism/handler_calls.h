@@ -15,14 +15,26 @@ struct handler_thread {
 };
 
 /* The bits of a mode: which calls of a handler are intercepted. */
-enum { PORTABLE_FLOATS = 1, CHECKED_CALLS = 2, TRACKED_WRITES = 4, SORTED_SETS = 16 };
+enum {
+    PORTABLE_FLOATS = 1,
+    CHECKED_CALLS = 2,
+    TRACKED_WRITES = 4,
+    SORTED_SETS = 16,
+    TABLE_ORDER = 32, /* an exception to SORTED_SETS, for old entries: see in_reading_order */
+    /* At most one of these: `sum` gives the results of that version of Python. */
+    SUM_3_11 = 64,
+    SUM_3_12 = 128,
+    SUM_3_14 = 256,
+    ANY_SUM = SUM_3_11 | SUM_3_12 | SUM_3_14,
+};
+
+/* The mode of this thread's handler; 0 without one. */
+int running_mode(void);
+/* Call Python with interception off. Steals the reference to the arguments, which is NULL after an error. */
+PyObject *call_unintercepted(PyObject *function, PyObject *new_arguments, PyObject *named);
 /* Like PyObject_Vectorcall: a new reference, or NULL with the handler's exception or the
  * refusal. */
 PyObject *call_in_mode(int mode, PyObject *call, PyObject *const *arguments, size_t count, PyObject *names);
-/* The members of a set or a frozenset, as a new list; sorted if any app declares a set. */
-PyObject *sorted_members(PyObject *set);
-/* PySequence_List, which keeps the order that a handler sees in a set. */
-PyObject *list_of_items(PyObject *items);
 int add_handler_calls(PyObject *module);
 /* The parts of call_in_mode, for many calls in a row. Garbage collection is off from begin to
  * end. */
@@ -39,3 +51,20 @@ static inline PyObject *call_in_thread(struct running_handler *running, int mode
     running->mode = outer;
     return running->refusal ? end_refused(new_result) : new_result;
 }
+
+/* sorted_sets.c */
+
+/* The members of a set or a frozenset, as a new list; sorted if any app declares a set. */
+PyObject *sorted_members(PyObject *set);
+/* PySequence_List, which keeps the order that a handler sees in a set. */
+PyObject *list_of_items(PyObject *items);
+/* A new reference to the items, or to a list in place of a set, for `repr`, `join`, a slice or `*`. Up to cluster
+ * version 6, these read the table if Python 3.13 or later wrote the entry: TABLE_ORDER repeats that. */
+PyObject *in_reading_order(PyObject *items);
+int add_sorted_sets(PyObject *module);
+
+/* portable_sum.c */
+
+/* `start` may be NULL. `choose_version` is called only if the versions may differ, and returns one bit of ANY_SUM, or 0
+ * with an exception set. */
+PyObject *portable_sum(PyObject *iterable, PyObject *start, int (*choose_version)(void));

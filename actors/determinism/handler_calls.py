@@ -26,8 +26,10 @@ import uuid
 from collections.abc import Callable, Iterator
 from datetime import date, datetime
 from functools import cache, partial, wraps
-from types import BuiltinFunctionType, CodeType, FrameType
+from inspect import CO_VARARGS
+from types import BuiltinFunctionType, CodeType, FrameType, ModuleType
 from typing import Any
+from weakref import WeakSet
 
 from .. import _native
 from .._native import CHECKED_CALLS, PORTABLE_FLOATS
@@ -35,6 +37,8 @@ from ..app import App
 from ..protocol.failure import RefusedCall
 from .advice import CLOCK, ENVIRONMENT, OUTSIDE, RANDOMNESS, READING, THREADS, Source
 from .handler_code import STORE_GLOBAL
+from .python_versions import READS_SET_TABLES, RUNNING, sum_of
+from .unpacking import sort_unpacked_sets
 
 FUNCTIONS: tuple[tuple[object, str, Source], ...] = (
     (time, "time monotonic perf_counter process_time thread_time clock_gettime", CLOCK),
@@ -88,12 +92,37 @@ MACHINE = __name__.removesuffix("determinism.handler_calls") + "machine."
 
 _application_packages: set[str] = set()
 """The packages that define actors."""
+_with_sorted_unpacking: WeakSet[type] = WeakSet()
+"""The actor classes whose functions unpacking.py has visited."""
 
 
-def install(app: App) -> None:
-    """Prepare for this App's handlers. Calls outside of handlers are unaffected."""
-    modules = (actor.cls.__module__ for actor in app.actor_types.values())
-    _application_packages.update(module.partition(".")[0] for module in modules)
+def install(app: App, mode: int) -> None:
+    """Prepare for this App's handlers, in this call mode. Calls outside of handlers are unaffected."""
+    classes = [actor.cls for actor in app.actor_types.values()]
+    _application_packages.update(cls.__module__.partition(".")[0] for cls in classes)
+    patch_interpreter()
+    is_unpacking_right = (RUNNING >= READS_SET_TABLES) == bool(mode & _native.TABLE_ORDER)
+    if app.has_sets and not is_unpacking_right and not _with_sorted_unpacking.issuperset(classes):
+        modules = {cls.__module__ for cls in classes}
+        roots = [*classes, *app.messages.values(), *map(sys.modules.get, modules)]
+        sort_unpacked_sets(roots, lambda module: _is_application(module, modules))
+        _with_sorted_unpacking.update(classes)
+
+
+def _is_application(module: ModuleType, actor_modules: set[str]) -> bool:
+    """The application is whatever is not installed, and the packages that define its actors."""
+    name = str(vars(module).get("__name__"))
+    package = name.partition(".")[0]
+    if package == MACHINE.partition(".")[0]:  # A bundled app, or leftfold itself.
+        return any(f"{name}.".startswith(f"{own}.") for own in actor_modules)
+    is_installed = "-packages/" in str(vars(module).get("__file__"))
+    return package in _application_packages or not (
+        is_installed or package in sys.stdlib_module_names
+    )
+
+
+def patch_interpreter() -> None:
+    """Divert the calls, in the modes that ask for it."""
     _intercept_functions()
     _add_hooks()
 
@@ -125,6 +154,7 @@ def _intercept(
 @cache
 def _add_hooks() -> None:
     _native.intercept_power(partial(_portable, math.pow))
+    _native.intercept(sum, _native.ANY_SUM, _version_of_sum)
     checks = {name: partial(_audited, source) for names, source in EVENTS for name in names.split()}
     hook = partial(_native.if_checked, checks)
     sys.addaudithook(hook)
@@ -149,6 +179,11 @@ def _portable(original: Callable[..., float], /, *arguments: Any) -> float:
     if any(map(_is_import, _frames())):  # Another process may import it outside of any handler.
         return original(*arguments)
     return _portable_call()(original, arguments)
+
+
+def _version_of_sum(wanted: int) -> int:
+    """Like `_portable`, `sum` leaves imports alone."""
+    return sum_of(RUNNING) if any(map(_is_import, _frames())) else wanted
 
 
 @cache
@@ -263,9 +298,18 @@ def _names(code: CodeType) -> Iterator[str]:
 
 def _is_bystander(frame: FrameType) -> bool:
     """Whether this is a signal handler or a trace function, which receive the frame that they
-    interrupt, or a method of the stream that `print` writes to.
+    interrupt, a callback of `sys.monitoring`, which receives that frame's code, or a method of the
+    stream that `print` writes to.
     """
-    code, values = frame.f_code, frame.f_locals
-    arguments = [values.get(name, code) for name in code.co_varnames[: code.co_argcount]]
-    is_output = any(value is sys.stdout or value is sys.stderr for value in arguments[:1])
-    return is_output or any(value is frame.f_back for value in arguments)
+    code, values, caller = frame.f_code, frame.f_locals, frame.f_back
+    arguments: list[object] = [
+        values.get(name, ()) for name in code.co_varnames[: code.co_argcount]
+    ]
+    if any(value is sys.stdout or value is sys.stderr for value in arguments[:1]):
+        return True
+    if code.co_flags & CO_VARARGS:
+        rest: Any = values.get(code.co_varnames[code.co_argcount + code.co_kwonlyargcount])
+        arguments += rest if type(rest) is tuple else ()
+    return caller is not None and any(
+        value is caller or value is caller.f_code for value in arguments
+    )

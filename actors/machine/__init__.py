@@ -19,6 +19,7 @@ build_change.py   migrates the state to another build of the App
 session_slots.py  opens and closes sessions
 prefetch.c        fetches what the next commands will read
 handler_times.c   how often each handler ran, and how long
+self_test.py      checks that the patches to CPython work
 strict_mode.py    for tests: finds state that no snapshot would keep
 requests/         requests that the machine answers itself
 legacy/           the executor for logs of cluster versions 1 to 5

@@ -6,9 +6,9 @@
  *
  * A handler may change any object that it can reach. So this file holds a reference to whatever it uses afterwards.
  */
-#include <stdio.h>
-
 #include "command_loop.h"
+
+#include <stdio.h>
 
 /* Replies */
 

@@ -24,7 +24,7 @@ from ..app import App
 from ..codec.message_codec import codec_for
 from ..codec.set_order import SetOrder
 from ..context import CancelTimer, Context, EmitTo, Lifetime, Output, SetTimer
-from ..determinism import handler_calls
+from ..determinism import handler_calls, python_versions
 from ..errors import Rejected, StrictViolation
 from ..limits import HOLDS_MAX, Limits
 from ..machine_state.state import State
@@ -49,6 +49,7 @@ from ..schema.routes import ActorType, Route, decode_key, encode_body
 from . import lifetimes, strict_mode
 from .change_log import ChangeLog
 from .failures import Failure, Failures, stack_of
+from .self_test import check_interpreter
 from .targets import Target, Targets
 from .witness import Witness
 
@@ -107,12 +108,14 @@ class Executor(ABC):
         query_mode = _native.PORTABLE_FLOATS if rules.floats_portable else 0
         query_mode |= _native.TRACKED_WRITES if rules.transactions else 0
         query_mode |= _native.SORTED_SETS if app.has_sets else 0
+        query_mode |= python_versions.call_mode(rules, state.writer_python)
         self._call_mode = query_mode | (_native.CHECKED_CALLS if checks_calls else 0)
         self.context = self._new_context(seed)
         self.outputs: list[Output] = self.context._outputs
         self.encode = self.context._encode_body
         if self._call_mode:
-            handler_calls.install(app)
+            check_interpreter(with_sets=app.has_sets)
+            handler_calls.install(app, self._call_mode)
         self.handlers = _native.HandlerTimes(metrics, self._call_mode)
         self._query_handlers = _native.HandlerTimes(metrics, query_mode)
         self.refused_lines = deque[tuple[tuple[int, int], str]](maxlen=REFUSED_LINES_MAX)

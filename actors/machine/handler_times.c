@@ -9,9 +9,9 @@
  * timed: so the nanoseconds are an estimate for all calls, which never decreases. This is the only clock in the
  * machine, and what it reads reaches no actor and no state (I3, I7). Without memory for the rows nothing is counted.
  */
-#include <time.h>
-
 #include "objects.h"
+
+#include <time.h>
 
 enum { MESSAGE, CALLS, TIMED, TIMED_NS, ROW_WORDS };
 enum { FIRST_TIMED = 32, DISTANCES = 64 };

@@ -31,7 +31,7 @@ from ..machine_state.pending_effects import EFFECT
 from ..machine_state.state import State
 from ..machine_state.timers import Timer
 from ..protocol.assigned_ids import assign
-from ..protocol.build_record import BuildRecord
+from ..protocol.build_record import BuildRecord, python_of
 from ..protocol.rules import FIRST, Rules
 from ..protocol.slot_layout import CALLER_FOLLOWS, COMMAND, EntryKind, SlotType, Status, reply_slot
 from ..protocol.system_requests import SYSTEM
@@ -210,6 +210,7 @@ class Machine:
             WebRequests(self.app, state, self._executor).run_wills(len(self.fired))
         elif kind in (EntryKind.TERM_START, EntryKind.UPGRADE):
             self._change_build(kind, bytes(body))
+            self.note_writer(bytes(body), state.writer_python)
             if self.active_rules.differences_settled:
                 self.unsettled = quarantines.unsettled(self.app, self.state)
         elif kind == EntryKind.QUARANTINE:
@@ -311,6 +312,16 @@ class Machine:
         elif old.transactions and not new.transactions:
             adoption.release_all(self.app, state)
         self._prepare()
+
+    def note_writer(self, names: bytes, otherwise: int | None = None) -> None:
+        """Up to cluster version 6, give the next entries the results of the Python that wrote them.
+        `names` is the body of a TERM_START or an UPGRADE entry, or the build in a snapshot's header."""
+        writer = None
+        if not self.active_rules.pythons_agree:
+            writer = python_of(names) or otherwise or python_of(self.state.build)
+        if writer != self.state.writer_python:
+            self.state.writer_python = writer
+            self._prepare()
 
     def name_build(self, record: BuildRecord) -> None:
         """Record which build has applied the entries so far, since the snapshot does not."""

@@ -3,9 +3,9 @@
  * It does the same as QueryGuard.answer_one (runtime/logic/query_guard.py) for each, and a test compares the two. Before a
  * query runs, it is copied to where the supervisor can see it, so that it can be interrupted, or named after a crash.
  */
-#include <time.h>
-
 #include "command_loop.h"
+
+#include <time.h>
 
 struct query_loop {
     Py_buffer run, running, copy;

@@ -142,22 +142,6 @@ static inline void set_read_only(struct transaction *self, int is_read_only)
     set_slot(self, self->mode_at, names[is_read_only ? QUERY_MODE : HANDLER_MODE]);
 }
 
-/* Precision, rounding, traps and flags lie within the object, and its pointers never change. */
-static inline void *decimal_settings(const struct transaction *self) { return self->decimal_context + 1; }
-
-/* Two overlapping copies of a fixed size are inlined, which matters because every transaction ends with this. */
-static inline void copy_decimal_settings(const struct transaction *self, void *to, const void *from)
-{
-    enum { HALF = DECIMAL_BYTES_MAX / 2 };
-    if (self->decimal_bytes < HALF) {
-        memcpy(to, from, self->decimal_bytes);
-        return;
-    }
-    size_t tail = self->decimal_bytes - HALF;
-    memcpy(to, from, HALF);
-    memcpy((char *)to + tail, (const char *)from + tail, HALF);
-}
-
 int note_decimal_context(struct transaction *self)
 {
     PyObject *new_context = PyObject_CallNoArgs(self->get_decimal_context);
@@ -166,7 +150,9 @@ int note_decimal_context(struct transaction *self)
     Py_XDECREF(self->decimal_context);
     self->decimal_context = new_context;
     size_t bytes = (size_t)((struct type_object *)Py_TYPE(new_context))->instance_bytes - sizeof(PyObject);
-    self->decimal_bytes = bytes <= DECIMAL_BYTES_MAX ? bytes : 0;
+    if (bytes > DECIMAL_BYTES_MAX)
+        return refuse_python("its decimal contexts have an unknown layout");
+    self->decimal_bytes = bytes;
     copy_decimal_settings(self, self->decimal_settings, decimal_settings(self));
     return 1;
 }

@@ -105,6 +105,22 @@ static inline PyObject **context_slot(const struct transaction *self, size_t off
     return (PyObject **)((char *)self->context + offset);
 }
 
+/* Precision, rounding, traps and flags lie within the object, and its pointers never change. */
+static inline void *decimal_settings(const struct transaction *self) { return self->decimal_context + 1; }
+
+/* Two overlapping copies of a fixed size are inlined, which matters because every transaction ends with this. */
+static inline void copy_decimal_settings(const struct transaction *self, void *to, const void *from)
+{
+    enum { HALF = DECIMAL_BYTES_MAX / 2 };
+    if (self->decimal_bytes < HALF) {
+        memcpy(to, from, self->decimal_bytes);
+        return;
+    }
+    size_t tail = self->decimal_bytes - HALF;
+    memcpy(to, from, HALF);
+    memcpy((char *)to + tail, (const char *)from + tail, HALF);
+}
+
 /* NULL with RuntimeError: no handler runs. */
 struct transaction *active_transaction(void);
 

@@ -3,9 +3,9 @@
  * It opens, closes and expires sessions, and writes and restores them for a snapshot. actors/machine/command_loop.c and
  * actors/machine/execution.c admit requests and keep replies in the table directly.
  */
-#include <sys/random.h>
-
 #include "objects.h"
+
+#include <sys/random.h>
 
 static struct sessions_object *as_sessions(PyObject *self) { return (struct sessions_object *)self; }
 

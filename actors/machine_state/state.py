@@ -68,6 +68,9 @@ class State:
     creations: dict[tuple[int, bytes], tuple[int, int]] = field(
         factory=dict[tuple[int, bytes], tuple[int, int]], repr=False
     )
+    # Up to cluster version 6: the minor version of the Python that writes the entries, if the log
+    # names it. It is not in a snapshot's content, since the header names it (Machine.note_writer).
+    writer_python: int | None = field(default=None, repr=False, eq=False, kw_only=True)
 
     @property
     def clock_ns(self) -> int:

@@ -10,7 +10,8 @@
  *   Shape           transaction/                      the undo log, tracked containers, and declared types
  *   ActorBase, Method, Index  plain/                  actors as plain classes
  *   HandlerTimes    machine/handler_times.c           how often each handler was called, and how long it took
- *   intercept       determinism/handler_calls.c       the clock, files and `**`, when a handler reaches them
+ *   intercept       determinism/handler_calls.c       the clock, files, `**` and `sum`, when a handler reaches them
+ *                   determinism/sorted_sets.c         the order of sets
  *   call_and_check  machine/legacy/nested_values.c           wrong values inside of an actor
  *   Sessions        machine_state/session_table.c     the session table; its rules are in machine_state/sessions.c
  *   RetainedEvents  machine_state/retained_events.c   the last events
@@ -32,6 +33,7 @@
 #include "client_request.h"
 #include "plain.h"
 #include "tracked.h"
+#include "type_object.h"
 
 static PyMethodDef functions[] = {
     {"put_event", put_event_from_python, METH_VARARGS,
@@ -82,7 +84,8 @@ PyMODINIT_FUNC PyInit__native(void)
         add_type(module, &index_spec, &index_type) && add_actor_functions(module) && add_method_functions(module) &&
         add_index_functions(module) &&
         add_tracked_fields(module) && add_list_functions(module) && add_savepoint_functions(module) &&
-        add_context_calls(module) && add_handler_calls(module) && add_nested_values(module))
+        add_context_calls(module) && add_handler_calls(module) && add_sorted_sets(module) &&
+        add_trial_rollback(module) && add_python_versions(module) && add_nested_values(module))
         return module;
     Py_XDECREF(module);
     return NULL;

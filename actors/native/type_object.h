@@ -1,13 +1,37 @@
-/* Where CPython keeps some parts of a class, which the stable ABI can read and cannot write.
+/* The private layouts of CPython on which this module relies; ARCHITECTURE.md lists what it does with them.
  *
- * Code that writes one must first check that the value here matches what the ABI reports.
+ * The stable ABI can read most of these fields, and can write none. Code that uses one calls `require_known_layouts`
+ * first, unless an earlier step has.
  */
 #pragma once
 #include "conversions.h"
 
+#include <structmember.h>
+
+/* The minor versions of Python 3 on which the test suite has passed. */
+enum { PYTHON_MINOR_MIN = 11, PYTHON_MINOR_MAX = 15 };
+
+static inline int python_minor(void) { return (int)(Py_Version >> 16 & 0xff); }
+
 struct function_object {
     PyObject_HEAD
     PyMethodDef *definition;
+};
+
+struct member_descriptor {
+    PyObject_HEAD
+    PyTypeObject *owner;
+    PyObject *name, *qualified_name;
+    PyMemberDef *member;
+};
+
+/* For keys, values and items, in either direction. */
+struct dict_iterator {
+    PyObject_HEAD
+    PyObject *dict;
+    Py_ssize_t size, position;
+    PyObject *item;
+    Py_ssize_t remaining;
 };
 
 struct number_methods {
@@ -20,16 +44,22 @@ struct sequence_methods {
     binaryfunc concatenate_in_place;
 };
 
+struct mapping_methods {
+    void *before[2];
+    objobjargproc assign;
+};
+
 struct type_object {
     PyObject_VAR_HEAD
     const char *name;
     Py_ssize_t instance_bytes;
     void *before_call_offset[2];
     Py_ssize_t call_offset; /* where an instance keeps its `call` */
-    void *before_number[4];
+    void *before_repr[3];
+    reprfunc repr;
     struct number_methods *number;
     struct sequence_methods *sequence;
-    void *mapping;
+    struct mapping_methods *mapping;
     hashfunc hash;
     void *before_iterate[11];
     getiterfunc iterate;
@@ -42,4 +72,20 @@ struct type_object {
     void *before_finalize[9];
     destructor finalize;
     PyObject *(*call)(PyObject *class, PyObject *const *arguments, size_t count, PyObject *names); /* PEP 590 */
+    void *before_next_item;
+    void *next_item; /* how a loop advances without an iterator; only if `has_next_item` */
 };
+
+static inline int has_next_item(void) { return python_minor() >= 15; }
+
+static inline struct type_object *layout_of(PyTypeObject *type)
+{
+    void *volatile hidden = type; /* the compiler must assume nothing about what it points to */
+    return hidden;
+}
+
+/* Compare these layouts with what the stable ABI reports. 0 with RuntimeError: this Python differs. */
+int require_known_layouts(void);
+/* Raise the RuntimeError that names the supported versions, and return 0. */
+int refuse_python(const char *reason);
+int add_python_versions(PyObject *module);

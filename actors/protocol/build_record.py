@@ -9,12 +9,17 @@ record, and its owner turns the sources into an App (runtime/builds/build_loader
 without a zero byte changes nothing: the first release logged only the names.
 """
 
+import re
+import zlib
+from contextlib import suppress
 from struct import Struct
 
+import msgspec
 from attrs import frozen
 
 END_OF_NAMES = b"\0"
 _RULES = Struct("<H")
+_PYTHON_IN_NAME = re.compile(rb"^[0-9a-f]{16} leftfold-\S+ python-3\.(\d{1,3})$", re.MULTILINE)
 
 
 @frozen
@@ -48,3 +53,19 @@ class BuildRecord:
     def is_called(self, name: str) -> bool:
         """Whether this is one of its names. A later leftfold may put another one first."""
         return bool(name) and name in self.names.split("\n")
+
+
+def python_of(body: bytes) -> int | None:
+    """The minor version of the Python that wrote this record, or these names; None if they do not say.
+
+    Most builds have a name that ends with it. Others list it among the libraries that follow their
+    sources (runtime/builds/source_archive.py).
+    """
+    if named := _PYTHON_IN_NAME.search(body.partition(END_OF_NAMES)[0]):
+        return int(named[1])
+    record, modules = BuildRecord.read(body), zlib.decompressobj()
+    with suppress(zlib.error, LookupError):
+        modules.decompress(record.sources if record else b"")
+        extras = msgspec.msgpack.decode(zlib.decompress(modules.unused_data))
+        return int(extras["libraries"]["Python"].partition(".")[2])
+    return None

@@ -6,6 +6,7 @@ tracked_list.c, tracked_dict.c, tracked_set.c, tracked_table.c   containers in t
 tracked.py         their less common methods, heapq, and `decimal`
 savepoint.c        covers containers that are new in this transaction
 dict_iterators.c   lets loops over a dict continue after a rollback to a savepoint
+trial_rollback.c   a rollback without a machine, for the self-test
 shapes.py          an app's declared types, for C; shape.c is their class
 check_value.c      whether a snapshot can hold a written value
 adopt_value.c      makes that value a part of the state

@@ -102,34 +102,37 @@ static PyObject *copy_of(const struct shape *shape, PyObject *value)
     }
 }
 
-/* A tuple is replaced if one of its items is. A frozenset is always built again, to get the layout that decoding gives it. */
-static int adopt_frozen(const struct shape *shape, PyObject *value, size_t depth, PyObject **new_value)
+/* A frozenset is always built again, to get the layout that decoding gives it. */
+static int adopt_frozenset(const struct shape *shape, PyObject *value, size_t depth, PyObject **new_value)
 {
-    int is_tuple = shape->kind != FROZENSET, is_shared = Py_REFCNT(value) > 1;
-    if (shape->kind == TUPLE && Py_SIZE(value) != shape->count)
+    PyObject *new_members = sorted_members(value);
+    int done = new_members && adopt_items(shape->parts[0].shape, new_members, 0, PY_SSIZE_T_MAX, depth) &&
+               (*new_value = PyFrozenSet_New(new_members));
+    Py_XDECREF(new_members);
+    return done;
+}
+
+/* A tuple may have cached its hash, so it is never changed: it is replaced if an item was replaced, or may have been
+ * converted in place. */
+static int adopt_tuple(const struct shape *shape, PyObject *tuple, size_t depth, PyObject **new_value)
+{
+    if (shape->kind == TUPLE && Py_SIZE(tuple) != shape->count)
         return 1;
-    /* The list gives the items of a shared tuple their second reference. */
-    PyObject *new_items = !is_tuple                                ? sorted_members(value)
-                          : is_shared && shape->flags & IS_MUTABLE ? PySequence_List(value)
-                                                                   : NULL;
-    int done = !PyErr_Occurred(), differs = !is_tuple;
-    for (Py_ssize_t at = 0; done && at < Py_SIZE(is_tuple ? value : new_items); at++) {
-        PyObject *new_item, *item = is_tuple ? PyTuple_GetItem(value, at) : PyList_GetItem(new_items, at);
+    int is_shared = Py_REFCNT(tuple) > 1, done = 1;
+    for (Py_ssize_t at = 0, filled = 0; done && at < Py_SIZE(tuple); at++) {
+        PyObject *new_item, *item = PyTuple_GetItem(tuple, at);
+        PyObject *new_second_reference = is_shared ? Py_NewRef(item) : NULL;
+        int may_change = Py_REFCNT(item) == 1 && !kind_of(item);
         done = adopt_value(shape->parts[shape->kind == TUPLE ? at : 0].shape, item, depth, &new_item);
-        if (!new_item)
-            continue;
-        if (!is_shared && is_tuple) {
-            done = PyTuple_SetItem(value, at, new_item) == 0;
-        } else if (new_items || (new_items = PySequence_List(value))) {
-            done = differs = PyList_SetItem(new_items, at, new_item) == 0;
-        } else {
-            Py_DECREF(new_item);
-            done = 0;
-        }
+        Py_XDECREF(new_second_reference);
+        if (done && !*new_value && (new_item || may_change))
+            done = (*new_value = PyTuple_New(Py_SIZE(tuple))) != NULL;
+        for (; done && *new_value && filled <= at; filled++)
+            PyTuple_SetItem(*new_value, filled, Py_NewRef(filled == at && new_item ? new_item : PyTuple_GetItem(tuple, filled)));
+        Py_XDECREF(new_item);
     }
-    if (done && differs)
-        done = (*new_value = is_tuple ? PyList_AsTuple(new_items) : PyFrozenSet_New(new_items)) != NULL;
-    Py_XDECREF(new_items);
+    if (!done)
+        Py_CLEAR(*new_value);
     return done;
 }
 
@@ -199,8 +202,10 @@ int adopt_value(const struct shape *declared, PyObject *value, size_t depth, PyO
     }
     if (shape->kind == LEAF)
         return 1;
-    if (shape->kind == TUPLE || shape->kind == SEQUENCE || shape->kind == FROZENSET)
-        return adopt_frozen(shape, value, depth + 1, new_value);
+    if (shape->kind == TUPLE || shape->kind == SEQUENCE)
+        return adopt_tuple(shape, value, depth + 1, new_value);
+    if (shape->kind == FROZENSET)
+        return adopt_frozenset(shape, value, depth + 1, new_value);
     int may_be_shared = Py_REFCNT(value) > 1 && !(shape->flags & (IS_MUTABLE | IS_RECURSIVE));
     if (may_be_shared && (may_be_shared = is_adopted(shape, value, depth + 1)))
         return may_be_shared > 0;

@@ -12,15 +12,6 @@
 #include "tracked.h"
 #include "type_object.h"
 
-/* CPython's, for keys, values and items. The stable ABI hides it, so its size is compared before it is used. */
-struct dict_iterator {
-    PyObject_HEAD
-    PyObject *dict;
-    Py_ssize_t size, position;
-    PyObject *item;
-    Py_ssize_t remaining;
-};
-
 /* 1: forward; -1: backward; 0: not a dict iterator. */
 static int direction_of(PyTypeObject *type)
 {
@@ -50,9 +41,8 @@ static int resume_iterators_of(PyObject *dict)
     PyObject *new_referrers = get_referrers ? PyObject_Vectorcall(get_referrers, &dict, 1, NULL) : NULL;
     for (Py_ssize_t at = 0; new_referrers && at < Py_SIZE(new_referrers); at++) {
         struct dict_iterator *iterator = (struct dict_iterator *)PyList_GetItem(new_referrers, at);
-        void *volatile type = Py_TYPE((PyObject *)iterator); /* volatile: the compiler must assume nothing about its layout */
-        int direction = direction_of(type);
-        if (direction && ((struct type_object *)type)->instance_bytes == sizeof *iterator && iterator->dict == dict)
+        int direction = direction_of(Py_TYPE((PyObject *)iterator));
+        if (direction && iterator->dict == dict)
             resume(iterator, direction);
     }
     Py_XDECREF(new_referrers);

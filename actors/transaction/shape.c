@@ -7,6 +7,7 @@
 #include "shape.h"
 
 #include "tracked.h"
+#include "type_object.h"
 
 /* Tracked classes */
 
@@ -28,6 +29,8 @@ int is_tracked(PyObject *value) { return PyType_GetSlot(Py_TYPE(value), Py_tp_ge
 
 PyObject *new_tracked_class(struct shape *shape, PyType_Slot *slots, size_t count, const PyMethodDef *methods)
 {
+    if (!require_known_layouts())
+        return NULL;
     for (size_t at = 0; methods[at].ml_name; at++)
         shape->methods[at] = methods[at];
     slots[count++] = (PyType_Slot){Py_tp_methods, shape->methods};
@@ -37,6 +40,9 @@ PyObject *new_tracked_class(struct shape *shape, PyType_Slot *slots, size_t coun
     PyObject *new_class = PyType_FromSpecWithBases(&spec, (PyObject *)shape->type);
     if (new_class && PyObject_SetAttrString(new_class, "__shape__", (PyObject *)shape) < 0)
         Py_CLEAR(new_class);
+    /* A loop that began before the class was replaced goes on through this slot, which is not inherited. */
+    if (new_class && has_next_item())
+        layout_of((PyTypeObject *)new_class)->next_item = layout_of(shape->type)->next_item;
     return new_class;
 }
 

@@ -41,3 +41,7 @@ int add_tracked_fields(PyObject *module);
 /* Track the containers that have entered the state in this transaction, so that a rollback to here covers them. */
 int track_new_containers(struct undo_log *log);
 int add_savepoint_functions(PyObject *module);
+
+/* trial_rollback.c */
+
+int add_trial_rollback(PyObject *module);

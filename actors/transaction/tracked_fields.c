@@ -2,16 +2,13 @@
  *
  * A slot keeps its descriptor, so reading it stays as fast as ever. The descriptor is marked read-only, which stops the
  * interpreter from writing to the slot directly, and the function by which descriptors write is replaced by one that
- * logs the marked ones. So every route is covered, `object.__setattr__` too. The stable ABI can read these two places
- * and cannot write them: this file compares what it finds there with what the ABI says before it writes.
+ * logs the marked ones. So every route is covered, `object.__setattr__` too. Both places are private to CPython
+ * (type_object.h).
  *
  * A field in an object's __dict__ gets a descriptor of its own. So does a mutable field that a validator may look into:
  * nothing inside it knows its owner, but whoever changes it has read the field first, and that is logged.
  */
 #include "tracked.h"
-
-#include <structmember.h>
-
 #include "type_object.h"
 
 /* Changes */
@@ -120,13 +117,6 @@ static inline int write_field(PyObject *object, const struct part *field, PyObje
 
 /* Slots */
 
-struct member_descriptor {
-    PyObject_HEAD
-    PyTypeObject *owner;
-    PyObject *name, *qualified_name;
-    PyMemberDef *member;
-};
-
 static const char IS_TRACKED[] = "A field whose writes are logged.";
 static descrsetfunc original_set;
 
@@ -148,13 +138,11 @@ static PyObject *track_slot(PyObject *module, PyObject *descriptor)
 {
     (void)module;
     struct member_descriptor *parts = (struct member_descriptor *)descriptor;
-    void *volatile type = &PyMemberDescr_Type; /* volatile: the compiler must assume nothing about its layout */
-    struct type_object *of_descriptors = type;
-    if (Py_TYPE(descriptor) != type)
+    struct type_object *of_descriptors = layout_of(&PyMemberDescr_Type);
+    if (!require_known_layouts())
+        return NULL;
+    if (Py_TYPE(descriptor) != &PyMemberDescr_Type || parts->member->type != T_OBJECT_EX)
         return PyErr_Format(PyExc_TypeError, "it takes the descriptor of a slot");
-    if (of_descriptors->instance_bytes != sizeof *parts || (void *)of_descriptors->set != PyType_GetSlot(type, Py_tp_descr_set) ||
-        parts->member->type != T_OBJECT_EX)
-        return PyErr_Format(PyExc_RuntimeError, "leftfold cannot track %R in this Python: use an older one", descriptor);
     if (parts->member->doc == IS_TRACKED)
         Py_RETURN_NONE;
     /* The class frees its slots by its own definitions, and would leave out a read-only one. */

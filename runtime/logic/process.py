@@ -486,6 +486,7 @@ class Logic:
                 "changed: start the code that wrote it, or fix this one."
             ) from error
         assert machine.state.index == index, f"{machine.state.index} was restored for {index}"
+        machine.note_writer(build.encode())
         if self.has_peers:  # Subscribers here did not get the events in between.
             self._write(self.egress, slots.HEADER.pack(slots.HEADER_BYTES, slots.RESTORE, 0))
         self.failure_reports.collect(self.machine)

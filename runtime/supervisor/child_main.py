@@ -374,7 +374,9 @@ def _run_journal(context: ProcessContext) -> int:
 
 
 def _run_logic(context: ProcessContext) -> int:
+    from ...actors.determinism.python_versions import untested
     from ...actors.machine.machine import Machine
+    from ...actors.machine.self_test import check_interpreter
     from ..builds.build_loader import BuildLoader
     from ..builds.load_app import load_app
     from ..logic.build_check import BuildCheck
@@ -395,6 +397,12 @@ def _run_logic(context: ProcessContext) -> int:
     shutil.rmtree(scratch, ignore_errors=True)
     loader = BuildLoader.of(offered, config.app, sources, entry_bytes_max, scratch=scratch)
     app, build = loader.app, Build.read(loader.offered.names)
+    try:
+        check_interpreter(with_sets=app.has_sets)
+    except RuntimeError as error:
+        raise OperatorError(str(error)) from None
+    if warning := untested():
+        context.report({"warning": warning})
     stacks = (directory / "overrun.txt").open("a")
     faulthandler.register(signal.SIGUSR1, stacks)
     position = context.running_command()

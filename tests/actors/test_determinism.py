@@ -41,7 +41,7 @@ ALLOWED = {  # Random is seeded from the position.
     # It intercepts these modules' functions in handlers.
     *(
         ("determinism/handler_calls.py", name)
-        for name in ("datetime", "os", "random", "threading", "time")
+        for name in ("datetime", "os", "random", "threading", "time", "weakref")
     ),
     # They generate and print values, from a seed.
     ("simulation/generation.py", "datetime"),

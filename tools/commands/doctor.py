@@ -24,6 +24,8 @@ from attrs import frozen
 from rich.markup import escape
 from rich.table import Table
 
+from ...actors.determinism.python_versions import untested
+from ...actors.machine.self_test import check_interpreter
 from ...runtime.errors import OperatorError
 from ...runtime.journal.direct_io import BlockBuffer
 from ...runtime.protocol.slots import CONTROL_STATUS
@@ -124,10 +126,12 @@ def _examine(directory: Path) -> Iterator[Finding]:
 
 def _python() -> Finding:
     detail = f"{platform.python_implementation()} {platform.python_version()}"
-    supported = sys.implementation.name == "cpython" and sys.version_info >= (3, 11)
-    if supported:
-        return Finding("python", True, detail)
-    return Finding("python", False, detail, "Install CPython 3.11 or later.")
+    try:
+        check_interpreter(with_sets=True)
+    except RuntimeError as error:
+        return Finding("python", False, detail, str(error))
+    warning = untested()
+    return Finding("python", not warning, detail, warning or None)
 
 
 def _compiler() -> Finding:

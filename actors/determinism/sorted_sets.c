@@ -1,0 +1,143 @@
+/* Makes sets and frozensets give their members in sorted order, in the mode SORTED_SETS; see codec/set_order.py.
+ *
+ * Up to Python 3.12, replacing their iterator is nearly enough. From 3.13 on, whatever makes a list of a set reads its
+ * table directly, so the slots that do this are replaced too. handler_calls.c does the same for built-in functions, and
+ * unpacking.py for `*members`.
+ */
+#include "handler_calls.h"
+#include "type_object.h"
+
+static PyObject *sort_members;
+static struct {
+    getiterfunc iterate;
+    reprfunc repr;
+    PyObject *(*call_list)(PyObject *, PyObject *const *, size_t, PyObject *);
+    binaryfunc concatenate;
+    objobjargproc assign;
+} original;
+
+static PyObject *members_in_table_order(PyObject *set)
+{
+    PyObject *new_iterator = original.iterate(set), *new_members = new_iterator ? PySequence_List(new_iterator) : NULL;
+    Py_XDECREF(new_iterator);
+    return new_members;
+}
+
+PyObject *sorted_members(PyObject *set)
+{
+    if (!sort_members)
+        return PySequence_List(set);
+    PyObject *new_members = members_in_table_order(set);
+    if (!new_members || Py_SIZE(new_members) < 2)
+        return new_members;
+    return call_unintercepted(sort_members, Py_BuildValue("(N)", new_members), NULL);
+}
+
+static int needs_sorting(PyObject *items) { return PyAnySet_CheckExact(items) && running_mode() & SORTED_SETS; }
+
+PyObject *list_of_items(PyObject *items) { return needs_sorting(items) ? sorted_members(items) : PySequence_List(items); }
+
+PyObject *in_reading_order(PyObject *items)
+{
+    if (!needs_sorting(items))
+        return Py_NewRef(items);
+    return running_mode() & TABLE_ORDER ? members_in_table_order(items) : sorted_members(items);
+}
+
+/* The slots of sets */
+
+static PyObject *iterate_set(PyObject *set)
+{
+    if (!(running_mode() & SORTED_SETS))
+        return original.iterate(set);
+    PyObject *new_members = sorted_members(set), *new_iterator = new_members ? PyObject_GetIter(new_members) : NULL;
+    Py_XDECREF(new_members);
+    return new_iterator;
+}
+
+static PyObject *set_repr(PyObject *set)
+{
+    if (!needs_sorting(set) || PySet_Size(set) == 0)
+        return original.repr(set);
+    int is_frozen = PyFrozenSet_CheckExact(set), is_inside_itself = Py_ReprEnter(set);
+    if (is_inside_itself)
+        return is_inside_itself < 0 ? NULL : PyUnicode_FromString(is_frozen ? "frozenset(...)" : "set(...)");
+    PyObject *new_members = in_reading_order(set), *new_list = new_members ? PyObject_Repr(new_members) : NULL;
+    PyObject *new_inside = new_list ? PyUnicode_Substring(new_list, 1, PyUnicode_GetLength(new_list) - 1) : NULL;
+    PyObject *new_text = new_inside ? PyUnicode_FromFormat(is_frozen ? "frozenset({%U})" : "{%U}", new_inside) : NULL;
+    Py_XDECREF(new_members);
+    Py_XDECREF(new_list);
+    Py_XDECREF(new_inside);
+    Py_ReprLeave(set);
+    return new_text;
+}
+
+/* The slots of lists */
+
+static PyObject *call_list(PyObject *class, PyObject *const *arguments, size_t count, PyObject *names)
+{
+    /* The highest bit of the count is a flag. */
+    if (count << 1 == 2 && !names && needs_sorting(arguments[0]))
+        return sorted_members(arguments[0]);
+    return original.call_list(class, arguments, count, names);
+}
+
+static PyObject *concatenate_list(PyObject *list, PyObject *items)
+{
+    if (!needs_sorting(items))
+        return original.concatenate(list, items);
+    PyObject *new_members = sorted_members(items);
+    PyObject *new_result = new_members ? original.concatenate(list, new_members) : NULL;
+    Py_XDECREF(new_members);
+    return new_result;
+}
+
+static int assign_in_list(PyObject *list, PyObject *index, PyObject *items)
+{
+    if (!items || !PySlice_Check(index))
+        return original.assign(list, index, items);
+    PyObject *new_items = in_reading_order(items);
+    int result = new_items ? original.assign(list, index, new_items) : -1;
+    Py_XDECREF(new_items);
+    return result;
+}
+
+/* For Python */
+
+static PyObject *intercept_set_iteration(PyObject *module, PyObject *sort)
+{
+    (void)module;
+    if (sort_members)
+        Py_RETURN_NONE;
+    if (!require_known_layouts())
+        return NULL;
+    struct type_object *set = layout_of(&PySet_Type), *frozen = layout_of(&PyFrozenSet_Type), *list = layout_of(&PyList_Type);
+    sort_members = Py_NewRef(sort);
+    original.iterate = set->iterate;
+    set->iterate = frozen->iterate = iterate_set;
+    original.repr = set->repr;
+    set->repr = frozen->repr = set_repr;
+    original.call_list = list->call;
+    list->call = call_list;
+    original.concatenate = list->sequence->concatenate_in_place;
+    list->sequence->concatenate_in_place = concatenate_list;
+    original.assign = list->mapping->assign;
+    list->mapping->assign = assign_in_list;
+    Py_RETURN_NONE;
+}
+
+static PyObject *in_reading_order_for_python(PyObject *module, PyObject *items)
+{
+    (void)module;
+    return in_reading_order(items);
+}
+
+int add_sorted_sets(PyObject *module)
+{
+    static PyMethodDef functions[] = {
+        {"intercept_set_iteration", intercept_set_iteration, METH_O, "(sort): in SORTED_SETS, sets iterate over sort(members)."},
+        {"in_reading_order", in_reading_order_for_python, METH_O, "(items): in SORTED_SETS, a list in place of a set."},
+        {NULL, NULL, 0, NULL},
+    };
+    return PyModule_AddFunctions(module, functions) == 0;
+}

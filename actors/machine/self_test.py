@@ -1,0 +1,168 @@
+"""Exercises each of leftfold's patches to CPython once in a process, before a machine relies on them.
+
+ARCHITECTURE.md lists the patches. native/type_object.c has checked the layouts before anything was
+written. This checks the effects, which a new Python can defeat with a shortcut of its own.
+"""
+
+import _random
+import decimal
+import heapq
+import sys
+from collections.abc import Callable
+from functools import cache
+from types import FunctionType
+from typing import Any
+
+from .. import _native
+from ..codec import set_order
+from ..determinism import handler_calls
+from ..determinism.unpacking import rewritten
+from ..protocol.failure import RefusedCall
+from ..transaction.shapes import prepare_process
+
+REPEATS = 20
+"""Often enough for the interpreter to specialize an instruction."""
+
+
+def _is_refused(call: Callable[[], object]) -> bool:
+    try:
+        _native.create_in_mode(_native.CHECKED_CALLS, call)
+    except RefusedCall:
+        return True
+    return False
+
+
+def _always(mode: int, compute: Callable[[], object], expected: object) -> bool:
+    return all(_native.create_in_mode(mode, compute) == expected for _ in range(REPEATS))
+
+
+def _roll_back(value: object, write: Callable[[], object]) -> None:
+    _native.trial_rollback(value, lambda: [write() for _ in range(REPEATS)], decimal.getcontext)
+
+
+def _functions() -> bool:
+    generator = _random.Random(0)
+    return _is_refused(lambda: generator.seed())
+
+
+def _audit_events() -> bool:
+    return _is_refused(lambda: sys.audit("Thread.start"))
+
+
+def _power() -> bool:
+    base = 2.759  # glibc rounds its square the wrong way.
+    return _always(_native.PORTABLE_FLOATS, lambda: base**2, base * base)
+
+
+def _sum() -> bool:
+    results = {_native.SUM_3_11: 0.1 + 0.2 + 0.3, _native.SUM_3_14: 0.6}
+    return all(_always(mode, lambda: sum([0.1, 0.2, 0.3]), results[mode]) for mode in results)
+
+
+def _fields() -> bool:
+    class Slotted:
+        __slots__ = ("count",)
+        count: int
+
+    def write() -> None:
+        instance.count += 1
+
+    _native.track_slot(vars(Slotted)["count"])
+    instance = Slotted()
+    instance.count = 0
+    _roll_back(None, write)
+    return instance.count == 0
+
+
+def _containers() -> bool:
+    items, entries, members = [1, 2], {1: 1}, {1}
+
+    def write() -> None:
+        items.append(3)
+        items[0] = entries[1] = 0
+        heapq.heappush(items, -1)
+        members.add(2)
+
+    _roll_back((items, entries, members), write)
+    return (items, entries, members) == ([1, 2], {1: 1}, {1}) and type(items) is list
+
+
+def _list_loops() -> bool:
+    items = list(range(REPEATS + 2))
+
+    def walk() -> Any:
+        for item in items:  # noqa: UP028
+            yield item
+
+    loop = walk()
+    next(loop)
+    _roll_back(items, lambda: next(loop))
+    return list(loop) == items[-1:]
+
+
+def _dict_loops() -> bool:
+    entries = dict.fromkeys("abcd")
+    loop = iter(entries)
+    next(loop)
+    _roll_back(entries, lambda: entries.pop("a", None))
+    return list(loop) == ["b", "c", "d"]
+
+
+def _decimal_context() -> bool:
+    with decimal.localcontext(prec=9) as context:
+        _roll_back(None, lambda: setattr(context, "prec", 3))
+        _roll_back(None, lambda: decimal.setcontext(decimal.Context(prec=3)))
+        return decimal.getcontext().prec == 9
+
+
+def _messages() -> bool:
+    cls = type("Sample", (_native.Message,), {"__slots__": ("field",)})
+    _native.set_by_position(cls, ("field",))
+    return all(vars(cls)["field"].__get__(cls(number)) == number for number in range(REPEATS))
+
+
+def _read_set() -> list[object]:
+    numbers = {8, 1}  # Its table has them in this order.
+    extended, added, assigned = list[int](), list[int](), list[int]()
+    extended.extend(numbers)
+    added += numbers
+    assigned[:] = numbers
+    lists = [list(numbers), [*numbers], extended, added, assigned, list(dict.fromkeys(numbers))]
+    lists += [list(iter(numbers)), sorted(numbers, key=bool)]
+    return [*lists, repr(numbers), "".join(set("fedcba")), numbers.pop()]
+
+
+def _sets() -> bool:
+    read = FunctionType(rewritten(_read_set.__code__), globals())
+    return _always(_native.SORTED_SETS, read, [*[[1, 8]] * 8, "{1, 8}", "abcdef", 1])
+
+
+CHECKS: dict[str, Callable[[], bool]] = {
+    "built-in functions": _functions,
+    "audit events": _audit_events,
+    "`**`": _power,
+    "`sum`": _sum,
+    "fields": _fields,
+    "containers": _containers,
+    "loops over lists": _list_loops,
+    "loops over dicts": _dict_loops,
+    "the decimal context": _decimal_context,
+    "message classes": _messages,
+}
+
+
+@cache
+def check_interpreter(*, with_sets: bool) -> None:
+    """Raises RuntimeError, naming the supported versions, if a patch does not work. Sets are
+    patched only for apps that declare one."""
+    handler_calls.patch_interpreter()
+    prepare_process()
+    if with_sets:
+        set_order.install()
+    for name, works in (CHECKS | ({"sets": _sets} if with_sets else {})).items():
+        try:
+            has_passed = works()
+        except Exception as error:  # noqa: BLE001
+            _native.refuse_python(f"the self-test of its patch for {name} raised {error!r}")
+        if not has_passed:
+            _native.refuse_python(f"its patch for {name} has no effect")
