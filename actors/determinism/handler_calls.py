@@ -92,6 +92,8 @@ MACHINE = __name__.removesuffix("determinism.handler_calls") + "machine."
 
 _application_packages: set[str] = set()
 """The packages that define actors."""
+_import_locks: object = getattr(sys.modules["_frozen_importlib"], "_module_locks", True)
+"""Empty unless a module is being imported, which saves most sums a walk over the stack."""
 _with_sorted_unpacking: WeakSet[type] = WeakSet()
 """The actor classes whose functions unpacking.py has visited."""
 
@@ -115,6 +117,8 @@ def _is_application(module: ModuleType, actor_modules: set[str]) -> bool:
     package = name.partition(".")[0]
     if package == MACHINE.partition(".")[0]:  # A bundled app, or leftfold itself.
         return any(f"{name}.".startswith(f"{own}.") for own in actor_modules)
+    if package == "graphlib":  # It unpacks the sets that it is given.
+        return True
     is_installed = "-packages/" in str(vars(module).get("__file__"))
     return package in _application_packages or not (
         is_installed or package in sys.stdlib_module_names
@@ -183,7 +187,7 @@ def _portable(original: Callable[..., float], /, *arguments: Any) -> float:
 
 def _version_of_sum(wanted: int) -> int:
     """Like `_portable`, `sum` leaves imports alone."""
-    return sum_of(RUNNING) if any(map(_is_import, _frames())) else wanted
+    return sum_of(RUNNING) if _import_locks and any(map(_is_import, _frames())) else wanted
 
 
 @cache

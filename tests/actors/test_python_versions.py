@@ -2,10 +2,12 @@
 
 import dis
 import functools
+import graphlib
 import math
 import pprint
 import random
 import sys
+import time
 import traceback
 import types
 from enum import Enum
@@ -64,6 +66,7 @@ READINGS = {
     "list": lambda members: [*members],
     "tuple": lambda members: (0, *members),
     "call": lambda members: "{}{}{}".format(0, *members),
+    "graph": lambda members: list(graphlib.TopologicalSorter({0: members}).static_order()),
     "decorated": lambda members: unpacked_under_a_decorator(frozenset(members)),
 }
 
@@ -144,6 +147,7 @@ def test_a_converted_tuple_hashes_like_an_equal_one():
         ("list", "[1, 8]"),
         ("tuple", "(0, 1, 8)"),
         ("call", "018"),
+        ("graph", "[1, 8, 0]"),
         ("decorated", "[1, 8]"),
     ],
 )
@@ -318,7 +322,7 @@ def test_rewritten_code_runs_and_reports_the_same_line():
 @pytest.mark.parametrize("parameters", ["code, offset", "*details"])
 def test_a_monitoring_callback_may_read_the_clock(parameters):
     fold, monitoring, times = Folded(app), sys.monitoring, []
-    names = {"times": times, "time": __import__("time")}
+    names = {"times": times, "time": time}
     callback = eval(f"lambda {parameters}: times.append(time.perf_counter())", names)
     monitoring.use_tool_id(4, "timer")
     try:

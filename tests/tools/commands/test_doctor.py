@@ -27,6 +27,13 @@ def test_every_finding_is_in_the_json_and_a_warning_has_a_remedy(
         assert finding["ok"] == (finding["remedy"] is None), finding
 
 
+def test_it_warns_of_a_python_that_is_newer_than_the_tested_ones(tmp_path, capsys, monkeypatch):
+    monkeypatch.setattr("leftfold.actors.determinism.python_versions.RUNNING", 99)
+    doctor(tmp_path, json=True)
+    python = json.loads(capsys.readouterr().out)["findings"][0]
+    assert not python["ok"] and "tested on (3.11 to 3.15)" in python["remedy"]
+
+
 def test_the_table_says_the_same_as_the_json(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
