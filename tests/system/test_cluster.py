@@ -374,7 +374,8 @@ def test_a_new_build_is_refused_until_allowed_if_the_log_has_no_sources(tmp_path
         assert [running.stop(id) for id in running.replicas] == [0, 0, 0]
         for id in running.replicas:
             sources = new if id == changed else old
-            running.start(id, any_build=True, app_directory=str(sources))
+            # If the others elect a leader first, the new build replays the entry that it missed.
+            running.start(id, any_build=True, accept_build=True, app_directory=str(sources))
         running.wait_ready()
         assert ask(running, add) == Total(value=3, commands=3)
         if running.leader() != changed:

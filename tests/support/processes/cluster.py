@@ -22,6 +22,7 @@ from leftfold.runtime.replica.identity import member_identity, open_identity
 from leftfold.shm import Counters, ShmError
 from leftfold.tools.replicas.admin_client import AdminClient
 from leftfold.tools.replicas.local_cluster import free_ports
+from processes.fork_server import HASH_SEED
 from processes.replica import DEADLINE_S, RunningReplica, wait_until
 
 LEADER = 3
@@ -51,7 +52,7 @@ class Cluster:
         the first start."""
         limits = attrs.asdict(Limits())
         identity = member_identity(
-            self.app, id, self.cluster_id, self.initial_members, limits=limits
+            self.app, id, self.cluster_id, self.initial_members, limits=limits, hash_seed=HASH_SEED
         )
         open_identity(self.path(id), self.app, identity)
 
@@ -156,7 +157,13 @@ class Cluster:
             self.assign_ports(id)
         members = {member["id"]: member["address"] for member in membership["members"]}
         identity = member_identity(
-            self.app, id, self.cluster_id, members, limits=membership["limits"], joining=True
+            self.app,
+            id,
+            self.cluster_id,
+            members,
+            limits=membership["limits"],
+            hash_seed=membership["hash_seed"],
+            joining=True,
         )
         open_identity(self.path(id), self.app, identity)
         self.start(id)

@@ -6,6 +6,7 @@ measures speed.
 """
 
 import contextlib
+import itertools
 import json
 import os
 import signal
@@ -21,10 +22,14 @@ from paths import APPS
 from leftfold.runtime.replica.config import MIB, ReplicaConfig, TransportLimits
 from leftfold.runtime.replica.topology import PROCESSES, segment_prefix
 from leftfold.shm import Counters
+from processes.fork_server import ForkServer, can_fork
 
 DEADLINE_S = 60.0
 LIMITS = TransportLimits(segment_bytes=16 * MIB)
 """Small segments, since each new replica zero-fills two of them."""
+SERVERS = itertools.cycle([ForkServer("replicas") for _ in range(3)])
+"""Forks of one server have their objects at the same addresses. With three in turn, a result that
+depends on an address still differs between the members of a cluster, and after a restart."""
 
 RUNNER = """
 import gc, json, sys
@@ -66,10 +71,14 @@ class RunningReplica:
         self.directory = directory
         self.config = self.configured(directory, app, **config)
         self.log = directory.with_suffix(".log")
-        with self.log.open("ab") as log:
-            self.process = subprocess.Popen(
-                [sys.executable, "-c", RUNNER, self.config.to_json()], stdout=log, stderr=log
-            )
+        arguments = [self.config.to_json()]
+        with self.log.open("ab") as log, open(os.devnull) as nothing:
+            if can_fork():
+                streams = [nothing.fileno(), log.fileno(), log.fileno()]
+                self.process = next(SERVERS).start(RUNNER, arguments, streams)
+            else:
+                command = [sys.executable, "-c", RUNNER, *arguments]
+                self.process = subprocess.Popen(command, stdout=log, stderr=log)
 
     @staticmethod
     def configured(directory: Path, app: str, **config: Any) -> ReplicaConfig:

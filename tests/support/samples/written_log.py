@@ -6,7 +6,8 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Self
 
-from attrs import define, field
+from attrs import define, evolve, field
+from processes.fork_server import HASH_SEED
 
 from leftfold.actors import App, ledger
 from leftfold.actors.message import message_version
@@ -16,7 +17,7 @@ from leftfold.runtime.journal.journal import Journal
 from leftfold.runtime.journal.snapshot_store import snapshot_name
 from leftfold.runtime.protocol import slots
 from leftfold.runtime.protocol.snapshot_file import CONTENT_BYTES_MAX, Encoder, SnapshotHeader
-from leftfold.runtime.replica.identity import Identity, load_identity, open_identity
+from leftfold.runtime.replica.identity import Identity, load_identity, new_identity, open_identity
 from leftfold.tools.history.fold import environment_of, fold
 from leftfold.tools.history.log_reader import open_history
 
@@ -40,7 +41,8 @@ class WrittenLog:
     journal: Journal = field(init=False)
 
     def __attrs_post_init__(self) -> None:
-        self.identity = open_identity(self.directory, self.app_name)
+        fresh = evolve(new_identity(self.app_name), hash_seed=HASH_SEED)
+        self.identity = open_identity(self.directory, self.app_name, fresh)
         self.journal = Journal.open(
             self.directory / "journal", self.identity, segment_bytes=self.segment_bytes
         )
