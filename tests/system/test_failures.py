@@ -2,8 +2,6 @@
 
 import json
 import random
-import subprocess
-import sys
 import threading
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
@@ -12,8 +10,9 @@ from contextlib import closing
 import pytest
 from campaign_length import rounds
 from processes.cluster import cluster
+from processes.command import leftfold
 from processes.replica import APPS, DEADLINE_S, replica, wait_until
-from samples.written_log import SESSION, WrittenLog, environment_for
+from samples.written_log import SESSION, WrittenLog
 from shaky_bank import Balance, Deposit, Everything, SetFault, Transfer, app
 
 from leftfold import ActorFailed, BlockingClient, Rejected
@@ -89,13 +88,9 @@ def test_the_tools_that_replay_a_log_show_the_message(tmp_path):
     until = "'5 cents' in (reason or '')"
 
     for command, *options in (["trace", SESSION.hex(), "2"], ["replay", "--until", until]):
-        output = subprocess.check_output(
-            [sys.executable, "-m", "leftfold.tools", command, log.directory, *options],
-            cwd=APPS,
-            env=environment_for(log.directory),
-            text=True,
-        )
-        assert "IndexError: with 5 cents" in " ".join(output.split())
+        result = leftfold(command, log.directory, *options, cwd=APPS)
+        assert result.returncode == 0, result.stderr
+        assert "IndexError: with 5 cents" in " ".join(result.stdout.split())
 
 
 @pytest.mark.campaign

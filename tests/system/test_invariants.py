@@ -1,11 +1,10 @@
 """A replica checks invariants at each snapshot, and `replay` finds the command that broke one."""
 
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
 from planted import rounding
+from processes.command import leftfold
 from processes.console_server import save_log
 from processes.replica import APPS, read_metric, replica, wait_until
 
@@ -15,8 +14,7 @@ from leftfold.tools.cli import call
 
 
 def replay(directory: Path, *options: str) -> str:
-    command = [sys.executable, "-P", "-m", "leftfold.tools", "replay", str(directory), *options]
-    result = subprocess.run(command, cwd=APPS, capture_output=True, text=True, check=False)
+    result = leftfold("replay", directory, *options, cwd=APPS)
     return result.stderr + result.stdout
 
 

@@ -11,6 +11,7 @@ import pytest
 from apps.stalling import Look, Work
 from paths import APPS
 from processes.cluster import cluster
+from processes.command import leftfold
 from processes.replica import DEADLINE_S, RunningReplica, refusal, replica, wait_until
 from samples.app_sources import write
 
@@ -21,13 +22,6 @@ from leftfold.runtime.replica.config import TransportLimits
 from leftfold.tools.replicas.health import health_of
 
 APP = "stalling:app"
-
-
-def leftfold(*arguments: object) -> subprocess.CompletedProcess[str]:
-    command = [sys.executable, "-m", "leftfold.tools", *map(str, arguments)]
-    return subprocess.run(
-        command, check=False, capture_output=True, text=True, timeout=2 * DEADLINE_S
-    )
 
 
 def test_a_query_that_never_ends_or_crashes_is_answered_with_an_error(tmp_path: Path) -> None:

@@ -11,6 +11,7 @@ The server's side is in fork_server_main.py.
 import atexit
 import json
 import os
+import resource
 import select
 import signal
 import socket
@@ -20,6 +21,7 @@ import threading
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
+from typing import IO, Any
 
 from leftfold.runtime.supervisor.supervisor import _clean_environment
 
@@ -97,18 +99,22 @@ class ForkServer:
         self,
         source: str,
         arguments: Sequence[str],
-        streams: Sequence[int],
+        streams: Sequence[IO[Any]],
         cwd: Path | None = None,
         environment: Mapping[str, str] | None = None,
     ) -> Fork:
         """Like `python -P -c SOURCE ARGUMENTS`. `streams` are its stdin, stdout and stderr. Without
         `environment`, it has that of a replica's processes."""
-        request = json.dumps([source, arguments, os.path.abspath(cwd or "."), environment])
+        files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
+        request = [source, arguments, os.path.abspath(cwd or "."), environment, files_max]
+        descriptors = [stream.fileno() for stream in streams]
         reports, reporting = os.pipe()
         try:
             with self._lock:
                 self._requests = self._requests or self._start_server()
-                socket.send_fds(self._requests, [request.encode()], [reporting, *streams])
+                socket.send_fds(
+                    self._requests, [json.dumps(request).encode()], [reporting, *descriptors]
+                )
         finally:
             os.close(reporting)
         return Fork(reports)

@@ -4,12 +4,15 @@ For each request it forks a parent, which forks the program and reports its proc
 exit code. It imports nothing from the tests, so a program sees only leftfold's modules.
 """
 
+import atexit
 import gc
 import json
 import os
+import resource
 import signal
 import socket
 import sys
+import threading
 import traceback
 from contextlib import suppress
 from importlib import import_module
@@ -18,7 +21,7 @@ from leftfold.runtime.start_time import cache_methods
 
 REQUEST_BYTES_MAX = 1 << 20
 THRESHOLDS = gc.get_threshold()
-COMMANDS = ("diff", "log", "replay", "state", "status", "trace", "upgrade")
+COMMANDS = ("diff", "log", "replay", "state", "status", "trace", "upgrade", "web")
 """The commands that tests run most often. The others import the rest of what they need."""
 
 
@@ -27,6 +30,7 @@ def prepare_commands() -> None:
 
     for command in COMMANDS:
         cli.import_command([command])
+    import_module("leftfold.runtime.web.process")  # `web` imports it late, since it is an extra.
 
 
 def prepare_replicas() -> None:
@@ -129,8 +133,15 @@ def fork_program(reporting: int, *streams: int) -> None:
         os.close(descriptor)
 
 
-def run(source: str, arguments: list[str], cwd: str, environment: dict[str, str] | None) -> None:
+def run(
+    source: str,
+    arguments: list[str],
+    cwd: str,
+    environment: dict[str, str] | None,
+    files_max: list[int],
+) -> None:
     os.chdir(cwd)
+    resource.setrlimit(resource.RLIMIT_NOFILE, tuple(files_max))
     sys.argv = ["-c", *arguments]
     if environment is not None:
         os.environ.clear()
@@ -138,7 +149,20 @@ def run(source: str, arguments: list[str], cwd: str, environment: dict[str, str]
         sys.path[:0] = filter(None, environment.get("PYTHONPATH", "").split(os.pathsep))
         sys.dont_write_bytecode = bool(environment.get("PYTHONDONTWRITEBYTECODE"))
     gc.enable()
-    exec(source, {"__name__": "__main__"})  # noqa: S102
+    try:
+        exec(source, {"__name__": "__main__"})  # noqa: S102
+    except SystemExit as ending:
+        if isinstance(ending.code, int) and threading.active_count() == 1:
+            end_quickly(ending.code)
+        raise
+
+
+def end_quickly(code: int) -> None:
+    """Exit without freeing the modules, which takes as long as most commands."""
+    atexit._run_exitfuncs()
+    sys.stdout.flush()
+    sys.stderr.flush()
+    os._exit(code)
 
 
 if __name__ == "__main__":

@@ -74,8 +74,7 @@ class RunningReplica:
         arguments = [self.config.to_json()]
         with self.log.open("ab") as log, open(os.devnull) as nothing:
             if can_fork():
-                streams = [nothing.fileno(), log.fileno(), log.fileno()]
-                self.process = next(SERVERS).start(RUNNER, arguments, streams)
+                self.process = next(SERVERS).start(RUNNER, arguments, (nothing, log, log))
             else:
                 command = [sys.executable, "-c", RUNNER, *arguments]
                 self.process = subprocess.Popen(command, stdout=log, stderr=log)

@@ -2,10 +2,10 @@
 
 import contextlib
 import json
+import os
 import secrets
 import signal
 import subprocess
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -14,6 +14,8 @@ from attrs import define, field
 from paths import APPS
 from websockets.sync.client import ClientConnection, connect
 
+from processes.command import start
+from processes.fork_server import Fork
 from processes.replica import DEADLINE_S, wait_until
 
 EXCHANGE = "leftfold.actors.exchange:app"
@@ -23,7 +25,7 @@ EXCHANGE = "leftfold.actors.exchange:app"
 class RunningWebServer:
     """A web server process."""
 
-    process: "subprocess.Popen[bytes]"
+    process: "Fork | subprocess.Popen[bytes]"
     url: str
     http_port: int = 0
 
@@ -54,16 +56,9 @@ def web_server(
 ) -> Iterator[RunningWebServer]:
     """Run a web server, and stop it when the block exits."""
     log = directory / f"web-{secrets.token_hex(4)}.log"
-    with log.open("wb") as output:
-        process = subprocess.Popen(
-            [
-                *(sys.executable, "-P", "-m", "leftfold.tools", "web", app, *options),
-                *("--connect", addresses, "--port", str(port)),
-            ],
-            stdout=output,
-            stderr=output,
-            cwd=cwd,
-        )
+    arguments = ("web", app, *options, "--connect", addresses, "--port", port)
+    with log.open("wb") as output, open(os.devnull) as nothing:
+        process = start(arguments, (nothing, output, output), cwd)
 
     def url() -> str:
         assert process.poll() is None, log.read_text()

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from processes.command import leftfold
 from samples.written_log import WrittenLog, environment_for
 
 from leftfold.actors.ledger import Deposit, PayIn, Transfer, Withdraw, app
@@ -36,15 +37,7 @@ def directory(tmp_path: Path) -> Iterator[Path]:
 
 
 def replay(directory: Path, *arguments: str, typed: str = "") -> subprocess.CompletedProcess[str]:
-    return subprocess.run(
-        [sys.executable, "-m", "leftfold.tools", "replay", str(directory), *arguments],
-        env=environment_for(directory),
-        input=typed,
-        capture_output=True,
-        text=True,
-        timeout=60,
-        check=False,
-    )
+    return leftfold("replay", directory, *arguments, typed=typed)
 
 
 def test_the_command_re_executes_with_the_hash_seed_of_the_replica(directory: Path) -> None:

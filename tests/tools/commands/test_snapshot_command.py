@@ -3,12 +3,12 @@
 import io
 import json
 import subprocess
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
+from processes.command import leftfold
 from processes.replica import replica, shm_leftovers, wait_until
 from processes.wire_clients import ADD, connected
 
@@ -19,13 +19,7 @@ from leftfold.tools.terminal import progress_bar as progress
 
 
 def snapshot(*arguments: object) -> "subprocess.CompletedProcess[str]":
-    return subprocess.run(
-        [sys.executable, "-m", "leftfold.tools", "snapshot", *map(str, arguments)],
-        capture_output=True,
-        text=True,
-        timeout=60,
-        check=False,
-    )
+    return leftfold("snapshot", *arguments)
 
 
 @pytest.fixture

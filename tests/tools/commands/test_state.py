@@ -3,18 +3,18 @@
 import json
 import socket
 import subprocess
-import sys
 import threading
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+import keyed
 import pytest
+from processes.command import leftfold
 from processes.replica import APPS, RunningReplica, replica, shm_leftovers
 from processes.wire_clients import ADD, FAIL, connected
-from samples.written_log import WrittenLog, environment_for
+from samples.written_log import WrittenLog
 
-from leftfold.actors import App, Command, Context, actor, handler, message
 from leftfold.actors.ledger import Deposit, app
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.replica.host_address import parse_address
@@ -25,48 +25,8 @@ from leftfold.tools.replicas.admin_client import AdminClient
 LEDGER = "leftfold.actors.ledger:app"
 
 
-@message(id=1)
-class Touch(Command[None]):
-    """Creates a Numbered."""
-
-
-@message(id=2)
-class Poke(Command[None]):
-    """Creates a Raw."""
-
-
-@actor(id=1, key=int)
-class Numbered:
-    touched: int = 0
-
-    @handler
-    def touch(self, command: Touch, context: Context) -> None:
-        self.touched += 1
-
-
-@actor(id=2, key=bytes)
-class Raw:
-    poked: int = 0
-
-    @handler
-    def poke(self, command: Poke, context: Context) -> None:
-        self.poked += 1
-
-
-keyed = App(actors=[Numbered, Raw])
-
-
 def state(*arguments: object, cwd: Path | None = None) -> "subprocess.CompletedProcess[str]":
-    directory = next((value for value in arguments if isinstance(value, Path)), "")
-    return subprocess.run(
-        [sys.executable, "-m", "leftfold.tools", "state", *map(str, arguments)],
-        capture_output=True,
-        text=True,
-        timeout=60,
-        check=False,
-        cwd=cwd or Path(__file__).parent,
-        env=environment_for(directory) | {"PYTHONPATH": str(APPS)},
-    )
+    return leftfold("state", *arguments, cwd=cwd or APPS)
 
 
 def state_json(*arguments: object, cwd: Path | None = None) -> dict[str, Any]:
@@ -136,9 +96,9 @@ def test_a_bad_argument_is_a_one_line_error(
 
 
 def test_a_key_is_parsed_as_the_actors_key_type(tmp_path: Path) -> None:
-    log = WrittenLog(tmp_path / "data", keyed, "test_state:keyed")
+    log = WrittenLog(tmp_path / "data", keyed.app, "keyed:app")
     log.commands(log.open_session())
-    log.commands(log.command(-7, Touch()), log.command(b"\xff\x00", Poke()))  # type: ignore[arg-type]
+    log.commands(log.command(-7, keyed.Touch()), log.command(b"\xff\x00", keyed.Poke()))  # type: ignore[arg-type]
     log.close()
 
     assert state_json("Numbered", "--dir", log.directory, "--", "-7")["key"] == -7
@@ -146,11 +106,11 @@ def test_a_key_is_parsed_as_the_actors_key_type(tmp_path: Path) -> None:
 
     assert (raw["key"], raw["state"]) == ("ff00", {"poked": 1})
     with pytest.raises(OperatorError, match="write a 64-bit integer"):
-        parse_key(actor_named(keyed, "Numbered"), str(1 << 63))
+        parse_key(actor_named(keyed.app, "Numbered"), str(1 << 63))
     with pytest.raises(OperatorError, match="write a 64-bit integer"):
-        parse_key(actor_named(keyed, "Numbered"), "seven")
+        parse_key(actor_named(keyed.app, "Numbered"), "seven")
     with pytest.raises(OperatorError, match="write bytes in hexadecimal"):
-        parse_key(actor_named(keyed, "Raw"), "f")
+        parse_key(actor_named(keyed.app, "Raw"), "f")
 
 
 # Running replicas

@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 from attrs import evolve
+from processes.command import NO_BYTECODE, leftfold
 from processes.replica import replica, shm_leftovers
 from samples.upgraded_shop import FIRST, NAME, SECOND, record_of, write_log, write_sources
 from samples.written_log import WrittenLog
@@ -24,14 +25,7 @@ from leftfold.tools.history.upgrade_check import UpgradeCheck
 
 
 def upgrade(cwd: Path, *arguments: object, code: int = 0) -> "subprocess.CompletedProcess[str]":
-    process = subprocess.run(
-        [sys.executable, "-B", "-m", "leftfold.tools", "upgrade", *map(str, arguments)],
-        cwd=cwd,
-        capture_output=True,
-        text=True,
-        timeout=60,
-        check=False,
-    )
+    process = leftfold("upgrade", *arguments, cwd=cwd, variables=NO_BYTECODE)
     assert process.returncode == code, process.stdout + process.stderr
     return process
 

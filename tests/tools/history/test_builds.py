@@ -12,8 +12,9 @@ from typing import Any
 import pytest
 from attrs import define
 from imported_modules import imports_undone
+from processes.command import NO_BYTECODE, leftfold
 from samples.upgraded_shop import FIRST, NAME, SECOND, record_of, write_log, write_sources
-from samples.written_log import SESSION, WrittenLog, environment_for
+from samples.written_log import SESSION, WrittenLog
 
 from leftfold.actors.protocol.rules import NEWEST
 from leftfold.actors.protocol.slot_layout import EntryKind
@@ -40,16 +41,7 @@ class Shop:
     ) -> "subprocess.CompletedProcess[str]":
         """Run a command in one of the directories; LOG stands for the log's."""
         argv = [str(self.log.directory if argument == LOG else argument) for argument in arguments]
-        process = subprocess.run(
-            [sys.executable, "-B", "-m", "leftfold.tools", *argv],
-            cwd=self.directories[name],
-            env=environment_for(self.log.directory),
-            input=typed,
-            capture_output=True,
-            text=True,
-            timeout=60,
-            check=False,
-        )
+        process = leftfold(*argv, cwd=self.directories[name], typed=typed, variables=NO_BYTECODE)
         assert process.returncode == code, process.stderr
         return process
 

@@ -1,12 +1,12 @@
 """Every tool that replays a log says when its results are not those that clients received."""
 
 import json
-import subprocess
 import sys
 
 import pytest
 from imported_modules import imports_undone
-from samples.written_log import SESSION, WrittenLog, environment_for
+from processes.command import NO_BYTECODE, leftfold
+from samples.written_log import SESSION, WrittenLog
 
 from leftfold.actors.machine.machine import Machine
 from leftfold.actors.protocol.slot_layout import SKIP_BODY, EntryKind
@@ -75,15 +75,8 @@ class Shop:
 
     def run(self, percent, *arguments):
         libraries = self.root.parent / str(percent) / "site-packages"
-        return subprocess.run(
-            [sys.executable, "-B", "-m", "leftfold.tools", *map(str, arguments)],
-            cwd=self.root,
-            env=environment_for(self.directory) | {"PYTHONPATH": str(libraries)},
-            capture_output=True,
-            text=True,
-            timeout=60,
-            check=False,
-        )
+        variables = NO_BYTECODE | {"PYTHONPATH": str(libraries)}
+        return leftfold(*arguments, cwd=self.root, variables=variables)
 
 
 @pytest.fixture

@@ -2,7 +2,6 @@
 message classes to plain methods, then with a colliding name, then with renames."""
 
 import json
-import os
 import subprocess
 import sys
 from pathlib import Path
@@ -10,6 +9,7 @@ from shutil import copytree, rmtree
 from zlib import crc32
 
 import pytest
+from processes.command import leftfold
 from processes.replica import DEADLINE_S, replica
 
 from leftfold.tools.cli import call
@@ -100,23 +100,15 @@ STEPS = [
 ]
 
 
-def python(cwd: Path, *arguments: object, code: int = 0, typed: str = "") -> str:
-    process = subprocess.run(
-        [sys.executable, *map(str, arguments)],
-        cwd=cwd,
-        input=typed,
-        env=os.environ | {"COLUMNS": "200"},
-        capture_output=True,
-        text=True,
-        timeout=120,
-        check=False,
-    )
-    assert process.returncode == code, process.stdout + process.stderr
-    return process.stderr if code and not process.stdout else process.stdout
+def python(cwd: Path, *arguments: object) -> str:
+    command = [sys.executable, *map(str, arguments)]
+    return subprocess.check_output(command, cwd=cwd, text=True, timeout=120)
 
 
 def tool(cwd: Path, *arguments: object, code: int = 0, typed: str = "") -> str:
-    output = python(cwd, "-m", "leftfold.tools", *arguments, code=code, typed=typed)
+    process = leftfold(*arguments, cwd=cwd, typed=typed, variables={"COLUMNS": "200"})
+    assert process.returncode == code, process.stdout + process.stderr
+    output = process.stderr if code and not process.stdout else process.stdout
     assert ":reply" not in output
     return output
 

@@ -3,14 +3,14 @@
 import json
 import re
 import subprocess
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 from paths import APPS
+from processes.command import leftfold
 from sample_bank import Account, Deposit, Hold, Transfer, app
-from samples.written_log import WrittenLog, environment_for
+from samples.written_log import WrittenLog
 
 from leftfold.actors.machine.machine import Machine
 from leftfold.actors.protocol.slot_layout import EntryKind
@@ -132,16 +132,7 @@ def test_an_expression_that_always_fails_is_distinguished_from_one_that_never_ho
 
 
 def replay(directory: Path, *arguments: str, typed: str = "") -> subprocess.CompletedProcess[str]:
-    return subprocess.run(
-        [sys.executable, "-m", "leftfold.tools", "replay", str(directory), *arguments],
-        env=environment_for(directory),
-        input=typed,
-        capture_output=True,
-        text=True,
-        timeout=60,
-        check=False,
-        cwd=APPS,
-    )
+    return leftfold("replay", directory, *arguments, cwd=APPS, typed=typed)
 
 
 def test_until_shows_the_same_state_as_to(directory: Path) -> None:

@@ -2,12 +2,12 @@
 
 import json
 import subprocess
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from samples.written_log import LAST, LEDGER, WrittenLog, environment_for, written_deposits
+from processes.command import leftfold
+from samples.written_log import LAST, LEDGER, WrittenLog, written_deposits
 
 from leftfold.actors.ledger import Deposit, Ledger, app
 from leftfold.actors.protocol.slot_layout import EntryKind
@@ -30,14 +30,7 @@ def log(tmp_path: Path) -> Iterator[WrittenLog]:
 
 
 def replay(log: WrittenLog, *arguments: str) -> subprocess.CompletedProcess[str]:
-    return subprocess.run(
-        [sys.executable, "-m", "leftfold.tools", "replay", str(log.directory), *arguments],
-        env=environment_for(log.directory),
-        capture_output=True,
-        text=True,
-        timeout=60,
-        check=False,
-    )
+    return leftfold("replay", log.directory, *arguments)
 
 
 def cut(log: WrittenLog, index: int) -> int:
