@@ -62,6 +62,7 @@ def move_both_ways(redis: RespClient, folded: Folded) -> None:
     assert redis.ask(*digests) == before
 
 
+@pytest.mark.campaign
 def test_strings_move_between_redis_and_the_cache(redis: RespClient) -> None:
     folded = Folded(app)
     for value in VALUES:

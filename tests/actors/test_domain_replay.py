@@ -33,6 +33,7 @@ def digests_in_subprocess(name: str, hash_seed: int) -> str:
     return result.stdout
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("name", NAMES)
 def test_a_log_gives_the_same_digests_under_two_hash_seeds(name: str) -> None:
     output = digests_in_subprocess(name, 1)

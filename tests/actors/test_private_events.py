@@ -122,6 +122,7 @@ def test_each_subscription_of_a_client_gets_what_it_asked_for() -> None:
         assert next(every).message.text == "ann's diary"
 
 
+@pytest.mark.campaign
 def test_events_keep_their_audience_across_a_failover(tmp_path: Path) -> None:
     with cluster(tmp_path, "whispers:app") as running, ExitStack() as stack:
         addresses = ",".join(f"{host}:{port}" for host, port in running.addresses)

@@ -10,6 +10,7 @@ from decimal import Decimal
 
 import attrs
 import pytest
+from campaign_length import in_campaign
 
 from leftfold import (
     App,
@@ -167,7 +168,9 @@ def app_of(kind):
     return App(actors=[Book])
 
 
-@pytest.mark.parametrize(("commands", "actors"), [(300, 1), (30_000, 1), (20_000, 10**9)])
+@pytest.mark.parametrize(
+    ("commands", "actors"), [(300, 1), *in_campaign((30_000, 1), (20_000, 10**9))]
+)
 def test_tables_give_the_same_outputs_and_snapshots_as_dicts(commands, actors):
     """The larger tables are prefetched, and prefetching must tolerate damaged commands."""
     rng = random.Random(commands)

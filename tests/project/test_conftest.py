@@ -5,6 +5,7 @@ import signal
 import subprocess
 import sys
 
+import pytest
 from conftest import MAY_SKIP_ON_CI
 from paths import ROOT, TESTS
 
@@ -25,6 +26,7 @@ def test_child_processes_do_not_ignore_ctrl_c() -> None:
     assert signal.getsignal(signal.SIGINT) is not signal.SIG_IGN
 
 
+@pytest.mark.campaign
 def test_a_suite_run_as_a_background_job_does_not_ignore_ctrl_c() -> None:
     """A shell makes background jobs ignore Ctrl-C, and processes inherit that."""
     inner = f"{__file__}::{test_child_processes_do_not_ignore_ctrl_c.__name__}"

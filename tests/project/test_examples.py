@@ -154,6 +154,7 @@ def test_the_commands_that_are_not_typed_here_have_valid_options():
             cli.parse_args(respell(cli, arguments), exit_on_error=False, print_error=False)
 
 
+@pytest.mark.campaign
 @follows("README", "inspection", "sql", "upgrades", "troubleshooting", "compatibility")
 def test_the_bank_and_its_history(reader: Reader):
     reader.follow(until="leftfold sql")
@@ -250,6 +251,7 @@ def test_import(reader: Reader):
     assert state(reader, "Account", "ann") == {"cents": 7}
 
 
+@pytest.mark.campaign
 @follows("redis")
 def test_redis_clients(reader: Reader):
     reader.follow(until="from redis.sentinel")
@@ -257,6 +259,7 @@ def test_redis_clients(reader: Reader):
     reader.follow()
 
 
+@pytest.mark.campaign
 @follows("configuration", "containers", "deploy")
 def test_settings_and_deployment_files(reader: Reader):
     for start in ("leftfold deploy kubernetes", "leftfold deploy systemd"):

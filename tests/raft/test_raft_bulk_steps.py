@@ -110,6 +110,7 @@ def state_between(before: Raft, after: Raft) -> FastPathState:
     return state
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("size", [1, 3])
 def test_reporting_many_steps_at_once_gives_the_same_state_as_each_step(size):
     first = random.randrange(1 << 32)

@@ -9,7 +9,7 @@ import subprocess
 import sys
 
 import pytest
-from campaign_length import rounds
+from campaign_length import rounds, seeds
 from paths import SUPPORT
 from simulated_raft.campaign import NEEDED, NEEDED_IN_EPISODES, STEPS, campaign
 from simulated_raft.chaos import Chaos
@@ -18,13 +18,14 @@ from simulated_raft.episodes import EPISODES
 LONG = 4_000
 
 
-@pytest.mark.parametrize("seed", range(1, 13))
+@pytest.mark.parametrize("seed", seeds(4, 12))
 def test_long_random_histories_are_safe_and_end_in_agreement(seed: int) -> None:
-    _, failures = campaign(seed, 1, LONG)
+    _, failures = campaign(seed + 1, 1, LONG)
 
     assert not failures, failures[0]
 
 
+@pytest.mark.campaign
 def test_short_random_histories_are_safe_and_contain_every_kind_of_event() -> None:
     """Without the counts, this test could pass without any election, snapshot or truncation."""
     counts, failures = campaign(10_000, 150, STEPS)
@@ -33,6 +34,7 @@ def test_short_random_histories_are_safe_and_contain_every_kind_of_event() -> No
     assert all(counts[name] for name in NEEDED), counts
 
 
+@pytest.mark.campaign
 def test_no_acknowledged_entry_is_lost_when_leaders_pause_and_disks_are_emptied() -> None:
     """Without its rule for emptied disks, raft/ fails this test: see simulated_raft/mutants.py."""
     counts, failures = campaign(1, 120, EPISODES, episodes=True)
@@ -82,6 +84,7 @@ def test_the_same_seed_gives_the_same_history() -> None:
     assert first == history()
 
 
+@pytest.mark.campaign
 def test_the_random_histories_reach_every_rare_event() -> None:
     """These events have no counter, so the test looks for their words in the traces."""
     wanted = {

@@ -35,6 +35,7 @@ def test_the_log_of_an_older_cache_is_replayed_by_the_code_that_wrote_it(tmp_pat
     assert appended == b":49500\r\n"
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("end", ["killed", "stopped"])
 def test_a_command_that_was_unknown_stays_unknown_in_the_old_log(tmp_path: Path, end: str) -> None:
     """Under a16c190, a script stored the type of DUMP's result: a table, which means an error."""

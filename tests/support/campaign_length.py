@@ -19,5 +19,10 @@ def rounds(whole: int) -> int:
 def seeds(few: int, whole: int) -> list:
     """Seeds for a randomized test: the first `few` run in the suite, the rest in a full
     campaign."""
-    others = () if SHORT else range(few, whole)
-    return [*range(few), *(pytest.param(seed, marks=pytest.mark.campaign) for seed in others)]
+    return [*range(few), *in_campaign(*(() if SHORT else range(few, whole)))]
+
+
+def in_campaign(*cases: object) -> list:
+    """Cases of a parametrized test that run in every campaign, and not in the suite."""
+    arguments = (case if isinstance(case, tuple) else (case,) for case in cases)
+    return [pytest.param(*values, marks=pytest.mark.campaign) for values in arguments]

@@ -87,6 +87,7 @@ def open_page(chromium: Browser, server: RunningWebServer) -> Page:
     return page
 
 
+@pytest.mark.campaign
 def test_values_round_trip_exactly_or_throw(chromium: Browser, server: RunningWebServer) -> None:
     page = open_page(chromium, server)
     echoed = json.loads(
@@ -124,6 +125,7 @@ def test_values_round_trip_exactly_or_throw(chromium: Browser, server: RunningWe
     chromium.close(page)
 
 
+@pytest.mark.campaign
 def test_a_command_that_is_too_large_fails_alone(
     chromium: Browser, server: RunningWebServer
 ) -> None:
@@ -138,6 +140,7 @@ def test_a_command_that_is_too_large_fails_alone(
     chromium.close(page)
 
 
+@pytest.mark.campaign
 def test_a_reload_resumes_the_session_and_a_duplicated_tab_does_not(
     chromium: Browser, server: RunningWebServer, echo: RunningReplica
 ) -> None:

@@ -18,6 +18,7 @@ def chromium() -> Iterator[Browser]:
         yield running
 
 
+@pytest.mark.campaign
 def test_the_page_bids_on_a_lamp(chromium: Browser, tmp_path: Path) -> None:
     save_files(tmp_path)
     with lamps(tmp_path) as server:
@@ -31,6 +32,7 @@ def test_the_page_bids_on_a_lamp(chromium: Browser, tmp_path: Path) -> None:
         chromium.close(page)
 
 
+@pytest.mark.campaign
 def test_a_user_logs_in_with_a_token_and_withdraws_by_leaving(
     chromium: Browser, tmp_path: Path
 ) -> None:

@@ -36,6 +36,7 @@ def signal_all(running: RunningReplica, signal_: signal.Signals) -> None:
         os.kill(pid, signal_)
 
 
+@pytest.mark.campaign
 def test_a_client_that_is_killed_repeatedly_continues_its_session(tmp_path: Path) -> None:
     """Commands are in flight each time; none is applied twice, and the next process learns which
     were applied."""

@@ -2,6 +2,7 @@
 
 from pathlib import Path
 
+import pytest
 from apps.counting import Add, Read
 from processes.cluster import Cluster, cluster
 from processes.replica import DEADLINE_S, wait_until
@@ -22,6 +23,7 @@ def agreed_addresses(running: Cluster) -> dict[int, str]:
     return views[0] if all(view == views[0] for view in views) else {}
 
 
+@pytest.mark.campaign
 def test_members_rejoin_at_new_addresses_and_the_others_learn_them(tmp_path: Path) -> None:
     """First they move one at a time, without the operator's help. Then they all move at once, and
     the operator supplies the addresses. Finally one is removed while it is down."""

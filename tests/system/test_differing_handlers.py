@@ -4,6 +4,7 @@ else."""
 import re
 from pathlib import Path
 
+import pytest
 from apps.nondeterministic import Keep, Seen, Sort, Step, Tell
 from processes.cluster import Cluster, cluster
 from processes.replica import wait_until
@@ -26,6 +27,7 @@ def quarantine_reason(running: Cluster, key: str) -> str:
     return ask(running, step)
 
 
+@pytest.mark.campaign
 def test_the_cluster_keeps_serving_all_other_actors(tmp_path: Path) -> None:
     """The causes are a global that differs, the order of a set, and state that no reply reveals.
     Each is reported with its line. All replicas keep running with the same state, even after a

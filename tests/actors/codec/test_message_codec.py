@@ -128,6 +128,7 @@ VALUES = st.one_of(
 )
 
 
+@pytest.mark.campaign
 @settings(max_examples=500, deadline=None)
 @given(
     number=INTS,

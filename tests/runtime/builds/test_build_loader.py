@@ -120,6 +120,7 @@ def test_old_code_runs_alongside_new_code_with_its_own_submodules(tmp_path) -> N
     assert sys.modules["shop"].fees is sys.modules["shop.fees"]
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize(
     ("files", "name"),
     [(LOOSE, "bank:app"), (PACKAGE, "shop.bank:app"), (WITH_CACHE, "guarded:app")],
@@ -159,6 +160,7 @@ def test_an_import_inside_a_handler_finds_the_module_of_its_own_build(tmp_path) 
     assert deposit(loader.load(old)) == 1
 
 
+@pytest.mark.campaign
 def test_a_build_keeps_its_classes_after_another_build_was_tried(tmp_path) -> None:
     """Its handlers may import them. A reply of a different class would fail on the replicas that
     tried the other build, but not on those that start later."""
@@ -182,6 +184,7 @@ def test_a_build_keeps_its_classes_after_another_build_was_tried(tmp_path) -> No
     assert loader.load(loader.offered) is loader.app and "shop.late" not in sys.modules
 
 
+@pytest.mark.campaign
 def test_each_build_uses_the_decimal_context_that_its_modules_set(tmp_path) -> None:
     third = bank("self.cents += round(Decimal(1) / 3 * 10**6)", "from decimal import *\n{}")
     old = offered(tmp_path / "old", {"bank.py": third.replace("{}", "getcontext().prec = 3")})
@@ -326,6 +329,7 @@ def rate():
 """
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("how", READERS)
 def test_a_build_reads_its_own_version_of_its_data_files(how: str, tmp_path) -> None:
     """Only the file changes, so the two builds have the same name but still differ."""
@@ -450,6 +454,7 @@ if sys.argv[1:]:
 """
 
 
+@pytest.mark.campaign
 def test_django_prometheus_and_logging_see_one_build_at_a_time(tmp_path) -> None:
     def run(vat: int, *arguments: Path) -> list[str]:
         files = {

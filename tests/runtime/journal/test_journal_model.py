@@ -13,6 +13,7 @@ from pathlib import Path
 from random import Random
 from unittest.mock import patch
 
+import pytest
 from attrs import define, field
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -176,6 +177,7 @@ others = st.sampled_from([("close",), ("kill",), ("idle",), ("read",)])
 failures = st.tuples(st.just("failure"), st.integers(0, 12))
 
 
+@pytest.mark.campaign
 @settings(max_examples=250, deadline=None)
 @given(
     st.lists(st.one_of(batches, batches, batches, others, failures), max_size=40),

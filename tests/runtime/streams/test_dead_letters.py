@@ -85,6 +85,7 @@ def run(*processes):
     asyncio.run(together())
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("seed", range(3))
 def test_no_dead_letter_is_lost_or_retried_twice_despite_kills(tmp_path, seed):
     job, rng = Import(tmp_path, 350), random.Random(seed)

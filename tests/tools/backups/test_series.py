@@ -194,7 +194,8 @@ def bucket(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
         yield url
 
 
-@pytest.mark.parametrize("kind", ["folder", pytest.param("bucket", marks=pytest.mark.campaign)])
+@pytest.mark.campaign
+@pytest.mark.parametrize("kind", ["folder", "bucket"])
 def test_a_series_expires_is_listed_and_restores_to_a_time(
     kind: str,
     running: RunningReplica,

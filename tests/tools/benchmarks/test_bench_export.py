@@ -1,8 +1,11 @@
 """Smoke test for the export and import benchmark."""
 
+import pytest
+
 from leftfold.tools.benchmarks import export
 
 
+@pytest.mark.campaign
 def test_exporter_bare_publisher_and_importer_are_measured(capsys):
     results = export.run(1_000, 1)
     export.show(results)

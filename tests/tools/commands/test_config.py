@@ -216,6 +216,7 @@ def test_a_setting_has_the_type_of_its_default() -> None:
         use_settings(before)
 
 
+@pytest.mark.campaign
 def test_old_entries_are_replayed_with_the_settings_of_their_time(file: Path) -> None:
     text = '[run]\napp = "stepping:app"\nport = 0\n[app]\nstep = {}\n'
     file.write_text(text.format(10))

@@ -49,6 +49,7 @@ def test_orders_survive_kill_9_and_everything_is_cleaned_up(tmp_path: Path) -> N
     assert shm_leftovers(Path(directory[1])) == []
 
 
+@pytest.mark.campaign
 def test_orders_come_from_a_csv_file_and_the_data_can_be_kept(tmp_path: Path) -> None:
     flow = tmp_path / "flow.csv"
     flow.write_text("".join(write_csv(generate(3, 400))))
@@ -84,6 +85,7 @@ def test_a_file_is_not_cut_at_the_number_of_generated_orders(
     assert command.demo(file=path) == 30
 
 
+@pytest.mark.campaign
 def test_ctrl_c_stops_the_demo_and_its_replica(tmp_path: Path) -> None:
     """The signal arrives while orders are being sent: no process and no file of the demo is
     left."""

@@ -105,6 +105,7 @@ def test_it_starts_the_console(root: Path):
         assert dev.process.wait(DEADLINE_S) == 0
 
 
+@pytest.mark.campaign
 def test_a_save_shows_changed_replies_and_the_new_code_keeps_the_state(
     root: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -151,6 +152,7 @@ def test_a_save_shows_changed_replies_and_the_new_code_keeps_the_state(
         assert "Traceback" not in dev.output.read_text()
 
 
+@pytest.mark.campaign
 def test_the_replica_does_not_outlive_dev(root: Path) -> None:
     dev = Dev(root)
     dev.wait_for("Ready on")

@@ -146,6 +146,7 @@ def test_two_positions_in_one_log_show_what_changed_between_them(
     assert created[("carol", "")][0] == ABSENT and created[("carol", "")][1]["cents"] == 7
 
 
+@pytest.mark.campaign
 def test_identical_positions_do_not_differ(
     new_log: Callable[..., WrittenLog], capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -177,6 +178,7 @@ def test_two_versions_diverge_at_the_first_different_reply(
     assert report["log"] is None
 
 
+@pytest.mark.campaign
 def test_text_output_shows_the_command_both_replies_and_the_fields(
     new_log: Callable[..., WrittenLog],
     charging: Path,
@@ -195,6 +197,7 @@ def test_text_output_shows_the_command_both_replies_and_the_fields(
     assert "One actor differs at 4.1:" in output
 
 
+@pytest.mark.campaign
 def test_versions_with_the_same_replies_do_not_differ(
     new_log: Callable[..., WrittenLog],
     sources: Path,
@@ -232,6 +235,7 @@ def test_each_side_can_name_its_own_app(
     assert report["b"]["app"] == "other_bank:app" and report["outputs"] is None
 
 
+@pytest.mark.campaign
 def test_two_directories_diverge_where_their_logs_do(
     new_log: Callable[..., WrittenLog], capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -257,6 +261,7 @@ def test_a_copy_of_a_directory_is_the_same(
     assert (report["log"], report["outputs"], report["state"]["differences"]) == (None, None, [])
 
 
+@pytest.mark.campaign
 def test_a_state_difference_without_a_reply_is_found_at_the_end(
     new_log: Callable[..., WrittenLog], capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -270,6 +275,7 @@ def test_a_state_difference_without_a_reply_is_found_at_the_end(
     assert fields(report) == {("alice", "notes.x"): (1, ABSENT), ("alice", "notes.y"): (ABSENT, 1)}
 
 
+@pytest.mark.campaign
 def test_a_log_that_begins_later_is_compared_from_its_snapshot_on(
     new_log: Callable[..., WrittenLog], charging: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -139,6 +139,7 @@ def test_the_page_loads_nothing_external_and_escapes_its_data(tmp_path: Path) ->
     assert content_of(path) == {"app": "</script><script>alert(1)</script>"}
 
 
+@pytest.mark.campaign
 def test_without_py_spy_the_page_says_so(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(flames, "find", lambda: None)
     monkeypatch.setattr("leftfold.tools.commands.profile.find", lambda: None)

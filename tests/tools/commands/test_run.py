@@ -101,6 +101,7 @@ def test_a_replica_says_that_it_is_ready_and_ctrl_c_stops_it_without_a_traceback
     assert status_of(directory, capsys, code=3)["state"] == "stopped"
 
 
+@pytest.mark.campaign
 def test_status_works_for_a_replica_that_was_killed(
     directory: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -144,6 +145,7 @@ def test_with_json_every_event_is_an_object(directory: Path) -> None:
     assert ready["index"] == 1
 
 
+@pytest.mark.campaign
 def test_a_process_that_is_killed_is_named_and_all_four_start_again(tmp_path: Path) -> None:
     """The directory's name is not valid UTF-8."""
     directory = tmp_path / os.fsdecode(b"donn\xe9es")
@@ -165,6 +167,7 @@ def test_a_process_that_is_killed_is_named_and_all_four_start_again(tmp_path: Pa
     assert "The journal process was killed by signal 9" in output
 
 
+@pytest.mark.campaign
 def test_a_second_replica_in_the_same_directory_is_refused(directory: Path) -> None:
     first = Run(directory)
     first.wait_for("Ready on")
@@ -360,6 +363,7 @@ def test_an_overrun_during_replay_suggests_skip(
     assert "start with --skip 7.1" in capsys.readouterr().err.splitlines()[-1]
 
 
+@pytest.mark.campaign
 def test_a_quarantine_is_reported_at_each_start_and_in_the_status(
     directory: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -398,6 +402,7 @@ def test_status_of_a_directory_without_a_replica_is_an_error(
     assert "holds no replica" in capsys.readouterr().err
 
 
+@pytest.mark.campaign
 def test_status_watch_runs_until_ctrl_c(directory: Path) -> None:
     running = Run(directory)
     running.wait_for("Ready on")

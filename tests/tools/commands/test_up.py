@@ -114,6 +114,7 @@ def leftfold(*arguments: str) -> str:
     return printed.getvalue()
 
 
+@pytest.mark.campaign
 def test_up_starts_a_cluster_that_supports_transfer_kill_pause_and_restart(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -179,6 +180,7 @@ def test_up_starts_a_cluster_that_supports_transfer_kill_pause_and_restart(
         assert not any(pids_of(replica) for replica in layout.replicas.values())
 
 
+@pytest.mark.campaign
 def test_a_replica_that_cannot_start_with_new_code_says_why(tmp_path: Path) -> None:
     directory, module = tmp_path / "cluster", tmp_path / "shown_app.py"
     module.write_text("from leftfold.actors.ledger import app\n")

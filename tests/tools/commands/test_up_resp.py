@@ -5,9 +5,11 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
 import redis
 
 
+@pytest.mark.campaign
 def test_replicas_of_a_local_cluster_serve_redis_clients(tmp_path: Path) -> None:
     command = [
         *(sys.executable, "-P", "-m", "leftfold.tools", "up", "leftfold.actors.cache:app"),

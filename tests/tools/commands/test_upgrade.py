@@ -95,6 +95,7 @@ def test_check_names_the_directory_that_it_picked(
     assert json.loads(capsys.readouterr().out)["directory"] == "leftfold-data"
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("name", ["first", "same", "unused"])
 def test_equivalent_code_passes(log: WrittenLog, sources: dict[str, Path], name: str) -> None:
     """A new field that keeps its default is not a difference."""
@@ -103,6 +104,7 @@ def test_equivalent_code_passes(log: WrittenLog, sources: dict[str, Path], name:
     assert (report["passes"], report["commands"], report["build_has_sources"]) == (True, 4, True)
 
 
+@pytest.mark.campaign
 def test_code_that_cannot_load_the_state_is_refused_with_the_reason(
     log: WrittenLog, sources: dict[str, Path]
 ) -> None:
@@ -114,6 +116,7 @@ def test_code_that_cannot_load_the_state_is_refused_with_the_reason(
     assert "SyntaxError" in broken.stderr
 
 
+@pytest.mark.campaign
 def test_a_refused_build_is_not_reported_as_active(
     sources: dict[str, Path], tmp_path: Path
 ) -> None:
@@ -134,6 +137,7 @@ def test_a_refused_build_is_not_reported_as_active(
     assert (report["build"], report["commands"]) == (record.name, 1)
 
 
+@pytest.mark.campaign
 def test_commands_that_newer_rules_treat_differently_are_shown(tmp_path: Path) -> None:
     """The code is the same. Under version 5 the second sale quarantines the till."""
     text = FIRST.replace("return Total", "1 // command.cents\n        return Total")
@@ -152,6 +156,7 @@ def test_commands_that_newer_rules_treat_differently_are_shown(tmp_path: Path) -
     assert re.search(r"3\.2  Sell.* was QUARANTINED.* would be Total\(cents=105\)", output)
 
 
+@pytest.mark.campaign
 def test_without_the_old_sources_nothing_is_claimed(
     sources: dict[str, Path], tmp_path: Path
 ) -> None:
@@ -166,6 +171,7 @@ def test_without_the_old_sources_nothing_is_claimed(
     assert "does not have the sources of the active build" in output
 
 
+@pytest.mark.campaign
 def test_an_operator_rolls_a_build_back_and_forward(
     sources: dict[str, Path], tmp_path: Path
 ) -> None:

@@ -20,6 +20,7 @@ prefix = "/chat"
 """
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize(
     "command",
     [["run"], ["dev", "--no-console", "--caller=whispers:who"], ["up", "--replicas=1"]],

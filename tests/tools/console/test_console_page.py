@@ -72,6 +72,7 @@ def brightness(page: Page, theme: str) -> list[float]:
     )
 
 
+@pytest.mark.campaign
 def test_three_clicks_lead_from_a_balance_to_the_command_that_changed_it(
     page: Page, tmp_path: Path
 ):
@@ -134,6 +135,7 @@ def test_three_clicks_lead_from_a_balance_to_the_command_that_changed_it(
         assert page.errors == []
 
 
+@pytest.mark.campaign
 def test_the_live_tab_shows_rates_a_waterfall_and_recent_failures(page: Page, tmp_path: Path):
     directory = tmp_path / "data"
     with (

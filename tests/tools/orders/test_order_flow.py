@@ -96,6 +96,7 @@ def test_a_generated_flow_depends_only_on_its_seed() -> None:
     assert list(generate(6, 2_000)) != flow
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("seed", [1, 2, 3])
 def test_a_generated_flow_has_the_shape_of_the_real_one(seed: int) -> None:
     """Within 30 % for the rate and the middle of distributions, 6 points for the cancels.

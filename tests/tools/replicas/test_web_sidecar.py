@@ -8,6 +8,7 @@ import urllib.error
 import urllib.request
 from pathlib import Path
 
+import pytest
 from paths import APPS
 from processes.replica import DEADLINE_S, wait_until
 from processes.web_server import PlainBrowser
@@ -16,6 +17,7 @@ from websockets.sync.client import connect
 from leftfold.tools.replicas.status_file import is_leftfold
 
 
+@pytest.mark.campaign
 def test_a_web_server_starts_and_stops_with_its_replica(tmp_path: Path) -> None:
     command = (sys.executable, "-P", "-m", "leftfold.tools", "run", "leftfold.actors.exchange:app")
     options = ("--dir", str(tmp_path / "data"), "--port", "0", "--web", "0", "--json")
@@ -48,6 +50,7 @@ def test_a_web_server_starts_and_stops_with_its_replica(tmp_path: Path) -> None:
     assert not any(is_leftfold(pid) for pid in children)
 
 
+@pytest.mark.campaign
 def test_the_web_server_gets_the_caller_function(tmp_path: Path) -> None:
     command = (sys.executable, "-P", "-m", "leftfold.tools", "run", "whispers:app", "--json")
     options = ("--dir", str(tmp_path / "data"), "--port", "0", "--caller", "whispers:who")

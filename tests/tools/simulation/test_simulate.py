@@ -170,6 +170,7 @@ NUMBERS = Numbers()
 depots, numbered = App(actors=[Depot]), App(actors=[Numbered])
 
 
+@pytest.mark.campaign
 def test_nested_values_are_generated_and_posts_come_back(tmp_path: Path):
     with pytest.raises(SimulationFailed, match="nothing_is_lost") as raised:
         simulate(depots, determinism=False, directory=tmp_path)
@@ -177,6 +178,7 @@ def test_nested_values_are_generated_and_posts_come_back(tmp_path: Path):
     assert "fragile=True" in raised.value.test and "return_post" in raised.value.test
 
 
+@pytest.mark.campaign
 def test_state_in_a_global_variable_is_nondeterminism(tmp_path: Path):
     with pytest.raises(SimulationFailed, match="the final state differs") as raised:
         simulate(numbered, histories=3, steps_max=5, directory=tmp_path)
