@@ -13,6 +13,7 @@ Never edit an app that has been recorded: the logs name its build.
 import contextlib
 import json
 import lzma
+import os
 import shutil
 import subprocess
 import sys
@@ -45,6 +46,18 @@ from leftfold.tools.commands.restore import restore
 Answers = dict[str, Any]
 ENDS = ("killed", "stopped", "backup")
 KEYS = [f"piece {number} é" for number in range(7)]
+PIDFD_OPEN = """
+import ctypes, os
+
+def pidfd_open(pid, flags=0):
+    descriptor = ctypes.CDLL(None, use_errno=True).syscall(434, pid, flags)
+    if descriptor < 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+    return descriptor
+
+os.pidfd_open = pidfd_open
+"""
+"""The first two releases need this function, which some builds of Python lack, such as conda's."""
 
 
 @frozen
@@ -153,6 +166,15 @@ def unpack(release: Path, app: str, end: str, directory: Path) -> None:
     with tarfile.open(archive) as tar:
         tar.extractall(directory.parent, filter="data")
     (directory.parent / "data").rename(directory)
+
+
+def unpack_code(release: str, directory: Path) -> Path:
+    """Unpack a release's package into `directory`, which is then fit for PYTHONPATH."""
+    with tarfile.open(HERE / release / "leftfold.tar.xz") as tar:
+        tar.extractall(directory, filter="data")
+    if not hasattr(os, "pidfd_open"):
+        (directory / "sitecustomize.py").write_text(PIDFD_OPEN)
+    return directory
 
 
 @contextlib.contextmanager

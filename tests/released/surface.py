@@ -10,6 +10,7 @@ import io
 import re
 from collections.abc import Iterator
 from contextlib import redirect_stdout
+from enum import Enum
 from functools import cache
 from typing import Any
 
@@ -50,6 +51,8 @@ def _names(module: str) -> Iterator[tuple[str, dict[str, Any]]]:
         if inspect.ismodule(value) or not (listed or own):
             continue
         entry: dict[str, Any] = {"parameters": _parameters(value)}
+        if inspect.isclass(value) and issubclass(value, Enum):
+            entry["is_enum"] = True
         if inspect.isclass(value):
             members = [member for member in dir(value) if not member.startswith("_")]
             entry["members"] = {
@@ -98,7 +101,8 @@ def missing(before: dict[str, Any], now: dict[str, Any]) -> Iterator[str]:
             if current is None:
                 yield f"{path} is gone"
                 continue
-            yield from _changed(path, previous["parameters"], current["parameters"])
+            if not current.get("is_enum"):  # An enum's signature is Python's, and varies with it.
+                yield from _changed(path, previous["parameters"], current["parameters"])
             for member, parameters in previous.get("members", {}).items():
                 member_path = f"{path}.{member}"
                 if member in current.get("members", {}):

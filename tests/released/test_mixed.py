@@ -5,7 +5,6 @@ import os
 import platform
 import subprocess
 import sys
-import tarfile
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -13,7 +12,7 @@ from typing import Any
 import pytest
 from processes.cluster import Cluster
 from processes.replica import DEADLINE_S, RunningReplica, wait_until
-from stores import HERE, RELEASES
+from stores import HERE, RELEASES, unpack_code
 
 from leftfold.actors.protocol.rules import NEWEST
 from leftfold.runtime.errors import OperatorError
@@ -160,9 +159,7 @@ class Mixed(Cluster):
 @pytest.fixture(params=RELEASES)
 def release(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
     """An unpacked release."""
-    with tarfile.open(HERE / request.param / "leftfold.tar.xz") as tar:
-        tar.extractall(tmp_path / "release", filter="data")
-    return tmp_path / "release"
+    return unpack_code(request.param, tmp_path / "release")
 
 
 @pytest.fixture

@@ -1,13 +1,12 @@
 """A web server of release 1acb925 knows nothing about audiences, so it must get no private
 events."""
 
-import tarfile
 from pathlib import Path
 
 import pytest
 from processes.replica import replica
 from processes.web_server import plain_browser, web_server
-from stores import HERE
+from stores import unpack_code
 
 from leftfold import BlockingClient
 
@@ -41,8 +40,7 @@ APP = "old_rumors:app"
 def test_an_old_web_server_gets_only_public_events(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    with tarfile.open(HERE / "1acb925/leftfold.tar.xz") as tar:
-        tar.extractall(tmp_path / "release", filter="data")
+    unpack_code("1acb925", tmp_path / "release")
     (tmp_path / "old_rumors.py").write_text(SOURCE)
     monkeypatch.syspath_prepend(tmp_path)
     from old_rumors import Say
