@@ -24,7 +24,7 @@ from ..client.service_client import Outage, Poll, ServiceClient
 from ..errors import OperatorError
 from ..protocol.client_frames import BEFORE_ALL, Position
 from .records import EventRecords, RawEvent, Record, events_of, position_text
-from .stream import BATCH_MAX, Sink, SinkMoved, Unacceptable, keep_open
+from .stream import BATCH_MAX, Sink, SinkMoved, SinkWarning, Unacceptable, keep_open
 
 RENEW_S = 1.0
 """How often the hold is moved, and an idle sink is asked whether it still has its end."""
@@ -118,6 +118,9 @@ class Exporter:
         """If the sink rejects one of the records permanently, write all those before it."""
         try:
             self._end = await self.sink.append(records, self._end)
+        except SinkWarning as warning:
+            self.cluster.report("warning", str(warning))
+            await self._append(records)
         except Unacceptable as refusal:
             if len(records) == 1:
                 position = position_text(records[0].position)

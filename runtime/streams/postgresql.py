@@ -2,6 +2,9 @@
 
 A batch is one transaction, which takes a lock among exporters, checks the last row, and copies.
 Readers never wait. PostgreSQL keeps no NUL in text or JSON, so each is written as U+FFFD.
+
+Earlier releases created the table without `audience`. That column is added when the first private
+event needs it, which is the one time that readers wait, for at most a second.
 """
 
 import base64
@@ -17,7 +20,7 @@ from ...actors.machine_state.streams import SinkEnd
 from ..errors import OperatorError
 from .address import parse_url
 from .records import Record
-from .stream import TIMEOUT_S, SinkMoved, Unacceptable
+from .stream import TIMEOUT_S, SinkMoved, SinkWarning, Unacceptable
 
 CREATE = """
 CREATE TABLE {} (
@@ -25,10 +28,16 @@ CREATE TABLE {} (
     time_ns bigint NOT NULL,
     time timestamptz GENERATED ALWAYS AS (to_timestamp(time_ns / 1e9)) STORED,
     actor text NOT NULL, key text NOT NULL, message text NOT NULL, fields jsonb NOT NULL,
+    audience text[],
     PRIMARY KEY (log_index, ordinal, number)
 )"""
 LAST = "SELECT log_index, ordinal, number, time_ns FROM {} ORDER BY 1 DESC, 2 DESC, 3 DESC LIMIT 1"
 COPY = "COPY {} (log_index, ordinal, number, time_ns, actor, key, message, fields) FROM STDIN"
+COPY_WITH_AUDIENCE = COPY.replace("fields)", "fields, audience)")
+HAS_AUDIENCE = """
+SELECT FROM pg_attribute
+WHERE attrelid = to_regclass(%s) AND attname = 'audience' AND atttypid = 'text[]'::regtype"""
+ADD_AUDIENCE = "ALTER TABLE {} ADD COLUMN audience text[]"
 LOGIN_REFUSED = re.compile(
     r'password authentication failed|no password supplied|(?:role|database) "[^"]*" does not exist'
 )
@@ -52,6 +61,7 @@ class Table:
         self.name = f"postgresql {name}"
         self.location = f"{self.name} at {url.location}"
         self._is_open = False
+        self._may_add_audience = True
 
     async def open(self, *, writing: bool) -> None:
         timeout_ms = round(TIMEOUT_S * 1000)
@@ -99,13 +109,17 @@ class Table:
 
     async def append(self, records: Sequence[Record], after: SinkEnd | None) -> SinkEnd:
         try:
+            is_private = any(record.audience is not None for record in records)
+            with_audience = is_private and await self._can_keep_audience()
+            statement = self._sql(COPY_WITH_AUDIENCE if with_audience else COPY)
             async with self._connection.transaction():
                 await self._lock()
                 if await self.end() != after:
                     raise SinkMoved
-                async with self._connection.cursor().copy(self._sql(COPY)) as copy:
+                async with self._connection.cursor().copy(statement) as copy:
                     for record in records:
-                        await copy.write_row(_row(record))
+                        row = _row(record)
+                        await copy.write_row((*row, _audience(record)) if with_audience else row)
         except psycopg.Error as error:
             reason = error.diag.message_primary
             if (error.sqlstate or "").startswith(RECORD_ERRORS):
@@ -116,6 +130,32 @@ class Table:
                 ) from None
             raise
         return records[-1].as_end()
+
+    async def _can_keep_audience(self) -> bool:
+        """Whether the table has the column. Raises SinkWarning after the one attempt to add it."""
+        connection, statement = self._connection, self._sql(ADD_AUDIENCE)
+        try:
+            async with connection.transaction():
+                await self._lock()
+                name = self._table.as_string(connection)
+                has_column = bool((await connection.execute(HAS_AUDIENCE, (name,))).rowcount)
+                if has_column or not self._may_add_audience:
+                    return has_column
+                await connection.execute("SET LOCAL lock_timeout = '1s'")
+                await connection.execute(statement)
+        except psycopg.ProgrammingError as error:
+            if error.sqlstate == UNDEFINED_TABLE:
+                raise
+            self._may_add_audience = False
+            raise SinkWarning(
+                f"Private events in {self.location} look public, because the column for their "
+                f"audience cannot be added: {error.diag.message_primary}. As the table's owner, "
+                f"run: {statement.as_string(connection)}"
+            ) from None
+        raise SinkWarning(
+            f"Added the column audience to {self.location}. It is NULL in the existing rows, even "
+            "if their events were private."
+        )
 
     async def _lock(self) -> None:
         await self._connection.execute(
@@ -132,3 +172,8 @@ def _row(record: Record) -> tuple[object, ...]:
     fields = ESCAPE.sub(lambda match: match[0].replace(b"0000", b"fffd"), record.value).decode()
     key = key.replace("\0", "\ufffd")
     return *record.position, record.time_ns, record.actor, key, record.message, fields
+
+
+def _audience(record: Record) -> list[str] | None:
+    callers = record.audience
+    return None if callers is None else [caller.replace("\0", "\ufffd") for caller in callers]

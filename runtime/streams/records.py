@@ -78,6 +78,8 @@ class Record(NamedTuple):
     """JSON: all of the above."""
     payload: bytes
     """What a message broker carries: the line, or exactly what the user's format returned."""
+    audience: tuple[str, ...] | None = None
+    """The callers who may see it; None if it is public."""
 
     def as_end(self, sequence: int = 0) -> SinkEnd:
         """The end of a sink whose last record is this one."""
@@ -131,6 +133,7 @@ class EventRecords:
             if isinstance(formatted, bytes | str):
                 payload = formatted if isinstance(formatted, bytes) else formatted.encode()
         actor, name = app.actor_types[actor_type].cls.__name__, app.messages[id].__name__
+        callers = decode_audience(audience)
         line = _encode_line(
             {
                 "position": position_text(position),
@@ -139,12 +142,11 @@ class EventRecords:
                 "key": key,
                 "message": name,
                 "fields": msgspec.Raw(value),
-                **({"to": decode_audience(audience)} if audience else {}),
+                **({"to": callers} if audience else {}),
             }
         )
-        return Record(
-            position, time_ns, actor, key, name, value, line, line if payload is None else payload
-        )
+        payload = line if payload is None else payload
+        return Record(position, time_ns, actor, key, name, value, line, payload, callers)
 
 
 @frozen

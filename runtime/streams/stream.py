@@ -56,6 +56,10 @@ class Unacceptable(Exception):
     """The sink will never take one of the records, and nothing was written."""
 
 
+class SinkWarning(Exception):
+    """Something that the operator should know. Nothing was written, and the next attempt goes on."""
+
+
 class Message(NamedTuple):
     """A message of a source."""
 
@@ -92,7 +96,8 @@ class Sink(Stream, Protocol):
 
     async def append(self, records: Sequence[Record], after: SinkEnd | None) -> SinkEnd:
         """Write the records durably, if the sink ends at `after`; else raise SinkMoved. A failure
-        may leave the first of them there, and never a gap. Raises Unacceptable."""
+        may leave the first of them there, and never a gap. Raises Unacceptable and
+        SinkWarning."""
         ...
 
 

@@ -11,6 +11,7 @@ import shutil
 import subprocess
 from pathlib import Path
 
+import arrivals
 import pytest
 from processes.replica import wait_until
 from services.external_services import SERVERS, FoldedCluster, Nats, PgBouncer, until
@@ -225,6 +226,53 @@ def test_special_characters_in_a_key_do_not_block_a_table(link):
     (line,) = link.lines()
     assert line["key"] == line["fields"] == "a\ufffd\t\\u0000'😀"
     assert link.server.call(f"SELECT extract(year FROM time) FROM {link.name}") == [(2023,)]
+
+
+class Announcements:
+    """A cluster that emits private events, and the table that they are exported to."""
+
+    def __init__(self, link):
+        self.link, self.table, self.warnings = link, link.name, []
+        self.cluster = FoldedCluster(arrivals.app)
+        self.cluster.report = lambda level, text: self.warnings.append(text)
+
+    def export(self, *audiences, user="test"):
+        for to in audiences:
+            self.cluster.fold.at(arrivals.Counter, "a").announce(to)
+        sink = stream_at(self.link.server.url.replace("test@", f"{user}@"), self.table)
+        run(Exporter(self.cluster, sink, EventRecords(arrivals.app), "hold", once=True))
+
+    def audiences(self):
+        rows = self.link.server.call(f"SELECT to_jsonb(t) FROM {self.table} t ORDER BY log_index")
+        return [row.get("audience", "no column") for (row,) in rows]
+
+
+@on("postgresql")
+def test_a_table_keeps_the_audience_of_private_events(link):
+    events = Announcements(link)
+    events.export(None, ["b\0", 'a,"x"'], [])
+
+    assert events.audiences() == [None, ['a,"x"', "b\ufffd"], []]
+    assert not events.warnings
+
+
+@on("postgresql")
+def test_an_earlier_releases_table_gets_the_audience_once_it_needs_it(link):
+    events, table = Announcements(link), link.name
+    events.export()
+    link.server.call(f"ALTER TABLE {table} DROP COLUMN audience")
+    events.export(None)
+    assert (events.audiences(), events.warnings) == (["no column"], [])
+
+    link.server.call(f"CREATE USER {table}; GRANT SELECT, INSERT ON {table} TO {table}")
+    events.export(["ann"], user=table)
+    assert events.audiences() == ["no column"] * 2
+    assert f'run: ALTER TABLE "{table}" ADD COLUMN audience text[]' in events.warnings.pop()
+
+    events.export(["ben"])
+    events.export(["cy"], user=table)
+    assert events.audiences() == [None, None, ["ben"], ["cy"]]
+    assert "NULL in the existing rows" in events.warnings.pop() and not events.warnings
 
 
 @on(*BROKERS, "file")
