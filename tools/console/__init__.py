@@ -3,7 +3,7 @@
     browser ── HTTP ──► server ── reads ──► the index (SQLite) ◄── writes ── indexer
                            └──── asks ───► checkpoints ◄──────── forks ─────┘
 
-The indexer replays the log once and records every step (a command or a timer) and every field that
+The indexer replays the log once and records every step (a command, timer or result) and every field that
 it changed. What the index cannot hold, such as a trace or a large Table, is replayed on demand from
 the nearest checkpoint.
 

@@ -1,7 +1,7 @@
 """The index of a log: an SQLite database, and a flat copy of the entries, in a private directory.
 
-Only the indexer writes them. A step is a command, a timer or a change of build; steps are numbered
-from 1 in log order, and step 0 is the state in which the retained log begins.
+Only the indexer writes them. A step is one of history/steps.py, an upgrade or a quarantine. Steps are
+numbered from 1 in log order, and step 0 is the state in which the retained log begins.
 """
 
 import sqlite3
@@ -24,7 +24,7 @@ pragma cache_size = -131072;
 create table metadata (name text primary key, value);
 create table steps (
     step integer primary key, entry, ordinal, time_ns, kind, message, actor, key, caller,
-    status, body, outcome
+    status, body, outcome, via, result
 );
 create table actors (id integer primary key, actor, key, unique (actor, key));
 -- SQLite compares a column with a row id by its index only if the column is declared an integer.

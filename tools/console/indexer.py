@@ -10,7 +10,7 @@ beyond FIELD_BYTES_MAX is no longer recorded; checkpoints answer for it.
 import sqlite3
 import sys
 import time
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from contextlib import closing
 from pathlib import Path
 from typing import Any, BinaryIO
@@ -18,25 +18,23 @@ from typing import Any, BinaryIO
 import attrs
 from attrs import define, field
 
-from ...actors.machine.machine import Machine
-from ...actors.machine.requests.system import inner_command
-from ...actors.machine_state.pending_effects import EFFECT, decode_effect
-from ...actors.protocol.slot_layout import COMMAND, REPLY, EntryKind, SlotType, Status
+from ...actors.machine.change_log import OBSERVED_MAX
+from ...actors.protocol.slot_layout import EntryKind
 from ...runtime.errors import OperatorError
-from ...runtime.protocol.slots import EntryHeader, slots_of
+from ...runtime.protocol.slots import EntryHeader
 from ...runtime.replica.identity import FRESH_NAME
 from ...shm import die_with_parent
 from ..history.builds import Builds, builds_of
-from ..history.decoding import describe
+from ..history.checked_replay import Replay
 from ..history.fold import begin, check_index
 from ..history.fold_worker import FROM_LOG
 from ..history.log_reader import History, open_history
-from ..history.outputs import ANSWERED
+from ..history.steps import OK, Step, Steps, Via
 from ..terminal.progress_bar import progress
 from .checkpoints import Checkpoints
 from .index_files import DATABASE, ENTRIES, ENTRY_HEADER, EXISTS
 from .time_travel import TimeTravel
-from .values import ABSENT, fingerprint, label_of
+from .values import ABSENT, fingerprint, label_of, text_of
 
 FIELD_BYTES_MAX = 1_024
 ROWS_PER_COMMIT = 20_000
@@ -44,7 +42,14 @@ POLL_S = 0.25
 IDLE_FACTOR = 10
 """Opening a log reads all of it, so the indexer sleeps this many times as long in between."""
 EXIT_LOG_REWRITTEN = 4
-STATUSES = {int(status): status.name for status in Status}
+KINDS = {
+    Via.TIMER: "timer",
+    Via.SCHEDULE: "timer",
+    Via.EFFECT: "effect",
+    Via.RETURNED_POST: "effect",
+    Via.INTERNAL: "internal",
+}
+"""Of the steps that are not commands."""
 
 Actor = tuple[int, bytes]
 Change = tuple[int, int, list[tuple[str, bytes | None]]]
@@ -61,7 +66,7 @@ class Indexer:
     copy: BinaryIO
     checkpoints: Checkpoints
     app_name: str | None = None
-    machine: Machine = field(init=False)
+    machine: Replay = field(init=False)
     step: int = field(default=0, init=False)
     _known: dict[Actor, tuple[int, dict[str, bytes | None]]] = field(factory=dict, init=False)
     """Each actor's id in the index, and its fields as they were last recorded."""
@@ -69,7 +74,11 @@ class Indexer:
     _changed: set[Actor] = field(factory=set[Actor], init=False)
     _running: int = field(default=-1, init=False)
     _changes: list[Change] = field(factory=list[Change], init=False)
-    _callers: dict[int, str | None] = field(factory=dict, init=False)
+    _steps: Steps = field(init=False)
+    _type_names: dict[int, str] = field(factory=dict[int, str], init=False)
+    """The names under which the actors in `_known` are in the index."""
+    _ids: dict[tuple[str, str], int] = field(factory=dict[tuple[str, str], int], init=False)
+    _warning: str = field(default="", init=False)
     _rows: dict[str, list[tuple[Any, ...]]] = field(init=False)
     _since_checkpoint: int = field(default=0, init=False)
     _last_term: int | None = field(default=None, init=False)
@@ -81,8 +90,9 @@ class Indexer:
         builds = self.builds
         self.machine = begin(self.history, builds.app, start, watch=self._before, load=builds.load)
         self.machine.observe(changed=self._changed)
+        self._steps = Steps(self.machine)
         self._record_all()
-        self._add_changes(0)
+        self._add_changes(self._running)
         self._checkpoint()
 
     def catch_up(self, *, as_json: bool = False) -> None:
@@ -96,6 +106,7 @@ class Indexer:
                 if len(self._rows["steps"]) >= ROWS_PER_COMMIT:
                     self._commit()
                     advance(entry.index - first)
+        self._warning = self._warning or self.machine.warning()
         self._commit()
 
     def follow(self, history: History) -> bool:
@@ -110,6 +121,7 @@ class Indexer:
         if not is_same or history.first > index + 1 or set(history.skips) - set(self.history.skips):
             return False
         self.history = history
+        self.machine.extend(history)
         return True
 
     def _index(self, entry: EntryHeader, body: memoryview) -> None:
@@ -118,40 +130,59 @@ class Indexer:
         self.copy.write(body)
         self._last_term, self._running = entry.term, -1
         build, first_step = machine.build, self.step
-        egress = machine.apply_entry(entry.index, entry.time_ns, entry.kind, body)
+        egress = machine.replay(entry, body)
         self._record_changed()
-        if entry.kind == EntryKind.COMMANDS:
-            self._add_commands(entry, body, egress)
-        elif entry.kind == EntryKind.TIME:
-            self._add_timers(entry)
-        elif entry.kind == EntryKind.QUARANTINE or machine.state is not before:
+        self._changes.reverse()
+        for step in self._steps.of(entry, body, egress):
+            self._add_run(entry, step)
+        assert not self._changes, f"entry {entry.index} has changed an actor outside of its steps"
+        is_quarantine, is_converted = (
+            entry.kind == EntryKind.QUARANTINE,
+            machine.state is not before,
+        )
+        if is_quarantine or is_converted or machine.build != build:
             self._running = 0
             self._record_all()
-            name = machine.build.name if machine.build and machine.build != build else ""
-            kind = "quarantine" if entry.kind == EntryKind.QUARANTINE else "upgrade"
-            self._add_step(entry, 0, kind, f"{kind} {name}".strip(), "", "", "OK", b"", "")
-        self._changes.clear()
-        self._callers.clear()
+            # New rules alone may also change actors: they drop what no snapshot can hold.
+            if is_quarantine or is_converted or any(fields for _, _, fields in self._changes):
+                name = machine.build.name if machine.build and machine.build != build else ""
+                kind = "quarantine" if is_quarantine else "upgrade"
+                self._add_step(
+                    entry, 0, (kind, f"{kind} {name}".strip(), "", "", None, OK, b"", "")
+                )
+            self._changes.clear()
         self._since_checkpoint += 2 + self.step - first_step
 
     def _before(self, ordinal: int) -> None:
-        """The machine is about to run this command or timer, so the one before it is finished."""
+        """The machine is about to run this step, so the one before it is finished."""
         self._record_changed()
         self._running = ordinal
-        self._callers[ordinal] = self.machine.state.sessions.table.caller
 
     def _record_changed(self) -> None:
         types = self.machine.app.actor_types
         for actor in self._changed:
             if not types[actor[0]].is_keyless:
                 self._record(actor)
+        if len(self._changed) >= OBSERVED_MAX:  # The machine has left out the rest.
+            self._record_all(besides=self._changed)
         self._changed.clear()
 
-    def _record_all(self) -> None:
+    def _record_all(self, besides: Container[Actor] = ()) -> None:
+        """Compare every actor. A renamed type's actors end under one name and begin under the other."""
         self._field_names.clear()
-        actors = self.machine.state.actors
-        for actor in [(id, key) for id, instances in actors.items() for key in instances]:
-            self._record(actor, only_if_changed=True)
+        types, actors = self.machine.app.actor_types, self.machine.state.actors
+        names = {id: actor.name for id, actor in types.items()}
+        for actor in [*self._known]:
+            if names.get(actor[0]) != self._type_names[actor[0]]:
+                id, last = self._known.pop(actor)
+                self._changes.append((self._running, id, [(name, b"") for name in last]))
+        self._type_names = names
+        existing = (
+            (id, key) for id in types if not types[id].is_keyless for key in actors.get(id, ())
+        )
+        for actor in dict.fromkeys((*self._known, *existing)):
+            if actor not in besides:
+                self._record(actor, only_if_changed=True)
 
     def _record(self, actor: Actor, only_if_changed: bool = False) -> None:
         """Note the fields of an actor that differ from what was last recorded."""
@@ -175,9 +206,10 @@ class Indexer:
 
     def _add_actor(self, actor: Actor) -> tuple[int, dict[str, bytes | None]]:
         app = self.machine.app
-        self._known[actor] = known = len(self._known) + 1, dict[str, bytes | None]()
-        key = label_of(app.decode_key(*actor))
-        self._rows["actors"].append((known[0], app.actor_types[actor[0]].name, key))
+        name = app.actor_types[actor[0]].name, label_of(app.decode_key(*actor))
+        id = self._ids.setdefault(name, len(self._ids) + 1)  # A rollback brings a name back.
+        self._known[actor] = known = id, dict[str, bytes | None]()
+        self._rows["actors"].append((id, *name))
         return known
 
     def _add_fields(self, type_id: int) -> tuple[str, ...]:
@@ -188,97 +220,32 @@ class Indexer:
         self._rows["fields"] += [(actor.name, name) for name in names]
         return names
 
-    def _add_commands(self, entry: EntryHeader, body: memoryview, egress: bytes) -> None:
-        self._changes.reverse()
-        replies = (slot for kind, _, slot in slots_of(memoryview(egress)) if kind == SlotType.REPLY)
-        for ordinal, (kind, tag, slot) in enumerate(slots_of(body)):
-            reply = next(replies) if kind in ANSWERED else None
-            if reply is None or kind != SlotType.COMMAND:
-                continue
-            _, _, _, _, _, index, at, status, _ = REPLY.unpack_from(reply)
-            outcome: Any = bytes(reply[REPLY.size :])
-            if status:
-                failure = self.machine.failures.recent.get((index, at))
-                outcome = str(failure) if failure else bytes(outcome).decode(errors="replace")
-            if (index, at) != (entry.index, ordinal):
-                name, outcome = "DUPLICATE", f"a retry, answered with the reply of {index}.{at}"
-            else:
-                name = STATUSES[status]
-            message, actor, key, content = self._addressed(tag, slot)
-            self._add_step(entry, ordinal, "command", message, actor, key, name, content, outcome)
-
-    def _addressed(self, tag: int, slot: memoryview) -> tuple[str, str, str, bytes]:
-        """A command's name, the type and key of its actor, and its body."""
-        app = self.machine.app
-        *_, key_bytes, version = COMMAND.unpack_from(slot)
-        key, body = bytes(slot[COMMAND.size :][:key_bytes]), bytes(slot[COMMAND.size + key_bytes :])
-        if not tag and (inner := inner_command(tag, version, body, self.machine.state.ids)):
-            tag, version, key, body = inner.message_id, inner.version, inner.key, inner.body
-        route = app.commands.get(tag)
-        if route is None:
-            name = describe(tag, key, body, app, version).get("message", f"message {tag}")
-            return name, "" if tag else "leftfold", "", body
-        try:
-            label = label_of(app.decode_key(route.actor.id, key))
-        except ValueError:
-            label = key.hex()
-        return route.message.__name__, route.actor.name, label, body
-
-    def _add_timers(self, entry: EntryHeader) -> None:
-        self._changes.reverse()
-        app, state = self.machine.app, self.machine.state
-        for ordinal, timer in enumerate(self.machine.fired):
-            if ordinal not in self._callers:  # It was cancelled or skipped.
-                continue
-            kind, id, body = "timer", timer.message_id, timer.body
-            if id == EFFECT:
-                effect = decode_effect(body)
-                kind, id, body = "effect", effect.message_id, effect.body
-            failure = state.quarantined.get((timer.actor_type, timer.key))
-            failure = self.machine.failures.recent.get((entry.index, ordinal), failure)
-            has_failed = failure is not None and (failure.index, failure.ordinal) == (
-                entry.index,
-                ordinal,
-            )
-            self._callers[ordinal] = None
-            self._add_step(
-                entry,
-                ordinal,
-                kind,
-                app.messages[id].__name__,
-                app.actor_types[timer.actor_type].name,
-                label_of(app.decode_key(timer.actor_type, timer.key)),
-                "FAILED" if has_failed else "OK",
-                body,
-                str(failure) if has_failed else "",
-            )
+    def _add_run(self, entry: EntryHeader, step: Step) -> None:
+        name = step.name or (f"message {step.message_id}" if step.message_id else "unknown command")
+        outcome = step.reason if step.reply is None else step.reply[1]
+        kind, actor = KINDS.get(step.via, "command"), step.actor or ""
+        row = kind, name, actor, step.key_text, step.caller, step.status, step.body, outcome
+        result = None if step.result is None else text_of(step.result)
+        self._add_step(entry, step.ordinal, row, str(step.via), result)
 
     def _add_step(
         self,
         entry: EntryHeader,
         ordinal: int,
-        kind: str,
-        message: str,
-        actor: str,
-        key: str,
-        status: str,
-        body: bytes,
-        outcome: bytes | str,
+        row: tuple[object, ...],
+        via: str | None = None,
+        result: str | None = None,
     ) -> None:
+        """`row` has the columns of `steps` from `kind` to `outcome`."""
         self.step += 1
-        position, caller = (
-            (self.step, entry.index, ordinal, entry.time_ns),
-            self._callers.get(ordinal),
-        )
-        self._rows["steps"].append(
-            (*position, kind, message, actor, key, caller, status, body, outcome)
-        )
+        position = self.step, entry.index, ordinal, entry.time_ns
+        self._rows["steps"].append((*position, *row, via, result))
         self._add_changes(ordinal)
 
     def _add_changes(self, ordinal: int) -> None:
-        """Assign the changes up to this ordinal, at the end of the list, to the last step."""
+        """Assign the changes of this ordinal, at the end of the list, to the last step."""
         changes, step = self._changes, self.step
-        while changes and changes[-1][0] <= ordinal:
+        while changes and changes[-1][0] == ordinal:
             _, id, fields = changes.pop()
             self._rows["touches"].append((id, step))
             self._rows["changes"] += [(id, name, step, value) for name, value in fields]
@@ -315,6 +282,7 @@ class Indexer:
                 "indexed_entry": index,
                 "last_entry": self.history.last,
                 "build": build.name if build else "",
+                "warning": self._warning or self.machine.known_difference,
             }
             _write_metadata(database, metadata.items())
 

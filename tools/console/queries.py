@@ -23,9 +23,10 @@ SEARCH_S = 0.5
 """A search for a change reports how far it got after this long, and the page asks again."""
 NS_PER_MS = 1_000_000
 LARGE = "(large)"
-STEP_COLUMNS = (
-    "step, entry, ordinal, time_ns, kind, message, actor, key, caller, status, body, outcome"
-)
+STEP_COLUMNS = """
+    step, entry, ordinal, time_ns, kind, message, actor, key, caller, status, body, outcome, via, result
+"""
+OF_THE_APP = "kind != 'internal'"
 
 
 @define
@@ -48,6 +49,17 @@ class Queries:
         index, ordinal = parse_position(position)
         wanted = index, 1 << 32 if ordinal is None else ordinal
         return {"step": self._step_at("entry, ordinal", wanted)}
+
+    def neighbor(self, step: int, forward: bool, internal: bool = False) -> Row:
+        """The next step or the previous one, or else that end of the log."""
+        comparison, order = (">", "asc") if forward else ("<", "desc")
+        steps = self._column(
+            f"select step from steps where step {comparison} ? and (? or {OF_THE_APP}) "
+            f"order by step {order} limit 1",
+            step,
+            internal,
+        )
+        return {"step": steps[0] if steps else self._last_step() if forward else 0}
 
     def actors(self, at: int, actor: str = "", search: str = "", skip: int = 0) -> Row:
         """The actors that exist after a step, with a preview of their state."""
@@ -126,14 +138,17 @@ class Queries:
         failed: bool = False,
         from_ms: int | None = None,
         to_ms: int | None = None,
+        internal: bool = False,
     ) -> Row:
         """The steps up to `at` that pass the filters, newest first. A filter on the key includes
-        the steps that reached such an actor by way of another one."""
+        the steps that reached such an actor by way of another one. `internal` includes the
+        requests of leftfold's own programs."""
         first = 1 if from_ms is None else self.locate(time_ms=from_ms - 1)["step"] + 1
         last = at if to_ms is None else min(at, self.locate(time_ms=to_ms)["step"])
         terms = {"actor": actor, "key": key, "caller": caller, "message": message, "error": error}
         filters = {
             "step between :first and :last": True,
+            OF_THE_APP: not internal,
             "actor = :actor": actor and not key,
             "caller = :caller": caller,
             "instr(lower(message), lower(:message))": message,
@@ -194,8 +209,7 @@ class Queries:
 
     def pytest(self, step: int) -> Row:
         """A test that reproduces a step."""
-        request = {"ask": "pytest", "has_failed": self._step(step)["status"] == "FAILED"}
-        return self._ask(step, request | self._ask(step, {"ask": "used_actors"}))
+        return self._ask(step, {"ask": "pytest"} | self._ask(step, {"ask": "used_actors"}))
 
     def _large_change(
         self, since: int, at: int, actor: list[str], path: list[str], deadline_s: float
@@ -280,7 +294,8 @@ class Queries:
 
 
 def _step_row(row: tuple[Any, ...]) -> Row:
-    step, entry, ordinal, time_ns, kind, message, actor, key, caller, status, body, outcome = row
+    step, entry, ordinal, time_ns, kind, message, actor, key, caller, status = row[:10]
+    body, outcome, via, result = row[10:]
     if isinstance(outcome, bytes):
         reply = values.decoded(outcome)
         is_boxed = values.size_of(reply) == 1 and "value" in reply  # As a plain method's reply is.
@@ -296,4 +311,6 @@ def _step_row(row: tuple[Any, ...]) -> Row:
         "caller": caller,
         "status": status,
         "outcome": outcome,
+        "via": via,
+        "result": result,
     }

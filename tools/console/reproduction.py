@@ -11,15 +11,16 @@ from attrs import define, field
 
 from ...actors.effect import GaveUp
 from ...actors.machine.machine import Machine
-from ...actors.machine.requests.system import DECODERS, inner_command
+from ...actors.machine.requests.system import DECODERS
 from ...actors.machine_state.pending_effects import CANCELLED_NS, EFFECT, decode_effect
 from ...actors.machine_state.timers import Timer
-from ...actors.protocol.slot_layout import COMMAND, REPLY, EntryKind, SlotType, Status
-from ...actors.protocol.system_requests import FinishEffect
+from ...actors.protocol.slot_layout import COMMAND, EntryKind, Status
+from ...actors.protocol.system_requests import REQUESTS, SYSTEM, FinishEffect
 from ...actors.simulation.source import Source
 from ...actors.testing import CommandFailed
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.slots import slots_of
+from ..history.steps import DUPLICATE, Step
 from .index_files import Entry
 from .values import fingerprint
 
@@ -61,10 +62,12 @@ class Reproduction:
         for actor in self.actors:
             if (instance := self._instance(actor)) is not None:
                 self._given.append(f"scenario.given({self._key(actor)}, {source.of(instance)})")
-        if self.entry.kind == EntryKind.TIME:
-            self._action = self._timer(self.machine.fired[self.ordinal])
+        # A timer or an effect is gone after its step.
+        fired = self.machine.fired if self.entry.kind == EntryKind.TIME else []
+        if self.ordinal < len(fired):
+            self._action = self._timer(fired[self.ordinal])
         elif self.entry.kind == EntryKind.COMMANDS:
-            self._action = self._command()
+            self._action = self._reported_result()
 
     def after(self) -> None:
         """Record the actors that changed."""
@@ -77,9 +80,11 @@ class Reproduction:
                     for name in (attribute.name for attribute in instance.__attrs_attrs__)
                 ]
 
-    def source(self, outputs: Sequence[memoryview], has_failed: bool) -> str:
+    def source(self, step: Step | None) -> str:
         """The test. It sets the position and the seed only if the step depends on them."""
-        if self._refusal or not self._action:
+        if step is not None and not self._action:
+            self._action = self._command(step)
+        if self._refusal or step is None or not self._action:
             raise OperatorError(
                 self._refusal or "This step runs no handler that a test could call."
             )
@@ -91,7 +96,7 @@ class Reproduction:
         position = f"scenario.given_position({self.entry.index}, {self.ordinal}{caller})"
         rest = [
             "# What happened in the log. Change it to what should have happened.",
-            *self._outcome(outputs, has_failed),
+            *self._outcome(step),
             *self._asserts,
         ]
         name, text = f"test_step_{self.entry.index}_{self.ordinal}", ""
@@ -105,42 +110,45 @@ class Reproduction:
                 return text
         return NOT_REPRODUCED + text
 
-    def _outcome(self, outputs: Sequence[memoryview], has_failed: bool) -> list[str]:
+    def _outcome(self, step: Step) -> list[str]:
         source, action = self._source, self._action
-        if has_failed:
+        if step.status == Status.FAILED.name:
             return ["# The handler raised, so this test fails until that is fixed.", action]
-        reply = next((slot for slot in outputs if slot[4] == SlotType.REPLY), None)
-        if reply is None or not action.startswith("scenario.ask"):
+        if not action.startswith("scenario.ask"):
             return [action]
-        _, _, tag, _, _, _, _, status, version = REPLY.unpack_from(reply)
-        body = bytes(reply[REPLY.size :])
-        if status == Status.OK:
-            value = self.machine.app.decode(tag, body, version)
+        if step.reply is not None:
+            value = self.machine.app.decode(*step.reply)
             return [action if value is None else f"assert {action} == {source.of(value)}"]
-        error = ("leftfold", "Rejected") if status == Status.REJECTED else None
+        error = ("leftfold", "Rejected") if step.status == Status.REJECTED.name else None
         raised = source.name(*error or ("leftfold.testing", "CommandFailed"))
         return [f"with {source.module('pytest')}.raises({raised}):", f"    {action}"]
 
-    def _command(self) -> str:
-        source, app, timers = self._source, self.machine.app, self.machine.state.timers
-        _, tag, slot = list(slots_of(memoryview(self.entry.body)))[self.ordinal]
-        *_, key_bytes, version = COMMAND.unpack_from(slot)
-        key, body = bytes(slot[COMMAND.size :][:key_bytes]), bytes(slot[COMMAND.size + key_bytes :])
+    def _command(self, step: Step) -> str:
+        source, route = self._source, step.route
+        if route is None or route.method.kind != "handler" or step.status == DUPLICATE:
+            return ""
         try:
-            if inner := inner_command(tag, version, body, self.machine.state.ids):
-                tag, version, key, body = inner.message_id, inner.version, inner.key, inner.body
-            if not tag and isinstance(request := DECODERS[version](body), FinishEffect):
-                timer, result = timers.by_id[timers.effects.by_key[request.key]], request.outcome
-                return self._finish(
-                    timer, app.decode(result.message_id, result.body, result.version)
-                )
-            actor, message = app.commands[tag].actor, app.decode(tag, body, version)
-            key_source = self._key((actor.id, key))
+            message = self.machine.app.decode(step.message_id, step.body, step.version)
+            key = self._key((route.actor.id, step.key))
         except Exception:  # noqa: BLE001 - the machine refused it too
             return ""
-        self._caller = self.machine.state.sessions.table.caller or ""
+        self._caller = step.caller or ""
         caller = f", caller={source.of(self._caller)}" if self._caller else ""
-        return f"scenario.ask({key_source}, {source.of(message)}{caller})"
+        return f"scenario.ask({key}, {source.of(message)}{caller})"
+
+    def _reported_result(self) -> str:
+        """The action for a worker's report of an effect's result; empty for any other command."""
+        app, timers = self.machine.app, self.machine.state.timers
+        _, tag, slot = list(slots_of(memoryview(self.entry.body)))[self.ordinal]
+        *_, key_bytes, version = COMMAND.unpack_from(slot)
+        if tag != SYSTEM or REQUESTS.get(version) is not FinishEffect:
+            return ""
+        try:
+            request: FinishEffect = DECODERS[version](bytes(slot[COMMAND.size + key_bytes :]))
+            timer, result = timers.by_id[timers.effects.by_key[request.key]], request.outcome
+            return self._finish(timer, app.decode(result.message_id, result.body, result.version))
+        except Exception:  # noqa: BLE001 - the machine refused it too
+            return ""
 
     def _timer(self, timer: Timer) -> str:
         if timer.message_id != EFFECT:

@@ -51,7 +51,7 @@ HEADERS = {
 }
 ROUTES = (
     *("overview", "locate", "actors", "actor", "change", "steps", "summary", "explain", "pytest"),
-    *("live", "sql"),
+    *("neighbor", "live", "sql"),
 )
 BODY_BYTES_MAX = 1 << 16
 REQUESTS_MAX = 8

@@ -5,7 +5,7 @@ that it names, and exits; so nothing here has to leave the machine usable.
 from collections.abc import Callable, Iterator
 from itertools import islice
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from attrs import define, field
 
@@ -19,6 +19,7 @@ from ...runtime.builds.source_archive import SourceArchive
 from ...runtime.protocol.slots import EntryHeader
 from ..history.fold import cut, with_watch
 from ..history.outputs import by_ordinal, describe, output_text
+from ..history.steps import Step, Steps
 from . import values
 from .index_files import Entry, entries_from
 from .reproduction import Reproduction
@@ -28,6 +29,16 @@ from .values import ABSENT, Row
 Position = tuple[int, int]
 COMPARED_BYTES_MAX = 2 << 20
 """A larger field is reported as changed, without its items."""
+
+
+class Run(NamedTuple):
+    """A step that was replayed, with what was captured on either side of it."""
+
+    before: Any
+    after: Any
+    outputs: list[memoryview]
+    step: Step | None
+    """None for an upgrade or a quarantine."""
 
 
 @define(eq=False)
@@ -63,7 +74,7 @@ class TimeTravel:
             value = self._reader(actor, path)()
             return values.listing(value, find), values.size_of(value)
 
-        before, after, _ = self._around(position, capture, capture)
+        before, after, *_ = self._around(position, capture, capture)
         return {"rows": values.rows_of(before[0], after[0]), "size": after[1]}
 
     def peek(self, actor: list[str], path: list[str]) -> Row:
@@ -119,7 +130,7 @@ class TimeTravel:
             tracers[0].stop()
             return capture()
 
-        (old_timers, old), (new_timers, new), outputs = self._around(position, before, after)
+        (old_timers, old), (new_timers, new), outputs, _ = self._around(position, before, after)
         described = [describe(slot, self.machine.app) for slot in outputs]
         changes: list[Row] = []
         for (actor, key, name), was, now in zip(large, old, new, strict=True):
@@ -142,6 +153,7 @@ class TimeTravel:
                     "actor": output["actor"],
                     "key": str(output["key"]),
                     "text": output_text(output)[6:],
+                    "audience": output.get("to"),
                 }
                 for output in described
                 if "event" in output
@@ -167,7 +179,7 @@ class TimeTravel:
             ]
         }
 
-    def pytest(self, position: Position, actors: list[tuple[int, str]], has_failed: bool) -> Row:
+    def pytest(self, position: Position, actors: list[tuple[int, str]]) -> Row:
         """A test that sets up these actors, and takes a step."""
         entry, used = self._advance(position[0]), [(id, bytes.fromhex(key)) for id, key in actors]
         build = self.machine.build
@@ -180,16 +192,15 @@ class TimeTravel:
             test.machine = self.machine
             test.before()
 
-        *_, outputs = self._run(entry, position[1], before, test.after)
-        return {"source": test.source(outputs, has_failed)}
+        return {"source": test.source(self._run(entry, position[1], before, test.after).step)}
 
     def _around(
         self, position: Position | None, before: Callable[[], Any], after: Callable[[], Any]
-    ) -> tuple[Any, Any, list[memoryview]]:
-        """What two functions return just before and just after a step, and the step's outputs.
-        Without a position, both are called at this checkpoint."""
+    ) -> Run:
+        """Call two functions just before and just after a step; without a position, both at this
+        checkpoint."""
         if position is None:
-            return before(), after(), []
+            return Run(before(), after(), [], None)
         return self._run(self._advance(position[0]), position[1], before, after)
 
     def _advance(self, index: int) -> Entry:
@@ -201,7 +212,7 @@ class TimeTravel:
 
     def _run(
         self, entry: Entry, ordinal: int, before: Callable[[], Any], after: Callable[[], Any]
-    ) -> tuple[Any, Any, list[memoryview]]:
+    ) -> Run:
         captured: list[Any] = []
 
         def watch(starting: int) -> None:
@@ -211,7 +222,7 @@ class TimeTravel:
                 captured.append(after())
 
         self._watch(watch)
-        body = memoryview(entry.body)
+        steps, body = Steps(self.machine), memoryview(entry.body)
         if entry.kind == EntryKind.COMMANDS:
             body = cut(body, ordinal)
         elif entry.kind != EntryKind.TIME:
@@ -220,7 +231,12 @@ class TimeTravel:
         watch(ordinal)  # For a command that reached no handler.
         watch(ordinal + 1)
         header = EntryHeader(entry.index, 0, entry.time_ns, entry.kind)
-        return captured[0], captured[1], by_ordinal(header, body, egress).get(ordinal, [])
+        step = next(
+            (step for step in steps.of(header, body, egress) if step.ordinal == ordinal), None
+        )
+        return Run(
+            captured[0], captured[1], by_ordinal(header, body, egress).get(ordinal, []), step
+        )
 
     def _watch(self, watch: Watch | None) -> None:
         self.machine = with_watch(self.machine, watch, self.skips, self.load, self._strict)

@@ -133,14 +133,20 @@ def describe(
         return raw | {"undecoded": "no handler of the app takes this message"}
     try:
         decoded_key = app.decode_key(route.actor.id, key)
-        fields = to_plain(app.decode(message_id, body, version))
+        fields = fields_of(app.decode(message_id, body, version))
     except (msgspec.DecodeError, ValueError, ActorsError) as error:
         return raw | {"message": route.message.__name__, "undecoded": str(error)}
-    if message_names(route.message):  # A call reads best in the order of its parameters.
-        fields = {field.name: fields[field.name] for field in attrs.fields(route.message)}
     return {
         "message": route.message.__name__,
         "actor": actor_name(route.actor),
         "key": to_plain(decoded_key, STATE),
         "fields": fields,
     }
+
+
+def fields_of(message: Any) -> Line:
+    """A message's fields as plain values."""
+    fields, cls = to_plain(message), message.__class__
+    if message_names(cls):  # A call reads best in the order of its parameters.
+        return {field.name: fields[field.name] for field in attrs.fields(cls)}
+    return fields

@@ -16,7 +16,7 @@ def test_no_click_scans_the_log(tmp_path: Path):
         database.executescript(f"""
             with recursive n (i) as (select 1 union all select i + 1 from n where i < {STEPS})
             insert into steps select i, i, 0, i, 'command', 'Deposit', 'Account',
-                'a' || (i % {ACTORS}), null, 'OK', x'', x'' from n;
+                'a' || (i % {ACTORS}), null, 'OK', x'', x'', 'client', null from n;
             insert into actors select step % {ACTORS}, actor, key from steps where step <= {ACTORS};
             insert into fields values ('Account', 'cents');
             insert into touches select step % {ACTORS}, step from steps;

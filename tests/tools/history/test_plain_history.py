@@ -10,6 +10,7 @@ from zlib import crc32
 
 import pytest
 from processes.command import leftfold
+from processes.console_server import console
 from processes.replica import DEADLINE_S, replica
 
 from leftfold.tools.cli import call
@@ -206,6 +207,22 @@ def test_a_function_is_traced_without_a_key(build_directory: Path, commands: lis
 
 def test_a_deleted_actor_is_reported_as_deleted(build_directory: Path) -> None:
     assert "deleted" in tool(build_directory, "state", "Wallet", "b", "--dir", "../data", code=1)
+
+
+@pytest.mark.campaign
+def test_the_console_follows_an_actor_through_a_rename(build_directory: Path) -> None:
+    with console(build_directory / "../data", build_directory) as running:
+        last = running.indexed()["steps"]
+
+        def actors(at: int) -> list[tuple[str, str]]:
+            return [(row["actor"], row["key"]) for row in running.api("actors", at=at)["rows"]]
+
+        rename = running.api("steps", at=last, message="upgrade")["rows"][0]["step"]
+        assert actors(rename - 1) == [("Account", "a"), ("Account", "b")]
+        assert actors(rename) == [("Wallet", "a"), ("Wallet", "b")]
+        assert actors(last) == [("Wallet", "a")]
+        change = running.api("change", at=last, actor="Wallet", key="a", path=["cents"])
+        assert change == {"step": rename + 1, "was": "35", "text": "75"}
 
 
 def test_a_declared_rename_passes_the_check_of_an_upgrade(

@@ -10,6 +10,10 @@ const TABS = ["actors", "commands", "sql", "live"];
 const INITIAL = { tab: "actors", at: null, actor: null, key: null, path: [], field: null, step: null };
 let state = { ...INITIAL };
 let overview = { steps: 0, types: [] };
+const ARRIVALS = {
+  idempotency_key: "with an idempotency key", on_leave: "on leaving", import: "imported", post: "posted",
+  timer: "timer", schedule: "schedule", effect: "effect result", returned_post: "returned post",
+};
 const now = () => Math.min(state.at ?? Infinity, overview.steps);
 
 function h(tag, properties, ...children) {
@@ -168,6 +172,7 @@ function stepRow(step, isWide) {
     isWide && h("span.fixed.dim", {}, time(step.time_ms).slice(11, 19)),
     (isWide || step.key !== state.key) && h("span", {}, h("span.dim", {}, `${step.actor} `), step.key),
     h("span.grow.mono", {}, step.text),
+    ARRIVALS[step.via] && h("span.fixed.dim", {}, ARRIVALS[step.via]),
     step.status !== "OK" && badge(step.status));
   row.dataset.step = step.step;
   queueMicrotask(() => markChosen(row));
@@ -209,8 +214,10 @@ const drawDetail = pane("#detail", async ({ step, field, actor, key, path }, isW
   return [
     note,
     h("h2", {}, detail.text),
-    h("p.dim", {}, `${detail.kind} ${detail.position}`, detail.key && [" to ", actorLink(detail)],
+    h("p.dim", {}, `${["timer", "effect"].includes(detail.kind) ? ARRIVALS[detail.via] : detail.kind} ${detail.position}`,
+      detail.kind === "command" && ARRIVALS[detail.via] && ` (${ARRIVALS[detail.via]})`, detail.key && [" to ", actorLink(detail)],
       detail.caller && ` from ${detail.caller}`, ` at ${time(detail.time_ms)}`),
+    detail.result && h("p", {}, "It was given ", h("code", {}, detail.result)),
     h("p", {}, badge(detail.status), " ", h("code", {}, detail.outcome)),
     h("div.actions", {},
       h("button", { id: "copy", onclick: (event) => copyTest(step, event.target, test) }, "Copy as pytest"),
@@ -219,7 +226,8 @@ const drawDetail = pane("#detail", async ({ step, field, actor, key, path }, isW
     test,
     part("Changes", detail.changes.map((change) => [actorLink(change), change.path.join(" › "),
       [change.was && [h("del", {}, change.was), " → "], h("mark", {}, change.text ?? "(removed)")]])),
-    part("Events", detail.events.map((event) => [actorLink(event), event.text])),
+    part("Events", detail.events.map((event) => [actorLink(event), event.text,
+      event.audience && h("span.dim", {}, `private, to ${event.audience.join(", ") || "nobody"}`)])),
     part("Timers", scheduled("timer", { added: (timer) => `due ${time(timer.due_ms)}`, removed: () => "cancelled" })),
     part("Effects", scheduled("effect", { added: () => "started", removed: () => "finished" })),
     detail.calls.length > 0 && h("h3", {}, "Calls"),
@@ -345,8 +353,8 @@ async function poll() {
   try {
     const before = overview;
     overview = await api("overview");
-    const { app, directory, types, error, first_entry: first = 0, indexed_entry: done = 0, last_entry: last } = overview;
-    showProblem(error);
+    const { app, directory, types, error, warning, first_entry: first = 0, indexed_entry: done = 0, last_entry: last } = overview;
+    showProblem(error ?? warning);
     document.title = `${app} · leftfold console`;
     $("#app").textContent = app;
     Object.assign($("#directory"), { textContent: directory.split("/").at(-1), title: directory });
@@ -372,6 +380,16 @@ function moveTo(step) {
   go({ at: step >= overview.steps ? null : Math.max(0, step) }, { replace: true });
 }
 
+// Moves are queued, so that each key press counts from where the one before it ended.
+let moving = Promise.resolve();
+function moveBy(forward) {
+  const move = async () => {
+    const { internal } = filters($("#step-filters"));
+    moveTo((await api("neighbor", { step: now(), forward, internal })).step);
+  };
+  moving = moving.then(move).catch((error) => showProblem(error.message));
+}
+
 async function jump(text) {
   const isPosition = /^\d+(\.\d+)?$/.test(text);
   const time_ms = new Date(/^\d\d?:/.test(text) ? `${time(Date.now()).slice(0, 10)} ${text}` : text).getTime();
@@ -395,7 +413,7 @@ function onKey(event) {
   const neighbor = { ArrowDown: 1, ArrowUp: -1 }[key];
   const rows = [...(target.closest(".list")?.querySelectorAll(".row") ?? [])];
   if (neighbor && rows.length) rows[rows.indexOf(target) + neighbor]?.focus();
-  else if (key === "[" || key === "]") moveTo(now() + (key === "]" ? 1 : -1));
+  else if (key === "[" || key === "]") moveBy(key === "]");
   else if (key === "/") $("section:not([hidden]) :is(input, textarea)")?.focus();
   else if (TABS[key - 1] && !event.altKey) go({ tab: TABS[key - 1] });
   else return;
@@ -411,8 +429,8 @@ $("#slider").oninput = ({ target }) => {
   render();
 };
 $("#slider").onchange = ({ target }) => moveTo(target.valueAsNumber);
-$("#back").onclick = () => moveTo(now() - 1);
-$("#forward").onclick = () => moveTo(now() + 1);
+$("#back").onclick = () => moveBy(false);
+$("#forward").onclick = () => moveBy(true);
 $("#latest").onclick = () => moveTo(Infinity);
 $("#run").onclick = runStatement;
 addEventListener("keydown", onKey);

@@ -1,0 +1,78 @@
+"""The console lists every step with its real outcome, and assigns each change to the step that
+made it."""
+
+import pytest
+from processes.console_server import Refused, console, save_log
+from samples.arrivals_log import NAME, STEPS, arrivals_log
+
+
+@pytest.fixture(scope="module")
+def running(tmp_path_factory):
+    directory = save_log(arrivals_log(), NAME, tmp_path_factory.mktemp("arrivals") / "data")
+    with console(directory) as running:
+        assert running.indexed()["steps"] == len(STEPS)
+        yield running
+
+
+def steps(running, **filters):
+    return running.api("steps", at=len(STEPS), **filters)["rows"][::-1]
+
+
+def number_of(*step):
+    return STEPS.index(step) + 1
+
+
+def test_every_step_is_listed_and_ours_only_on_request(running):
+    listed = steps(running, internal=True)
+
+    assert [(row["via"], row["text"].partition("(")[0], row["status"]) for row in listed] == [
+        (via, message or "unknown command", status) for via, message, status in STEPS
+    ]
+    assert steps(running) == [row for row in listed if row["via"] != "internal"]
+
+
+def test_moving_by_one_command_passes_over_ours(running):
+    before, after = (
+        number_of("client", "Counter.later", "OK"),
+        number_of("timer", "Counter.ring", "OK"),
+    )
+
+    assert running.api("neighbor", step=before, forward=True) == {"step": after}
+    assert running.api("neighbor", step=after, forward=False) == {"step": before}
+    assert running.api("neighbor", step=before, forward=True, internal=True) == {"step": before + 1}
+    assert running.api("neighbor", step=1, forward=False) == {"step": 0}
+
+
+def test_each_change_leads_to_the_step_that_made_it(running):
+    blamed, at = [], len(STEPS)
+    while at := (change := running.api("change", at=at, actor="Counter", key="a", path=["n"]))[
+        "step"
+    ]:
+        step = running.api("summary", step=at)
+        blamed.insert(0, (step["via"], int(change["text"]) - int(change["was"] or 0)))
+        at -= 1
+
+    ways = "client", "idempotency_key", "import", "timer", "timer", "on_leave", "effect", "schedule"
+    assert blamed == [(via, 10**digit) for digit, via in enumerate(ways)]
+
+
+def test_a_step_shows_its_result_and_its_events_audience(running):
+    assert running.api("explain", step=number_of("effect", "Fetch", "OK"))["result"] == "1000000"
+    first = number_of("client", "Counter.announce", "OK")
+    events = [running.api("explain", step=first + offset)["events"][0] for offset in range(3)]
+    assert [event["audience"] for event in events] == [None, ["ann", "ben"], []]
+
+
+@pytest.mark.parametrize("via", ["idempotency_key", "on_leave", "import", "post"])
+def test_a_command_is_traced_and_reproduced_however_it_arrived(running, via):
+    for status, expected in (("OK", "assert scenario.ask"), ("REJECTED", "raises(Rejected)")):
+        step = number_of(via, "Counter.add", status)
+        source = running.api("pytest", step=step)["source"]
+
+        assert expected in source and "does not reproduce" not in source
+        assert running.api("explain", step=step)["calls"][0]["name"] == "Counter.add"
+
+
+def test_a_repeat_is_not_offered_as_a_test(running):
+    with pytest.raises(Refused, match="runs no handler"):
+        running.api("pytest", step=number_of("idempotency_key", "Counter.add", "DUPLICATE"))

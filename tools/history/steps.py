@@ -1,0 +1,324 @@
+"""What each position of an entry ran and how that ended, for SQL and the console.
+
+A step is a command, a timer, the result of an effect or a returned post. Its outcome is the one
+that its handler had, also where the reply in the log only says that a message was consumed.
+Whatever can change an actor in an entry of commands or of time is a step.
+"""
+
+from collections.abc import Iterator
+from contextlib import suppress
+from enum import StrEnum, auto
+from typing import Any
+
+import msgspec
+from attrs import define, field
+
+from ...actors import App
+from ...actors.codec.json_values import to_plain
+from ...actors.codec.unions import TAG
+from ...actors.effect import GaveUp
+from ...actors.errors import Rejected
+from ...actors.machine.machine import Machine
+from ...actors.machine.requests.system import DECODERS
+from ...actors.machine.witness import Position, Witness
+from ...actors.machine_state.pending_effects import EFFECT, decode_effect
+from ...actors.machine_state.timers import Timer
+from ...actors.machine_state.wills import OnBehalf
+from ...actors.post import EncodedCommand, Returned, by_id
+from ...actors.protocol.failure import encoded_text
+from ...actors.protocol.slot_layout import COMMAND, REPLY, EntryKind, SlotType, Status
+from ...actors.protocol.system_requests import (
+    REQUESTS,
+    SYSTEM,
+    Denied,
+    Done,
+    ImportMessage,
+    RetryDeadLetter,
+)
+from ...actors.protocol.web_requests import KEY_REUSED, NO_KEYS_LEFT, Outcome, RunOnce
+from ...actors.schema.routes import Route, decode_key
+from ...runtime.protocol.slots import EntryHeader, slots_of
+from .decoding import Line, actor_name, fields_of
+from .outputs import ANSWERED
+
+OK, DUPLICATE = "OK", "DUPLICATE"
+STATUSES = {int(status): status.name for status in Status}
+KEY_REFUSALS = {
+    KEY_REUSED: ("KEY_REUSED", "its idempotency key was used for another request"),
+    NO_KEYS_LEFT: ("NO_KEYS_LEFT", "its caller has used too many idempotency keys"),
+}
+WRAPPERS = RunOnce, ImportMessage, RetryDeadLetter
+CALLERS_SLACK = 4_096
+"""The callers of expired sessions are forgotten once there are this many."""
+
+
+class Via(StrEnum):
+    """How a step arrived."""
+
+    CLIENT = auto()
+    IDEMPOTENCY_KEY = auto()
+    ON_LEAVE = auto()
+    IMPORT = auto()
+    POST = auto()
+    TIMER = auto()
+    SCHEDULE = auto()
+    EFFECT = auto()
+    RETURNED_POST = auto()
+    INTERNAL = auto()
+    """A request that leftfold's own programs sent to the machine, and that reached no handler."""
+
+
+@define
+class Step:
+    """One position of an entry."""
+
+    via: Via
+    route: Route | None = None
+    """None if no handler of the app takes the message."""
+    name: str = ""
+    """Of the message; empty if the log does not tell."""
+    message_id: int = 0
+    version: int = 0
+    key: bytes = b""
+    body: bytes = b""
+    status: str = OK
+    """The name of a `Status`, DUPLICATE, or one of KEY_REFUSALS."""
+    reason: str = ""
+    reply: tuple[int, bytes, int] | None = None
+    """The message id, the body and the version of a successful command's reply."""
+    result: Any = None
+    """What an effect's or a returned post's method was given, ready for JSON."""
+    ordinal: int = 0
+    caller: str | None = None
+    session: bytes | None = None
+    request: int | None = None
+
+    @property
+    def actor(self) -> str | None:
+        """The name of its actor's type: empty for a function, and None if it is not known."""
+        if self.via == Via.INTERNAL:
+            return "leftfold"
+        return None if self.route is None else actor_name(self.route.actor)
+
+    @property
+    def key_text(self) -> str:
+        """Its actor's key. Bytes, and what is no key of that actor type, are in hexadecimal."""
+        if self.route is not None and self.route.actor.key is not bytes:
+            with suppress(ValueError):
+                return str(decode_key(self.route.actor.key, self.key))
+        return self.key.hex()
+
+    def fields(self, app: App) -> Line | None:
+        """Its message as plain values, after upcasting; None if it cannot be decoded."""
+        with suppress(Exception):  # A validator may raise anything. The status has the reason.
+            if self.via == Via.INTERNAL:
+                return to_plain(DECODERS[self.version](self.body))
+            if self.route is not None:
+                return fields_of(app.decode(self.message_id, self.body, self.version))
+        return None
+
+
+@define(eq=False)
+class Steps(Witness):
+    """Follows a machine: call `of` after each entry that it applies."""
+
+    machine: Machine
+    _seen: dict[int, Step] = field(factory=dict[int, Step], init=False)
+    """By ordinal, what the machine has reported during this entry."""
+    _refusals: dict[int, tuple[str, str]] = field(factory=dict[int, tuple[str, str]], init=False)
+    """By ordinal, why an importer's message reached no handler."""
+    _callers: dict[bytes, str | None] = field(init=False)
+
+    def __attrs_post_init__(self) -> None:
+        self.machine.report_to(self)
+        self._read_callers()
+
+    def of(self, entry: EntryHeader, body: memoryview, egress: bytes | bytearray) -> list[Step]:
+        """The steps of the entry that the machine has just applied, given its outputs."""
+        if entry.kind == EntryKind.COMMANDS:
+            steps = list(self._commands(entry.index, body, egress))
+        else:
+            steps = list(self._seen.values())
+            if len(self._callers) > len(self.machine.state.sessions) + CALLERS_SLACK:
+                self._read_callers()
+        self._seen.clear()
+        self._refusals.clear()
+        return steps
+
+    # What the machine reports
+
+    def command(
+        self,
+        position: Position,
+        command: EncodedCommand,
+        cause: object,
+        answer: tuple[int, int, bytes],
+    ) -> None:
+        """Only the system request that held it tells how a command other than a will arrived."""
+        step = self._see(position, _command(self.machine.app, Via.ON_LEAVE, command))
+        if isinstance(cause, OnBehalf):
+            step.caller = cause.caller or None
+        status, id, body = answer
+        self._conclude(step, position, status, (id, body, self.machine.app.versions.get(id, 0)))
+
+    def timer(self, position: Position, timer: Timer, is_scheduled: bool) -> None:
+        """The timer of an effect is reported only if it is skipped."""
+        app, id, body = self.machine.app, timer.message_id, timer.body
+        if id == EFFECT:
+            effect = decode_effect(body)
+            id, version, body = effect.message_id, effect.version, effect.body
+            via, route = Via.EFFECT, app.results[timer.actor_type, id]
+        else:
+            version, route = app.versions.get(id, 0), app.timers[id]
+            via = Via.SCHEDULE if is_scheduled else Via.TIMER
+        self._see(position, Step(via, route, route.message.__name__, id, version, timer.key, body))
+
+    def result(
+        self, position: Position, actor_type: int, key: bytes, message: object, result: object
+    ) -> None:
+        """Both are converted now, because the method may keep and change them."""
+        app = self.machine.app
+        id, body = app.encode(message)
+        via = Via.RETURNED_POST if isinstance(result, Returned) else Via.EFFECT
+        route, shown = app.results[actor_type, id], to_plain(result)
+        if isinstance(result, GaveUp):
+            shown = {TAG: type(result).__name__, **shown}
+        name, version = route.message.__name__, app.versions.get(id, 0)
+        self._see(position, Step(via, route, name, id, version, key, body, result=shown))
+
+    def failed(self, position: Position, status: Status, reason: object) -> None:
+        """The first failure of a position is its cause."""
+        if isinstance(reason, Rejected):
+            reason = getattr(reason, "reason", "")
+        text = encoded_text(reason, self.machine.limits.reason_bytes_max).decode()
+        step = self._seen.get(position[1])
+        if step is None:
+            self._refusals.setdefault(position[1], (status.name, text))
+        elif step.status == OK:
+            step.status, step.reason = status.name, text
+
+    def _see(self, position: Position, step: Step) -> Step:
+        step.ordinal = position[1]
+        self._seen[step.ordinal] = step
+        return step
+
+    # What the slots and their replies say
+
+    def _commands(self, index: int, body: memoryview, egress: bytes | bytearray) -> Iterator[Step]:
+        app = self.machine.app
+        replies = (slot for kind, _, slot in slots_of(memoryview(egress)) if kind == SlotType.REPLY)
+        for ordinal, (kind, id, slot) in enumerate(slots_of(body)):
+            if kind not in ANSWERED:
+                continue
+            reply = next(replies)
+            _, _, reply_id, _, _, first_index, first, status, reply_version = REPLY.unpack_from(
+                reply
+            )
+            _, _, _, session, request, _, key_bytes, version = COMMAND.unpack_from(slot)
+            content = bytes(slot[COMMAND.size :])
+            if kind == SlotType.OPEN and status == Status.OK:
+                self._callers[session] = content.decode(errors="replace") or None
+            elif kind == SlotType.CLOSE:
+                self._callers.pop(session, None)
+            if kind != SlotType.COMMAND:
+                continue
+            route, position = app.commands.get(id), (index, ordinal)
+            name = "" if route is None else route.message.__name__
+            key, content = content[:key_bytes], content[key_bytes:]
+            step = Step(Via.CLIENT, route, name, id, version, key, content)
+            answer = reply_id, bytes(reply[REPLY.size :]), reply_version
+            if status == Status.ANSWER_FORGOTTEN:
+                step.status, step.reason = DUPLICATE, "a retry of a command that was answered"
+            elif (first_index, first) != position:
+                step.status = DUPLICATE
+                step.reason = f"a retry, answered with the reply of {first_index}.{first}"
+            else:
+                self._conclude(step, position, status, answer)
+            if id == SYSTEM:
+                step = self._unwrapped(step, ordinal)
+            step.ordinal, step.session, step.request = ordinal, session, request
+            step.caller = self._callers.get(session)
+            yield step
+
+    def _conclude(
+        self, step: Step, position: Position, status: int, reply: tuple[int, bytes, int]
+    ) -> None:
+        step.status = STATUSES[status]
+        if status == Status.OK:
+            step.reply = reply
+        elif status == Status.FAILED and (failure := self.machine.failures.recent.get(position)):
+            step.reason = encoded_text(failure, self.machine.limits.reason_bytes_max).decode()
+        else:
+            step.reason = reply[1].decode(errors="replace")
+
+    def _unwrapped(self, outer: Step, ordinal: int) -> Step:
+        """The application's step within a system request, or else the request itself."""
+        cls, request = REQUESTS.get(outer.version), None
+        if cls is Denied:  # The gateway has replaced the command, so the log does not name it.
+            return Step(Via.CLIENT, status=outer.status, reason=outer.reason)
+        if cls in WRAPPERS:
+            with suppress(ValueError, RecursionError):
+                request = DECODERS[outer.version](outer.body)
+        step = self._seen.get(ordinal)
+        if isinstance(request, RunOnce):
+            step = step or self._not_run(request, outer)
+            step.via = Via.IDEMPOTENCY_KEY
+        elif request is not None and _is_consumed(outer):
+            step = step or self._not_imported(request, ordinal)
+            if step is not None and step.via != Via.RETURNED_POST:
+                step.via = Via.IMPORT if request.post is None else Via.POST
+        if step is None and cls is not None:
+            outer.via, outer.name = Via.INTERNAL, cls.__name__
+        return step or outer
+
+    def _not_run(self, request: RunOnce, outer: Step) -> Step:
+        """A command with an idempotency key that was refused, or answered with a stored reply."""
+        step = _command(self.machine.app, Via.IDEMPOTENCY_KEY, request.command)
+        if outer.reply is None:
+            step.status, step.reason = outer.status, outer.reason
+            return step
+        outcome = msgspec.msgpack.decode(outer.reply[1], type=Outcome)
+        if outcome.status == Status.UNKNOWN_MESSAGE:  # This one is never stored.
+            step.status, step.reason = STATUSES[outcome.status], outcome.body.decode()
+        else:
+            repeat = DUPLICATE, "a repeat, answered with the reply stored for its idempotency key"
+            step.status, step.reason = KEY_REFUSALS.get(outcome.status, repeat)
+        return step
+
+    def _not_imported(self, request: ImportMessage | RetryDeadLetter, ordinal: int) -> Step | None:
+        """A consumed message that reached no handler. None for a returned post that was not
+        refused: it is a step where it is delivered."""
+        app, post, refusal = self.machine.app, request.post, self._refusals.get(ordinal)
+        command = request.command if post is None else post.command
+        step = Step(Via.IMPORT)
+        if command is not None:
+            step = _command(app, Via.IMPORT, by_id(command, self.machine.state.ids))
+        if post is not None and post.failure is not None:
+            if refusal is None:
+                return None
+            step.via, step.key = Via.RETURNED_POST, post.sender_key
+            step.route = app.results.get((post.sender_type, step.message_id))
+        step.status, step.reason = refusal or (DUPLICATE, "this post has arrived before")
+        return step
+
+    def _read_callers(self) -> None:
+        self._callers = {
+            session.id: session.caller.decode(errors="replace") or None
+            for session in self.machine.state.sessions
+        }
+
+
+def _command(app: App, via: Via, command: EncodedCommand) -> Step:
+    route, name, body = app.commands.get(command.message_id), "", command.body
+    if route is not None:
+        name = route.message.__name__
+    elif not command.message_id:  # It came by a name that this log does not know.
+        encoded, _, body = body.partition(b"\0")
+        name = encoded.decode(errors="replace")
+    return Step(via, route, name, command.message_id, command.version, command.key, body)
+
+
+def _is_consumed(request: Step) -> bool:
+    """Whether the machine took an importer's message. It takes each one once, and in order."""
+    reply = request.reply
+    return reply is not None and msgspec.msgpack.decode(reply[1], type=Done) == Done(True)
