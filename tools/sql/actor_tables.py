@@ -5,7 +5,7 @@ object, is left out of that and becomes the table ACTOR_FIELD. That has the acto
 `item_key`, and the fields of each record or else the `value`.
 """
 
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import chain, repeat
 from typing import Any
 
@@ -16,8 +16,9 @@ from msgspec.structs import replace
 from ...actors import App
 from ...actors.schema.routes import ActorType, decode_key
 from ...actors.table import Table
-from .columns import Array, Converter, attribute, items_of, pa, simplified
-from .statement import Needs
+from .columns import Converter, attribute, items_of, simplified
+from .names import Names
+from .numbers import Array, pa
 
 
 @frozen(eq=False)
@@ -31,12 +32,17 @@ class ActorTable:
     """The fields that lead from the actor to the dict; empty for the actors themselves."""
     item_key: info.Type | None = None
 
-    def load(self, actors: Mapping[bytes, Any], needs: Needs, converter: Converter) -> Any:
+    @property
+    def label(self) -> str:
+        """How the application calls it."""
+        return ".".join((self.actor.name, *self.path))
+
+    def load(self, actors: Mapping[bytes, Any], converter: Converter) -> Any:
         """An Arrow table of these actors, with the columns that are needed."""
-        label = ".".join((self.actor.name, *self.path))
+        label, needs, names = self.label, converter.needs, converter.names()
         kind = simplified(self.kind)
         fields = kind.fields if isinstance(kind, info.DataclassType) else ()
-        taken = {declared.name.lower() for declared in fields}
+        field_names = names.fields([declared.name for declared in fields], label)
         rows: Sequence[Any] = list(actors.values())
         keys: Iterable[bytes] = actors
         item_keys: list[Any] = []
@@ -49,22 +55,22 @@ class ActorTable:
             )
             item_keys, rows = items_of(dicts)
         columns: dict[str, Array] = {}
-        if needs.column(name := unique_name("key", taken)):
+        if needs.column(name := names.prefixed("key", "the actor's key", is_ours=True)):
             columns[name] = self._keys(list(keys), converter)
         else:  # A table needs some column to have rows, and DuckDB suggests names that it knows.
             columns[name] = pa.nulls(len(rows))
-        if self.item_key is not None and needs.column(name := unique_name("item_key", taken)):
-            columns[name] = converter.array(self.item_key, item_keys, label)
+        if self.item_key is not None:
+            name = names.prefixed("item_key", "the item's key", is_ours=True)
+            if needs.column(name):
+                columns[name] = converter.column(name, self.item_key, item_keys, f"{label}.{name}")
         if self.path and not fields and needs.column("value"):
-            columns["value"] = converter.array(kind, rows, label)
-        for declared in fields:
-            if needs.column(declared.name):
+            columns["value"] = converter.column("value", kind, rows, f"{label}.value")
+        for name, declared in zip(field_names, fields, strict=True):
+            if needs.column(name):
                 values = attribute(rows, declared.name)
-                columns[declared.name] = converter.array(
-                    declared.type, values, f"{label}.{declared.name}"
-                )
+                columns[name] = converter.column(name, declared.type, values, f"{label}.{name}")
             else:
-                columns[declared.name] = pa.nulls(len(rows))
+                columns[name] = pa.nulls(len(rows))
         return pa.table(columns)
 
     def _keys(self, encoded: list[bytes], converter: Converter) -> Array:
@@ -74,7 +80,7 @@ class ActorTable:
         return converter.array(info.type_info(self.actor.key), keys, self.actor.name)
 
 
-def actor_tables(app: App) -> dict[str, ActorTable]:
+def actor_tables(app: App, names: Names) -> dict[str, ActorTable]:
     """The tables of an app, by name. An actor type's name takes precedence over a dict's."""
     of_actors: list[ActorTable] = []
     dicts: list[ActorTable] = []
@@ -89,15 +95,10 @@ def actor_tables(app: App) -> dict[str, ActorTable]:
     tables: dict[str, ActorTable] = {}
     for table in of_actors + dicts:
         name = "_".join((table.actor.cls.__name__, *table.path))
-        tables[unique_name(name, {taken.lower() for taken in tables})] = table
+        cls = table.actor.cls
+        label = ".".join((cls.__module__, cls.__qualname__, *table.path))
+        tables[names.prefixed(name, label, is_ours=False)] = table
     return tables
-
-
-def unique_name(name: str, taken: Collection[str]) -> str:
-    """Prefix the name with underscores until it is not in `taken`, which is in lower case."""
-    while name.lower() in taken:
-        name = f"_{name}"
-    return name
 
 
 def _dicts(

@@ -1,32 +1,34 @@
 """Converts Python values to Arrow arrays, by their declared type.
 
-No number is rounded: an integer beyond 64 bits makes its column a DECIMAL, and a number beyond 38
-digits makes it a string. A type that SQL lacks, such as a union, becomes JSON. A value that is
-not of its declared type, as a quarantined actor may hold, becomes NULL and is reported.
+A number stays a number wherever the statement may compute with it, and a note reports each column
+whose values are rounded or turned into text. A type that SQL lacks, such as a union, becomes JSON.
+A value that is not of its declared type, as a quarantined actor may hold, becomes NULL and is
+reported.
 """
 
-import importlib
-import json
+import math
 from collections.abc import Callable, Iterable, Sequence
-from datetime import date, datetime, timedelta
+from contextlib import suppress
+from datetime import datetime, timedelta
 from decimal import Decimal
 from itertools import accumulate, chain
 from operator import attrgetter
 from types import NoneType
-from typing import Any, get_origin
+from typing import Any, cast, get_origin
 from uuid import UUID
 
-import msgspec
-from attrs import define, field
+from attrs import define, evolve, field
 from msgspec import inspect as info
 
-from ...actors.codec.json_values import STATE, to_plain
+from ...actors.codec.field_types import scalar_class
+from ...actors.codec.json_values import STATE, encode_json
+from ...actors.codec.set_order import in_order
 from ...actors.table import Table, table_hint
+from .names import Names
+from .numbers import DIGITS_MAX, Array, exact_decimals, floats, integers, pa, rounded_decimals
+from .statement import EVERYTHING, Needs
 
-pa: Any = importlib.import_module("pyarrow")  # It has no type annotations.
-Array = Any
-
-DIGITS_MAX = 38
+NUMBERS = frozenset((int, float, Decimal))
 JSON = info.AnyType()
 """Stands for a type that is stored as JSON."""
 
@@ -40,7 +42,7 @@ def simplified(kind: info.Type) -> info.Type:
             return simplified(kind.type)
         case info.UnionType():
             members = [member for member in kind.types if not isinstance(member, info.NoneType)]
-            return simplified(members[0]) if len(members) == 1 else JSON
+            return simplified(members[0]) if len(members) == 1 else info.UnionType(tuple(members))
         case info.LiteralType():
             return _common_type(kind.values)
         case _:
@@ -75,30 +77,6 @@ def json_strings(values: Sequence[bytes | None]) -> Array:
     return pa.ExtensionArray.from_storage(pa.json_(pa.large_string()), storage)
 
 
-def _integers(values: Sequence[int | None]) -> Array:
-    try:
-        return pa.array(values, pa.int64())
-    except (OverflowError, pa.ArrowTypeError):  # The latter for a bool, which is an int in Python.
-        numbers = [None if value is None else int(value) for value in values]
-    if all(-(2**63) <= value < 2**63 for value in filter(None, numbers)):
-        return pa.array(numbers, pa.int64())
-    return _decimals([None if value is None else Decimal(value) for value in numbers])
-
-
-def _decimals(values: Sequence[Decimal | None]) -> Array:
-    present = [value for value in values if value is not None]
-    if all(value.is_finite() for value in present):
-        scale = max((-int(value.as_tuple().exponent) for value in present), default=0)
-        integer_digits = max((value.adjusted() + 1 for value in present), default=0)
-        if max(scale, 0) + max(integer_digits, 0) <= DIGITS_MAX:
-            return pa.array(values, pa.decimal128(DIGITS_MAX, max(scale, 0)))
-    return strings([None if value is None else str(value) for value in values])
-
-
-def _floats(values: Sequence[float | None]) -> Array:
-    return pa.array([None if value is None else float(value) for value in values], pa.float64())
-
-
 def _uuids(values: Sequence[UUID | None]) -> Array:
     return pa.array([value and value.bytes for value in values], pa.uuid())
 
@@ -110,59 +88,76 @@ def _datetimes(values: Sequence[datetime | None]) -> Array:
     return pa.array(values, pa.timestamp("us", None if False in is_aware else "UTC"))
 
 
-def _sorted(members: Iterable[Any]) -> list[Any]:
+def _timedeltas(values: Sequence[timedelta | None]) -> Array:
     try:
-        return sorted(members)
-    except TypeError:  # Enums and records have no `<`.
-        return sorted(members, key=repr)
+        return pa.array(values, pa.duration("us"))
+    except (OverflowError, pa.ArrowInvalid):  # Beyond 292,000 years, days are counted apart.
+        parts = [
+            None
+            if value is None
+            else (0, value.days, value.seconds * 10**9 + value.microseconds * 1000)
+            for value in values
+        ]
+        return pa.array(parts, pa.month_day_nano_interval())
 
 
 def _plain(arrow_type: object) -> Callable[[Sequence[Any]], Array]:
     return lambda values: pa.array(values, arrow_type)
 
 
-SCALARS: dict[type, tuple[tuple[type, ...], Callable[[Sequence[Any]], Array]]] = {
-    info.BoolType: ((bool,), _plain(pa.bool_())),
-    info.IntType: ((int,), _integers),
-    info.FloatType: ((float, int), _floats),
-    info.StrType: ((str,), strings),
-    info.BytesType: ((bytes,), _plain(pa.large_binary())),
-    info.DateType: ((date,), _plain(pa.date32())),
-    info.DateTimeType: ((datetime,), _datetimes),
-    info.TimeDeltaType: ((timedelta,), _plain(pa.duration("us"))),
-    info.UUIDType: ((UUID,), _uuids),
-    info.DecimalType: ((Decimal,), _decimals),
+CONVERTERS: dict[str, Callable[[Sequence[Any]], Array]] = {
+    "bool": _plain(pa.bool_()),
+    "int": integers,
+    "float": floats,
+    "str": strings,
+    "bytes": _plain(pa.large_binary()),
+    "date": _plain(pa.date32()),
+    "datetime": _datetimes,
+    "timedelta": _timedeltas,
+    "UUID": _uuids,
 }
-"""By msgspec's description of a type: the classes of its values, and their converter to Arrow."""
+"""By the name of a scalar type. A Decimal's column depends on the statement, and None is JSON."""
 
 
 @define
 class Converter:
-    """Makes arrays, and collects a note for each column that held wrong values."""
+    """Makes the arrays that a statement needs, and collects what the user should know about them."""
 
+    needs: Needs = EVERYTHING
     notes: list[str] = field(factory=list[str])
+    is_computed: bool = True
+    """Whether the statement may do more with these values than list them."""
+
+    def column(self, name: str, kind: info.Type, values: Sequence[Any], label: str) -> Array:
+        """A column of a table."""
+        return evolve(self, is_computed=self.needs.computes_with(name)).array(kind, values, label)
+
+    def names(self) -> Names:
+        """A new namespace."""
+        return Names(self.needs, self.notes)
 
     def array(
         self, kind: info.Type, values: Sequence[Any], label: str, outer: tuple[type, ...] = ()
     ) -> Array:
         """`label` names the column in notes. `outer` are the classes that enclose these values."""
         kind = simplified(kind)
-        if type(kind) in SCALARS:
-            classes, convert = SCALARS[type(kind)]
-            try:
-                return convert(self.checked(values, classes, label))
-            except (
-                OverflowError
-            ):  # A timedelta of more than 292,000 years, or a huge int as a float.
-                kind = JSON
+        cls = scalar_class(kind)
+        if cls is Decimal:
+            return self._decimals(self.checked(values, (Decimal,), label), label)
+        if cls is not None and cls is not NoneType:
+            classes = (float, int) if cls is float else (cls,)
+            with suppress(OverflowError):  # Older rules let a float field hold a huge int.
+                return CONVERTERS[cls.__name__](self.checked(values, classes, label))
         match kind:
+            case info.UnionType() if self.is_computed and _holds_only_numbers(kind):
+                return self._mixed_numbers(self.checked(values, (*NUMBERS,), label), label)
             case info.EnumType():
                 members = self.checked(values, (kind.cls,), label)
                 inner = _common_type(member.value for member in kind.cls)
                 return self.array(inner, attribute(members, "value"), label)
             case info.SetType() | info.FrozenSetType():
                 sets = self.checked(values, (set, frozenset), label)
-                ordered = [None if value is None else _sorted(value) for value in sets]
+                ordered = [None if value is None else in_order(list(value)) for value in sets]
                 return self.array(info.ListType(kind.item_type), ordered, label, outer)
             case info.ListType() | info.VarTupleType():
                 lists = self.checked(values, (list, tuple), label)
@@ -172,14 +167,15 @@ class Converter:
             case info.DictType():
                 dicts = self.checked(values, (dict, Table), label)
                 flat_keys, flat_values = items_of(dicts)
-                keys = self.array(kind.key_type, flat_keys, label, outer)
+                # The keys of a MAP must be distinct, so none is rounded.
+                keys = evolve(self, is_computed=False).array(kind.key_type, flat_keys, label, outer)
                 items = self.array(kind.value_type, flat_values, label, outer)
-                if not keys.null_count:
+                if not keys.null_count and not _has_nan(keys):
                     return pa.MapArray.from_arrays(_offsets(dicts), keys, items, mask=_nulls(dicts))
             case info.DataclassType() if kind.fields and kind.cls not in outer:
                 records = self.checked(values, (get_origin(kind.cls) or kind.cls,), label)
                 outer = (*outer, kind.cls)
-                names = [declared.name for declared in kind.fields]
+                names = self.names().fields([declared.name for declared in kind.fields], label)
                 arrays = [
                     self.array(
                         declared.type,
@@ -192,9 +188,40 @@ class Converter:
                 return pa.StructArray.from_arrays(arrays, names, mask=_nulls(records))
             case _:
                 pass
+        self.check_unsorted(label.rpartition(".")[2], label)
         return json_strings(
-            [None if value is None else encode_json(to_plain(value, STATE)) for value in values]
+            [None if value is None else encode_json(value, STATE) for value in values]
         )
+
+    def check_unsorted(self, name: str, label: str) -> None:
+        """Warn if the statement puts this JSON column in order, where 9 comes after 10."""
+        if name.lower() in self.needs.sorted:
+            self.notes.append(
+                f"{label} is JSON, which SQL sorts as text. To sort numbers, cast them, as with "
+                "::bigint or ::double."
+            )
+
+    def _decimals(self, values: Sequence[Decimal | None], label: str) -> Array:
+        if (exact := exact_decimals(values)) is not None:
+            return exact
+        cause = f"{label} holds values that do not fit in one DECIMAL of {DIGITS_MAX} digits"
+        if not self.is_computed:
+            self.notes.append(f"{cause}, so they are listed exactly, as text.")
+            return strings([None if value is None else str(value) for value in values])
+        rounded, type_name = rounded_decimals(values)
+        self.notes.append(f"{cause}, so this statement sees them rounded to {type_name}.")
+        return rounded
+
+    def _mixed_numbers(self, values: Sequence[float | Decimal | None], label: str) -> Array:
+        """A union such as `int | float`."""
+        types = set(map(type, values))
+        if types <= {int, bool, NoneType}:
+            return integers(cast(Sequence[int | None], values))
+        has_long_integer = any(abs(value) > 2**53 for value in values if isinstance(value, int))
+        if Decimal not in types and not has_long_integer:
+            return floats(values)
+        exact = [Decimal(repr(value)) if type(value) is float else value for value in values]
+        return self._decimals([None if value is None else Decimal(value) for value in exact], label)
 
     def checked(
         self, values: Sequence[Any], classes: tuple[type, ...], label: str
@@ -208,12 +235,13 @@ class Converter:
         return [None if type(value) in wrong else value for value in values]
 
 
-def encode_json(value: object) -> bytes:
-    """Plain values as JSON. Lone surrogates become question marks."""
-    try:
-        return msgspec.json.encode(value)
-    except UnicodeEncodeError:
-        return json.dumps(value, ensure_ascii=False).encode("utf-8", "replace")
+def _holds_only_numbers(union: info.UnionType) -> bool:
+    return NUMBERS.issuperset(scalar_class(simplified(member)) for member in union.types)
+
+
+def _has_nan(keys: Array) -> bool:
+    """A dict can have several keys that are NaN."""
+    return keys.type == pa.float64() and any(map(math.isnan, keys.to_pylist()))
 
 
 def items_of(dicts: Sequence[Any]) -> tuple[list[Any], list[Any]]:

@@ -1,22 +1,22 @@
-"""Writes a statement's result as JSON, CSV or Parquet.
+"""Writes a statement's result as JSON or CSV.
 
-DuckDB turns each value into a string for the first two, so no number passes through a float. In
-CSV, a string that a spreadsheet would run as a formula gets an apostrophe in front.
+DuckDB turns each value into a string, so no number passes through a float. In CSV, a string that a
+spreadsheet would run as a formula gets an apostrophe in front.
 """
 
-import csv
-import importlib
-import io
 import json
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from decimal import Decimal
 from typing import IO, Any
 
 import msgspec
 from duckdb import DuckDBPyRelation
+from duckdb.sqltypes import DuckDBPyType
 
+from ...actors.codec.json_values import INTEGER_CHARACTERS_MAX
 from ...actors.protocol.plain_text import json_for_terminals
+from .nested_types import mapped
 from .runner import Column
 
 BATCH_ROWS = 16_384
@@ -24,6 +24,9 @@ NUMBER = re.compile(r"U?(TINY|SMALL|BIG|HUGE)INT|U?INTEGER|BIGNUM|FLOAT|DOUBLE|D
 NESTED = re.compile(r"(STRUCT|MAP|UNION|TUPLE)\b.*|.*\]|JSON|VARIANT", re.DOTALL)
 FORMULA = re.compile(r"[\t\r\n]|\s*[=+\-@\uff1d\uff0b\uff0d\uff20]")
 """Also the full-width signs, which some spreadsheets take for the ASCII ones."""
+NEGATIVE_NUMBER = re.compile(r"-(([0-9]+\.?[0-9]*|\.[0-9]+)([eE][-+]?[0-9]+)?|Infinity|inf)")
+NEEDS_QUOTES = re.compile(r'[",\r\n]|\A(\\\.)?\Z')
+"""Also the empty string, which is not NULL, and the line with which PostgreSQL's COPY ends."""
 ENCODER = msgspec.json.Encoder(decimal_format="number")
 
 
@@ -42,12 +45,17 @@ def as_strings(relation: DuckDBPyRelation, columns: list[Column]) -> DuckDBPyRel
     if all(column.type == "VARCHAR" for column in columns):
         return relation
 
-    def expression(number: int, kind: str) -> str:
-        if kind == "BLOB":
-            return f"lower(hex(#{number}))"
-        return f"to_json(#{number})::varchar" if NESTED.fullmatch(kind) else f"#{number}::varchar"
+    expressions: list[str] = []
+    for number, (column, kind) in enumerate(zip(columns, relation.types, strict=True), 1):
+        value = mapped(f"#{number}", kind, _in_hexadecimal)
+        # A cast omits the zero before the point if the type has no digits there.
+        as_json = NESTED.fullmatch(column.type) or kind.id == "decimal"
+        expressions.append(f"to_json({value})::varchar" if as_json else f"{value}::varchar")
+    return relation.project(", ".join(expressions))
 
-    return relation.project(", ".join(expression(at, c.type) for at, c in enumerate(columns, 1)))
+
+def _in_hexadecimal(value: str, kind: DuckDBPyType) -> str:
+    return f"lower(hex({value}))" if kind.id == "blob" else value
 
 
 def rows_of(table: Any) -> Iterator[tuple[str | None, ...]]:
@@ -79,32 +87,41 @@ def write_json(table: Any, columns: list[Column], output: IO[bytes]) -> None:
 def _json_value(text: str) -> object:
     """Numbers that JSON lacks, such as nan and inf, stay strings."""
     try:
-        return json.loads(text, parse_float=Decimal, parse_constant=str)
+        return json.loads(text, parse_float=Decimal, parse_int=_integer, parse_constant=str)
     except (ValueError, RecursionError):
         return text
 
 
+def _integer(text: str) -> int | str:
+    return int(text) if len(text) <= INTEGER_CHARACTERS_MAX else text
+
+
 def write_csv(table: Any, columns: list[Column], output: IO[bytes]) -> None:
-    """RFC 4180 in UTF-8, with a header. NULL is an empty field."""
-    text = io.TextIOWrapper(output, "utf-8", newline="")
-    writer = csv.writer(text)
-    writer.writerow(_escape_formula(column.name) for column in columns)
+    """RFC 4180 in UTF-8, with a header. NULL is an empty field, and the empty string is quoted.
+
+    The csv module can tell these two apart only from Python 3.12 on, by quoting every string.
+    """
+    is_text = [column.type == "VARCHAR" or column.type.startswith("ENUM") for column in columns]
+    output.write(_csv_line(_escape_formula(column.name) for column in columns))
     for row in rows_of(table):
-        writer.writerow(
-            value if column.is_number or value is None else _escape_formula(value)
-            for column, value in zip(columns, row, strict=True)
+        cells = zip(is_text, row, strict=True)
+        output.write(
+            _csv_line(cell and _escape_formula(cell) if text else cell for text, cell in cells)
         )
-    text.detach()
+
+
+def _csv_line(cells: Iterable[str | None]) -> bytes:
+    return (",".join(map(_csv_field, cells)) + "\r\n").encode()
+
+
+def _csv_field(cell: str | None) -> str:
+    if cell is None:
+        return ""
+    return '"{}"'.format(cell.replace('"', '""')) if NEEDS_QUOTES.search(cell) else cell
 
 
 def _escape_formula(cell: str) -> str:
-    return f"'{cell}" if FORMULA.match(cell) else cell
+    return f"'{cell}" if FORMULA.match(cell) and not NEGATIVE_NUMBER.fullmatch(cell) else cell
 
 
-def write_parquet(table: Any, columns: list[Column], output: IO[bytes]) -> None:
-    """With the columns' own types."""
-    parquet: Any = importlib.import_module("pyarrow.parquet")
-    parquet.write_table(table.rename_columns([column.name for column in columns]), output)
-
-
-WRITERS = {None: write_rows, "json": write_json, "csv": write_csv, "parquet": write_parquet}
+WRITERS = {None: write_rows, "json": write_json, "csv": write_csv}

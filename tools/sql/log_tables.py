@@ -1,31 +1,28 @@
-"""The tables `commands` and `events`, collected while the log is replayed.
+"""The tables `commands`, `all_commands` and `events`, collected while the log is replayed.
 
-Each message is decoded by the build that was active at its entry. A command that a client resent
-is listed once, where it was applied. Requests of workers and exporters are not listed.
+Each message is decoded by the build that was active at its entry. `commands` lists each step of the
+application once, where it ran. `all_commands` also has the repeats and leftfold's own requests.
 """
 
+from collections.abc import Iterable
 from typing import Any
 
-import msgspec
 from attrs import define, field
 
 from ...actors import App
-from ...actors.machine.machine import Machine, Outputs
-from ...actors.machine.requests.system import DECODERS, inner_command
-from ...actors.protocol.slot_layout import COMMAND, REPLY, EntryKind, SlotType, Status
-from ...actors.protocol.system_requests import SYSTEM, Done
-from ...actors.protocol.web_requests import KEY_REUSED, NO_KEYS_LEFT, Outcome, RunOnce
-from ...runtime.protocol.slots import EntryHeader, slots_of
-from ..history import decoding, outputs
+from ...actors.codec.json_values import STATE, encode_json, to_plain
+from ...actors.machine.machine import Machine
+from ...actors.protocol.slot_layout import SlotType
+from ...runtime.protocol.slots import EntryHeader
+from ..history import outputs
 from ..history.decoding import Line
-from ..history.fold import apply, entries_between
-from ..history.log_reader import History
-from ..terminal.progress_bar import progress
-from .columns import Array, encode_json, json_strings, pa, strings
+from ..history.steps import DUPLICATE, OK, Step, Steps, Via
+from .columns import json_strings, strings
+from .numbers import Array, pa
 from .statement import Needs
 
 BATCH_ROWS = 32_768
-NUMBER, STRING, JSON, TIME = "number", "string", "json", "time"
+NUMBER, STRING, STRINGS, JSON, TIME = "number", "string", "strings", "json", "time"
 TIME_COLUMNS = {"time": TIME, "time_ns": NUMBER}
 MESSAGE_COLUMNS = {"actor": STRING, "key": STRING, "message": STRING, "fields": JSON}
 COMMANDS = {
@@ -39,6 +36,8 @@ COMMANDS = {
     "caller": STRING,
     "session": STRING,
     "request": NUMBER,
+    "via": STRING,
+    "result": JSON,
 }
 EVENTS = {
     "log_index": NUMBER,
@@ -46,8 +45,10 @@ EVENTS = {
     "number": NUMBER,
     **TIME_COLUMNS,
     **MESSAGE_COLUMNS,
+    "audience": STRINGS,
 }
 """The same columns as in a table of `leftfold export`."""
+LOG_TABLES = {"commands": COMMANDS, "events": EVENTS, "all_commands": COMMANDS}
 
 
 @define
@@ -83,118 +84,76 @@ class LogTable:
             return pa.array(micros, pa.timestamp("us", "UTC"))
         values = [row.get(name) for row in self._rows]
         if kind == JSON:
-            return json_strings([None if value is None else encode_json(value) for value in values])
+            return json_strings([None if value is None else _json(value) for value in values])
+        if kind == STRINGS:
+            return pa.array(values, pa.list_(pa.large_string()))
         if kind == STRING:
             return strings([None if value is None else str(value) for value in values])
         return pa.array(values, pa.uint64() if name == "request" else pa.int64())
 
 
+def _json(value: object) -> bytes:
+    """A float that is not finite becomes a string, which a cast reads, where messages have null."""
+    encoded = encode_json(value)
+    return encode_json(value, STATE) if b"null" in encoded else encoded
+
+
 @define
 class Recorder:
-    """Replays entries, and fills the tables that are given."""
+    """Fills the tables that are given, by their names in LOG_TABLES, as a machine replays entries."""
 
     machine: Machine
-    commands: LogTable | None
-    events: LogTable | None
-    _callers: dict[bytes, bytes] = field(factory=dict[bytes, bytes], init=False)
-    _receipts: dict[bytes, int] = field(factory=dict[bytes, int], init=False)
-    """When each idempotency key expires, which tells a repeat from a later use of the same key."""
-    _decodes_replies: bool = field(init=False)
+    tables: dict[str, LogTable]
+    needs: Needs
+    _steps: Steps | None = field(init=False)
 
     def __attrs_post_init__(self) -> None:
-        self._decodes_replies = self.commands is not None and self.commands.needs.column("reply")
+        self._steps = Steps(self.machine) if self.tables.keys() - {"events"} else None
 
-    def replay(self, history: History, index: int, ordinal: int | None) -> None:
-        """Advance the machine to this position."""
-        state, emitted = self.machine.state, Outputs()
-        self._callers = {session.id: session.caller for session in state.sessions}
-        self._receipts = {key: receipt.expires_ns for key, receipt in state.receipts.by_key.items()}
-        first = state.index + 1
-        with progress("replaying", index - state.index, "entries") as advance:
-            for entry, body in entries_between(history, first, index, ordinal):
-                apply(self.machine, entry, body, emitted)
-                egress = bytes(self.machine.failures.explain(emitted.egress))
-                self._record(entry, body, outputs.by_ordinal(entry, body, egress))
-                emitted.egress.clear()
-                advance(entry.index - first)
-
-    def _record(
-        self, entry: EntryHeader, body: memoryview, emitted: dict[int, list[memoryview]]
-    ) -> None:
+    def record(self, entry: EntryHeader, body: memoryview, egress: bytes, last: int | None) -> None:
+        """Add the rows of the entry that the machine has just applied, up to the ordinal `last`."""
         app = self.machine.app
         location = {"log_index": entry.index, "time_ns": entry.time_ns}
-        if self.events is not None:
-            for ordinal, slots in emitted.items():
-                for slot in slots:
-                    if slot[4] == SlotType.EVENT:
-                        event = outputs.describe(slot, app)
-                        self.events.add(
-                            event | location | {"ordinal": ordinal, "message": event["event"]}
-                        )
-        if self.commands is not None and entry.kind == EntryKind.COMMANDS:
-            for ordinal, (kind, _, slot) in enumerate(slots_of(body)):
-                if kind == SlotType.COMMAND:
-                    row = self._command(app, slot, emitted[ordinal][-1], (entry.index, ordinal))
-                    if row is not None:
-                        self.commands.add(row | location)
-                elif (
-                    kind == SlotType.OPEN
-                    and REPLY.unpack_from(emitted[ordinal][-1])[7] == Status.OK
-                ):
-                    self._callers[COMMAND.unpack_from(slot)[3]] = bytes(slot[COMMAND.size :])
-                elif kind == SlotType.CLOSE:
-                    self._callers.pop(COMMAND.unpack_from(slot)[3], None)
+        if (events := self.tables.get("events")) is not None:
+            for event in _events(app, outputs.by_ordinal(entry, body, egress)):
+                events.add(event | location)
+        commands, all_commands = self.tables.get("commands"), self.tables.get("all_commands")
+        for step in () if self._steps is None else self._steps.of(entry, body, egress):
+            if last is not None and step.ordinal > last:
+                break
+            is_hidden = step.via == Via.INTERNAL or step.status == DUPLICATE
+            tables = [*filter(None, (all_commands, None if is_hidden else commands))]
+            if tables:
+                row = self._command(app, step) | location
+                for table in tables:
+                    table.add(row)
 
-    def _command(
-        self, app: App, slot: memoryview, reply: memoryview, position: tuple[int, int]
-    ) -> Line | None:
-        """The row of a command; None if it is not listed."""
-        _, _, reply_id, _, _, index, ordinal, status, reply_version = REPLY.unpack_from(reply)
-        if (index, ordinal) != position or status == Status.ANSWER_FORGOTTEN:
-            return None  # It was applied before.
-        _, _, message_id, session, request, _, key_bytes, version = COMMAND.unpack_from(slot)
-        body_at = COMMAND.size + key_bytes
-        key, body = bytes(slot[COMMAND.size : body_at]), bytes(slot[body_at:])
-        content = bytes(reply[REPLY.size :])
-        if message_id != SYSTEM:
-            reply_id = reply_id if self._decodes_replies else 0
-            answer = outputs.answer(app, reply_id, Status(status), content, reply_version)
-        elif wrapped := self._wrapped(app, body, version, status, content):
-            answer = wrapped
-        else:
-            return None
-        row = decoding.describe(message_id, key, body, app, version)
-        row.update(
-            ordinal=ordinal,
-            status=answer["status"],
-            error=answer.get("reason"),
-            reply=answer.get("fields", answer.get("value")),
-            caller=self._callers.get(session, b"").decode(errors="replace") or None,
-            session=session.hex(),
-            request=request,
-        )
+    def _command(self, app: App, step: Step) -> Line:
+        row: Line = {
+            "ordinal": step.ordinal,
+            "actor": step.actor,
+            "key": step.key_text,
+            "message": step.name or None,
+            "status": step.status,
+            "error": None if step.status == OK else step.reason,
+            "caller": step.caller,
+            "session": step.session and step.session.hex(),
+            "request": step.request,
+            "via": step.via,
+            "result": step.result,
+        }
+        if self.needs.column("fields"):
+            row["fields"] = step.fields(app)
+        if self.needs.column("reply") and step.reply is not None:
+            id, body, version = step.reply
+            row["reply"] = to_plain(app.decode(id, body, version))
         return row
 
-    def _wrapped(
-        self, app: App, body: bytes, version: int, status: int, reply: bytes
-    ) -> Line | None:
-        """The answer to a command that came inside a system request, from an importer or with an
-        idempotency key. None if there is no such command, or if it ran before.
-        """
-        if status != Status.OK or inner_command(SYSTEM, version, body) is None:
-            return None
-        request = DECODERS[version](body)
-        if not isinstance(request, RunOnce):
-            is_new = msgspec.msgpack.decode(reply, type=Done) == Done(True)
-            return {"status": "IMPORTED"} if is_new else None
-        receipt = self.machine.state.receipts.by_key.get(request.key)
-        outcome = msgspec.msgpack.decode(reply, type=Outcome)
-        if receipt is None or outcome.status in (KEY_REUSED, NO_KEYS_LEFT):
-            return None
-        if self._receipts.get(request.key) == receipt.expires_ns:
-            return None
-        self._receipts[request.key] = receipt.expires_ns
-        outcome_status = Status(outcome.status)
-        return outputs.answer(
-            app, outcome.message_id, outcome_status, outcome.body, outcome.version
-        )
+
+def _events(app: App, emitted: dict[int, list[memoryview]]) -> Iterable[Line]:
+    for ordinal, slots in emitted.items():
+        for slot in slots:
+            if slot[4] == SlotType.EVENT:
+                event = outputs.describe(slot, app)
+                names = {"message": event["event"], "audience": event.get("to")}
+                yield event | names | {"ordinal": ordinal}

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from typing import Any, cast
 
 import duckdb
-from attrs import frozen
+from attrs import evolve, frozen
 
 from ...runtime.errors import OperatorError
 
@@ -19,6 +19,12 @@ IMPLICIT_COLUMNS = frozenset(("STAR", "POSITIONAL_REFERENCE", "NATURAL", "PIVOT"
 """Parts of a syntax tree that read columns without naming them."""
 DYNAMIC_TABLES = frozenset(("query", "query_table"))
 """Functions that take a table's name or a whole statement as a string."""
+SORTING = frozenset(("min", "max", "arg_min", "arg_max", "min_by", "max_by", "median"))
+"""Aggregates that compare their arguments."""
+WORD = re.compile(r"\w+")
+IDENTIFIER = re.compile(r"[\w\x80-\U0010ffff]+")
+"""A name may have characters that `\\w` lacks, such as the vowel signs of Devanagari."""
+Node = dict[str, Any]
 
 
 @frozen
@@ -27,6 +33,13 @@ class Needs:
 
     tables: frozenset[str] | None
     columns: frozenset[str] | None
+    computed: frozenset[str] | None = None
+    """The columns that it may compare or calculate with, rather than only list."""
+    sorted: frozenset[str] = frozenset()
+    """The columns and fields that it sorts by, or takes the extremes of, without a cast."""
+    words: frozenset[str] = frozenset()
+    spellings: frozenset[str] = frozenset()
+    """The names of its tables, columns and fields, in the case in which it writes them."""
 
     def table(self, name: str) -> bool:
         """Whether this table's rows must be loaded."""
@@ -35,6 +48,17 @@ class Needs:
     def column(self, name: str) -> bool:
         """Whether a column of this name must be loaded."""
         return self.columns is None or name.lower() in self.columns
+
+    def computes_with(self, name: str) -> bool:
+        """Whether the values of this column may matter beyond being shown."""
+        return self.computed is None or name.lower() in self.computed
+
+    def names(self, name: str) -> bool:
+        """Whether it names such a table, column or field, in any case."""
+        return name.lower() in map(str.lower, self.spellings)
+
+
+EVERYTHING = Needs(None, None)
 
 
 def analyze(database: duckdb.DuckDBPyConnection, statement: str) -> Needs:
@@ -47,34 +71,112 @@ def analyze(database: duckdb.DuckDBPyConnection, statement: str) -> Needs:
             "The tables are read-only, and a statement cannot use files or change settings: write "
             "a SELECT."
         )
-    words = frozenset(re.findall(r"\w+", statement.lower()))
+    words = frozenset(map(str.lower, WORD.findall(statement) + IDENTIFIER.findall(statement)))
     ((serialized,),) = database.execute("select json_serialize_sql(?)", [statement]).fetchall()
     try:
         tree = json.loads(serialized)
-        nodes = [] if tree["error"] else list(_nodes(tree))  # Only a plain SELECT has a tree.
+        # Only a plain SELECT has a tree.
+        nodes = [] if tree["error"] else list(_nodes(tree["statements"][0]["node"]))
     except RecursionError:
         nodes = []
+    if not nodes:
+        spellings = frozenset(IDENTIFIER.findall(statement))
+        return Needs(None if DYNAMIC_TABLES & words else words, None, spellings=spellings)
+    sorted_names = _lower(_column_names(list(_sorted(nodes))))
+    needs = Needs(words, None, None, sorted_names, words, _spellings(nodes))
     # A table function may take a table by its name, as histogram(Account, cents) does.
-    if not nodes or any(node.get("type") == "TABLE_FUNCTION" for node in nodes):
-        return Needs(None if DYNAMIC_TABLES & words else words, None)
+    if any(node.get("type") == "TABLE_FUNCTION" for node in nodes):
+        return evolve(needs, tables=None if DYNAMIC_TABLES & words else words)
     tables = frozenset(name.strip('"') for name in _values(nodes, "table_name"))
-    return Needs(tables, words if _names_all_columns(nodes, tables) else None)
+    columns = words if _names_all_columns(nodes, tables) else None
+    return evolve(needs, tables=tables, columns=columns, computed=_computed(nodes[0]))
 
 
-def _names_all_columns(nodes: list[dict[str, Any]], tables: frozenset[str]) -> bool:
+def _computed(query: Node) -> frozenset[str] | None:
+    """None unless the query lists rows of one table, perhaps filtered and sorted."""
+    if query["type"] != "SELECT_NODE" or query["from_table"]["type"] != "BASE_TABLE":
+        return None
+    listed = [
+        item
+        for item in query["select_list"]
+        if item["class"] in ("COLUMN_REF", "STAR")
+        and not (item.get("replace_list") or item.get("rename_list"))
+    ]
+    others = [item for item in query["select_list"] if item not in listed]
+    rest = list(_nodes([query | {"select_list": others}, list(_sort_keys(query))]))
+    is_grouped = query["group_expressions"] or query["aggregate_handling"] != "STANDARD_HANDLING"
+    if is_grouped or query["from_table"]["column_name_alias"] or any(map(_is_implicit, rest)):
+        return None
+    if any(node.get("type") == "DISTINCT_MODIFIER" for node in rest):
+        return None
+    names = _lower(_column_names(rest))
+    aliased = [item for item in listed if item["alias"].lower() in names]
+    return names | _lower(_column_names(aliased))
+
+
+def _sorted(nodes: list[Node]) -> Iterator[Node]:
+    """The expressions whose values are put in order."""
+    for node in nodes:
+        if node.get("type") == "SELECT_NODE":
+            yield from _sort_keys(node)
+        yield from (order["expression"] for order in node.get("orders", ()))
+        if node.get("function_name") in SORTING:
+            yield from (argument["expression"] for argument in node["arguments"][-1:])
+
+
+def _sort_keys(query: Node) -> Iterator[Node]:
+    """The items of a query's select list that its ORDER BY names by number, by alias or as ALL."""
+    items: list[Node] = query["select_list"]
+    has_star = any(item["class"] == "STAR" for item in items)
+    for modifier in query["modifiers"]:
+        for key in (order["expression"] for order in modifier.get("orders", ())):
+            if key["class"] == "STAR" or (key["class"] == "CONSTANT" and has_star):
+                yield from items
+            elif key["class"] == "CONSTANT":
+                number = key.get("literal", {}).get("text")
+                yield from (item for at, item in enumerate(items, 1) if str(at) == number)
+            else:
+                aliases = _lower(_column_names([key]))
+                yield from (item for item in items if item["alias"].lower() in aliases)
+
+
+def _column_names(nodes: list[Node]) -> list[str]:
+    """All parts of those nodes that are references such as `shelf.site.city`."""
+    references = (node for node in nodes if node.get("class") == "COLUMN_REF")
+    return [name for node in references for name in node["column_names"]]
+
+
+def _spellings(nodes: list[Node]) -> frozenset[str]:
+    names = {*_column_names(nodes), *(node.get("table_name", "").strip('"') for node in nodes)}
+    for node in nodes:
+        names.update(node.get("using_columns", ()))
+        if node.get("type") in ("STRUCT_EXTRACT", "ARRAY_EXTRACT"):  # trades[1].T, top['B']
+            names.add(node["children"][-1].get("literal", {}).get("text", ""))
+    return frozenset(names)
+
+
+def _is_implicit(node: Node) -> bool:
+    return any(str(node.get(key)) in IMPLICIT_COLUMNS for key in ("class", "type", "ref_type"))
+
+
+def _lower(names: list[str]) -> frozenset[str]:
+    return frozenset(map(str.lower, names))
+
+
+def _names_all_columns(nodes: list[Node], tables: frozenset[str]) -> bool:
     sources = [node for node in nodes if node.get("type") == "BASE_TABLE"]
     whole_rows = tables | _values(sources, "alias")
     for node in nodes:
-        if any(str(node.get(key)) in IMPLICIT_COLUMNS for key in ("class", "type", "ref_type")):
+        if _is_implicit(node):
             return False
         if node.get("class") == "COLUMN_REF" and node["column_names"][-1].lower() in whole_rows:
             return False
     return not any(source["column_name_alias"] for source in sources)
 
 
-def _nodes(tree: object) -> Iterator[dict[str, Any]]:
+def _nodes(tree: object) -> Iterator[Node]:
     if isinstance(tree, dict):
-        node = cast(dict[str, Any], tree)
+        node = cast(Node, tree)
         yield node
         tree = list(node.values())
     if isinstance(tree, list):
@@ -82,5 +184,5 @@ def _nodes(tree: object) -> Iterator[dict[str, Any]]:
             yield from _nodes(child)
 
 
-def _values(nodes: list[dict[str, Any]], key: str) -> frozenset[str]:
+def _values(nodes: list[Node], key: str) -> frozenset[str]:
     return frozenset(node[key].lower() for node in nodes if node.get(key))

@@ -18,20 +18,25 @@ import msgspec
 from attrs import define, field
 
 from ...actors import App
-from ...actors.machine.machine import Machine
+from ...actors.machine.requests.web_requests import OWNERS_PER_ENTRY_MAX
+from ...actors.machine_state.wills import WILLS_PER_OWNER_MAX
+from ...actors.protocol.slot_layout import EntryKind
 from ...runtime.errors import OperatorError
+from ...runtime.protocol.slots import EntryHeader
 from ...shm import die_with_parent
-from ..history.builds import builds_of
-from ..history.fold import check_index, fold
+from ..history.builds import Builds, builds_of
+from ..history.checked_replay import Replay
+from ..history.fold import check_index, entries_between, fold
 from ..history.log_position import POSITION, parse_position
 from ..history.log_reader import History, open_history
 from ..history.moment import NS_PER_S, index_at, parse_moment, time_ns_of
-from . import formats
-from .actor_tables import actor_tables, unique_name
+from ..terminal.progress_bar import progress
+from . import formats, parquet
+from .actor_tables import actor_tables
 from .columns import Converter
-from .log_tables import COMMANDS, EVENTS, LogTable, Recorder
+from .log_tables import JSON, LOG_TABLES, LogTable, Recorder
 from .runner import Job, Report, Result, out_of_memory, resident_bytes
-from .statement import Needs, analyze
+from .statement import EVERYTHING, Needs, analyze
 
 LIST_TABLES = """
     select table_name as "table", column_name as "column", data_type as "type"
@@ -44,7 +49,6 @@ SANDBOX = {
     "allow_persistent_secrets": False,
     "temp_directory": "",
 }
-ALL_COLUMNS = Needs(None, None)
 
 
 def main() -> int:
@@ -93,9 +97,9 @@ def execute(job: Job) -> Result:
     relation = database.sql(job.statement or LIST_TABLES)
     if relation is None:  # pyright: ignore[reportUnnecessaryComparison]
         raise OperatorError("The statement has no result: write a SELECT.")
-    columns = formats.columns_of(relation)
-    if job.format != "parquet":
-        relation = formats.as_strings(relation, columns)
+    columns, types = formats.columns_of(relation), relation.types
+    is_parquet = job.format == "parquet"
+    relation = parquet.storable(relation) if is_parquet else formats.as_strings(relation, columns)
     if job.rows_max is not None:
         relation = relation.limit(job.rows_max + 1)
     fetched: Any = relation.to_arrow_table()  # pyright: ignore[reportUnknownMemberType, reportUnknownVariableType]
@@ -103,8 +107,11 @@ def execute(job: Job) -> Result:
     _report(job, Report("executed"))
 
     with open(job.output, "wb", closefd=False) as output:
-        formats.WRITERS[job.format](table, columns, output)
-    time_ns, notes = time_ns_of(history, loader.index), loader.converter.notes
+        if job.format == "parquet":
+            loader.notes += parquet.write_parquet(table, columns, types, output)
+        else:
+            formats.WRITERS[job.format](table, columns, output)
+    time_ns, notes = time_ns_of(history, loader.index), list(dict.fromkeys(loader.notes))
     return Result(columns, [], len(table), len(table) < len(fetched), loader.index, time_ns, notes)
 
 
@@ -128,38 +135,57 @@ class Loader:
     needs: Needs
     index: int
     ordinal: int | None
-    converter: Converter = field(factory=Converter)
+    notes: list[str] = field(factory=list[str])
 
     def tables(self) -> dict[str, Any]:
         """All tables, by name."""
-        builds = builds_of(self.history, self.job.app)
-        log = {"commands": COMMANDS, "events": EVENTS}
+        builds, needs = builds_of(self.history, self.job.app), self.needs
+        converter = Converter(needs, self.notes)
+        # Which of these names an actor type takes is known only after the replay.
+        read = None if needs.tables is None else {name.lstrip("_") for name in needs.tables}
         filled = {
-            name: LogTable(columns, self.needs)
-            for name, columns in log.items()
-            if self.needs.table(name) or self.needs.table(f"_{name}")
+            name: LogTable(columns, needs)
+            for name, columns in LOG_TABLES.items()
+            if read is None or name in read
         }
-        machine: Machine | None = None
-        if filled:
-            machine = fold(self.history, builds.app, self._first() - 1, load=builds.load)
-            recorder = Recorder(machine, filled.get("commands"), filled.get("events"))
-            recorder.replay(self.history, self.index, self.ordinal)
-        elif self.needs.tables != frozenset():
-            machine = fold(self.history, builds.app, self.index, self.ordinal, builds.load)
+        machine = None if needs.tables == frozenset() else self._replay(builds, filled)
         app: App = builds.app_of(builds.record_at(self.index)) if machine is None else machine.app
+        names = converter.names()
         tables: dict[str, Any] = {}
-        for name, table in actor_tables(app).items():
-            if machine is not None and self.needs.table(name):
-                actors = machine.state.actors[table.actor.id]
-                tables[name] = table.load(actors, self.needs, self.converter)
+        for name, table in actor_tables(app, names).items():
+            if machine is not None and needs.table(name):
+                tables[name] = table.load(machine.state.actors[table.actor.id], converter)
             else:
-                tables[name] = table.load({}, ALL_COLUMNS, self.converter)
-        taken = {name.lower() for name in tables}
-        for name, columns in log.items():
-            tables[unique_name(name, taken)] = filled.get(
-                name, LogTable(columns, ALL_COLUMNS)
-            ).finish()
+                tables[name] = table.load({}, Converter())
+        for name, columns in LOG_TABLES.items():
+            table = filled.get(name, LogTable(columns, EVERYTHING)).finish()
+            tables[names.prefixed(name, f"the log's {name}", is_ours=True)] = table
+            for column, kind in columns.items():
+                if kind == JSON and name in filled:
+                    converter.check_unsorted(column, f"{name}.{column}")
         return tables
+
+    def _replay(self, builds: Builds, tables: dict[str, LogTable]) -> Replay:
+        """The machine at the position. Fills the tables on the way, and notes any difference from
+        what clients received."""
+        history, index, ordinal = self.history, self.index, self.ordinal
+        # Snapshots hold whole entries, so a position within an entry needs the state before it.
+        first = self._first() if tables else index + (ordinal is None)
+        machine = fold(history, builds.app, first - 1, load=builds.load)
+        recorder, warning = Recorder(machine, tables, self.needs), None
+        with progress("replaying", index - first + 1, "entries") as advance:
+            for entry, body in entries_between(history, first, index, ordinal):
+                last = ordinal if entry.index == index else None
+                if last is not None and entry.kind == EntryKind.TIME:
+                    warning = machine.warning()
+                    egress = _apply_timers(machine, entry, body, last)
+                else:
+                    egress = machine.replay(entry, body)
+                recorder.record(entry, body, egress, last)
+                advance(entry.index - first)
+        if warning := machine.warning() if warning is None else warning:
+            self.notes.insert(0, warning)
+        return machine
 
     def _first(self) -> int:
         """The first entry of `commands` and `events`."""
@@ -173,7 +199,7 @@ class Loader:
             first += bisect_left(entries, since_ns, key=lambda index: time_ns_of(history, index))
             is_truncated = first == retained > 1
         if is_truncated:
-            self.converter.notes.append(
+            self.notes.append(
                 f"Commands and events begin at entry {retained}: the log before it is not retained."
             )
         if self.ordinal is not None and first > self.index:
@@ -181,12 +207,22 @@ class Loader:
         return min(first, self.index + 1)
 
 
+def _apply_timers(machine: Replay, entry: EntryHeader, body: memoryview, last: int) -> bytes:
+    """Apply a TIME entry up to an ordinal. Its body does not list what runs, so it cannot be cut."""
+    count_max = machine.limits.timers_per_entry + OWNERS_PER_ENTRY_MAX * WILLS_PER_OWNER_MAX
+    for ordinal in range(last + 1, count_max):
+        machine.skip(entry.index, ordinal)
+    return machine.apply_entry(entry.index, entry.time_ns, entry.kind, body)
+
+
 def _explain(error: duckdb.Error) -> str:
-    """DuckDB's message, with a remedy for the two mistakes that are ours to explain."""
+    """DuckDB's message, with a remedy for the mistakes that are ours to explain."""
     message = str(error).strip()
     if isinstance(error, duckdb.PermissionException):
         return "A statement cannot read or write files: it sees only this replica's tables."
     if keyword := re.search(r'at or near "([A-Z][a-z]+)"', message):
         name = keyword[1]
         return f'{message}\nIf {name} is an actor type, write "{name}" in double quotes.'
+    if isinstance(error, duckdb.ParserException):
+        return f'{message}\nWrite a name that is an SQL keyword in double quotes, as in "order".'
     return message

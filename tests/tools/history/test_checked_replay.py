@@ -4,8 +4,11 @@ import json
 import sys
 
 import pytest
+from harnesses.sql_in_process import answer_of
 from imported_modules import imports_undone
 from processes.command import NO_BYTECODE, leftfold
+from processes.console_server import console
+from processes.replica import wait_until
 from samples.written_log import SESSION, WrittenLog
 
 from leftfold.actors.machine.machine import Machine
@@ -160,6 +163,28 @@ def test_a_tool_warns_once_and_its_json_survives_a_print(shop, arguments):
 
     assert done.stderr.count(DIFFERS) == done.stderr.count(CHANGED) == 1
     assert "12102" in json.dumps(json.loads(done.stdout))
+
+
+@pytest.mark.parametrize("statement", ["from Cart", "from commands", "from events"])
+def test_sql_notes_the_difference(shop, statement):
+    shop.append(EntryKind.TIME, covers=4)
+
+    for at in (None, "4.1", "5.0"):
+        sys.modules["vat_rates"].PERCENT = 19
+        assert answer_of(shop.directory, statement, at=at).notes == []
+        sys.modules["vat_rates"].PERCENT = 21
+        assert DIFFERS in answer_of(shop.directory, statement, at=at).notes[0]
+
+
+@pytest.mark.campaign
+def test_the_console_shows_a_difference_that_a_new_entry_reveals(shop, monkeypatch):
+    monkeypatch.setenv("PYTHONPATH", str(shop.root.parent / "21" / "site-packages"))
+    with console(shop.directory, shop.root) as running:
+        assert running.indexed()["warning"] == ""
+        shop.append(EntryKind.TIME, covers=4)
+        warning = wait_until(lambda: running.api("overview")["warning"], "the warning")
+
+    assert DIFFERS in warning and CHANGED in warning
 
 
 @pytest.mark.campaign

@@ -16,31 +16,23 @@ from pathlib import Path
 from typing import Any
 
 import duckdb
-import msgspec
 import plain_bank
 import pyarrow.parquet
 import pytest
 import warehouse
-from attrs import evolve
-from imported_modules import imports_undone
+from harnesses.sql_in_process import answer_of
 from msgspec import inspect as info
 from paths import APPS
 from processes.replica import replica
-from samples.written_log import SESSION, START_NS, WrittenLog
+from samples.written_log import START_NS, WrittenLog
 
 from leftfold import BlockingClient
-from leftfold.actors.message import message_version
-from leftfold.actors.post import EncodedCommand
-from leftfold.actors.protocol.build_record import BuildRecord
-from leftfold.actors.protocol.rules import NEWEST
-from leftfold.actors.protocol.slot_layout import COMMAND, EntryKind, SlotType, padded
-from leftfold.actors.protocol.system_requests import SYSTEM, ImportMessage
-from leftfold.actors.protocol.web_requests import RunOnce
 from leftfold.runtime.errors import OperatorError
 from leftfold.tools.cli import call
-from leftfold.tools.sql import SqlLimits, run_sql, runner, worker
+from leftfold.tools.sql import SqlLimits, run_sql, runner
 from leftfold.tools.sql.columns import Converter
-from leftfold.tools.sql.runner import MIB, Job
+from leftfold.tools.sql.log_tables import LOG_TABLES
+from leftfold.tools.sql.runner import MIB
 
 Query = Callable[..., Any]
 
@@ -65,19 +57,12 @@ def in_the_apps_directory(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture
-def query(directory: Path, tmp_path: Path) -> Query:
+def query(directory: Path) -> Query:
     """Runs a statement, and returns its rows as tuples or its output in another format."""
 
     def run(statement: str | None, at=None, since=None, format=None) -> Any:
-        output = tmp_path / "output"
-        with open(os.devnull, "wb") as reports, output.open("wb") as file:
-            job = Job(str(directory), statement, at, since, None, 256 * MIB, format or "json")
-            job = evolve(job, output=file.fileno(), reports=reports.fileno())
-            with imports_undone():
-                worker.execute(job)
-        if format is not None:
-            return output.read_bytes()
-        return [tuple(row.values()) for row in json.loads(output.read_text(), parse_float=Decimal)]
+        answer = answer_of(directory, statement, at=at, since=since, format=format or "json")
+        return answer.rows if format is None else answer.output
 
     return run
 
@@ -114,7 +99,7 @@ def test_every_type_of_field_keeps_its_value(query: Query) -> None:
         "_key": -7,
         "key": "field",
         "big": 2**70 + 1,
-        "huge": str(10**40 + 1),
+        "huge": 10**40 + 1,
         "price": Decimal("0.10"),
         "ratio": "inf",
         "raw": "00ff",
@@ -167,36 +152,6 @@ def test_each_command_is_listed_once_with_its_outcome(query: Query) -> None:
     assert query("select log_index from commands", None, time_of(6)) == [(6,), (7,)]
 
 
-def test_a_command_inside_a_system_request_is_listed_once(tmp_path: Path) -> None:
-    log = WrittenLog(tmp_path / "data", warehouse.app, "warehouse:app")
-    log.append(EntryKind.TERM_START, [BuildRecord("one", NEWEST).encode()])
-    log.commands(log.open_session())
-
-    def stock(count: int) -> EncodedCommand:
-        message_id, body = warehouse.app.encode(warehouse.Stock("nails", count))
-        return EncodedCommand("str", b"north", message_id, message_version(warehouse.Stock), body)
-
-    def slot(request: object) -> bytes:
-        log.requests += 1
-        body, version = msgspec.msgpack.encode(request), message_version(type(request))
-        fields = SlotType.COMMAND, SYSTEM, SESSION, log.requests, 1, 0, version
-        return padded(COMMAND.pack(COMMAND.size + len(body), *fields) + body)
-
-    once = RunOnce(bytes(16), bytes(16), 10, stock(1))
-    imported = ImportMessage(
-        source="orders", previous="", position="1", checksum=0, command=stock(2)
-    )
-    log.commands(slot(once), slot(once), slot(imported), slot(imported))
-    log.commands(slot(once), slot(RunOnce(bytes(16), b"another request!", 10, stock(5))))
-    log.close()
-
-    statement = "select status, reply, (select total from Shelf) from commands"
-    assert run_sql(log.directory, statement, app="warehouse:app").rows == [
-        ["OK", '{"count":1}', "3"],
-        ["IMPORTED", None, "3"],
-    ]
-
-
 def test_events_join_with_the_state_of_the_same_position(query: Query) -> None:
     statement = """
         select log_index, message, fields.count, total, epoch(time)::bigint
@@ -209,7 +164,7 @@ def test_events_join_with_the_state_of_the_same_position(query: Query) -> None:
 def test_without_a_statement_the_tables_are_listed(query: Query) -> None:
     tables = {table for table, _, _ in query(None)}
 
-    assert tables == {"Shelf", "Shelf_bins", "Shelf_site_docks", "Order", "commands", "events"}
+    assert tables == {"Shelf", "Shelf_bins", "Shelf_site_docks", "Order", *LOG_TABLES}
 
 
 def test_csv_holds_no_formula(query: Query) -> None:
@@ -219,6 +174,20 @@ def test_csv_holds_no_formula(query: Query) -> None:
 
     assert header[0] == "'@k"
     assert row == ["'=1+1", "-5", "' -2", "'\tx", ""]
+
+
+def test_csv_keeps_negative_numbers_null_and_the_empty_string_apart(query: Query) -> None:
+    statement = """
+        select key as a, fields.count as b, '-1.5E+3' as c, -interval 1 hour as d, '-1+1' as e,
+            null as f, '' as g, ''::blob as h, e'"x",\n' as i, '\\.' as j
+        from commands where key = '-7' or status = 'REJECTED' order by log_index
+    """
+    rest = '-1.5E+3,-01:00:00,\'-1+1,,"","","""x"",\n","\\."\r\n'
+
+    assert (
+        query(statement, format="csv").decode().partition("\n")[2] == f"north,-1,{rest}-7,,{rest}"
+    )
+    assert query("select unnest(['', null]) as x", format="csv") == b'x\r\n""\r\n\r\n'
 
 
 def test_parquet_keeps_the_types(query: Query) -> None:
@@ -263,7 +232,7 @@ def test_a_statement_only_reads_the_tables(query: Query, tmp_path: Path, stateme
         query(statement.format(tmp_path))
 
     assert "private" not in str(refused.value)
-    assert sorted(os.listdir(tmp_path)) == ["output", "rows.csv", "schema.sql"]
+    assert sorted(os.listdir(tmp_path)) == ["rows.csv", "schema.sql"]
 
 
 def test_a_value_of_an_undeclared_type_is_null_and_reported() -> None:

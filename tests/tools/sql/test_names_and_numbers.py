@@ -1,0 +1,122 @@
+"""No statement reads the wrong name, or treats numbers as text, in silence."""
+
+import math
+from decimal import Decimal
+
+import awkward
+import duckdb
+import pytest
+from harnesses.sql_in_process import answer_of
+from processes.console_server import save_log
+
+from leftfold.runtime.errors import OperatorError
+from leftfold.testing import Folded
+from leftfold.tools.sql import worker
+
+THIRD = Decimal("0.01") / 3
+
+
+@pytest.fixture(scope="module")
+def ask(tmp_path_factory):
+    fold = Folded(awkward.app)
+    fold.ask(awkward.create())
+    fold.at(awkward.Fund, "a").put(THIRD, Decimal("-Infinity"), -(10**50), 0.5, math.inf)
+    fold.at(awkward.Fund, "b").put(Decimal(9), Decimal(9), 9, 9, 1.0)
+    fold.at(awkward.Fund, "c").put(Decimal(250_000_000), Decimal("1E+40"), 10**50 + 1, 10, math.nan)
+    directory = save_log(fold, "awkward:app", tmp_path_factory.mktemp("awkward") / "data")
+    return lambda statement: answer_of(directory, statement)
+
+
+@pytest.mark.parametrize(
+    ("statement", "remedy"),
+    [
+        ('select "T" from Quote', "For Quote.T, write T_2."),
+        ("select 1 from Quote where T = 2", "For Quote.T, write T_2."),
+        ('select top."B" from Quote', "For Quote.top.B, write B_1."),
+        ("select tops[1].B from Quote", "For Quote.tops.B, write B_1."),
+        ("select top['B'] from Quote", "For Quote.top.B, write B_1."),
+        ('from "QUOTE"', "For awkward.QUOTE, write _QUOTE."),
+        ("pivot Quote on t using sum(T)", "For Quote.T, write T_2."),
+    ],
+)
+def test_a_name_that_differs_only_in_case_is_refused(ask, statement, remedy):
+    with pytest.raises(OperatorError) as refused:
+        ask(statement)
+
+    assert str(refused.value).endswith(remedy)
+
+
+def test_every_field_has_a_name_that_reaches_it(ask):
+    answer = ask("""
+        select t, T_2, T_1, q.Key, q._key, top.b, top.B_1, "order", "true", नाम, u.n, e.n,
+            (select count(*) from _events)
+        from Quote q, _QUOTE u, Events e
+    """)
+
+    assert answer.rows == [(1, 2, 5, "field", "k", 3, 4, 6, 7, 8, 9, 10, 0)]
+    assert answer.notes == []
+
+
+@pytest.mark.parametrize(
+    ("statement", "note"),
+    [
+        ("select key from Quote", "In SQL, key means Quote.Key. For the actor's key, write _key."),
+        (
+            "from events",
+            "In SQL, events means awkward.Events. For the log's events, write _events.",
+        ),
+        ("select true from Quote", 'true is a constant in SQL. For Quote.true, write "true".'),
+        ("from Quote", "In SQL, T means Quote.t. For Quote.T, write T_2."),
+        (
+            "select max(fields.units) from commands",
+            "commands.fields is JSON, which SQL sorts as text",
+        ),
+        ("select fields.units as u from commands order by u", "commands.fields is JSON"),
+        ("select either from Fund order by 1", "Fund.either is JSON"),
+    ],
+)
+def test_what_may_be_a_mistake_gets_a_warning(ask, statement, note):
+    assert ask(statement).notes[0].startswith(note)
+
+
+def test_a_keyword_as_a_name_is_explained(ask):
+    with pytest.raises(duckdb.ParserException) as refused:
+        ask("select order from Quote")
+
+    assert "keyword in double quotes" in worker._explain(refused.value)
+
+
+@pytest.mark.parametrize("column", ["balance", "odd", "units", "mixed"])
+@pytest.mark.parametrize(
+    "statement",
+    [
+        "select key from Fund order by {} desc",
+        "select key, {} as x from Fund order by x desc",
+        "select {0}, key from Fund order by all desc",
+        "select key, columns('{}') from Fund order by 2 desc",
+        "select arg_max(key, {}) from Fund",
+        "select key from Fund where {} > 9",
+    ],
+)
+def test_numbers_of_any_size_compare_as_numbers(ask, statement, column):
+    answer = ask(statement.format(column))
+
+    assert "c" in answer.rows[0]
+    notes = [note for note in answer.notes if note.startswith(f"Fund.{column} ")]
+    assert ["rounded" in note for note in notes] == [True] * (column in ("balance", "odd"))
+
+
+def test_only_decimals_that_share_no_type_are_rounded_and_only_to_compute(ask):
+    statement = "select max(balance), sum(balance), min(odd), sum(units), sum(mixed) from Fund"
+    total = Decimal("250000009.003333333333333333")
+    assert ask(statement).rows == [(250_000_000, total, "-inf", 10, Decimal("19.5"))]
+
+    listed = ask("select balance, units from Fund where key < 'z' order by key")
+    assert listed.rows == [(str(THIRD), -(10**50)), ("9", 9), ("250000000", 10**50 + 1)]
+    assert listed.notes[0].startswith("Fund.balance") and listed.notes[0].endswith("as text.")
+
+
+def test_a_float_that_is_not_finite_is_not_null_in_a_command(ask):
+    answer = ask("select fields.ratio::double as r from commands where actor = 'Fund' order by r")
+
+    assert (answer.rows, answer.notes) == ([(1,), ("inf",), ("nan",)], [])

@@ -1,0 +1,72 @@
+"""Gives tables, columns and fields names that DuckDB can tell apart: it ignores case even in quotes.
+
+No statement reads the wrong one in silence. One that spells a name of the application's which had
+to change is refused, and one that may mean a name which leftfold had to give up gets a warning.
+"""
+
+from collections.abc import Sequence
+
+from attrs import define, field
+
+from ...runtime.errors import OperatorError
+from .statement import Needs
+
+CONSTANTS = frozenset(("null", "true", "false"))
+"""Without quotes, these are no syntax error, as other keywords are, but a value."""
+
+
+def _folded(name: str) -> bytes:
+    """As DuckDB compares names: only ASCII letters have a case."""
+    return name.encode().lower()
+
+
+@define
+class Names:
+    """One namespace: the tables, the columns of a table, or the fields of a STRUCT."""
+
+    needs: Needs
+    notes: list[str]
+    _holders: dict[bytes, tuple[str, str]] = field(factory=dict[bytes, tuple[str, str]], init=False)
+    """By folded name: how it is spelled, and what it stands for."""
+
+    def fields(self, names: Sequence[str], owner: str) -> list[str]:
+        """The names of a class's fields in SQL. Of `t` and `T`, the later one becomes `T_1`."""
+        for name in names:
+            self._take(name, f"{owner}.{name}")
+        given: list[str] = []
+        for name in names:
+            label, new, number = f"{owner}.{name}", name, 0
+            while not self._take(new, label):
+                number += 1
+                new = f"{name}_{number}"
+            given.append(new)
+            if new != name:
+                self._report(name, label, new, is_refused=True, is_shown=self.needs.columns is None)
+            elif name.lower() in CONSTANTS & self.needs.words and not self.needs.names(name):
+                self.notes.append(f'{name} is a constant in SQL. For {label}, write "{name}".')
+        return given
+
+    def prefixed(self, name: str, label: str, *, is_ours: bool) -> str:
+        """The name of a table, or of one of leftfold's columns, with as many underscores in front as
+        it needs. `label` says what it stands for."""
+        new = name
+        while not self._take(new, label):
+            new = f"_{new}"
+        if new != name:
+            self._report(name, label, new, is_refused=not is_ours, is_shown=False)
+        return new
+
+    def _take(self, name: str, label: str) -> bool:
+        return self._holders.setdefault(_folded(name), (name, label)) == (name, label)
+
+    def _report(self, name: str, label: str, new: str, *, is_refused: bool, is_shown: bool) -> None:
+        """`is_shown`: the result has the new name although the statement does not mention it."""
+        holder, meaning = self._holders[_folded(name)]
+        explanation = f"In SQL, {name} means {meaning}. For {label}, write {new}."
+        spellings = {each for each in self.needs.spellings if _folded(each) == _folded(name)}
+        if holder != name:
+            if is_refused and name in spellings:
+                raise OperatorError(explanation)
+            spellings.discard(holder)
+        if (spellings or is_shown) and not self.needs.names(new):
+            self.notes.append(explanation)

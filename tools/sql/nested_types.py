@@ -1,0 +1,43 @@
+"""Writes the SQL that converts each scalar of a value, however deep in lists, maps and structs."""
+
+from collections.abc import Callable
+from typing import cast
+
+from duckdb.sqltypes import DuckDBPyType
+
+Convert = Callable[[str, DuckDBPyType], str]
+"""Takes a scalar's expression and type, and returns the same expression or one that converts it."""
+
+
+def parts_of(kind: DuckDBPyType) -> list[tuple[str, DuckDBPyType]]:
+    """The names and types of a list's item, a map's key and value, or a struct's fields."""
+    if kind.id not in ("list", "array", "map", "struct"):
+        return []
+    children = cast(list[tuple[str, DuckDBPyType]], kind.children)
+    return children[:1] if kind.id == "array" else children
+
+
+def mapped(value: str, kind: DuckDBPyType, convert: Convert, depth: int = 0) -> str:
+    """The expression `value` with its scalars converted; unchanged if none of them needs that."""
+    parts, item = parts_of(kind), f"item_{depth}"
+    if not parts:
+        return convert(value, kind)
+    if kind.id in ("list", "array"):
+        sources = [item]
+    else:
+        whole = item if kind.id == "map" else value
+        sources = [f"struct_extract_at({whole}, {at + 1})" for at in range(len(parts))]
+    converted = [
+        mapped(source, part, convert, depth + 1)
+        for source, (_, part) in zip(sources, parts, strict=True)
+    ]
+    if converted == sources:
+        return value
+    if kind.id in ("list", "array"):
+        return f"list_transform({value}, lambda {item}: {converted[0]})"
+    names = (name.replace('"', '""') for name, _ in parts)
+    fields = ", ".join(f'"{name}" := {part}' for name, part in zip(names, converted, strict=True))
+    if kind.id == "map":
+        entries = f"list_transform(map_entries({value}), lambda {item}: struct_pack({fields}))"
+        return f"map_from_entries({entries})"
+    return f"(case when {value} is not null then struct_pack({fields}) end)"

@@ -1,0 +1,92 @@
+"""Writes a statement's result as Parquet, with the columns' own types where the format has them.
+
+Parquet's own interval has only milliseconds and no sign, so an INTERVAL becomes Arrow's duration in
+microseconds. A note reports each column that gets a type of another kind.
+"""
+
+import importlib
+from typing import IO, Any
+
+from duckdb import DuckDBPyRelation
+from duckdb.sqltypes import DuckDBPyType
+
+from ...runtime.errors import OperatorError
+from .nested_types import mapped, parts_of
+from .numbers import Array, pa
+from .runner import Column
+
+AS_TEXT = frozenset(("bignum", "union", "bit"))
+"""Types that Parquet lacks."""
+MICROSECONDS = {
+    "year": 360 * 86_400 * 10**6,
+    "month": 30 * 86_400 * 10**6,
+    "day": 86_400 * 10**6,
+    "hour": 3_600 * 10**6,
+    "minute": 60 * 10**6,
+    "microseconds": 1,
+}
+"""The parts of an INTERVAL; the last includes the seconds. A month has 30 days, as when DuckDB
+compares intervals."""
+
+
+def storable(relation: DuckDBPyRelation) -> DuckDBPyRelation:
+    """The result with each INTERVAL as a number of microseconds, and with AS_TEXT as strings."""
+    values = (mapped(f"#{at}", kind, _storable) for at, kind in enumerate(relation.types, 1))
+    return relation.project(", ".join(values))
+
+
+def _storable(value: str, kind: DuckDBPyType) -> str:
+    if kind.id == "interval":
+        parts = (
+            f"datepart('{part}', {value})::hugeint * {size}" for part, size in MICROSECONDS.items()
+        )
+        return f"({' + '.join(parts)})"
+    return f"{value}::varchar" if kind.id in AS_TEXT else value
+
+
+def write_parquet(
+    table: Any, columns: list[Column], types: list[DuckDBPyType], output: IO[bytes]
+) -> list[str]:
+    """Write the table of a `storable` result that had these types; returns the notes."""
+    notes: list[str] = []
+    arrays: dict[str, Array] = {}
+    for column, kind, array in zip(columns, types, table.columns, strict=True):
+        scalars = _scalars(kind)
+        for lacking in sorted(scalars & AS_TEXT):
+            notes.append(f"Parquet has no {lacking.upper()}, so {column.name} holds it as text.")
+        if "interval" in scalars:
+            try:
+                for target in (pa.int64(), pa.duration("us")):
+                    array = array.cast(_with_intervals_as(target, array.type, kind))
+            except pa.ArrowInvalid:
+                notes.append(
+                    f"{column.name} holds a duration of more than 292,000 years, so it is written "
+                    "as a DECIMAL number of microseconds."
+                )
+        arrays[column.name] = array
+    try:
+        importlib.import_module("pyarrow.parquet").write_table(pa.table(arrays), output)
+    except pa.ArrowNotImplementedError as error:
+        raise OperatorError(f"Parquet cannot hold a column: {error}. Cast it to VARCHAR.") from None
+    return notes
+
+
+def _scalars(kind: DuckDBPyType) -> set[str]:
+    return {id for _, part in parts_of(kind) for id in _scalars(part)} or {kind.id}
+
+
+def _with_intervals_as(target: Any, stored: Any, kind: DuckDBPyType) -> Any:
+    """The Arrow type `stored`, with `target` wherever `kind` has an INTERVAL."""
+    if "interval" not in _scalars(kind):
+        return stored
+    parts = [part for _, part in parts_of(kind)]
+    if not parts:
+        return target
+    fields = [stored.key_field, stored.item_field] if kind.id == "map" else None
+    fields = [
+        field.with_type(_with_intervals_as(target, field.type, part))
+        for field, part in zip(fields or map(stored.field, range(len(parts))), parts, strict=True)
+    ]
+    if kind.id == "map":
+        return pa.map_(*fields)
+    return pa.struct(fields) if kind.id == "struct" else pa.list_(fields[0])
