@@ -1,40 +1,62 @@
-# leftfold: every command a developer needs. Each sets up what it needs and can be run first.
+# The commands for developing leftfold. Each sets up what it needs, so any can be run first.
 
 PYTHON ?= python3
 VENV ?= .venv
 DIST ?= dist
 BIN := $(VENV)/bin
-# Many tests wait for disks, elections and time-outs: twice as many as cores keep the cores busy.
+PIP := PYTHONWARNINGS=ignore flock $(VENV)/.lock $(BIN)/pip install --quiet --disable-pip-version-check
+# What `make test` runs, if not the whole suite.
+TESTS :=
+# Many tests wait for disks, elections and timeouts, so two workers per core keep the cores busy.
 WORKERS ?= $(shell expr 2 '*' $$(nproc))
-# Without bytecode on disk, every process that a test starts would compile leftfold again.
+# Without cached bytecode, every process that a test starts would compile leftfold again.
 unexport PYTHONDONTWRITEBYTECODE
 HEADERS := $(addprefix -I,$(sort $(dir $(shell find shm runtime actors -name '*.h'))))
 
 .PHONY: build
 build: $(VENV)/.built
 
-$(VENV)/.built: pyproject.toml shm/build_extensions.py $(shell find shm runtime actors -name '*.[ch]')
+# leftfold and its own dependencies, which is all that the demo needs.
+$(VENV)/.installed: pyproject.toml shm/build_extensions.py $(shell find shm runtime actors -name '*.[ch]')
 	@test "$$(uname)" = Linux || { echo "leftfold needs Linux: elsewhere, build the image of tools/deployment/Containerfile." >&2; exit 1; }
 	@command -v cc >/dev/null || { echo "leftfold needs a C compiler: apt install gcc (or clang)." >&2; exit 1; }
-	@echo "Building in $(VENV), which takes a minute or so."
+	@test -x $(BIN)/python || $(PYTHON) -c 'import sys, sysconfig; sys.exit(None if sys.version_info >= (3, 11) and not sysconfig.get_config_var("Py_GIL_DISABLED") else "leftfold needs Python 3.11 or later, and not a free-threaded build: run make with PYTHON=path/to/python.")'
+	@echo "Building leftfold in $(VENV), which takes up to a minute."
 	@test -x $(BIN)/python || $(PYTHON) -m venv $(VENV)
-	@PYTHONWARNINGS=ignore flock $(VENV)/.lock $(BIN)/pip install --quiet --disable-pip-version-check 'pip>=25.1'
-	@PYTHONWARNINGS=ignore flock $(VENV)/.lock $(BIN)/pip install --quiet --disable-pip-version-check --no-compile --editable . --group dev
+	@$(PIP) --no-compile --editable .
+	@touch $@
+
+$(VENV)/.dev: pyproject.toml | $(VENV)/.installed
+	@echo "Installing the packages for development."
+	@$(PIP) 'pip>=25.1'
+	@$(PIP) --no-compile --group dev
+	@for group in lua faster-fifo iceoryx2; do \
+		$(PIP) --no-compile --only-binary=:all: --group $$group 2>/dev/null || \
+			echo "No wheel for $$group was found for this Python, so the tests that need it will be skipped."; \
+	done
+	@touch $@
+
+$(VENV)/.built: $(VENV)/.installed $(VENV)/.dev
 	@touch $@
 
 .PHONY: wheel
 wheel:
-	$(PYTHON) tools/deployment/wheels.py $(DIST)
+	$(PYTHON) -m tools.deployment.wheels $(DIST)
 
-# Without bytecode, all workers would compile the same tests and libraries at the same time.
-$(VENV)/.compiled: $(VENV)/.built
-	@$(BIN)/pytest --collect-only -qq tests/actors tests/raft tests/runtime >/dev/null & \
-		$(BIN)/pytest --collect-only -qq tests/system tests/tools tests/shm >/dev/null; wait
+# Caches the bytecode. Otherwise all workers would compile the same tests and libraries at once.
+$(VENV)/.compiled: $(VENV)/.dev | $(VENV)/.built
+	@$(BIN)/python -m compileall -q -j 0 -x 'typing|new_project' actors raft runtime shm tools
+	@$(BIN)/pytest --collect-only -qq $(or $(TESTS),tests/actors tests/raft tests/runtime) >/dev/null & \
+		$(if $(TESTS),,$(BIN)/pytest --collect-only -qq tests/system tests/tools tests/shm >/dev/null;) wait
 	@touch $@
 
 .PHONY: test
-test: $(VENV)/.compiled
-	$(BIN)/pytest -n $(WORKERS) --dist worksteal -q
+test: build $(VENV)/.compiled
+	$(BIN)/pytest -n $(WORKERS) --dist worksteal -q $(TESTS)
+
+.PHONY: pythons
+pythons:
+	$(PYTHON) -m tools.deployment.pythons
 
 .PHONY: check
 check: build
@@ -42,17 +64,17 @@ check: build
 	$(BIN)/ruff format --check .
 	$(BIN)/basedpyright --pythonpath $(BIN)/python
 	PYTHONPATH=tools/typing $(BIN)/lint-imports
-	@for source in $(shell find shm runtime actors tools -name '*.c'); do \
+	@python_headers=$$($(BIN)/python -c 'import sysconfig; print(sysconfig.get_path("include"))'); \
+	for source in $(shell find shm runtime actors tools -name '*.c'); do \
 		echo "cc $$source"; \
 		$(CC) -std=gnu11 -O3 -Wall -Wextra -Werror -fvisibility=hidden -fsyntax-only $(HEADERS) \
-			-DPy_LIMITED_API=0x030B0000 -I$$($(BIN)/python -c 'import sysconfig; print(sysconfig.get_path("include"))') \
-			$$source || exit 1; \
+			-DPy_LIMITED_API=0x030B0000 -I$$python_headers $$source || exit 1; \
 	done
 
-# Regenerates the reference, and builds the manual as a site in build/site. A broken link fails it.
+# Regenerates the reference, and builds the manual as a site in build/site. It fails on a broken link.
 .PHONY: docs
 docs: build
-	@$(BIN)/pip install --quiet --disable-pip-version-check --group docs
+	@$(PIP) --group docs
 	$(BIN)/python -m leftfold.tools.reference docs
 	rm -rf build/manual && mkdir -p build/manual && cp -r *.md docs build/manual && mv build/manual/docs/index.rst build/manual
 	$(BIN)/sphinx-build -q -W -C -D project=leftfold -D html_title=leftfold -D extensions=myst_parser -D html_theme=furo \
@@ -60,7 +82,7 @@ docs: build
 		-D suppress_warnings=misc.highlighting_failure build/manual build/site
 
 .PHONY: demo
-demo: build
+demo: $(VENV)/.installed
 	$(BIN)/leftfold demo
 
 .PHONY: campaign

@@ -8,11 +8,14 @@ a header between `#ifndef CFFI_CDEF` and its `#endif`. Generated C goes to the b
 into the source tree.
 """
 
+import os
 import platform
 import re
 import subprocess
 import sys
+import sysconfig
 from collections.abc import Collection
+from concurrent.futures import ThreadPoolExecutor
 from graphlib import TopologicalSorter
 from pathlib import Path
 
@@ -35,6 +38,8 @@ def unsupported() -> str:
     system = platform.system()
     if system != "Linux":
         return f"Linux, and this is {'macOS' if system == 'Darwin' else system}"
+    if sysconfig.get_config_var("Py_GIL_DISABLED"):
+        return "a Python with the GIL, and this is a free-threaded build"
     library, version = platform.libc_ver()
     if library == "glibc" and tuple(map(int, re.findall(r"\d+", version))) < GLIBC_MIN:
         return f"glibc {GLIBC_MIN[0]}.{GLIBC_MIN[1]} or later, and this is {version}"
@@ -53,7 +58,9 @@ class bdist_wheel(setuptools_bdist_wheel.bdist_wheel):
     references to None, even for the stable ABI of 3.11, which would then free it."""
 
     def finalize_options(self) -> None:
-        """Set the tag."""
+        """Set the tag, unless the system is unsupported: setuptools would raise an exception."""
+        if reason := unsupported():
+            refuse(reason)
         self.py_limited_api = f"cp3{sys.version_info.minor}"
         super().finalize_options()
 
@@ -94,7 +101,15 @@ class build_ext(setuptools_build_ext.build_ext):
                 "a C compiler and the headers of Python and the C library where no wheel fits "
                 "(`apt install gcc python3-dev`; with musl, `apk add gcc musl-dev python3-dev`)"
             )
-        super().build_extensions()
+        compile_serially = self.compiler.compile
+        with ThreadPoolExecutor(len(os.sched_getaffinity(0))) as pool:
+            # setuptools compiles the files of one module in turn, and one module has most files.
+            def compile_in_parallel(sources: list[str], **options: object) -> list[str]:
+                objects = pool.map(lambda source: compile_serially([source], **options), sources)
+                return [file for (file,) in objects]
+
+            self.compiler.compile = compile_in_parallel
+            super().build_extensions()
 
     def build_extension(self, ext: Extension) -> None:
         """Compile one extension module, with a cffi binding if it needs one."""

@@ -7,10 +7,12 @@ import signal
 import sys
 from collections.abc import Generator
 from decimal import localcontext
+from importlib.util import find_spec
 
 import pytest
 from hypothesis import HealthCheck, settings
 
+from leftfold.actors._native import PYTHON_MINOR_MIN
 from leftfold.runtime.start_time import shorten_start
 
 MAY_SKIP_ON_CI = {
@@ -69,6 +71,16 @@ def pytest_configure() -> None:
         signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    """Skip a test that is marked `needs` if the module is not installed."""
+    for module in missing_modules(item):
+        pytest.skip(f"{module} is not installed, since it has no wheel for this Python")
+
+
+def missing_modules(item: pytest.Item) -> list[str]:
+    return [mark.args[0] for mark in item.iter_markers("needs") if not find_spec(mark.args[0])]
+
+
 def pytest_collection_finish() -> None:
     """Tests and their modules live until exit, so the garbage collector need not visit them."""
     gc.freeze()
@@ -89,7 +101,9 @@ def pytest_runtest_makereport(
     report = yield
     name = item.name.partition("[")[0]
     skipped = report.skipped and not hasattr(report, "wasxfail")
-    if skipped and os.environ.get("CI") and name not in MAY_SKIP_ON_CI:
+    # Every package has a wheel for the oldest Python, so there the skip would hide a failed install.
+    lacks_wheel = sys.version_info.minor > PYTHON_MINOR_MIN and missing_modules(item)
+    if skipped and os.environ.get("CI") and name not in MAY_SKIP_ON_CI and not lacks_wheel:
         report.outcome = "failed"
         report.longrepr = f"{name} skipped, and conftest.py does not list it: {report.longrepr}"
     return report

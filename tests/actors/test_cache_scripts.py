@@ -10,6 +10,8 @@ from hypothesis import strategies as st
 from leftfold.actors.cache import Execute, app, lua
 from leftfold.actors.testing import Folded
 
+pytestmark = pytest.mark.needs("lupa")
+
 
 @pytest.fixture
 def folded() -> Folded:

@@ -61,13 +61,17 @@ exec(sys.argv[1])
 distribution.get_command_obj("build").build_base = sys.argv[2]
 distribution.run_command("build_ext")
 """
+FREE_THREADED = "import sysconfig; sysconfig.get_config_vars()['Py_GIL_DISABLED'] = 1"
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize(
     ("system", "needed"),
     [
         ("platform.system = lambda: 'Darwin'", "Linux, and this is macOS"),
         ("platform.libc_ver = lambda: ('glibc', '2.17')", "glibc 2.26 or later"),
+        (FREE_THREADED, "a Python with the GIL"),
+        (f"{FREE_THREADED}; distribution.run_command('bdist_wheel')", "a Python with the GIL"),
         ("platform.libc_ver = lambda: ('', ''); os.environ['CC'] = 'cc -nostdinc'", "musl-dev"),
     ],
 )
@@ -83,6 +87,7 @@ def test_an_unsupported_system_gets_a_one_line_error(
     assert "tools/deployment/Containerfile" in message
 
 
+@pytest.mark.campaign
 def test_a_wheel_is_not_tagged_for_an_older_python_than_its_builder(tmp_path: Path) -> None:
     later = """
 wheel = distribution.get_command_obj("bdist_wheel")

@@ -37,6 +37,7 @@ def test_the_log_of_an_older_cache_is_replayed_by_the_code_that_wrote_it(tmp_pat
 
 @pytest.mark.campaign
 @pytest.mark.parametrize("end", ["killed", "stopped"])
+@pytest.mark.needs("lupa")
 def test_a_command_that_was_unknown_stays_unknown_in_the_old_log(tmp_path: Path, end: str) -> None:
     """Under a16c190, a script stored the type of DUMP's result: a table, which means an error."""
     directory = tmp_path / "replica"

@@ -16,6 +16,8 @@ from processes.cluster import Cluster, cluster
 from processes.replica import replica
 from redis.sentinel import Sentinel
 
+pytestmark = pytest.mark.needs("lupa")
+
 CACHE = "leftfold.actors.cache:app"
 MASTER = "mymaster"
 

@@ -1,6 +1,6 @@
 """`make wheel`: builds leftfold's wheels, and puts them into one folder with those they depend on.
 
-    python3 tools/deployment/wheels.py FOLDER
+    python3 -m tools.deployment.wheels FOLDER
 
 The oldest supported Python builds them from the source archive, since later ones share its stable
 ABI; auditwheel tags them with the oldest glibc that they run on. Each Python that is found installs
@@ -17,12 +17,15 @@ import shutil
 import subprocess
 import sys
 import tempfile
+import tomllib
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parents[2]
-PYTHONS = ("3.11", "3.12", "3.13")
+from .pythons import ROOT, find_python, supported_versions
+
 MACHINES = ("x86_64", "aarch64")
-EXTRAS = "[s3,prometheus]"
+EXTRAS = ("s3", "prometheus")
+COMPILED = "posix-ipc"
+"""The dependency that publishes no wheels for the newest Pythons."""
 
 
 def main(folder: Path) -> None:
@@ -31,10 +34,11 @@ def main(folder: Path) -> None:
         sys.exit(
             "leftfold's wheels are built on Linux: elsewhere, use tools/deployment/Containerfile."
         )
-    pythons = {version: find_python(version) for version in PYTHONS}
-    oldest = pythons[PYTHONS[0]]
+    versions = supported_versions()
+    pythons = {version: find_python(version) for version in versions}
+    oldest = pythons[versions[0]]
     if oldest is None:
-        sys.exit(f"Wheels are built by the oldest Python: put python{PYTHONS[0]} on the PATH.")
+        sys.exit(f"Wheels are built by the oldest Python: put python{versions[0]} on the PATH.")
     folder.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(prefix="leftfold-wheels-") as scratch_name:
         scratch = Path(scratch_name)
@@ -58,20 +62,6 @@ def main(folder: Path) -> None:
             print(f"The README's bank runs on Python {version}.", flush=True)
 
 
-def find_python(version: str) -> Path | None:
-    """An interpreter of this version, from the PATH or from pyenv."""
-    pyenv = Path(os.environ.get("PYENV_ROOT", Path.home() / ".pyenv"))
-    candidates = [shutil.which(f"python{version}"), *pyenv.glob(f"versions/{version}.*/bin/python")]
-    for python in filter(None, candidates):
-        # pyenv puts programs on the PATH for versions that are not selected, and these fail.
-        result = subprocess.run(
-            [python, "-c", "import ensurepip"], capture_output=True, check=False
-        )
-        if result.returncode == 0:
-            return Path(python)
-    return None
-
-
 def build(tools: Path, source: Path, machine: str, folder: Path) -> Path | None:
     """Build the wheel for a processor family; None if there is no compiler for it."""
     cross: dict[str, str] = {}
@@ -86,7 +76,7 @@ def build(tools: Path, source: Path, machine: str, folder: Path) -> Path | None:
             "CFLAGS": "-DNDEBUG -fwrapv",
             "LDSHARED": f"{compiler} -shared",
         }
-    raw, tagged = source.parent / machine, source.parent / f"{machine}-tagged"
+    raw = source.parent / machine
     tag = f"--config-settings=--build-option=--plat-name=linux_{machine}"
     run(
         tools / "pip",
@@ -99,15 +89,7 @@ def build(tools: Path, source: Path, machine: str, folder: Path) -> Path | None:
         source,
         **cross,
     )
-    run(
-        tools / "auditwheel",
-        "repair",
-        "--wheel-dir",
-        tagged,
-        *raw.iterdir(),
-        PATH=f"{tools}:{os.environ['PATH']}",
-    )
-    (repaired,) = tagged.iterdir()
+    repaired = repair(tools, raw)
     for older in folder.glob(f"leftfold-*_{machine}.whl"):  # pip might prefer its tag.
         older.unlink()
     wheel = Path(shutil.copy(repaired, folder))
@@ -118,18 +100,64 @@ def build(tools: Path, source: Path, machine: str, folder: Path) -> Path | None:
     return wheel
 
 
+def repair(tools: Path, raw: Path) -> Path:
+    """Tag the one wheel in this folder with the oldest glibc that it runs on."""
+    tagged = raw.with_name(f"{raw.name}-tagged")
+    path = f"{tools}:{os.environ['PATH']}"
+    run(tools / "auditwheel", "repair", "--wheel-dir", tagged, *raw.iterdir(), PATH=path)
+    (repaired,) = tagged.iterdir()
+    return repaired
+
+
 def fetch_dependencies(tools: Path, wheel: Path, machine: str) -> None:
     """Download this wheel's dependencies next to it, for a C library as old as its own."""
     tags = wheel.stem.rpartition("-")[2].split(".")
     if glibc := re.search(r"manylinux_2_(\d+)", wheel.name):
         tags += [f"manylinux_2_{minor}_{machine}" for minor in range(int(glibc[1]), 16, -1)]
         tags.append(f"manylinux2014_{machine}")
-    for version in PYTHONS:
-        run(
+    for version in supported_versions():
+        download = [
             *(tools / "pip", "download", "--only-binary=:all:", "--dest", wheel.parent),
             *(f"--platform={tag}" for tag in tags),
-            *("--python-version", version, f"{wheel}{EXTRAS}"),
+            *("--python-version", version),
+        ]
+        needed = requirements(version)
+        (compiled,) = (line for line in needed if line.startswith(COMPILED))
+        run(*download, *(line for line in needed if line != compiled))
+        if subprocess.run([*download, compiled], capture_output=True, check=False).returncode:
+            compile_dependency(tools, compiled, version, machine, wheel.parent)
+
+
+def compile_dependency(
+    tools: Path, requirement: str, version: str, machine: str, folder: Path
+) -> None:
+    """Build a dependency's wheel, which takes that version of Python on that processor family."""
+    python = find_python(version) if machine == platform.machine() else None
+    if python is None:
+        print(
+            f"No wheel of {COMPILED} for Python {version} on {machine}: none is published, and "
+            f"building one needs python{version} on such a machine."
         )
+        return
+    raw = tools.parents[1] / f"{COMPILED}-{version}"
+    venv = raw.with_name(f"{raw.name}-venv")
+    run(python, "-m", "venv", venv)
+    run(venv / "bin/pip", "wheel", "--no-deps", "--wheel-dir", raw, requirement)
+    print(f"Built {shutil.copy(repair(tools, raw), folder)}.", flush=True)
+
+
+def requirements(version: str) -> list[str]:
+    """The packages that leftfold and EXTRAS need on this version of Python. pip would evaluate
+    their markers for the Python that runs it, whichever version it downloads for."""
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
+    extras = (line for extra in EXTRAS for line in project["optional-dependencies"][extra])
+    needed: list[str] = []
+    for line in (*project["dependencies"], *extras):
+        parts = re.fullmatch(r"([^;]+)(?:; python_version < '3\.(\d+)')?", line)
+        assert parts, f"an unknown kind of marker: {line}"
+        if parts[2] is None or int(version.removeprefix("3.")) < int(parts[2]):
+            needed.append(parts[1])
+    return needed
 
 
 def smoke_test(python: Path, wheel: Path, directory: Path) -> None:

@@ -425,6 +425,7 @@ def mutate(mutant: Mutant | None, directory: Path) -> None:
 def quick_tests(directory: Path) -> str:
     """The name of the first test that fails; empty if none does."""
     options = ["-x", "-q", "--timeout=60", "-p", "no:xdist", "-p", "no:cacheprovider"]
+    options += ["-m", "not long"]
     command = [sys.executable, "-m", "pytest", *options]
     run = _run([*command, *QUICK], directory)
     match = re.search(r"^(?:FAILED|ERROR) \S*?::(\w+)", run.stdout, re.MULTILINE)

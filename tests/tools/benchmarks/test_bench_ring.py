@@ -9,13 +9,17 @@ from leftfold.tools.benchmarks.rivals import ring_native
 pytestmark = pytest.mark.campaign
 
 
-@pytest.mark.parametrize("present", [True, False])
+@pytest.mark.parametrize(
+    "present",
+    [
+        pytest.param(True, marks=[pytest.mark.needs("faster_fifo"), pytest.mark.needs("iceoryx2")]),
+        False,
+    ],
+)
 def test_every_system_that_is_present_is_measured(
     monkeypatch: pytest.MonkeyPatch, present: bool
 ) -> None:
-    if present:
-        pytest.importorskip("faster_fifo")
-    else:
+    if not present:
         monkeypatch.setattr(bench_ring, "find_spec", lambda name: None)
         monkeypatch.setattr(ring_native.shutil, "which", lambda name: None)
     results = bench_ring.run(2_000, 1, 5_000)
