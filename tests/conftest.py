@@ -16,6 +16,8 @@ from leftfold.actors._native import PYTHON_MINOR_MIN
 from leftfold.runtime.start_time import shorten_start
 
 MAY_SKIP_ON_CI = {
+    "test_a_rolling_restart_to_another_python_quarantines_nothing": "needs a second Python",
+    "test_the_check_under_another_python_finds_an_error_that_it_words_differently": "the same",
     "test_no_acknowledged_command_is_lost_in_a_power_cut": "needs loop devices and permission to mount",
     "test_a_write_that_was_only_in_the_page_cache_is_synced_before_its_answer": "the same, and strace",
     "test_a_failed_sync_stops_the_replica_and_loses_no_acknowledged_command": "needs permission to trace",
