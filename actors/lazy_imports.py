@@ -11,7 +11,7 @@ import types
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from importlib.util import find_spec
-from typing import Any
+from typing import Any, cast
 
 from .errors import DefinitionError
 from .protocol.rules import Definitions
@@ -31,15 +31,17 @@ def import_own_modules(namespaces: Iterable[dict[str, Any]]) -> None:
     while waiting:
         namespace = waiting.pop()
         for name, value in list(namespace.items()):
-            if type(value) is PLACEHOLDER:
+            kind = cast(type, type(value))  # `isinstance` would run the code of a proxy.
+            modules: list[Any]
+            if kind is PLACEHOLDER:
                 modules = [_target(value), _target(value).rpartition(".")[0]]
                 if not _is_own(modules[0], packages):
                     continue
                 with suppress(ImportError):
                     namespace[name] = value.resolve()
-            elif issubclass(type(value), types.ModuleType):
+            elif issubclass(kind, types.ModuleType):
                 modules = [vars(value).get("__name__")]
-            elif issubclass(type(value), type | types.FunctionType):
+            elif issubclass(kind, type | types.FunctionType):
                 modules = [value.__module__]
             else:
                 continue

@@ -96,13 +96,13 @@ def _check_no_hidden_state(cls: type) -> None:
 def _key_type(cls: type) -> type | None:
     """None: it is a generic base, and a subclass names the type."""
     key = _key_hint(cls)
-    key = without_alias(cast(Any, key).__default__ if has_default(key) else key)
+    key = without_alias(key.__default__ if has_default(key) else key)
     return key if isinstance(key, type) else None
 
 
 def _key_hint(written: Any) -> Any:
     """What a class, or a base such as `Base[int]`, passes on to `Actor[...]`."""
-    cls = get_origin(written) or written
+    cls = cast(Any, get_origin(written) or written)
     key: Any = K
     for base in vars(cls).get("__orig_bases__", cls.__bases__):
         if isinstance(key, TypeVar) and isinstance(get_origin(base) or base, ActorClass):

@@ -58,7 +58,7 @@ def _named_by(thing: object, packages: set[str]) -> Iterator[object]:
         yield from filter(None, (thing.fget, thing.fset))
     elif isinstance(thing, type):
         for base in thing.__mro__:
-            members = {} if _is_library(base, packages) else vars(base)
+            members = dict[str, object]() if _is_library(base, packages) else vars(base)
             # From Python 3.14 on, a function holds the annotations. They do not count as code.
             yield from (members[name] for name in members if not name.startswith("__annotate"))
     elif type(thing) in (*MAPPINGS, list, tuple):  # Such as a table of event classes.

@@ -18,7 +18,7 @@ import sys
 import typing
 from collections.abc import Callable, Mapping
 from types import ModuleType
-from typing import Any, ForwardRef, get_origin
+from typing import Any, ForwardRef, cast, get_origin
 
 from ..lazy_imports import PLACEHOLDER
 
@@ -53,11 +53,15 @@ def evaluated(hint: Any, module: dict[str, Any], members: dict[str, Any]) -> Any
 
 
 def referent(hint: Any, module: dict[str, Any]) -> Any:
-    """What a string or a forward reference stands for; any other hint is returned as it is."""
-    if sys.version_info >= (3, 14) and isinstance(hint, ForwardRef) and hint.__owner__ is not None:
-        return hint.evaluate()  # It was written without quotes, and knows its own scope.
-    text = hint.__forward_arg__ if isinstance(hint, ForwardRef) else hint
-    return eval(text, module) if isinstance(text, str) else hint
+    """What a string or a forward reference stands for; any other hint is returned as it is.
+    Raises NameError if it is not defined yet."""
+    try:
+        if isinstance(hint, ForwardRef) and getattr(hint, "__owner__", None) is not None:
+            return cast(Any, hint).evaluate()  # It was written without quotes, and knows its scope.
+        text = hint.__forward_arg__ if isinstance(hint, ForwardRef) else hint
+        return eval(text, module) if isinstance(text, str) else hint
+    except ImportError as error:  # That of a lazy import.
+        raise NameError(str(error)) from error
 
 
 def type_parameters(owner: object) -> dict[str, Any]:

@@ -394,36 +394,43 @@ def test_what_is_imported_lazily_belongs_to_the_app_and_to_its_build(load, impor
 
 
 MUTUAL = """
-    {lazy}import {other}
+    {imports}
+
+    class {name}(Actor[str]):
+        note: {note} | None = None
+        notes: list[{note}] = []
+
+        @command
+        def keep(self, note: {note}) -> {note}:
+            self.note = note
+            return note
 
     @state
     class {name}Note:
         text: str = ""
-
-    class {name}(Actor[str]):
-        note: {other}.{other_name}Note | None = None
-
-        @command
-        def keep(self, note: {other}.{other_name}Note) -> {other}.{other_name}Note:
-            self.note = note
-            return note
 """
+CYCLES = {
+    "eager": (11, FUTURE, "import {0}", "{0}.{1}"),
+    "module, strings": (15, FUTURE, "lazy import {0}", "{0}.{1}"),
+    "module": (15, "", "lazy import {0}", "{0}.{1}"),
+    "name, strings": (15, FUTURE, "lazy from {0} import {1}", "{1}"),
+    "name": (15, "", "lazy from {0} import {1}", "{1}"),
+}
 
 
-@pytest.mark.parametrize(
-    ("first", "lazy"),
-    since(
-        {"eager": (11, FUTURE, ""), "strings": (15, FUTURE, "lazy "), "objects": (15, "", "lazy ")}
-    ),
-)
-def test_modules_may_name_each_others_types(load, first, lazy):
-    source = MUTUAL.format(lazy=lazy, name="Shop", other="tills", other_name="Till")
-    tills = MUTUAL.format(lazy=lazy, name="Till", other="front", other_name="Shop")
-    shop = load("from front import Shop", first, front=source, tills=tills)
-    note = sys.modules["tills"].TillNote("hello")
+@pytest.mark.parametrize(("first", "imports", "note"), since(CYCLES))
+def test_modules_may_name_each_others_types(load, first, imports, note):
+    def module(name: str, *other: str) -> str:
+        return MUTUAL.format(name=name, imports=imports.format(*other), note=note.format(*other))
 
-    assert Folded(shop.app).at(shop.Shop, "a").keep(note) == note
-    Folded(shop.App(actors=[sys.modules["tills"].Till])).check_replay()
+    front, tills = module("Shop", "tills", "TillNote"), module("Till", "front", "ShopNote")
+    shop = load("from front import Shop, ShopNote", first, front=front, tills=tills)
+    tills = sys.modules["tills"]
+    fold = Folded(shop.App(actors=[shop.Shop, tills.Till]))
+
+    assert fold.at(shop.Shop, "a").keep(tills.TillNote("a")) == tills.TillNote("a")
+    assert fold.at(tills.Till, "a").keep(shop.ShopNote("b")) == shop.ShopNote("b")
+    fold.check_replay()
 
 
 if sys.version_info >= (3, 15):
