@@ -164,6 +164,22 @@ __all__ = [
 
 sys.meta_path.append(FormerPaths())
 
+
+def _import_own_modules_eagerly() -> None:
+    """Under `-X lazy_imports=all`, a submodule such as `effect` would replace the function of that
+    name in its package, and the rest of leftfold would be imported in the middle of a command."""
+    if sys.version_info >= (3, 15) and sys.get_lazy_imports() == "all":
+        previous = sys.get_lazy_imports_filter()
+
+        def may_be_lazy(importer: str, *imported: object) -> bool:
+            is_own = str(importer).partition(".")[0] == __name__
+            return not is_own and (previous is None or previous(importer, *imported))
+
+        sys.set_lazy_imports_filter(may_be_lazy)
+
+
+_import_own_modules_eagerly()
+
 _SOURCE_MODULES = ("leftfold.actors", "leftfold.runtime.client", "leftfold.actors.testing")
 """The modules that define the names, in search order. An application needs only the first."""
 

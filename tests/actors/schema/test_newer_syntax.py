@@ -3,6 +3,7 @@
 The sources are strings, and a case exists only on the Pythons that can parse it."""
 
 import importlib
+import subprocess
 import sys
 from datetime import UTC, date, datetime
 from pathlib import Path
@@ -448,3 +449,14 @@ if sys.version_info >= (3, 15):
 
         with pytest.raises(DefinitionError, match=r"Shop.put uses Sold, whose lazy import fails"):
             load(source, tills="from shop import app")
+
+    def test_an_app_works_if_all_imports_are_lazy(load):
+        shop = load(RECORDS + EARLIER + LATER)
+        program = "import shop, leftfold; print(leftfold.Folded(shop.app).app.schema())"
+        command = [sys.executable, "-X", "lazy_imports=all", "-c", program]
+
+        done = subprocess.run(
+            command, cwd=Path(shop.__file__).parent, capture_output=True, text=True, check=False
+        )
+
+        assert done.stdout == f"{shop.app.schema()}\n", done.stderr
