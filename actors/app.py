@@ -300,10 +300,7 @@ class App:
         other = self.actor_types.get(id)
         if other is not None:
             raise DefinitionError(f"actors {other.name} and {cls.__qualname__} share id {other.id}")
-        if not check_types(cls):
-            raise DefinitionError(
-                f"{cls.__qualname__}: a field's type is not defined at module level"
-            )
+        check_types(cls, is_last_try=True)
         emits = {event: self._add_message(event) for event in declared.emits}
         actor = ActorType(
             id,
@@ -371,10 +368,7 @@ class App:
                 f"messages {other.__qualname__} and {cls.__qualname__} share id {id}"
             )
         if id not in self._decoders:
-            if not check_types(cls):
-                raise DefinitionError(
-                    f"{cls.__qualname__}: a field's type is not defined at module level"
-                )
+            check_types(cls, is_last_try=True)
             self._decoders[id] = decoder(cls)
             version = message_versions(cls).current
             if version:

@@ -115,15 +115,20 @@ def _check_dataclass(cls: Any) -> None:
             raise DefinitionError(f"{owner}.{field.name}: private fields are not kept; rename it")
 
 
-def check_types(cls: type) -> bool:
-    """Check the types of all fields, recursively. Returns False if some are not defined yet."""
+def check_types(cls: type, *, is_last_try: bool = False) -> None:
+    """Check the types of all fields, recursively. Until the last try, some may be undefined."""
     seen: set[type] = set()
     try:
         prepare_annotations(cls)
         info = msgspec.inspect.type_info(cls)
         _check_type(info, cls.__qualname__, seen)
-    except NameError:
-        return False
+    except NameError as error:
+        if not is_last_try:
+            return
+        raise DefinitionError(
+            f"{cls.__qualname__}: a field's type is not defined at module level: {error}; define "
+            "or import it there, and not only for type checkers"
+        ) from error
     except (DefinitionError, TypeError) as error:
         if where := generic_field(cls):
             raise DefinitionError(f"{where}: {GENERIC}") from error
@@ -135,7 +140,6 @@ def check_types(cls: type) -> bool:
         ) from error
     if Table in seen and "__message_id__" in vars(cls):
         raise DefinitionError(f"{cls.__qualname__}: a Table is for state; in a message, use a dict")
-    return True
 
 
 def _culprit(cls: type) -> str:

@@ -309,7 +309,7 @@ def test_an_app_is_the_same_build_on_every_python(load):
 FIELD = "class Shop(Actor[str]):\n    held: {} | None = None\n"
 METHOD = "class Shop(Actor[str]):\n    @command\n    def put{}: ...\n"
 REFUSALS = {
-    "undefined": (11, FIELD.format("list['Missing']"), "Shop: a field's type is not defined"),
+    "undefined": (11, FIELD.format("list['Missing']"), "Shop: a field's type is not defined .*'Missing'"),
     "recursive": (12, "type J = int | list[J]\n" + FIELD.format("J"), "Shop.held: recursive aliases such as J "),
     "mutually recursive": (12, "type A[T] = list[B[T]]\ntype B[T] = T | A[T]\n" + FIELD.format("A[int]"), "Shop.held: recursive aliases such as A "),
     "too many arguments": (12, "type A[T] = list[T]\n" + FIELD.format("A[int, str]"), r"Shop.held: give one type for each parameter of A\[T\]"),
