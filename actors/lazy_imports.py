@@ -31,7 +31,7 @@ def import_own_modules(namespaces: Iterable[dict[str, Any]]) -> None:
     while waiting:
         namespace = waiting.pop()
         for name, value in list(namespace.items()):
-            kind = cast(type, type(value))  # `isinstance` would run the code of a proxy.
+            kind: Any = type(cast(object, value))  # `isinstance` would run the code of a proxy.
             modules: list[Any]
             if kind is PLACEHOLDER:
                 modules = [_target(value), _target(value).rpartition(".")[0]]
@@ -40,7 +40,7 @@ def import_own_modules(namespaces: Iterable[dict[str, Any]]) -> None:
                 with suppress(ImportError):
                     namespace[name] = value.resolve()
             elif issubclass(kind, types.ModuleType):
-                modules = [vars(value).get("__name__")]
+                modules = [getattr(value, "__name__", None)]
             elif issubclass(kind, type | types.FunctionType):
                 modules = [value.__module__]
             else:

@@ -102,9 +102,10 @@ def _key_type(cls: type) -> type | None:
 
 def _key_hint(written: Any) -> Any:
     """What a class, or a base such as `Base[int]`, passes on to `Actor[...]`."""
-    cls = cast(Any, get_origin(written) or written)
+    cls: type[Any] = get_origin(written) or written
+    bases: tuple[Any, ...] = vars(cls).get("__orig_bases__", cls.__bases__)
     key: Any = K
-    for base in vars(cls).get("__orig_bases__", cls.__bases__):
+    for base in bases:
         if isinstance(key, TypeVar) and isinstance(get_origin(base) or base, ActorClass):
             key = _key_hint(base)
     return dict(zip(cls.__parameters__, get_args(written), strict=False)).get(key, key)

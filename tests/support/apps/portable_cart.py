@@ -13,8 +13,8 @@ class Shelf(Actor[str]):
 
 
 class Cart(Actor[str]):
-    prices: list[float] = []
-    tags: set[str] = set()
+    prices: list[float] = []  # noqa: RUF012
+    tags: set[str] = set()  # noqa: RUF012
     total: float = 0.0
     adds: int = 0
 
