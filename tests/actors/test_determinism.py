@@ -33,6 +33,7 @@ ALLOWED = {  # Random is seeded from the position.
     ("cards/__init__.py", "datetime"),
     ("clock/instants.py", "datetime"),
     ("clock/schedules.py", "datetime"),
+    ("codec/field_types.py", "datetime"),
     ("codec/integers.py", "datetime"),
     ("codec/set_order.py", "datetime"),
     ("codec/unions.py", "datetime"),
