@@ -219,6 +219,7 @@ def test_status_shows_the_release_of_each_member_of_a_mixed_cluster(
         "replica 3: not reached, so the release is unknown\n"
     )
     wait_until(lambda: lines in printed("status", running.path(2)), "replica 3 is missed")
+    wait_until(lambda: lines in printed("members", connect), "`members` says the same")
     assert f"ran leftfold {VERSION} on Python {python}\n" in printed("status", running.path(3))
 
 

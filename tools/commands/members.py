@@ -15,7 +15,7 @@ from ...runtime.protocol.slots import CONTROL_MEMBERS
 from ..replicas.admin_client import Address
 from ..replicas.find_leader import ask, candidates, find_leader
 from ..replicas.local_cluster import DEFAULT_DIRECTORY
-from ..replicas.member_releases import add_releases
+from ..replicas.member_releases import add_releases, release_lines
 from ..terminal.console import stdout_console
 from ..terminal.option_ranges import Seconds
 from ..terminal.spellings import Connect
@@ -126,8 +126,7 @@ def _show(membership: dict[str, Any]) -> None:
     for heading in ("replica", "kind", "listens for replicas", "serves clients", "state"):
         table.add_column(heading)
     table.add_column("lag", justify="right")
-    for heading in ("leftfold", "Python", ""):
-        table.add_column(heading)
+    table.add_column("")
     for member in membership["members"]:
         is_leader = member["id"] == membership["leader"]
         state = STATES.get(member["state"], member["state"]) if member["heard"] else "unreachable"
@@ -142,12 +141,10 @@ def _show(membership: dict[str, Any]) -> None:
             member["serves"],
             "leader" if is_leader else state,
             lag,
-            member["release"] or "",
-            member["python"] or "",
             build,
         )
         table.add_row(*row)
     console = stdout_console()
-    console.print(table)
+    console.print(table, *release_lines(membership["members"]), sep="\n")
     settled = "" if membership["settled"] else "; a change is under way"
     console.print(f"term {membership['term']}, committed {membership['commit']:,}{settled}")

@@ -33,7 +33,7 @@ from ...shm import HistogramSnapshot
 from ..replicas.admin_client import AdminClient, address_of
 from ..replicas.backup_record import backup_lines, backup_status
 from ..replicas.health import health_of
-from ..replicas.member_releases import add_releases
+from ..replicas.member_releases import add_releases, release_lines
 from ..replicas.status_file import DEFAULT_DIRECTORY, FINAL_STATES, Sample, is_leftfold, take_sample
 from ..replicas.system_client import overview_fields, overview_lines
 from ..terminal.console import stdout_console
@@ -274,7 +274,11 @@ def _headline(report: dict[str, Any]) -> Text:
     lines.extend(quarantine_lines(report["quarantined"]))
     if report["alive"] and report["port"]:
         lines.append(f"listens on {report['address']}:{report['port']}")
-    lines.extend(_release_lines(report))
+    if len(report["members"] or ()) > 1:
+        lines.extend(release_lines(report["members"]))
+    else:
+        verb = "runs" if report["alive"] else "ran"
+        lines.append(f"{verb} {Release(report['release'], report['python'])}")
     if report["build"]:
         other = other_offer(report)
         offers = f"; this replica offers build {other}" if other else ""
@@ -310,22 +314,6 @@ def _headline(report: dict[str, Any]) -> Text:
             + ", ".join(f"{rate:.0f} {name}/s" for name, rate in report["rates_per_s"].items())
         )
     return Text("\n".join(lines))
-
-
-def _release_lines(report: dict[str, Any]) -> list[str]:
-    """One line for each combination of leftfold and Python among the members."""
-    members: list[dict[str, Any]] = report["members"] or []
-    if len(members) < 2:
-        verb = "runs" if report["alive"] else "ran"
-        return [f"{verb} {Release(report['release'], report['python'])}"]
-    ids: dict[Release, list[str]] = {}
-    for member in members:
-        ids.setdefault(Release(member["release"], member["python"]), []).append(str(member["id"]))
-    return [
-        f"replica{'s' * (len(group) > 1)} {', '.join(group)}: "
-        + (str(release) if release.release else "not reached, so the release is unknown")
-        for release, group in ids.items()
-    ]
 
 
 def _retention_line(log: dict[str, int]) -> str:

@@ -1,4 +1,4 @@
-"""Completes a replica's list of members with the release and the Python of each.
+"""Completes a replica's list of members with the release and the Python of each, and words them.
 
 A replica reports those of the members that it is linked to. One of release 0.1.0 reports none, so
 its peers are asked instead: during a rolling upgrade, some of them know.
@@ -9,7 +9,7 @@ from contextlib import suppress
 from typing import Any
 
 from ...runtime.errors import OperatorError
-from ...runtime.protocol.release import UNNUMBERED
+from ...runtime.protocol.release import UNNUMBERED, Release
 from ...runtime.protocol.slots import CONTROL_MEMBERS
 from ...runtime.replica.host_address import parse_address
 from .admin_client import AdminClient
@@ -32,6 +32,18 @@ def add_releases(membership: dict[str, Any]) -> None:
                 listed.setdefault("release", UNNUMBERED)
             if listed["id"] in members and listed.get("release"):
                 members[listed["id"]].update(release=listed["release"], python=listed.get("python"))
+
+
+def release_lines(members: list[dict[str, Any]]) -> list[str]:
+    """One line for each combination of leftfold and Python among the members."""
+    ids: dict[Release, list[str]] = {}
+    for member in members:
+        ids.setdefault(Release(member["release"], member["python"]), []).append(str(member["id"]))
+    return [
+        f"replica{'s' * (len(group) > 1)} {', '.join(group)}: "
+        + (str(release) if release.release else "not reached, so the release is unknown")
+        for release, group in ids.items()
+    ]
 
 
 def _listed_by(member: dict[str, Any], cluster: str) -> list[dict[str, Any]]:
