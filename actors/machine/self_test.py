@@ -116,9 +116,9 @@ def _decimal_context() -> bool:
 
 
 def _messages() -> bool:
-    cls = type("Sample", (_native.Message,), {"__slots__": ("field",)})
+    cls: Any = type("Sample", (_native.Message,), {"__slots__": ("field",)})
     _native.set_by_position(cls, ("field",))
-    return all(vars(cls)["field"].__get__(cls(number)) == number for number in range(REPEATS))
+    return all(cls(number).field == number for number in range(REPEATS))
 
 
 def _read_set() -> list[object]:

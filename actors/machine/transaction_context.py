@@ -239,6 +239,10 @@ class TransactionContext(Context):
         shapes, depths = self._app.shapes, self._depths
         if len(depths) > DEPTHS_KEPT_MAX:
             depths.clear()
+        if self._rules.restored_actors_checked:  # Of several instances, the last may be gone.
+            touched = [
+                (a, key, one) for a, key, one in touched if self._state.actors[a.id].get(key) is one
+            ]
         for (actor, key), instance in {(visit[0], visit[1]): visit[2] for visit in touched}.items():
             name, is_recursive = (actor.id, key), shapes.is_recursive(actor.cls)
             if self._state.actors[actor.id].get(key) is not instance:

@@ -92,6 +92,9 @@ class Rules:
     pythons_agree = Rule(7)
     """`sum` of floats and the order in which a set is read are the same on every Python. Before, they
     were those of the Python that wrote the entry."""
+    restored_actors_checked = Rule(7)
+    """A wrong value also fails its command if a failed call had deleted and recreated the actor.
+    Before, the value stayed, and no snapshot could hold it."""
 
 
 def __getattr__(name: str) -> int:

@@ -172,7 +172,8 @@ def test_memory_usage_is_close_to_what_python_allocates(line: bytes) -> None:
         tracemalloc.stop()
     replies = [store.run([[b"MEMORY", b"USAGE", key]], 0).resp for key in store.keyspace.values]
 
-    assert sum(int(reply[1:]) for reply in replies) == pytest.approx(allocated, rel=0.35)
+    # The estimate is the same on every Python, and newer ones allocate less.
+    assert sum(int(reply[1:]) for reply in replies) == pytest.approx(allocated, rel=0.45)
     assert store.run([[b"MEMORY", b"USAGE", b"none", b"SAMPLES", b"0"]], 0).resp == resp.NIL
 
 

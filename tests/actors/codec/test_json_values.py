@@ -22,8 +22,9 @@ each_sample = pytest.mark.parametrize("sample", SAMPLES, ids=lambda sample: samp
 
 
 @pytest.fixture(autouse=True)
-def sorted_sets():
+def sorted_sets(monkeypatch):
     set_order.install()  # An App does this if it declares a set.
+    monkeypatch.setattr(set_order.SetOrder, "is_encoded_sorted", True)
 
 
 def message_of(hint: Any) -> Any:
