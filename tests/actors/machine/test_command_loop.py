@@ -178,7 +178,7 @@ def compare(app: App, limits: Limits | None, log: Log, skips: float, rng: random
     machines = [Machine(app, limits, 7), Machine(app, limits, 7, watch=ignore)]
     total = 0
     for index, (time_ns, kind, body) in enumerate(log, 1):
-        if rng.random() < skips:
+        if rng.random() < skips and index > 1:  # The first entry may set the cluster version.
             ordinal = rng.randrange(3)
             for machine in machines:
                 machine.skip(index, ordinal)
