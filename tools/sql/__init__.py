@@ -4,7 +4,7 @@ runner.py        `run_sql` and `export_sql`: start a worker, and enforce its lim
 worker.py        the process that replays the log and runs one statement in DuckDB
 statement.py     which tables and columns a statement needs
 actor_tables.py  a table for each actor type, and one for each of its dicts
-log_tables.py    the tables `commands`, `all_commands` and `events`
+log_tables.py    the tables `commands` and `events`
 names.py         names that DuckDB can tell apart
 columns.py       Python values as Arrow arrays
 numbers.py       the same for integers and Decimals, whose type depends on their size

@@ -1,7 +1,8 @@
-"""The tables `commands`, `all_commands` and `events`, collected while the log is replayed.
+"""The tables `commands` and `events`, collected while the log is replayed.
 
-Each message is decoded by the build that was active at its entry. `commands` lists each step of the
-application once, where it ran. `all_commands` also has the repeats and leftfold's own requests.
+Each message is decoded by the build that was active at its entry. They list each of the
+application's steps and events once. `all_commands` also has the repeats and leftfold's own requests,
+and `all_events` the events that carry posts.
 """
 
 from collections.abc import Iterable
@@ -12,7 +13,8 @@ from attrs import define, field
 from ...actors import App
 from ...actors.codec.json_values import STATE, encode_json, to_plain
 from ...actors.machine.machine import Machine
-from ...actors.protocol.slot_layout import SlotType
+from ...actors.post import POST
+from ...actors.protocol.slot_layout import HEADER, SlotType
 from ...runtime.protocol.slots import EntryHeader
 from ..history import outputs
 from ..history.decoding import Line
@@ -48,7 +50,12 @@ EVENTS = {
     "audience": STRINGS,
 }
 """The same columns as in a table of `leftfold export`."""
-LOG_TABLES = {"commands": COMMANDS, "events": EVENTS, "all_commands": COMMANDS}
+LOG_TABLES = {
+    "commands": COMMANDS,
+    "events": EVENTS,
+    "all_commands": COMMANDS,
+    "all_events": EVENTS,
+}
 
 
 @define
@@ -108,25 +115,27 @@ class Recorder:
     _steps: Steps | None = field(init=False)
 
     def __attrs_post_init__(self) -> None:
-        self._steps = Steps(self.machine) if self.tables.keys() - {"events"} else None
+        has_commands = self.tables.keys() & {"commands", "all_commands"}
+        self._steps = Steps(self.machine) if has_commands else None
 
     def record(self, entry: EntryHeader, body: memoryview, egress: bytes, last: int | None) -> None:
         """Add the rows of the entry that the machine has just applied, up to the ordinal `last`."""
         app = self.machine.app
         location = {"log_index": entry.index, "time_ns": entry.time_ns}
-        if (events := self.tables.get("events")) is not None:
-            for event in _events(app, outputs.by_ordinal(entry, body, egress)):
-                events.add(event | location)
-        commands, all_commands = self.tables.get("commands"), self.tables.get("all_commands")
+        if self.tables.keys() & {"events", "all_events"}:
+            for event, is_post in _events(app, outputs.by_ordinal(entry, body, egress)):
+                for table in self._tables_for("events", is_hidden=is_post):
+                    table.add(event | location)
         for step in () if self._steps is None else self._steps.of(entry, body, egress):
             if last is not None and step.ordinal > last:
                 break
             is_hidden = step.via == Via.INTERNAL or step.status == DUPLICATE
-            tables = [*filter(None, (all_commands, None if is_hidden else commands))]
-            if tables:
-                row = self._command(app, step) | location
-                for table in tables:
-                    table.add(row)
+            for table in self._tables_for("commands", is_hidden=is_hidden):
+                table.add(self._command(app, step) | location)
+
+    def _tables_for(self, name: str, *, is_hidden: bool) -> list[LogTable]:
+        names = (f"all_{name}",) if is_hidden else (name, f"all_{name}")
+        return [self.tables[name] for name in names if name in self.tables]
 
     def _command(self, app: App, step: Step) -> Line:
         row: Line = {
@@ -150,10 +159,11 @@ class Recorder:
         return row
 
 
-def _events(app: App, emitted: dict[int, list[memoryview]]) -> Iterable[Line]:
+def _events(app: App, emitted: dict[int, list[memoryview]]) -> Iterable[tuple[Line, bool]]:
+    """Each event, and whether it carries a post."""
     for ordinal, slots in emitted.items():
         for slot in slots:
             if slot[4] == SlotType.EVENT:
                 event = outputs.describe(slot, app)
                 names = {"message": event["event"], "audience": event.get("to")}
-                yield event | names | {"ordinal": ordinal}
+                yield event | names | {"ordinal": ordinal}, HEADER.unpack_from(slot)[2] == POST

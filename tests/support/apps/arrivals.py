@@ -87,4 +87,10 @@ class Counter(Actor[str]):
         self.context.delete()
 
 
+@command
+def add_to_many(count: int) -> None:
+    for number in range(count):
+        Counter.at(str(number)).n += 1
+
+
 app = App(actors=[Counter])

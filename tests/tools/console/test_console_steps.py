@@ -1,9 +1,13 @@
 """The console lists every step with its real outcome, and assigns each change to the step that
 made it."""
 
+import arrivals
 import pytest
 from processes.console_server import Refused, console, save_log
 from samples.arrivals_log import NAME, STEPS, arrivals_log
+
+from leftfold.actors.machine.change_log import OBSERVED_MAX
+from leftfold.testing import Folded
 
 
 @pytest.fixture(scope="module")
@@ -76,3 +80,16 @@ def test_a_command_is_traced_and_reproduced_however_it_arrived(running, via):
 def test_a_repeat_is_not_offered_as_a_test(running):
     with pytest.raises(Refused, match="runs no handler"):
         running.api("pytest", step=number_of("idempotency_key", "Counter.add", "DUPLICATE"))
+
+
+@pytest.mark.campaign
+def test_a_command_that_changes_more_actors_than_the_machine_reports(tmp_path):
+    fold, last = Folded(arrivals.app, strict=False), str(OBSERVED_MAX + 9)
+    fold.ask(arrivals.add_to_many(OBSERVED_MAX + 10))
+    fold.at(arrivals.Counter, last).add(1)
+
+    with console(save_log(fold, NAME, tmp_path / "data")) as running:
+        running.indexed()
+        change = running.api("change", at=2, actor="Counter", key=last, path=["n"])
+
+    assert change == {"step": 2, "was": "1", "text": "2"}

@@ -3,6 +3,7 @@
 import arrivals
 import pytest
 from harnesses.sql_in_process import answer_of
+from planted import timers
 from processes.console_server import save_log
 from samples.arrivals_log import NAME, STEPS, arrivals_log
 
@@ -69,10 +70,25 @@ def test_a_position_between_two_timers_of_an_entry(rows):
 
 
 def test_events_keep_their_audience(rows):
-    statement = "select audience from events where message = 'Counted'"
+    statement = "select audience from events"
 
     assert rows(statement) == [(None,), (["ann", "ben"],), ([],)]
-    assert len(rows(f"{statement} and (audience is null or 'ann' in audience)")) == 2
+    assert len(rows(f"{statement} where audience is null or 'ann' in audience")) == 2
+
+
+def test_posts_are_not_among_the_events_of_the_app(rows):
+    assert rows("select distinct message from all_events order by 1") == [("Counted",), ("Post",)]
+
+
+def test_under_older_rules_a_timer_fails_by_quarantining_its_actor(tmp_path):
+    fold = Folded(timers.app, rules=5)
+    fold.ask("shop", timers.Cancel(fold.ask("shop", timers.Place("tea")).order))
+    fold.advance(seconds=900)
+    directory = save_log(fold, "planted.timers:app", tmp_path / "data")
+
+    (row,) = answer_of(directory, "select status, error from commands where via = 'timer'").rows
+
+    assert row[0] == "FAILED" and "KeyError: 7001" in row[1]
 
 
 def test_a_timer_that_an_operator_skipped(tmp_path):
