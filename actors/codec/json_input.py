@@ -65,6 +65,16 @@ def alternatives(info: inspect.Type) -> list[inspect.Type]:
     return [info]
 
 
+def may_be_pairs(info: inspect.DictType) -> bool:
+    """Whether a dict of this type may be written as pairs: if a key can be something other than
+    text or a number, or if two keys can look alike, as 1 and "1" or two NaNs do."""
+    keys = alternatives(info.key_type)
+    if isinstance(keys[0], inspect.LiteralType) and len(set(map(type, keys[0].values))) > 1:
+        return True
+    unnamed = (*_ARRAYS, inspect.NoneType, inspect.DataclassType)
+    return len(keys) > 1 or isinstance(keys[0], (*unnamed, inspect.FloatType, inspect.DecimalType))
+
+
 def _find(members: list[inspect.Type], kind: type[T] | tuple[type[T], ...]) -> T | None:
     return next((member for member in members if isinstance(member, kind)), None)
 

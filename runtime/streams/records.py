@@ -5,7 +5,7 @@
     a method    {"key": "lamp", "message": "Lot.bid", "fields": {}}; a function has no "key"
     a post      {"position": "7.0.2", "time_ns": 1, "sender": "shop", "post": {}}
 
-Bytes are base64. An event's fields are read without its class, so an exporter with older code leaves
+Values are in the format MESSAGES of actors/codec/json_values.py. An event's fields are read without its class, so an exporter with older code leaves
 out none. A post carries its command as msgpack, which keeps every value as it is.
 """
 
@@ -121,7 +121,11 @@ class EventRecords:
         if self.format is None:
             if version != app.versions.get(id, 0):
                 body = app.lift(id, version, body)
-            value = encode_json(decode_untyped(body))
+            try:
+                fields = decode_untyped(body)
+            except (TypeError, msgspec.DecodeError):  # An object as a dict's key needs its class.
+                fields = app.decode(id, body)
+            value = encode_json(fields)
         else:
             message = app.decode(id, body, version)
             formatted = self.format(

@@ -85,7 +85,7 @@ class HttpApi:
         """The OpenAPI document."""
         exposure = self._server.exposure
         if self._document[0] is not exposure:
-            self._document = exposure, msgspec.json.encode(openapi(exposure, self._server.config))
+            self._document = exposure, encode_json(openapi(exposure, self._server.config))
         return web.json_response(body=self._document[1])
 
     async def _client(self, request: web.Request) -> Client:

@@ -6,18 +6,24 @@ A request is held to the same rules as a WebSocket frame: a field that its class
 from collections.abc import Callable, Iterable
 from functools import lru_cache
 from http import HTTPStatus
-from typing import Any
+from typing import Any, NamedTuple
 from urllib.parse import unquote
 
 import msgspec
-import msgspec.inspect
 from aiohttp import web
+from msgspec import inspect
 
-from ...actors.codec.json_input import decode_json, from_plain, unknown_field
+from ...actors.codec.json_input import alternatives, decode_json, from_plain, unknown_field
 from ...actors.schema.routes import encode_key
 from ..protocol.client_frames import KEY_BYTES_MAX
 
-NESTED = (msgspec.inspect.DictType, msgspec.inspect.DataclassType, msgspec.inspect.CollectionType)
+NESTED = (
+    inspect.DictType,
+    inspect.DataclassType,
+    inspect.CollectionType,
+    inspect.TupleType,
+    inspect.CustomType,  # A union of classes.
+)
 
 
 class Problem(Exception):
@@ -76,20 +82,40 @@ def message_of_body(cls: type[object], body: bytes) -> tuple[object, Any]:
 
 
 def message_of_parameters(cls: type[object], parameters: Iterable[tuple[str, str]]) -> object:
-    """The message in a query string. A list repeats its name, and a dict or a nested object is JSON.
-    Raises Problem."""
+    """The message in a query string. A list repeats its name, and whatever is nested is JSON. A
+    field without a default that is left out is None or empty, if it can be. Raises Problem."""
     plain: dict[str, Any] = {}
-    shapes = _shapes(cls)
+    forms = parameter_forms(cls)
     for name, text in parameters:
-        is_list, is_json = shapes.get(name, (False, False))
-        value = _validated(lambda text=text: msgspec.json.decode(text)) if is_json else text
-        if is_list:
-            plain.setdefault(name, []).append(value)
+        form = forms.get(name)
+        if form is None:
+            plain[name] = text
+        elif form.items is None:
+            plain.setdefault(name, _parsed(text, form.type))
         else:
-            plain.setdefault(name, value)
+            items = plain.setdefault(name, [])
+            items.append(_parsed(text, form.items[min(len(items), len(form.items) - 1)]))
+    for name, form in forms.items():
+        if form.is_implied:
+            plain.setdefault(name, None if _is_optional(form.type) else [])
     message = _validated(lambda: from_plain(plain, cls, strict=False))
     _check_fields(plain, cls)
     return message
+
+
+def _parsed(text: str, kind: inspect.Type) -> object:
+    members = alternatives(kind)
+    has_nested = any(isinstance(member, NESTED) for member in members)
+    if is_json(kind) or (has_nested and text.startswith(("[", "{")) and not _takes_text(members)):
+        return _validated(lambda: msgspec.json.decode(text))
+    for member in () if _takes_text(members) else members:
+        if isinstance(member, inspect.LiteralType) and text not in member.values:
+            return next((value for value in member.values if str(value) == text), text)
+    return text
+
+
+def _takes_text(members: list[inspect.Type]) -> bool:
+    return any(isinstance(member, inspect.StrType) for member in members)
 
 
 def _validated(decode: Callable[[], Any]) -> Any:
@@ -112,23 +138,44 @@ def _check_fields(plain: object, cls: type) -> None:
         raise bad_request(f"`${path}` has no field `{unknown.name}`; its fields are: {names}.")
 
 
+class ParameterForm(NamedTuple):
+    """How a query string holds a field."""
+
+    type: inspect.Type
+    items: tuple[inspect.Type, ...] | None
+    """If the parameter is repeated, the types of its values. The last applies to any further."""
+    is_implied: bool
+    """Whether leaving it out stands for None or an empty list, which have no other spelling."""
+
+
 @lru_cache(maxsize=1024)
-def _shapes(cls: type) -> dict[str, tuple[bool, bool]]:
-    """By field: whether it is a list, and whether its values are written as JSON."""
-    info = msgspec.inspect.type_info(cls)
-    assert isinstance(info, msgspec.inspect.DataclassType)
-    shapes: dict[str, tuple[bool, bool]] = {}
+def parameter_forms(cls: type) -> dict[str, ParameterForm]:
+    """By field."""
+    info = inspect.type_info(cls)
+    assert isinstance(info, inspect.DataclassType)
+    forms: dict[str, ParameterForm] = {}
     for field in info.fields:
-        kind = _without_none(field.type)
-        is_list = isinstance(kind, msgspec.inspect.CollectionType | msgspec.inspect.TupleType)
-        if isinstance(kind, msgspec.inspect.CollectionType):
-            kind = _without_none(kind.item_type)
-        is_json = isinstance(kind, (*NESTED, msgspec.inspect.CustomType))  # A union of classes.
-        shapes[field.name] = is_list, is_json
-    return shapes
+        kind, items = _main_type(field.type), None
+        if isinstance(kind, inspect.CollectionType):
+            items = (kind.item_type,)
+        elif isinstance(kind, inspect.TupleType):
+            items = kind.item_types or (inspect.AnyType(),)
+        can_be_empty = isinstance(kind, inspect.CollectionType) or kind == inspect.TupleType(())
+        is_implied = field.required and (can_be_empty or _is_optional(field.type))
+        forms[field.name] = ParameterForm(field.type, items, is_implied)
+    return forms
 
 
-def _without_none(kind: msgspec.inspect.Type) -> msgspec.inspect.Type:
-    if not isinstance(kind, msgspec.inspect.UnionType):
-        return kind
-    return next(member for member in kind.types if not isinstance(member, msgspec.inspect.NoneType))
+def is_json(kind: inspect.Type) -> bool:
+    """Whether one value of this type is written as JSON in a query string."""
+    return isinstance(_main_type(kind), NESTED)
+
+
+def _is_optional(kind: inspect.Type) -> bool:
+    return any(isinstance(member, inspect.NoneType) for member in alternatives(kind))
+
+
+def _main_type(kind: inspect.Type) -> inspect.Type:
+    """The first type of a union besides None. A union of classes is its own main type."""
+    members = kind.types if isinstance(kind, inspect.UnionType) else (kind,)
+    return next((member for member in members if not isinstance(member, inspect.NoneType)), kind)

@@ -28,6 +28,9 @@ function decodeText(bytes, start, end) {
   return at === end ? text : decoder.decode(bytes.subarray(start, end));
 }
 
+const TIMESTAMP = -1, HUGE_INT = 1; // MessagePack's extension types
+const fits64 = big => BigInt.asIntN(64, big) === big;
+
 export class Writer {
   bytes = new Uint8Array(256);
   view = new DataView(this.bytes.buffer);
@@ -63,7 +66,17 @@ export class Writer {
 
   int(value) {
     if (value >= -32 && value < 128) this.u8(Number(value) & 0xff);
-    else { this.u8(0xd3); this.i64(BigInt(value)); }
+    else if (fits64(value = BigInt(value))) { this.u8(0xd3); this.i64(value); }
+    else if (BigInt.asUintN(64, value) === value) { this.u8(0xcf); this.i64(value); }
+    else this.hugeInt(value);
+  }
+
+  /** An extension with the number in two's complement, little-endian. */
+  hugeInt(value) {
+    const length = (value.toString(16).length >> 1) + 1;
+    this.head(length, 0, 0, [0xc7, 0xc8, 0xc9]);
+    this.u8(HUGE_INT);
+    this.put(unhex(BigInt.asUintN(8 * length, value).toString(16).padStart(2 * length, "0")).reverse());
   }
 
   string(value) {
@@ -85,6 +98,11 @@ const TEXTS = new Set(["str", "date", "datetime", "timedelta", "UUID", "Decimal"
 const parts = type => (Array.isArray(type) ? type : [type]);
 const LISTS = ["list", "sequence", "tuple", "set", "frozenset"];
 const isSet = kind => kind === "set" || kind === "frozenset";
+/** In a union, an array or a Map must not pass for an object that has no fields. */
+const isRecord = value => typeof value === "object" && value !== null &&
+  ![Array, Map, Set, Date, Uint8Array].some(kind => value instanceof kind);
+/** A field may be called `constructor` or `valueOf`, which every object inherits. */
+const fieldOf = (value, name) => (name in Object.prototype && !Object.hasOwn(value, name) ? undefined : value[name]);
 const TAG = "$type";
 /** The names of a union's classes in the schema, by tag. */
 const classesOf = type => new Map(parts(type)[0] !== "union" ? [] :
@@ -115,8 +133,7 @@ function write(out, type, value, where, schema) {
     if (typeof value !== "boolean") throw mismatch();
     out.u8(value ? 0xc3 : 0xc2);
   } else if (kind === "int") {
-    const isInteger = typeof value === "bigint" ? BigInt.asIntN(64, value) === value : Number.isSafeInteger(value);
-    if (!isInteger) throw mismatch();
+    if (typeof value !== "bigint" && !Number.isSafeInteger(value)) throw mismatch();
     out.int(value);
   } else if (kind === "float") {
     if (typeof value !== "number") throw mismatch();
@@ -135,7 +152,7 @@ function write(out, type, value, where, schema) {
     value.forEach((item, at) => write(out, kind === "tuple" ? of[at] : of[0], item, `${where}[${at}]`, schema));
   } else if (kind === "dict") {
     const isMap = value instanceof Map;
-    if (!isMap && (of[0] !== "str" || typeof value !== "object" || value === null)) throw mismatch();
+    if (!isMap && (of[0] !== "str" || !isRecord(value))) throw mismatch();
     const items = isMap ? [...value] : Object.entries(value);
     out.head(items.length, 0x80, 16, [0xde, 0xdf]);
     for (const [name, item] of items) {
@@ -163,7 +180,7 @@ function write(out, type, value, where, schema) {
     if (classes.size > 1) throw new TypeError(`${where} needs ${TAG}: ${[...classes.keys()].join(" or ")}`);
     throw new TypeError(`${where} is ${of.map(member => parts(member)[0]).join(" or ")}, and not ${String(value)}`);
   } else {
-    if (typeof value !== "object" || value === null) throw mismatch();
+    if (!isRecord(value)) throw mismatch();
     writeFields(out, schema.classes[of[0]], value, where, schema);
   }
 }
@@ -172,8 +189,8 @@ export function writeFields(out, fields, value, where, schema) {
   const known = typesOf(fields);
   const extra = Object.keys(value).find(name => !known.has(name) && name !== TAG);
   if (extra !== undefined) throw new TypeError(`${where} has no field ${extra}, but ${[...known.keys()].join(", ") || "none"}`);
-  const present = fields.filter(([name]) => value[name] !== undefined);
-  const missing = fields.find(([name, , optional]) => !optional && value[name] === undefined);
+  const present = fields.filter(([name]) => fieldOf(value, name) !== undefined);
+  const missing = fields.find(([name, , optional]) => !optional && fieldOf(value, name) === undefined);
   if (missing) throw new TypeError(`${where} needs ${missing[0]}`);
   out.head(present.length, 0x80, 16, [0xde, 0xdf]);
   for (const [name, type] of present) {
@@ -181,6 +198,9 @@ export function writeFields(out, fields, value, where, schema) {
     write(out, type, value[name], `${where}.${name}`, schema);
   }
 }
+
+const tooLarge = big => new RangeError(`${big} is too large for a number: use connect({ bigint: true })`);
+const constructors = new WeakMap();
 
 export class Reader {
   at = 0;
@@ -206,7 +226,7 @@ export class Reader {
     if (this.bigint && kinds.includes("int")) return BigInt(big);
     const number = Number(big);
     if (Number.isSafeInteger(number) || !kinds.includes("int")) return number;
-    throw new RangeError(`${big} is too large for a number: use connect({ bigint: true })`);
+    throw tooLarge(big);
   }
 
   /** The next value, whose type is in the schema. */
@@ -225,8 +245,8 @@ export class Reader {
         const length = this.size(8 << (first - 0xc4)), at = this.take(length);
         return this.bytes.slice(at, at + length);
       }
-      case 0xc7: return this.datetime(this.size(8));
-      case 0xd6: case 0xd7: return this.datetime(4 << (first - 0xd6));
+      case 0xc7: case 0xc8: case 0xc9: return this.extension(this.size(8 << (first - 0xc7)), type);
+      case 0xd6: case 0xd7: case 0xd8: return this.extension(4 << (first - 0xd6), type);
       case 0xca: return this.view.getFloat32(this.take(4));
       case 0xcb: return this.view.getFloat64(this.take(8));
       case 0xcc: case 0xcd: case 0xce: return this.integer(this.size(8 << (first - 0xcc)), type);
@@ -247,9 +267,14 @@ export class Reader {
     return decodeText(this.bytes, at, at + length);
   }
 
+  extension(length, type) {
+    if (this.view.getInt8(this.take(1)) === TIMESTAMP) return this.datetime(length);
+    const at = this.take(length), digits = hex(this.bytes.slice(at, at + length).reverse());
+    return this.integer(BigInt.asIntN(8 * length, BigInt(`0x${digits}`)), type);
+  }
+
   /** MessagePack's timestamp, of 4, 8 or 12 bytes, as RFC 3339 text in UTC. */
   datetime(length) {
-    if (this.view.getInt8(this.take(1)) !== -1) throw new RangeError("an integer beyond 64 bits cannot be read");
     const at = this.take(length), high = this.view.getUint32(at);
     const [seconds, nanoseconds] = length === 4 ? [high, 0]
       : length === 8 ? [(high & 3) * 2 ** 32 + this.view.getUint32(at + 4), high >>> 2]
@@ -284,7 +309,8 @@ export class Reader {
 
   fields(length, fields, name) {
     const types = typesOf(fields);
-    const record = new (this.schema.constructors[name] ??= { [name]: class {} }[name])();
+    if (!constructors.has(fields)) constructors.set(fields, { [name]: class {} }[name]);
+    const record = new (constructors.get(fields))();
     for (let left = length; left > 0; left--) {
       const field = this.value("str");
       record[field] = this.value(types.get(field));
@@ -309,7 +335,7 @@ export function encodeKey(kind, key, actor) {
   }
   if (kind === "UUID" && /^[\da-f]{8}(-[\da-f]{4}){3}-[\da-f]{12}$/i.test(key)) return unhex(key.replaceAll("-", ""));
   if (kind === "bytes" && key instanceof Uint8Array) return key;
-  if (kind === "int" && (typeof key === "bigint" || Number.isSafeInteger(key))) {
+  if (kind === "int" && (typeof key === "bigint" ? fits64(key) : Number.isSafeInteger(key))) {
     const bytes = new Uint8Array(8);
     new DataView(bytes.buffer).setBigInt64(0, BigInt(key), true);
     return bytes;
@@ -322,6 +348,7 @@ export function decodeKey(kind, bytes, bigint) {
   if (kind === "UUID") return hex(bytes).replace(/(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-");
   if (kind === "str") return decodeText(bytes, 0, bytes.length);
   const big = new DataView(bytes.buffer, bytes.byteOffset).getBigInt64(0, true);
+  if (!bigint && !Number.isSafeInteger(Number(big))) throw tooLarge(big);
   return bigint ? big : Number(big);
 }
 

@@ -288,7 +288,7 @@ class Client {
     this.cluster = message.cluster;
     this.window = message.window;
     this.bytes_max = message.frame_bytes_max - COMMAND.size - CALLER_BYTES_MAX;
-    this.schema = { ...message.schema, constructors: {} };
+    this.schema = message.schema;
     this.routes = new Map(Object.entries(this.schema.messages)
       .map(([id, description]) => [`${description.kind} ${description.actor} ${description.name}`, [id, description]]));
     this.ready = true;
@@ -673,10 +673,12 @@ class Client {
       const rest = frames.subarray(body, at + view.getUint32(at, true));
       subscription.after = position;
       settle({
-        resolve: event => guarded(() =>
-          subscription.listener(event, this.position(position), decodeKey(subscription.kind, key, this.options.bigint))),
+        resolve: ([event, source]) => guarded(() => subscription.listener(event, this.position(position), source)),
         reject: subscription.fail,
-      }, null, () => new Reader(rest, this.schema, this.options.bigint).message(view.getUint16(at + 6, true)));
+      }, null, () => [
+        new Reader(rest, this.schema, this.options.bigint).message(view.getUint16(at + 6, true)),
+        decodeKey(subscription.kind, key, this.options.bigint),
+      ]);
     }
   }
 }

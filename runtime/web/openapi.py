@@ -1,15 +1,21 @@
 """The OpenAPI document of the HTTP API (http_api.py), for tools that generate clients."""
 
 from collections import Counter
+from collections.abc import Callable, Iterator
 from typing import Any
 
 import msgspec
+from attrs import Factory, define
+from msgspec import inspect
 
+from ...actors.codec.json_input import alternatives, may_be_pairs
 from ...actors.codec.unions import TAG, TaggedUnion
 from ...actors.message import is_boxed
 from ...actors.schema.routes import ActorType, Route
+from ...actors.transaction.shapes import hint_of
 from .config import WebConfig
 from .exposure import Exposure
+from .json_requests import is_json, parameter_forms
 
 VERSION = "3.1.0"
 PROBLEM = {
@@ -47,29 +53,34 @@ def openapi(exposure: Exposure, config: WebConfig) -> dict[str, Any]:
         schemas[cls] = components.pop(schemas[cls]["$ref"].rpartition("/")[2])["properties"][
             "value"
         ]
+    problem = "leftfold.Problem" if "Problem" in components else "Problem"
+    failures = _problems(FAILURES, problem)
     paths: dict[str, Any] = {}
     uses = Counter(name for _, name in exposure.routes)
     for (actor, name), route in exposure.routes.items():
         operation = _operation(route, name if uses[name] == 1 else f"{actor}_{name}", schemas)
+        operation["responses"] |= failures
         path = f"{actor}/{name}" if route.actor.is_keyless else f"{actor}/{{key}}/{name}"
         if route.message_id in exposure.queries:
-            operation["parameters"] += _parameters(schemas[route.message], components)
+            operation["parameters"] += _parameters(route.message, schemas, components)
             paths[f"/query/{path}"] = {"get": operation}
         else:
             operation["parameters"].append(_header("Idempotency-Key"))
             operation["requestBody"] = {"content": _json(schemas[route.message])}
-            operation["responses"] |= _problems(COMMAND_FAILURES)
+            operation["responses"] |= _problems(COMMAND_FAILURES, problem)
             paths[f"/ask/{path}"] = {"post": operation}
     for (actor, name), (actor_type, id) in exposure.events.items():
         events = app.actor_types[actor_type], name, schemas[app.messages[id]]
-        paths[f"/events/{actor}/{{key}}/{name}"] = {"get": _events(*events, by_key=True)}
-        paths[f"/events/{actor}/{name}"] = {"get": _events(*events, by_key=False)}
+        for path, by_key in ((f"{actor}/{{key}}/{name}", True), (f"{actor}/{name}", False)):
+            operation = _events(*events, by_key=by_key)
+            operation["responses"] |= failures
+            paths[f"/events/{path}"] = {"get": operation}
     document: dict[str, Any] = {
         "openapi": VERSION,
         "info": {"title": app.name, "version": app.build or "1"},
         "servers": [{"url": "."}],
         "paths": paths,
-        "components": {"schemas": components | {"Problem": PROBLEM}},
+        "components": {"schemas": components | {problem: PROBLEM}},
     }
     if config.tokens or config.caller_of:
         document["components"]["securitySchemes"] = {"token": {"type": "http", "scheme": "bearer"}}
@@ -83,21 +94,24 @@ def _operation(route: Route, id: str, schemas: dict[type, Any]) -> dict[str, Any
         "operationId": id,
         "summary": (route.message.__doc__ or id).partition("\n")[0],
         "parameters": [] if route.actor.is_keyless else [_key(route.actor)],
-        "responses": {"200": {"description": "The reply", "content": _json(replies)}}
-        | _problems(FAILURES),
+        "responses": {"200": {"description": "The reply", "content": _json(replies)}},
     }
 
 
-def _parameters(schema: dict[str, Any], components: dict[str, Any]) -> list[dict[str, Any]]:
-    def resolved(schema: dict[str, Any]) -> dict[str, Any]:
-        return components[schema["$ref"].rpartition("/")[2]] if "$ref" in schema else schema
+def _parameters(
+    cls: type, schemas: dict[type, Any], components: dict[str, Any]
+) -> Iterator[dict[str, Any]]:
+    fields, forms = _resolved(schemas[cls], components), parameter_forms(cls)
+    for name, schema in fields.get("properties", {}).items():
+        form = forms[name]
+        is_required = name in fields.get("required", ()) and not form.is_implied
+        as_json = form.items is None and is_json(form.type)
+        described = {"content": _json(schema)} if as_json else {"schema": schema}
+        yield {"name": name, "in": "query", "required": is_required} | described
 
-    fields = resolved(schema)
-    return [
-        {"name": name, "in": "query", "required": name in fields.get("required", ())}
-        | ({"content": _json(kind)} if resolved(kind).get("type") == "object" else {"schema": kind})
-        for name, kind in fields.get("properties", {}).items()
-    ]
+
+def _resolved(schema: dict[str, Any], components: dict[str, Any]) -> dict[str, Any]:
+    return components[schema["$ref"].rpartition("/")[2]] if "$ref" in schema else schema
 
 
 def _events(actor: ActorType, name: str, schema: Any, *, by_key: bool) -> dict[str, Any]:
@@ -111,7 +125,7 @@ def _events(actor: ActorType, name: str, schema: Any, *, by_key: bool) -> dict[s
         "operationId": f"{'on' if by_key else 'onAny'}{actor.cls.__name__}{name}",
         "summary": f"{name} of {'one' if by_key else 'every'} {actor.cls.__name__}",
         "parameters": [_key(actor)] * by_key + [_header("Last-Event-ID")],
-        "responses": {"200": stream} | _problems(FAILURES),
+        "responses": {"200": stream},
     }
 
 
@@ -124,8 +138,10 @@ def _header(name: str) -> dict[str, Any]:
     return {"name": name, "in": "header", "schema": {"type": "string"}}
 
 
-def _problems(descriptions: dict[str, str]) -> dict[str, Any]:
-    content = {"application/problem+json": {"schema": {"$ref": "#/components/schemas/Problem"}}}
+def _problems(descriptions: dict[str, str], schema_name: str) -> dict[str, Any]:
+    content = {
+        "application/problem+json": {"schema": {"$ref": f"#/components/schemas/{schema_name}"}}
+    }
     return {
         status: {"description": text, "content": content} for status, text in descriptions.items()
     }
@@ -140,20 +156,23 @@ def _schema_components(classes: list[Any]) -> tuple[tuple[Any, ...], dict[str, A
     listed = list(classes)
     references: tuple[Any, ...] = ()
 
+    def schema_of(hint: Any) -> dict[str, Any]:
+        if hint not in listed:
+            listed.append(hint)
+        return dict(zip(listed, references, strict=False)).get(hint, {})
+
     def union_schema(union: type) -> dict[str, Any]:
         assert issubclass(union, TaggedUnion)
-        listed.extend(member for member in union.alternatives if member not in listed)
-        known = dict(zip(listed, references, strict=False))
         tags = {cls: tag for tag, cls in union.classes.items()}
         return {
             "anyOf": [
                 {
-                    **known.get(member, {}),
+                    **schema_of(member),
                     "properties": {TAG: {"const": tags[member]}},
                     "required": [TAG],
                 }
                 if member in tags
-                else known.get(member, {})
+                else schema_of(member)
                 for member in union.alternatives
             ]
         }
@@ -164,5 +183,51 @@ def _schema_components(classes: list[Any]) -> tuple[tuple[Any, ...], dict[str, A
         references, components = msgspec.json.schema_components(
             tuple(listed), schema_hook=union_schema, ref_template="#/components/schemas/{name}"
         )
+        pairs = _Pairs(components, schema_of)
+        for cls, reference in zip(listed[: len(references)], references, strict=True):
+            pairs.add(inspect.type_info(cls), reference)
         if references == before and len(references) == len(listed):
             return references[: len(classes)], components
+
+
+@define
+class _Pairs:
+    """msgspec describes every dict as an object. This adds the array of pairs where JSON has no
+    names for the keys (actors/codec/json_values.py)."""
+
+    components: dict[str, Any]
+    schema_of: Callable[[Any], dict[str, Any]]
+    _seen: set[int] = Factory(set[int])
+
+    def add(self, info: inspect.Type, schema: dict[str, Any]) -> None:
+        """Amend the schema of a type, and all schemas that it refers to."""
+        options = [_resolved(option, self.components) for option in schema.get("anyOf", [schema])]
+        objects = (option for option in options if option.get("type") == "object")
+        array = next(
+            (option for option in options if option.get("type") == "array"), dict[str, Any]()
+        )
+        for member in alternatives(info):
+            if isinstance(member, inspect.CollectionType):
+                self.add(member.item_type, array.get("items", {}))
+            elif isinstance(member, inspect.TupleType):
+                for item in zip(member.item_types, array.get("prefixItems", ()), strict=False):
+                    self.add(*item)
+            elif isinstance(member, inspect.DictType | inspect.DataclassType):
+                option = next(objects, None)
+                if option is not None and id(option) not in self._seen:
+                    self._seen.add(id(option))
+                    self._add_to_object(member, option)
+
+    def _add_to_object(
+        self, info: inspect.DictType | inspect.DataclassType, schema: dict[str, Any]
+    ) -> None:
+        if isinstance(info, inspect.DataclassType):
+            for field in info.fields:
+                self.add(field.type, schema["properties"][field.name])
+            return
+        values = schema.get("additionalProperties", {})
+        self.add(info.value_type, values)
+        if may_be_pairs(info):
+            items = [self.schema_of(hint_of(info.key_type)), values]
+            pair = {"type": "array", "prefixItems": items, "minItems": 2, "maxItems": 2}
+            schema |= {"type": ["object", "array"], "items": pair}

@@ -16,6 +16,7 @@ const LOADING = { data: undefined, error: null };
 function fingerprint(value) {
   return JSON.stringify(value, (_, part) => {
     if (typeof part === "bigint") return `${part}n`;
+    if (typeof part === "number" && !Number.isFinite(part)) return { number: String(part) };
     return part instanceof Map || part instanceof Set ? [...part] : part;
   });
 }

@@ -279,7 +279,7 @@ def test_openapi_and_typescript_describe_the_tags() -> None:
 
 ECHO = """
 const { Reader, Writer, writeFields, encodeKey, decodeKey, hex, unhex } = await import(process.argv[1]);
-const schema = { ...JSON.parse(process.argv[2]), constructors: {} };
+const schema = JSON.parse(process.argv[2]);
 const got = new Reader(unhex(process.argv[3]), schema, false).message(1), out = new Writer();
 writeFields(out, schema.messages[2].fields, { ...got }, "Pay", schema);
 const key = encodeKey("UUID", process.argv[4], "Order");

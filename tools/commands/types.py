@@ -25,21 +25,18 @@ PLAIN = {"None": "null", "bool": "boolean", "float": "number", "bytes": "Uint8Ar
 COMMON = Path(web.__file__).with_name("leftfold.d.ts")
 """The types before APP_PART are the same for every app."""
 APP_PART = "// The app\n"
-RESERVED = {
-    "Leftfold",
-    "LeftfoldError",
-    "State",
-    "LiveOptions",
-    "EventOptions",
-    "ConnectOptions",
-    "Connection",
-    "Bigint",
-    "Array",
-    "Map",
-    "Promise",
-    "Record",
-    "Error",
-}
+_OWN_NAMES = """
+Leftfold LeftfoldError State LiveOptions EventOptions ConnectOptions Connection Bigint
+Array Date Error Map Promise Record Set Uint8Array
+"""
+_KEYWORDS = """
+any bigint boolean never null number object string symbol undefined unknown void
+abstract asserts case catch const debugger default delete do enum export extends false function
+implements infer instanceof interface intrinsic keyof let new package private protected public
+readonly static super switch this throw true typeof unique var
+"""
+RESERVED = frozenset((_OWN_NAMES + _KEYWORDS).split())
+"""Names that an app's class may have, but that the file uses or TypeScript forbids for a type."""
 
 
 def types(

@@ -5,13 +5,17 @@ not in the browser, whose numbers have only 53 bits.
 """
 
 import json
+import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from itertools import islice
 from typing import Any, Final, cast
 
+import msgspec
+
 from ...actors.codec.integers import decode_untyped, encode
 from ...actors.codec.json_values import STATE, to_plain
+from ...actors.codec.set_order import in_order
 from ...actors.simulation.source import fields_of, is_record
 
 Row = dict[str, Any]
@@ -22,6 +26,9 @@ ROWS_MAX = 200
 TEXT_MAX = 400
 PREVIEW_ITEMS = 6
 DIFFERENCES_MAX = 100
+_decode_parts = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
+OTHER_LABEL = re.compile(r"None|True|False|nan|-?inf|-?\d+[.e][-+.e\d]+|-?0x\w+|[\[{].*|.* \(\w+\)")
+"""The label of a key that a union may hold beside strings, integers or bytes."""
 
 
 def label_of(key: object) -> str:
@@ -42,9 +49,19 @@ def children(value: Any) -> Iterator[tuple[str, Any]]:
             for attribute in fields_of(value.__class__)
         )
     if isinstance(value, Mapping):
-        return ((label_of(key), item) for key, item in cast(Mapping[Any, Any], value).items())
+        mapping = cast(Mapping[Any, Any], value)
+        return ((_label_in(mapping, key), item) for key, item in mapping.items())
     items = cast(Iterable[Any], value) if is_container(value) else ()
+    if isinstance(value, set | frozenset):
+        items = in_order(list(items))
     return ((str(index), item) for index, item in enumerate(items))
+
+
+def _label_in(mapping: Mapping[Any, Any], key: object) -> str:
+    """A key that looks like a string beside it, as 1 does beside "1", gets its type as a suffix."""
+    label = label_of(key)
+    is_ambiguous = type(key) is not str and isinstance(mapping, dict) and label in mapping
+    return f"{label} ({type(key).__name__})" if is_ambiguous and label != key else label
 
 
 def child(value: Any, label: str) -> Any:
@@ -58,7 +75,8 @@ def child(value: Any, label: str) -> Any:
         for key in candidates:
             if key in mapping:
                 return mapping[key]
-        if type(next(iter(mapping), "")) in (str, int, bytes):
+        is_plain_key = type(next(iter(mapping), "")) in map(type, candidates)
+        if is_plain_key and not OTHER_LABEL.fullmatch(label):
             return ABSENT
     elif isinstance(value, list | tuple):
         items = cast(Sequence[Any], value)
@@ -85,7 +103,34 @@ def fingerprint(value: object) -> bytes:
 
 def decoded(body: bytes) -> Any:
     """The value that has this fingerprint."""
-    return decode_untyped(body) if body else ABSENT
+    try:
+        return decode_untyped(body) if body else ABSENT
+    except (TypeError, msgspec.DecodeError):  # Depending on the version of msgspec.
+        return _with_objects_as_keys(body)
+
+
+class _Key(dict[Any, Any]):
+    """The fields of an object that is a dict's key."""
+
+    def __hash__(self) -> int:  # pyright: ignore[reportIncompatibleVariableOverride]
+        return hash(tuple(self.items()))
+
+
+def _with_objects_as_keys(body: bytes, is_key: bool = False) -> Any:
+    """msgspec cannot put a map into a key, so each map is read as the array of its parts."""
+    first = body[0]
+    if first >> 4 == 0x9 or first in (0xDC, 0xDD):
+        items = [_with_objects_as_keys(bytes(part), is_key) for part in _decode_parts(body)]
+        return tuple(items) if is_key else items
+    if first >> 4 != 0x8 and first not in (0xDE, 0xDF):
+        return decode_untyped(body)
+    start = {0xDE: 3, 0xDF: 5}.get(first, 1)
+    count = int.from_bytes(body[1:start]) if start > 1 else first & 0xF
+    parts = [*map(bytes, _decode_parts(b"\xdd" + (2 * count).to_bytes(4) + body[start:]))]
+    return (_Key if is_key else dict[Any, Any])(
+        (_with_objects_as_keys(key, True), _with_objects_as_keys(item, is_key))
+        for key, item in zip(parts[::2], parts[1::2], strict=True)
+    )
 
 
 def text_of(value: Any, depth: int = 0) -> str | None:
@@ -151,7 +196,7 @@ def differences(before: Any, after: Any, path: tuple[str, ...]) -> Iterator[Row]
     old, new = dict(children(before)), dict(children(after))
     for label in new | old:
         pair = old.get(label, ABSENT), new.get(label, ABSENT)
-        if pair[0] != pair[1]:
+        if pair[0] != pair[1] or type(pair[0]) is not type(pair[1]):
             yield from differences(*pair, (*path, label))
 
 

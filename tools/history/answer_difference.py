@@ -4,10 +4,10 @@ Both sides replay the same entries, each in its own process (fold_worker.py), an
 for each command and each timer entry that has outputs.
 """
 
+import json
 from collections.abc import Iterable, Iterator
 from typing import Any
 
-import msgspec
 from attrs import frozen
 
 from .decoding import Line
@@ -84,4 +84,4 @@ def unanswered(new: Iterator[Answer]) -> Iterator[Difference]:
 
 
 def _decoded(text: bytes) -> Any:
-    return msgspec.json.decode(text)
+    return json.loads(text)

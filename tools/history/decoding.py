@@ -11,14 +11,14 @@ from contextlib import suppress
 from typing import Any
 
 import attrs
-import msgspec
 
-from ...actors import ActorsError, App
+from ...actors import App
 from ...actors.codec.json_values import STATE, to_plain
 from ...actors.machine.quarantines import QuarantineRecord
 from ...actors.machine.requests.system import DECODERS, inner_command
 from ...actors.message import message_names, message_version
 from ...actors.protocol.build_record import BuildRecord
+from ...actors.protocol.plain_text import str_of
 from ...actors.protocol.slot_layout import COMMAND, SKIP_BODY, EntryKind, SlotType
 from ...actors.protocol.system_requests import SYSTEM, ImportMessage
 from ...actors.schema.routes import ActorType
@@ -134,8 +134,8 @@ def describe(
     try:
         decoded_key = app.decode_key(route.actor.id, key)
         fields = fields_of(app.decode(message_id, body, version))
-    except (msgspec.DecodeError, ValueError, ActorsError) as error:
-        return raw | {"message": route.message.__name__, "undecoded": str(error)}
+    except Exception as error:  # noqa: BLE001 (a validator or an upcaster may raise anything)
+        return raw | {"message": route.message.__name__, "undecoded": to_plain(str_of(error))}
     return {
         "message": route.message.__name__,
         "actor": actor_name(route.actor),

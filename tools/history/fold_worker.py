@@ -26,6 +26,7 @@ python -P -m leftfold.tools.history.fold_worker upcast DIRECTORY APP SOURCES IND
 APP replays all entries; without one (`-`) the builds that the log names do (builds.py).
 """
 
+import json
 import os
 import struct
 import sys
@@ -157,10 +158,9 @@ def answers_of(
     that they have in `renamed`."""
     for line, slots in _outputs_of(machine, history, first, last):
         if slots:
-            described = msgspec.json.encode(
-                [describe(slot, machine.app, renamed) for slot in slots]
-            )
-            command = msgspec.json.encode(line)
+            # Unlike msgspec, this keeps NaN, the infinities and None apart.
+            outputs = [describe(slot, machine.app, renamed) for slot in slots]
+            command, described = json.dumps(line).encode(), json.dumps(outputs).encode()
             yield b"%d %d\t%b\t%b\n" % (line["index"], line["ordinal"], command, described)
 
 

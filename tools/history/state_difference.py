@@ -89,7 +89,7 @@ def field_differences(path: str, a: Any, b: Any) -> Iterator[tuple[str, Any, Any
         yield from _of_dicts(path, a, b)  # pyright: ignore[reportUnknownArgumentType]
     elif isinstance(a, list) and isinstance(b, list):
         yield from _of_lists(path, a, b)  # pyright: ignore[reportUnknownArgumentType]
-    elif type(a) is not type(b) or a != b:  # pyright: ignore[reportUnknownArgumentType]
+    elif repr(a) != repr(b):  # pyright: ignore[reportUnknownArgumentType]
         yield path, a, b
 
 

@@ -62,8 +62,10 @@ MOMENTS = [datetime.min.replace(tzinfo=UTC), datetime.max.replace(tzinfo=UTC)]
 SAMPLES = [
     sample("None", NoneType, [None]),
     sample("bool", bool, [True, False]),
-    sample("int", int, [0, -1, 2**53 + 1, -(2**63) - 1, 2**64, HUGE - 1, HUGE, -HUGE // 10]),
-    sample("float", float, [-0.0, 1e22, 5e-324, math.inf, -math.inf, math.nan]),
+    sample("int", int, [0, -1, 2**53 + 1, -(2**63) - 1, 2**64, -(2**127), -HUGE // 10]),
+    sample("int", int, [HUGE - 1]),
+    sample("int", int, [HUGE]),
+    sample("float", float, [0.0, -1e22, 5e-324, math.inf, -math.inf, math.nan]),
     sample("str", str, ["", "1", "nan", "0x1", "__proto__", "\0\n\u2028😀"]),
     sample("bytes", bytes, [b"", b"\xff\xfe\0"]),
     sample("date", date, [date.min, date.max]),

@@ -1,0 +1,183 @@
+"""Every supported type, nested in every other, in the readers that need no replica: query strings,
+OpenAPI, the JavaScript client, export, import and the console."""
+
+import json
+import re
+import subprocess
+from dataclasses import make_dataclass
+from functools import cache
+from itertools import count
+from pathlib import Path
+from types import new_class
+from typing import Any
+
+import attrs
+import jsonschema
+import pytest
+from samples.edge_values import SAMPLES, Cash, nestings
+
+from leftfold import App, Command, Context, actor, handler, message, query
+from leftfold.actors.codec.integers import encode
+from leftfold.actors.codec.json_values import MESSAGES, STATE, encode_json
+from leftfold.actors.protocol.slot_layout import RawEvent
+from leftfold.runtime.streams.records import EventRecords, MessageReader
+from leftfold.runtime.web import web_schema
+from leftfold.runtime.web.config import WebConfig
+from leftfold.runtime.web.exposure import Exposure
+from leftfold.runtime.web.json_requests import message_of_parameters
+from leftfold.runtime.web.openapi import openapi
+from leftfold.tools.commands.types import Declarations
+from leftfold.tools.console import values
+
+each_sample = pytest.mark.parametrize("at", range(len(SAMPLES)), ids=lambda at: SAMPLES[at].name)
+
+
+def app_of(hints: dict[str, Any], **defaults: Any) -> tuple[App, Any, Any]:
+    """An app, and its command and its query with these fields. The command is also an event."""
+    body = {"__annotations__": hints, **defaults}
+    Put, Get = (
+        message(id=id)(new_class(name, (Command[None],), {}, lambda names: names.update(body)))
+        for id, name in enumerate(("Put", "Get"), 1)
+    )
+
+    @actor(id=1, key=str, emits=(Put,))
+    class Store:
+        @handler
+        def put(self, command: Put, context: Context) -> None: ...
+
+        @query
+        def get(self, query: Get) -> None: ...
+
+    return App(actors=[Store], name="store", web=[Put, Get]), Put, Get
+
+
+@cache
+def case(at: int) -> tuple[App, Any]:
+    """An app, and a command that has a field for each nesting of a sample."""
+    hints, fields = zip(*nestings(SAMPLES[at]), strict=True)
+    app, Put, _ = app_of({f"f{number}": hint for number, hint in enumerate(hints)})
+    return app, Put(*fields)
+
+
+def as_sent(at: int) -> Any:
+    """Messages write a non-finite float as null, so a sender uses the strings of STATE."""
+    return json.loads(encode_json(case(at)[1], STATE if SAMPLES[at].name == "float" else MESSAGES))
+
+
+def parameters_of(name: str, value: Any, is_list: bool) -> list[tuple[str, str]]:
+    if value is None:
+        return []
+    items = value if is_list else [value]
+    return [(name, item if isinstance(item, str) else json.dumps(item)) for item in items]
+
+
+# In a query string, 1 and "1" are the same text.
+@pytest.mark.parametrize(
+    "at", [at for at, each in enumerate(SAMPLES) if "1" not in each.values or each.hint is str]
+)
+def test_a_query_string_can_hold_every_value(at):
+    (app, sent), fields = case(at), as_sent(at)
+    parameters = [
+        parameter
+        for name, value in attrs.asdict(sent, recurse=False).items()
+        for parameter in parameters_of(
+            name, fields[name], isinstance(value, list | tuple | set | frozenset)
+        )
+    ]
+    assert encode(message_of_parameters(app.messages[2], parameters)) == encode(sent)
+
+
+@each_sample
+def test_openapi_describes_what_is_sent(at):
+    document = json.loads(encode_json(openapi(Exposure(case(at)[0]), WebConfig(app="store:app"))))
+    validator = jsonschema.Draft202012Validator(document | {"$ref": "#/components/schemas/Put"})
+    # OpenAPI's numbers cover neither non-finite floats nor integers of thousands of digits.
+    text, numbers = json.dumps(as_sent(at)), count(100)
+    if SAMPLES[at].name in ("int", "float"):
+        text = re.sub(r'"(nan|-?inf|-?0x\w+)"(?!:)', lambda _: str(next(numbers)), text)
+    validator.validate(json.loads(text))
+    assert not validator.is_valid(json.loads(text) | {"f0": [[[]]]})
+
+
+def test_an_apps_own_problem_class_keeps_its_schema():
+    app, _, _ = app_of({"problem": make_dataclass("Problem", [("number", int)])})
+    schemas = openapi(Exposure(app), WebConfig(app="store:app"))["components"]["schemas"]
+    assert list(schemas["Problem"]["properties"]) == ["number"]
+    assert "detail" in schemas["leftfold.Problem"]["properties"]
+
+
+@each_sample
+def test_an_event_is_exported_and_a_command_imported(at):
+    app, sent = case(at)
+    record = EventRecords(app)(RawEvent((1, 0, 0), 0, 1, b"a", 1, 0, encode(sent), b""))
+    exported = json.loads(record.line)
+    assert exported["fields"] == json.loads(encode_json(sent))
+
+    content = MessageReader(app)(json.dumps(exported | {"fields": as_sent(at)}).encode())
+    assert not content.unreadable and content.command.body == encode(sent)
+
+
+@each_sample
+def test_the_console_reaches_every_part_by_its_label(at):
+    def check(value):
+        assert values.text_of(value).encode()
+        labels = [label for label, _ in values.children(value)]
+        assert len(set(labels)) == values.size_of(value)
+        for label, part in values.children(value):
+            assert values.child(value, label) is part, label
+            check(part)
+
+    sent = case(at)[1]
+    check(sent)
+    check(values.decoded(values.fingerprint(sent)))
+
+
+def in_node(tmp_path: Path, script: str, given: Any) -> Any:
+    module = tmp_path / "values.mjs"
+    module.write_bytes(Path(web_schema.__file__).with_name("leftfold-values.js").read_bytes())
+    (tmp_path / "main.mjs").write_text(
+        'import { readFileSync } from "node:fs";\n'
+        'import { Reader, Writer, writeFields, encodeKey, decodeKey, hex, unhex } from "./values.mjs";\n'
+        'const given = JSON.parse(readFileSync(0, "utf8"));\n'
+        "const written = (schema, fields) => {\n"
+        "  const out = new Writer();\n"
+        '  writeFields(out, schema.messages[1].fields, fields, "Put", schema);\n'
+        "  return hex(out.done());\n"
+        "};\n"
+        f"console.log(JSON.stringify({script}));\n"
+    )
+    output = subprocess.check_output(
+        ["node", tmp_path / "main.mjs"], input=json.dumps(given).encode()
+    )
+    return json.loads(output)
+
+
+def test_the_javascript_client_reads_and_writes_every_value(tmp_path):
+    cases = [case(at) for at in range(len(SAMPLES))]
+    given = [(web_schema.web_schema(app), encode(sent).hex()) for app, sent in cases]
+    script = "given.map(([schema, body]) => written(schema, new Reader(unhex(body), schema, true).message(1)))"
+    for (app, sent), body in zip(cases, in_node(tmp_path, script, given), strict=True):
+        assert encode(app.decode(1, bytes.fromhex(body))) == encode(sent), sent
+
+
+def test_javascript_confuses_neither_names_nor_containers(tmp_path):
+    hints = {"either": dict[str, int] | list[int], "constructor": int, "valueOf": int, "new": int}
+    app, Put, _ = app_of(hints, constructor=1, valueOf=2, new=3)
+    body = in_node(
+        tmp_path, "written(given, { either: [7], valueOf: 5 })", web_schema.web_schema(app)
+    )
+    assert app.decode(1, bytes.fromhex(body)) == Put([7], 1, 5, 3)
+
+
+def test_javascript_never_rounds_or_wraps_a_key(tmp_path):
+    script = """[() => encodeKey("int", 2n ** 64n + 1n, "A"), () => decodeKey("int", encodeKey("int", 2n ** 53n + 1n))]
+      .map(call => { try { return String(call()); } catch (error) { return error.name; } })"""
+    assert in_node(tmp_path, script, None) == ["TypeError", "RangeError"]
+
+
+@pytest.mark.parametrize("name", ["Set", "Date", "Uint8Array", "string", "delete"])
+def test_typescript_renames_a_class_whose_name_it_needs(name):
+    app, _, _ = app_of({"held": make_dataclass(name, [("cash", Cash)])})
+    schema = web_schema.web_schema(app)
+    del schema["messages"]["1"]["kind"], schema["messages"]["1"]["actor"]  # Only an event now.
+    assert f"export interface {name}_ {{" in Declarations(schema, False).text()
