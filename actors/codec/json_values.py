@@ -15,7 +15,6 @@ import math
 import re
 from base64 import b64encode
 from collections.abc import Callable
-from contextlib import suppress
 from enum import Enum
 from functools import lru_cache
 from types import MemberDescriptorType
@@ -36,6 +35,7 @@ INTEGER_CHARACTERS_MAX = 4_300
 """Python and msgspec refuse longer decimal integers, which take quadratic time to convert."""
 DEPTH_MAX = 100
 _TOO_LOW, _TOO_HIGH = -(10 ** (INTEGER_CHARACTERS_MAX - 1)), 10**INTEGER_CHARACTERS_MAX
+_encode = msgspec.json.Encoder().encode
 _TEXTS = frozenset(row.cls for row in SCALARS.values() if row.group == "text")
 _NUMBER_AS_KEY = re.compile(rb',"(?:-?[0-9][-0-9.e]*|nan|-?inf)":')
 """Finds any key that may repeat an earlier one, as 1 does after "1"."""
@@ -61,15 +61,19 @@ STATE: Final = JsonFormat(bytes.hex, is_for_state=True)
 MESSAGES: Final = JsonFormat(lambda data: b64encode(data).decode(), is_for_state=False)
 
 
-def encode_json(value: object, format: JsonFormat = MESSAGES) -> bytes:
-    """The JSON of a value, or of dicts and lists that hold values."""
+def encode_json(value: object, format: JsonFormat = MESSAGES, *, is_untyped: bool = False) -> bytes:
+    """The JSON of a value, or of dicts and lists that hold values. One that `is_untyped` holds no
+    sets and no records, which saves the search for them."""
     if format is MESSAGES:
-        # msgspec writes the common case many times faster, with the same result.
-        with suppress(TypeError, ValueError):
-            text = _native.with_sorted_sets(_encode_directly, value)
-            if not (_NUMBER_AS_KEY.search(text) or _TOO_LOW_TO_READ.search(text)):
+        try:  # msgspec writes the common case many times faster, with the same result.
+            text = _encode(value) if is_untyped else _native.with_sorted_sets(_with_tags, value)
+        except (TypeError, ValueError):
+            pass
+        else:
+            is_long = len(text) > INTEGER_CHARACTERS_MAX
+            if not (_NUMBER_AS_KEY.search(text) or (is_long and _TOO_LOW_TO_READ.search(text))):
                 return text
-    return msgspec.json.encode(to_plain(value, format))
+    return _encode(to_plain(value, format))
 
 
 def to_plain(value: object, format: JsonFormat = MESSAGES) -> Any:
@@ -82,8 +86,8 @@ def _is_message(value: object) -> bool:
     return hasattr(type(value), "__message_id__")
 
 
-def _encode_directly(value: object) -> bytes:
-    return msgspec.json.encode(tagged(value) if _is_message(value) else tagged([value])[0])
+def _with_tags(value: object) -> bytes:
+    return _encode(tagged(value) if _is_message(value) else tagged([value])[0])
 
 
 def _plain(value: Any, format: JsonFormat, may_have_tag: bool, depth: int) -> Any:

@@ -20,6 +20,7 @@ from .._native import ffi, lib
 from ..errors import OperatorError
 from ..protocol import slots
 from ..replica.durable_files import file_stamp
+from ..replica.reporting import reporting
 from ..replica.token_file import ROLES, Token, read_token_file
 
 if TYPE_CHECKING:
@@ -133,7 +134,8 @@ class Tokens:
                 "role": token.role,
                 "permitted": bool(request.permitted),
             }
-            records.append(identity | {"request": describe(bytes(frame))})
+            with reporting("A record of the audit log"):
+                records.append(identity | {"request": describe(bytes(frame))})
         if report.unaudited:
             records.append({"unrecorded": report.unaudited})
         report.audited = report.unaudited = 0

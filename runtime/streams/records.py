@@ -122,10 +122,9 @@ class EventRecords:
             if version != app.versions.get(id, 0):
                 body = app.lift(id, version, body)
             try:
-                fields = decode_untyped(body)
+                value = encode_json(decode_untyped(body), is_untyped=True)
             except (TypeError, msgspec.DecodeError):  # An object as a dict's key needs its class.
-                fields = app.decode(id, body)
-            value = encode_json(fields)
+                value = encode_json(app.decode(id, body))
         else:
             message = app.decode(id, body, version)
             formatted = self.format(

@@ -2,13 +2,12 @@
 
 import http.client
 import json
-import subprocess
-import sys
 from urllib.parse import quote
 from uuid import UUID
 
 import pytest
 from paths import APPS
+from processes.command import leftfold
 from processes.replica import DEADLINE_S, replica, wait_until
 from processes.web_server import web_server
 
@@ -18,8 +17,7 @@ AS_MESSAGE, AS_STATE = SENT | {"ratio": None}, SENT | {"cells": [[[1, 2], "ff"]]
 
 
 def cli(*arguments: object, code: int = 0) -> str:
-    command = [sys.executable, "-m", "leftfold.tools", *map(str, arguments)]
-    done = subprocess.run(command, cwd=APPS, capture_output=True, text=True, check=False)
+    done = leftfold(*arguments, cwd=APPS)
     assert done.returncode == code and "Traceback" not in done.stderr, done.stdout + done.stderr
     return done.stdout
 

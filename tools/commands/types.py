@@ -101,7 +101,11 @@ class Declarations:
                 actors += (*self._calls(name), *events)
                 continue
             parts.append(_block(type_name, [*self._calls(name), *events]))
-            actors.append(f"{name}: {{ (key: {key}): {type_name}; {' '.join(events)} }};")
+            by_key = f"{{ (key: {key}): {type_name}; {' '.join(events)} }}"
+            # The script takes only a name that begins with A to Z for an actor.
+            is_property = re.match("[A-Z]", name)
+            member = name if is_property else f"actor(name: {json.dumps(name)})"
+            actors.append(f"{member}: {by_key};")
         done: set[tuple[str, bool]] = set()
         while self._undeclared:
             pending = self._undeclared.pop()

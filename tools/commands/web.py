@@ -4,6 +4,7 @@ Needs aiohttp, and uses uvloop if it is installed. The extra `web` has both.
 """
 
 import asyncio
+import contextlib
 import json as json_module
 import resource
 import sys
@@ -16,6 +17,7 @@ from ...runtime.builds.load_app import load_app, load_function
 from ...runtime.client.credentials import Credentials
 from ...runtime.errors import OperatorError
 from ...runtime.replica.host_address import address_text
+from ...runtime.replica.reporting import reporting
 from ...runtime.web.config import DEFAULT_WEB_PORT, WebConfig, WebLimits
 from ...shm import die_with_parent
 from ..replicas.replica_tokens import read_tokens
@@ -170,7 +172,8 @@ def web(
 
     def report(event: str, message: str, **fields: object) -> None:
         record = {"event": event, "time": time_text(time.time()), **fields}
-        print(json_module.dumps(record) if json else message, flush=True)
+        with reporting("A line of output"), contextlib.suppress(OSError):  # Closed or full.
+            print(json_module.dumps(record) if json else message, flush=True)
 
     def ready(host: str, port: int, http_port: int) -> None:
         url = f"{'https' if tls_certificate else 'http'}://{address_text((host, port))}"

@@ -175,6 +175,12 @@ def test_javascript_never_rounds_or_wraps_a_key(tmp_path):
     assert in_node(tmp_path, script, None) == ["TypeError", "RangeError"]
 
 
+def test_typescript_reaches_an_actor_with_a_lowercase_name_as_the_script_does():
+    schema = web_schema.web_schema(app_of({})[0])
+    text = Declarations(json.loads(json.dumps(schema).replace("Store", "store")), False).text()
+    assert '  actor(name: "store"): { (key: string): store;' in text and "  store:" not in text
+
+
 @pytest.mark.parametrize("name", ["Set", "Date", "Uint8Array", "string", "delete"])
 def test_typescript_renames_a_class_whose_name_it_needs(name):
     app, _, _ = app_of({"held": make_dataclass(name, [("cash", Cash)])})
