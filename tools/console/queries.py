@@ -153,6 +153,7 @@ class Queries:
             "caller = :caller": caller,
             "instr(lower(message), lower(:message))": message,
             "status != 'OK'": failed or error,
+            "status != 'DUPLICATE'": failed,
             "instr(lower(status || ' ' || outcome), lower(:error))": error,
         }
         where = " and ".join(text for text, is_used in filters.items() if is_used)

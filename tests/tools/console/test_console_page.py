@@ -10,6 +10,7 @@ from browsers.chromium import Page, browser
 from planted import rounding
 from processes.console_server import console, save_log
 from processes.replica import DEADLINE_S, replica, wait_until
+from samples.arrivals_log import NAME, STEPS, arrivals_log
 
 from leftfold import BlockingClient, Rejected
 from leftfold.testing import Folded
@@ -132,6 +133,28 @@ def test_three_clicks_lead_from_a_balance_to_the_command_that_changed_it(
         assert page.run("[document.images.length, window.injected]") == [0, None]
         loaded = page.run("performance.getEntriesByType('resource').map((item) => item.name)")
         assert all(name.startswith(running.url) for name in loaded)
+        assert page.errors == []
+
+
+@pytest.mark.campaign
+def test_the_list_says_how_each_command_arrived_and_hides_ours(page: Page, tmp_path: Path):
+    rows = "document.querySelectorAll('#steps .row').length"
+    with console(save_log(arrivals_log(), NAME, tmp_path / "data")) as running:
+        running.indexed()
+        page.go(running.url)
+        page.wait("document.querySelector('#app').textContent")  # It moves the buttons.
+        click(page, "nav button", "Commands")
+        page.wait(f"{rows} === {sum(via != 'internal' for via, _, _ in STEPS)}")
+
+        click(page, "#steps .row", 'announce(to=["ben"')
+        shows(page, "#detail", "private, to ann, ben")
+        click(page, "#steps .row", "effect result")
+        shows(page, "#detail", 'It was given {$type: "GaveUp"')
+        click(page, "#steps .row", "on leaving")
+        shows(page, "#detail", "(on leaving)")
+
+        click(page, "#step-filters label", "Internal requests")
+        page.wait(f"{rows} === {len(STEPS)}")
         assert page.errors == []
 
 

@@ -33,6 +33,8 @@ def test_every_step_is_listed_and_ours_only_on_request(running):
         (via, message or "unknown command", status) for via, message, status in STEPS
     ]
     assert steps(running) == [row for row in listed if row["via"] != "internal"]
+    failures = [row for row in listed if row["status"] not in ("OK", "DUPLICATE")]
+    assert steps(running, failed=True) == failures
 
 
 def test_moving_by_one_command_passes_over_ours(running):
