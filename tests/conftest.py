@@ -88,6 +88,15 @@ def pytest_collection_finish() -> None:
     gc.freeze()
 
 
+@pytest.fixture(autouse=True, scope="module")
+def collected_garbage() -> Generator[None]:
+    """Collect after each module, and exempt what survives. Otherwise a full collection comes to take
+    seconds, in the middle of any test, and reports a leaked socket long after the test that leaked it."""
+    yield
+    gc.collect()
+    gc.freeze()
+
+
 @pytest.fixture(autouse=True)
 def restored_decimal_context() -> Generator[None]:
     """Restore the thread's decimal context, which some test apps change."""

@@ -171,6 +171,7 @@ def cleanup() -> Iterator[list[Any]]:
         process.end()
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("old", ["client", "replica"])
 def test_a_client_and_a_replica_of_two_releases_work_together(
     old: str, release: Path, tmp_path: Path, cleanup: list[Any]

@@ -2,6 +2,7 @@
 data."""
 
 import json
+from itertools import cycle
 from pathlib import Path
 
 import pytest
@@ -11,11 +12,19 @@ from surface import missing, surface
 
 from leftfold.tools.cli import COMMANDS
 
-QUICK = {"piece-killed", "ledger-stopped", "exchange-killed", "tickets-backup"}
-"""A sample that covers each way of ending, and each app that test_released_plain.py does not open.
-`make campaign` opens every combination."""
+QUICK = set(
+    zip(
+        cycle(RELEASES),
+        ("piece", "ledger", "exchange", "tickets"),
+        ("killed", "stopped", "killed", "backup"),
+    )
+)
+"""A sample that covers each release, each way of ending, and each app that test_released_plain.py does
+not open. `make campaign` opens every combination."""
 STORES = [
-    pytest.param(release, app, end, marks=[] if f"{app}-{end}" in QUICK else pytest.mark.campaign)
+    pytest.param(
+        release, app, end, marks=[] if (release, app, end) in QUICK else pytest.mark.campaign
+    )
     for app in STORED
     for release in releases_with(app)
     for end in ENDS

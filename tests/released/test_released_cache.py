@@ -11,6 +11,7 @@ from leftfold.actors.cache import Execute
 from leftfold.runtime.blocking_client import BlockingClient
 
 
+@pytest.mark.campaign
 def test_the_log_of_an_older_cache_is_replayed_by_the_code_that_wrote_it(tmp_path: Path) -> None:
     """That code refused to append beyond 48 KiB, which is far below the limit of later releases."""
     directory = tmp_path / "replica"

@@ -14,7 +14,8 @@ from leftfold import BlockingClient, NoSuchActor, Quarantined
 from leftfold.tools.cli import call
 
 
-@pytest.mark.parametrize("end", ["stopped", pytest.param("killed", marks=pytest.mark.campaign)])
+@pytest.mark.campaign
+@pytest.mark.parametrize("end", ["stopped", "killed"])
 @pytest.mark.parametrize("release", releases_with("depot"))
 def test_a_stored_depot_keeps_working(release: str, end: str, tmp_path: Path, capsys) -> None:
     expected = expected_answers(release, "depot", end)

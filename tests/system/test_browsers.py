@@ -360,6 +360,7 @@ def test_a_refused_page_gets_the_reason_and_no_call_hangs(
         ).startswith("Pages of null may not connect")
 
 
+@pytest.mark.campaign
 def test_strings_and_integers_survive_at_the_edges_of_their_encodings(
     chromium: Browser, server: RunningWebServer
 ) -> None:

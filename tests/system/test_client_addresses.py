@@ -17,6 +17,7 @@ from typing import Any, Self
 import pytest
 from harnesses.scripted_replicas import ScriptedCluster, frame
 from harnesses.socketless_connections import CLUSTER
+from patience import assert_times_out, events_until_silence
 from processes.cluster_load import cells
 
 from leftfold.actors.ledger import BalanceOf, Deposit, app
@@ -380,8 +381,13 @@ def test_a_client_retries_while_replicas_are_not_ready_or_are_stopping(
     with EitherClient(kind, first.text) as alone:
         assert alone.ask(1) == 1
         first.refuses = (2, "an election is under way")
-        with pytest.raises(Unknown, match="an election is under way"):
-            alone.ask(10, deadline_s=1.0)
+        with pytest.raises(Unknown) as unknown:
+            alone.ask(10, deadline_s=0.05)
+        assert_times_out(
+            lambda deadline_s: alone.call("resolve", unknown.value, deadline_s=deadline_s),
+            Unknown,
+            "an election is under way",
+        )
         first.refuses = None
         assert alone.ask(100) == 111
     with EitherClient(kind, cluster.text, patience_s=60.0) as client:
@@ -503,8 +509,7 @@ def test_a_subscriber_gets_an_error_for_events_that_are_no_longer_retained() -> 
             client.ask_many(("a", cells.Write(1)) for _ in range(20))
             with pytest.raises(EventsLost) as lost:
                 next(stream)
-            rest = list(watcher.events(actor=cells.Cell, after=lost.value.floor, silence_s=2.0))
-    assert len(rest) == 5
+            events_until_silence(watcher, 5, actor=cells.Cell, after=lost.value.floor)
 
 
 def test_if_no_address_answers_the_error_names_the_reason_for_each(kind: str) -> None:
@@ -512,19 +517,26 @@ def test_if_no_address_answers_the_error_names_the_reason_for_each(kind: str) ->
         for unused in (first, second):
             unused.bind(("127.0.0.1", 0))
         addresses = [unused.getsockname() for unused in (first, second)]
-        with pytest.raises(Disconnected) as raised:
-            EitherClient(kind, addresses, connect_s=1.0)
-    for _, port in addresses:
-        assert f"127.0.0.1:{port}: connection refused: nothing listens there" in str(raised.value)
-        assert "start the replica, or correct the address" in str(raised.value)
+        assert_times_out(
+            lambda connect_s: EitherClient(kind, addresses, connect_s=connect_s),
+            Disconnected,
+            *(
+                f"127.0.0.1:{port}: connection refused: nothing listens there"
+                for _, port in addresses
+            ),
+            "start the replica, or correct the address",
+        )
 
 
 def test_a_refused_connection_to_the_only_address_is_the_reason_in_the_error(kind: str) -> None:
     """This holds whether the deadline expires during a pause or during an attempt."""
     with socket.socket() as unused:
         unused.bind(("127.0.0.1", 0))
-        with pytest.raises(Disconnected, match="connection refused: nothing listens there"):
-            EitherClient(kind, "127.0.0.1:{1}".format(*unused.getsockname()), connect_s=1.0)
+        assert_times_out(
+            lambda connect_s: EitherClient(kind, [unused.getsockname()], connect_s=connect_s),
+            Disconnected,
+            "connection refused: nothing listens there",
+        )
 
 
 def test_a_full_disk_at_the_first_connection_is_reported_as_such(
@@ -532,13 +544,15 @@ def test_a_full_disk_at_the_first_connection_is_reported_as_such(
 ) -> None:
     leader = cluster.replicas[0]
     leader.refuses = (3, "no room: 3 MB are left on /data; free some space")
-    with pytest.raises(DiskFull, match=f"No session was opened at {leader.text}: no room: 3 MB"):
-        EitherClient(kind, leader.text, connect_s=1.0)
+
+    def connect(connect_s: float) -> None:
+        EitherClient(kind, leader.text, connect_s=connect_s)
+
+    assert_times_out(connect, DiskFull, f"No session was opened at {leader.text}: no room: 3 MB")
     leader.refuses = (2, "")
-    with pytest.raises(
-        Disconnected, match=f"No session .* {leader.text}: the replica is not ready"
-    ):
-        EitherClient(kind, leader.text, connect_s=1.0)
+    assert_times_out(
+        connect, Disconnected, f"No session .* {leader.text}: the replica is not ready"
+    )
 
 
 def test_addresses_are_parsed_in_all_their_forms() -> None:

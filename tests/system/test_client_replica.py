@@ -101,6 +101,7 @@ def test_an_unknown_outcome_is_resolved_when_the_replica_resumes(
         assert client.ask("a", Add(100)) == Total(111, 3)
 
 
+@pytest.mark.campaign
 def test_histories_are_linearizable_while_processes_of_the_replica_are_killed(
     tmp_path: Path,
 ) -> None:

@@ -15,8 +15,9 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
+import pytest
 from apps.counting import Add, Read, Total
-from processes.cluster import Cluster, cluster
+from processes.cluster import STEADY, Cluster, cluster
 from processes.cluster_load import cells
 from processes.replica import APPS, DEADLINE_S, RunningReplica, replica, wait_until
 
@@ -118,7 +119,7 @@ def check(running: Cluster, work: Load) -> None:
 
 def test_three_replicas_elect_a_leader_and_serve_clients_at_any_address(tmp_path: Path) -> None:
     """A client that knows only a follower is redirected to the leader."""
-    with cluster(tmp_path) as running:
+    with cluster(tmp_path, **STEADY) as running:
         leader = running.leader()
         follower = next(id for id in running.replicas if id != leader)
 
@@ -139,7 +140,7 @@ def test_three_replicas_elect_a_leader_and_serve_clients_at_any_address(tmp_path
 def test_kill_9_of_the_leader_under_load_loses_and_repeats_no_command(tmp_path: Path) -> None:
     """The leader is killed twice, so that each log has entries from another leader. The killed
     replica restarts and catches up."""
-    with cluster(tmp_path) as running, load(running) as work:
+    with cluster(tmp_path, **STEADY) as running, load(running) as work:
         for _ in range(2):
             work.wait_for(300)
             leader = running.leader()
@@ -152,6 +153,7 @@ def test_kill_9_of_the_leader_under_load_loses_and_repeats_no_command(tmp_path: 
         check(running, work)
 
 
+@pytest.mark.campaign
 def test_a_paused_leader_is_replaced_and_follows_when_it_resumes(tmp_path: Path) -> None:
     """All five processes are stopped with SIGSTOP. The old leader does not know that it was
     deposed, and cannot commit anything."""
@@ -168,6 +170,7 @@ def test_a_paused_leader_is_replaced_and_follows_when_it_resumes(tmp_path: Path)
         check(running, work)
 
 
+@pytest.mark.campaign
 def test_a_cluster_keeps_its_state_when_all_replicas_stop(tmp_path: Path) -> None:
     """First they are stopped cleanly one at a time, then they are all killed at once."""
     with cluster(tmp_path) as running:
@@ -190,7 +193,7 @@ def test_a_cluster_keeps_its_state_when_all_replicas_stop(tmp_path: Path) -> Non
 
 def test_a_replica_that_was_down_is_sent_a_snapshot_and_the_log_after_it(tmp_path: Path) -> None:
     """The others have two snapshots by then, and have deleted the entries that it lacks."""
-    with cluster(tmp_path) as running, load(running) as work:
+    with cluster(tmp_path, **STEADY) as running, load(running) as work:
         work.wait_for(100)
         leader = running.leader()
         absent = next(id for id in running.replicas if id != leader)
@@ -214,10 +217,11 @@ def test_a_replica_that_was_down_is_sent_a_snapshot_and_the_log_after_it(tmp_pat
         running.agree()
 
 
+@pytest.mark.campaign
 def test_a_subscriber_at_a_replica_that_is_sent_a_snapshot_misses_no_event(tmp_path: Path) -> None:
     """The subscriber knows no other address, so it is connected to that replica both before and
     after the snapshot."""
-    with cluster(tmp_path, app="cells:app") as running:
+    with cluster(tmp_path, app="cells:app", **STEADY) as running:
         absent = running.leader()
         others = set(running.replicas) - {absent}
         with (
@@ -257,6 +261,7 @@ def take_snapshot(running: Cluster, id: int) -> None:
     wait_until(lambda: running.status(id)["snapshot"]["index"] >= index, f"snapshot {index}")
 
 
+@pytest.mark.campaign
 def test_each_replica_may_have_its_own_election_timeout(tmp_path: Path) -> None:
     """This lets a test decide which replica leads."""
     running = Cluster(tmp_path)
@@ -275,7 +280,7 @@ def test_each_replica_may_have_its_own_election_timeout(tmp_path: Path) -> None:
 
 def test_leadership_is_transferred_to_the_requested_replica(tmp_path: Path) -> None:
     """The transfer happens under load."""
-    with cluster(tmp_path) as running, load(running) as work:
+    with cluster(tmp_path, **STEADY) as running, load(running) as work:
         work.wait_for(100)
         leader = running.leader()
         target = next(id for id in running.replicas if id != leader)
@@ -285,6 +290,7 @@ def test_leadership_is_transferred_to_the_requested_replica(tmp_path: Path) -> N
         check(running, work)
 
 
+@pytest.mark.campaign
 def test_a_backup_of_one_replica_can_start_a_new_cluster(tmp_path: Path) -> None:
     """This is for when all other replicas are lost: the new cluster needs no vote but its own.
     While the others are still running, it refuses to start at the missing replica's address."""
@@ -314,10 +320,11 @@ def test_a_backup_of_one_replica_can_start_a_new_cluster(tmp_path: Path) -> None
         assert client.query("a", Read()).value == 5
 
 
+@pytest.mark.campaign
 def test_a_wiped_replica_is_replaced_by_one_with_a_new_id(tmp_path: Path) -> None:
     """The old one is removed. The new one is added as a learner, catches up, and is promoted; no id
     is used twice."""
-    with cluster(tmp_path) as running, load(running) as work:
+    with cluster(tmp_path, **STEADY) as running, load(running) as work:
         work.wait_for(100)
         leader = running.leader()
         gone = next(id for id in running.replicas if id != leader)
@@ -340,6 +347,7 @@ def test_a_wiped_replica_is_replaced_by_one_with_a_new_id(tmp_path: Path) -> Non
         check(running, work)
 
 
+@pytest.mark.campaign
 def test_a_new_build_is_refused_until_allowed_if_the_log_has_no_sources(tmp_path: Path) -> None:
     """Once allowed, it follows, leads and answers like the others. The log has no sources for an
     app that reads a file outside its directory during import."""
@@ -350,7 +358,7 @@ def test_a_new_build_is_refused_until_allowed_if_the_log_has_no_sources(tmp_path
         (sources / "counting.py").write_text(source)
     with (new / "counting.py").open("a") as changed_source:
         changed_source.write("ANOTHER_BUILD = True\n")
-    with cluster(tmp_path, app_directory=str(old)) as running:
+    with cluster(tmp_path, app_directory=str(old), **STEADY) as running:
 
         async def add(client: Client) -> Total:
             return await client.ask("a", Add(amount=1))

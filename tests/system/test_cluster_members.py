@@ -62,6 +62,7 @@ def test_members_rejoin_at_new_addresses_and_the_others_learn_them(tmp_path: Pat
         )
 
 
+@pytest.mark.campaign
 def test_a_joining_member_is_ready_only_when_it_has_caught_up(tmp_path: Path) -> None:
     with cluster(tmp_path) as running:
         with BlockingClient.connect(running.addresses, deadline_s=DEADLINE_S) as client:

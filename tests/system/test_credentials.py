@@ -17,6 +17,7 @@ import pytest
 import uvloop
 from apps.counting import Add, Total
 from harnesses.gateway_thread import Fold, RunningGateway
+from patience import assert_times_out
 from processes.cluster import Cluster
 from processes.replica import APPS, DEADLINE_S, read_metric, replica, wait_until
 from services.certificates import Authority
@@ -119,31 +120,31 @@ def test_a_client_without_the_right_certificate_or_token_gets_the_reason(
     blocking: bool,
 ) -> None:
     certificate = (authority if issuer == "ours" else stranger).certificate
-    with pytest.raises(Disconnected, match=pattern):
+    options = {"authority": certificate, "token": token}
+
+    async def enter(connect_s: float) -> None:
+        async with Client(secured.host, secured.port, connect_s=connect_s, **options):
+            pass
+
+    def connect(connect_s: float) -> None:
         if blocking:
-            with BlockingClient(
-                secured.host, secured.port, authority=certificate, token=token, connect_s=2.0
-            ):
-                pass
+            BlockingClient(secured.host, secured.port, connect_s=connect_s, **options).__enter__()
         else:
+            asyncio.run(enter(connect_s))
 
-            async def enter() -> None:
-                async with Client(
-                    secured.host, secured.port, authority=certificate, token=token, connect_s=2.0
-                ):
-                    pass
-
-            asyncio.run(enter())
+    assert_times_out(connect, Disconnected, pattern)
 
 
 def test_a_certificate_for_another_host_is_not_accepted(authority: Authority) -> None:
     files = authority.issue("elsewhere", "127.0.0.9")
-    with (
-        RunningGateway(Fold(app), tls=client_context(files), linger_ns=10**8) as served,
-        pytest.raises(Disconnected, match="not accepted: IP address mismatch"),
-        BlockingClient(served.host, served.port, authority=authority.certificate, connect_s=2.0),
-    ):
-        pass
+    with RunningGateway(Fold(app), tls=client_context(files), linger_ns=10**8) as served:
+        assert_times_out(
+            lambda connect_s: BlockingClient(
+                served.host, served.port, authority=authority.certificate, connect_s=connect_s
+            ).__enter__(),
+            Disconnected,
+            "not accepted: IP address mismatch",
+        )
 
 
 def test_invalid_certificate_and_token_files_are_reported_to_the_operator(tmp_path: Path) -> None:

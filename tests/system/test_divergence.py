@@ -14,7 +14,7 @@ from typing import cast
 
 import pytest
 from apps.diverging import Seen, Step
-from processes.cluster import Cluster, cluster
+from processes.cluster import STEADY, Cluster, cluster
 from processes.replica import wait_until
 from test_cluster import ask
 
@@ -583,14 +583,15 @@ def test_a_wrong_output_on_one_replica_quarantines_only_its_actor(
     tmp_path: Path, role: str
 ) -> None:
     """One replica's handler produces the wrong output, on a follower or on the leader."""
-    with cluster(tmp_path, "diverging:app") as running:
+    with cluster(tmp_path, "diverging:app", **STEADY) as running:
         leader = running.leader()
         follower = next(id for id in running.replicas if id != leader)
         stray(running, {leader if role == "leader" else follower: "d"})
 
 
+@pytest.mark.campaign
 def test_the_leaders_state_wins_when_no_two_replicas_agree(tmp_path: Path) -> None:
-    with cluster(tmp_path, "diverging:app") as running:
+    with cluster(tmp_path, "diverging:app", **STEADY) as running:
         stray(running, {id: "d" * id for id in running.replicas})
 
 

@@ -19,6 +19,7 @@ RUN = (sys.executable, "-m", "leftfold.tools.cli", "run", "counting:app", "--por
 LIMITS = "import os, resource as r; print(os.sysconf('SC_OPEN_MAX'), *r.getrlimit(r.RLIMIT_NOFILE))"
 
 
+@pytest.mark.campaign
 @pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="the preloaded library is for glibc")
 def test_a_replica_works_with_a_billion_open_files_allowed_and_nowhere_to_print(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -155,6 +155,7 @@ def test_the_webhook_of_the_manual_is_repeated_with_its_key(tmp_path):
         assert keys == [(keys[0][0],) * 2] * 2
 
 
+@pytest.mark.campaign
 def test_a_dropped_hold_and_a_bad_message_are_still_shown_after_a_restart(tmp_path, cli):
     data, lines = tmp_path / "data", tmp_path / "in.jsonl"
     lines.write_text('nonsense\n{"key": "a", "message": "PayOut", "fields": {"cents": 1}}\n')

@@ -185,6 +185,7 @@ def test_a_client_that_disconnects_with_commands_in_flight_leaves_no_session(
     assert int(client.get("n") or 0) <= 5000
 
 
+@pytest.mark.campaign
 def test_acknowledged_increments_survive_kill_9(tmp_path: Path) -> None:
     """Each thread increments a key of its own, so that the last reply can be compared with the
     stored value."""
@@ -257,6 +258,7 @@ def test_a_ttl_decreases_without_writes(client: Any) -> None:
     wait_until(lambda: 0 < client.pttl("k") < first - 20, "the time to live falls")
 
 
+@pytest.mark.campaign
 def test_followers_give_redis_clients_the_leaders_port(tmp_path: Path) -> None:
     with cluster(tmp_path, "leftfold.actors.cache:app", resp_port=0) as members:
 

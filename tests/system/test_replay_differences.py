@@ -115,6 +115,7 @@ def ends_with_a_digest(directory: Path) -> bool:
     return entry.kind == EntryKind.TIME
 
 
+@pytest.mark.campaign
 def test_a_restored_backup_checks_the_last_command_too(tmp_path, buy) -> None:
     data, sources = tmp_path / "replica", install(tmp_path / "app", 119)
     with replica(data, APP, app_directory=sources, idle_digest_ms=1) as running:
@@ -162,6 +163,7 @@ def test_a_replay_logs_nothing_again_and_marks_what_it_prints(tmp_path, buy) -> 
     assert lines == [*live, "[replay] printed seven", *live]
 
 
+@pytest.mark.campaign
 def test_a_member_with_a_changed_library_takes_a_peers_snapshot(tmp_path, buy) -> None:
     """The snapshot has several parts."""
     sources = install(tmp_path / "app", 119)

@@ -310,6 +310,7 @@ def test_a_start_in_an_unwritable_directory_names_the_directory() -> None:
         shutil.rmtree(parent)
 
 
+@pytest.mark.campaign
 def test_a_replica_serves_with_any_clock_and_log_time_never_goes_back(
     directory: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -409,6 +410,7 @@ def test_a_replica_with_a_full_disk_refuses_commands_and_loses_nothing(small_dis
 # Commands that misbehave
 
 
+@pytest.mark.campaign
 def test_a_command_that_crashes_logic_stops_the_replica_until_it_is_skipped(
     directory: Path,
 ) -> None:

@@ -366,6 +366,7 @@ def test_kill_9_during_a_snapshot_loses_only_that_snapshot(directory: Path, vict
         assert running.stop() == 0
 
 
+@pytest.mark.campaign
 def test_answers_stay_correct_when_processes_are_killed_during_snapshots(directory: Path) -> None:
     """The next snapshot succeeds, whichever process was killed and whenever."""
     seed = random.randrange(2**32)
@@ -497,6 +498,7 @@ def test_new_code_takes_over_after_a_crash_unless_it_is_incompatible(
         directory.with_suffix(".log").unlink()
 
 
+@pytest.mark.campaign
 def test_log_entries_of_another_build_must_be_in_a_snapshot_or_accepted_by_the_operator(
     directory: Path, tmp_path: Path
 ) -> None:
@@ -591,6 +593,7 @@ def test_log_entries_that_the_new_code_cannot_read_are_refused_by_name(
         assert total_of(client.ask(3, PUSH, by=1))["value"] == 2
 
 
+@pytest.mark.campaign
 def test_a_snapshot_that_the_new_code_cannot_restore_is_refused_and_kept(
     directory: Path, tmp_path: Path
 ) -> None:
@@ -633,6 +636,7 @@ def test_a_snapshot_that_the_new_code_cannot_restore_is_refused_and_kept(
         assert "Counter.value is gone, and what was written in it is dropped" in warning["sentence"]
 
 
+@pytest.mark.campaign
 def test_a_skipped_command_stays_skipped_after_a_snapshot_is_restored(directory: Path) -> None:
     with replica(directory) as running, connected(running) as client:
         client.ask(1, ADD, amount=1)
@@ -657,6 +661,7 @@ def test_a_skipped_command_stays_skipped_after_a_snapshot_is_restored(directory:
 # The disk limit
 
 
+@pytest.mark.campaign
 def test_a_replica_that_reaches_its_disk_limit_frees_space_with_snapshots(
     directory: Path,
 ) -> None:
@@ -685,6 +690,7 @@ def test_a_replica_that_reaches_its_disk_limit_frees_space_with_snapshots(
         assert sum(path.stat().st_size for path in kept) < 1400 * KIB
 
 
+@pytest.mark.campaign
 def test_a_replica_that_cannot_free_space_refuses_commands_and_answers_queries(
     directory: Path,
 ) -> None:

@@ -6,6 +6,7 @@ import socket
 
 import pytest
 import redis
+from patience import assert_times_out
 from processes.replica import DEADLINE_S, replica, wait_until
 
 from leftfold import BlockingClient, ClientError, Forbidden
@@ -196,6 +197,11 @@ def test_a_changed_token_file_takes_effect_without_a_restart_and_operators_are_a
 
         running.kill("gateway")
         running.wait_for("ready", generation=2)
-        with pytest.raises(ClientError, match="token"):
-            BlockingClient(port=running.port, token="worker!", connect_s=0.5).__enter__()
+        assert_times_out(
+            lambda connect_s: BlockingClient(
+                port=running.port, token="worker!", connect_s=connect_s
+            ).__enter__(),
+            ClientError,
+            "token",
+        )
         assert "new!" not in running.output()

@@ -256,6 +256,7 @@ def test_a_closed_pipe_causes_no_traceback(tmp_path: Path) -> None:
     assert process.returncode == 0
 
 
+@pytest.mark.campaign
 def test_completion_installs_for_the_shell_that_asks(tmp_path: Path) -> None:
     process = leftfold(
         "--install-completion",

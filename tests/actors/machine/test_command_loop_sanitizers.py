@@ -19,7 +19,7 @@ from paths import INCLUDE_FLAGS, ROOT, TESTS, c_sources
 pytestmark = pytest.mark.campaign
 
 ACTORS_TESTS = TESTS / "actors"
-LONG = "tests/actors/transaction/test_random_rollbacks.py::test_rollbacks_hold_for_a_hundred"
+FAST_ENOUGH = "not rollbacks_hold and not for_many_seeds"
 
 FLAGS = ["-std=gnu11", "-O1", "-g", "-fno-omit-frame-pointer", "-Wall", "-Wextra", "-Werror"]
 SANITIZE = ["-fsanitize=address,undefined", "-fno-sanitize-recover=all"]
@@ -53,20 +53,30 @@ def library(name: str) -> str:
     return result.stdout.strip()
 
 
-def compile_extension(directory: Path, sources: list[Path]) -> Path:
-    module = directory / "_native.so"
+def compile_c(*arguments: str | Path, cwd: Path) -> None:
     include = sysconfig.get_path("include")
-    command = ["cc", "-shared", "-fPIC", *FLAGS, *SANITIZE, "-DPy_LIMITED_API=0x030B0000"]
+    command = ["cc", "-fPIC", *FLAGS, *SANITIZE, "-DPy_LIMITED_API=0x030B0000", f"-I{include}"]
     built = subprocess.run(
-        [*command, f"-I{include}", *INCLUDE_FLAGS, *map(str, sources), "-o", str(module)],
-        check=False,
-        capture_output=True,
-        text=True,
+        [*command, *INCLUDE_FLAGS, *arguments], check=False, capture_output=True, text=True, cwd=cwd
     )
     if built.returncode and "cannot find" in built.stderr and "san" in built.stderr:
         pytest.skip("this compiler has no address sanitizer")
     assert built.returncode == 0, built.stderr
-    return module
+
+
+@pytest.fixture(scope="module")
+def objects(tmp_path_factory: pytest.TempPathFactory) -> list[Path]:
+    """The extension's object files, which both tests link."""
+    directory, files = tmp_path_factory.mktemp("objects"), sources()
+    compile_c("-c", *files, cwd=directory)
+    objects = sorted(directory.iterdir())
+    assert len(objects) == len(files), "two C files have the same name"
+    return objects
+
+
+def link_extension(directory: Path, files: list[Path]) -> Path:
+    compile_c("-shared", *files, "-o", "_native.so", cwd=directory)
+    return directory / "_native.so"
 
 
 def run_tests(module: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
@@ -95,8 +105,8 @@ def run_tests(module: Path, *arguments: str) -> subprocess.CompletedProcess[str]
 
 
 @pytest.mark.timeout(1200)  # A minute of CPU time, while other tests keep all cores busy.
-def test_the_sanitizers_report_nothing(tmp_path: Path) -> None:
-    module = compile_extension(tmp_path, sources())
+def test_the_sanitizers_report_nothing(objects: list[Path], tmp_path: Path) -> None:
+    module = link_extension(tmp_path, objects)
     tests = (
         "machine/test_command_loop.py",
         "machine_state/test_sessions.py",
@@ -113,33 +123,27 @@ def test_the_sanitizers_report_nothing(tmp_path: Path) -> None:
         "../runtime/client/test_fast_path.py",
         "transaction",
     )
-    # The longest cases, which the suite runs without the sanitizers.
-    exclusions = (
-        (
-            "-k",
-            "not 20000-1000000000 and not wrong_row and not two_rows and not (damaged_bodies and not Rows)",
-        )
-        if SHORT
-        else ()
-    )
-    result = run_tests(
-        module, *exclusions, *(str(ACTORS_TESTS / name) for name in tests), "--deselect", LONG
-    )
+    wanted = FAST_ENOUGH
+    if SHORT:  # These cases still run without the sanitizers.
+        wanted += " and not 20000-1000000000 and not wrong_row and not two_rows"
+        wanted += " and not (damaged_bodies and not Rows)"
+    paths = (str(ACTORS_TESTS / name) for name in tests)
+    result = run_tests(module, "-m", "not long", "-k", wanted, *paths)
 
     assert result.returncode == 0, result.stdout[-3_000:] + result.stderr[-6_000:]
     assert " passed" in result.stdout
 
 
-@pytest.mark.timeout(1200)  # It compiles the extension too.
-def test_a_read_past_the_end_of_a_slot_is_reported(tmp_path: Path) -> None:
+@pytest.mark.timeout(1200)  # It may be the one that compiles the extension.
+def test_a_read_past_the_end_of_a_slot_is_reported(objects: list[Path], tmp_path: Path) -> None:
     """A mutant proves that the sanitizer is active; otherwise the test above could pass
     vacuously."""
     mutant = tmp_path / "command_loop.c"
     original = c_sources("command_loop")[0].read_text()
     mutant.write_text(original.replace("|| command.length > bytes - at", ""))
     assert mutant.read_text() != original
-    others = [source for source in sources() if source.name != mutant.name]
-    module = compile_extension(tmp_path, [mutant, *others])
+    others = [file for file in objects if file.stem != mutant.stem]
+    module = link_extension(tmp_path, [mutant, *others])
     result = run_tests(
         module, str(ACTORS_TESTS / "machine/test_command_loop.py"), "-k", "a_broken_slot"
     )

@@ -23,6 +23,7 @@ from cells import Cell, Look, Swapped, Value, Write, Written
 from cells import app as cells_app
 from faults.cutting_proxy import CuttingProxy
 from harnesses.gateway_thread import Fold, RunningGateway, until
+from patience import events_until_silence
 
 from leftfold.actors import Command, Rejected, message
 from leftfold.actors.ledger import BalanceOf, Deposit, Transfer, Withdraw, app
@@ -638,7 +639,7 @@ def test_a_subscriber_can_filter_events_by_class(cells: RunningGateway) -> None:
     with BlockingClient(cells.host, cells.port) as client:
         client.ask("a", Write(1))
         client.ask("b", Write(2))
-        written = client.events(message=Written, actor=Cell, key="b", silence_s=2.0)
+        written = events_until_silence(client, 1, message=Written, actor=Cell, key="b")
         assert [event.message for event in written] == [Written(2)]
         assert not list(client.events(message=Value, silence_s=0.2))
         for wrong, pattern in (
@@ -719,7 +720,7 @@ def test_the_blocking_client_iterates_over_events_until_the_silence_timeout(
 ) -> None:
     with BlockingClient(cells.host, cells.port) as client:
         client.ask_many(("a", Write(cents)) for cents in range(1, 30))
-        events = list(client.events(actor=Cell, silence_s=2.0))
+        events = events_until_silence(client, 29, actor=Cell)
     assert [event.message.value for event in events] == list(range(1, 30))
 
 
@@ -762,8 +763,7 @@ def test_subscribing_to_events_that_are_no_longer_retained_raises() -> None:
         client.ask_many(("a", Write(1)) for _ in range(20))
         with pytest.raises(EventsLost) as lost:
             next(client.events(actor=Cell, after=BEFORE_ALL))
-        left = list(client.events(actor=Cell, after=lost.value.floor, silence_s=2.0))
-    assert len(left) == 5
+        events_until_silence(client, 5, actor=Cell, after=lost.value.floor)
 
 
 @pytest.fixture
@@ -848,12 +848,12 @@ def test_a_client_that_finds_no_replica_raises_an_error_with_the_reason() -> Non
 
         async def run() -> None:
             with pytest.raises(Disconnected, match=f"No replica answers at 127.0.0.1:{port}"):
-                async with Client("127.0.0.1", port, connect_s=1.0):
+                async with Client("127.0.0.1", port, connect_s=0.2):
                     pass
 
         asyncio.run(run())
         with pytest.raises(Disconnected, match=f"No replica answers at 127.0.0.1:{port}"):
-            BlockingClient("127.0.0.1", port, connect_s=1.0).__enter__()
+            BlockingClient("127.0.0.1", port, connect_s=0.2).__enter__()
 
 
 def test_cancelling_a_connect_leaves_no_task_behind() -> None:

@@ -3,7 +3,6 @@ expires."""
 
 import os
 import shutil
-import time
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
@@ -21,8 +20,8 @@ from leftfold.runtime.gateway.tls_renewal import (
 )
 
 
-def expiry_in(days: float) -> str:
-    return (datetime.now(UTC) + timedelta(days=days)).strftime("%Y%m%d%H%M%SZ")
+def days_after(now: datetime, days: int) -> str:
+    return (now + timedelta(days=days)).strftime("%Y%m%d%H%M%SZ")
 
 
 def install(new: TlsFiles, files: TlsFiles) -> None:
@@ -45,8 +44,9 @@ def served_expiry_s(certificates: Certificates) -> int:
 
 def test_renewed_files_are_used_once_key_and_certificate_match(tmp_path: Path) -> None:
     authority = Authority(tmp_path, "ca")
-    old = authority.issue("old", "127.0.0.1", end=expiry_in(3))
-    new = authority.issue("new", "127.0.0.1", end=expiry_in(20))
+    now = datetime.now(UTC)
+    old = authority.issue("old", "127.0.0.1", end=days_after(now, 3))
+    new = authority.issue("new", "127.0.0.1", end=days_after(now, 20))
     files = TlsFiles(*(tmp_path / name for name in ("c.pem", "c.key", "ca.pem")))
     install(old, files)
     messages: list[str] = []
@@ -76,7 +76,7 @@ def test_renewed_files_are_used_once_key_and_certificate_match(tmp_path: Path) -
     [(15, ""), (13.9, "in 14 days"), (1, "in 24 hours"), (-1, "expired on"), (None, "")],
 )
 def test_the_expiry_warning_starts_two_weeks_ahead(days: float | None, expected: str) -> None:
-    now_s = time.time()
+    now_s = 1_800_000_000.0
     warning = expiry_warning(int(now_s + days * DAY_S) if days is not None else 0, now_s)
     assert expected in warning and bool(expected) == bool(warning)
 

@@ -6,6 +6,8 @@ import random
 import threading
 from collections.abc import AsyncIterator, Iterator
 
+from harnesses.asyncio_servers import close_server
+
 
 class CuttingProxy:
     """Forwards each connection to `port`, until it cuts the connection."""
@@ -50,7 +52,7 @@ class CuttingProxy:
         try:
             yield server.sockets[0].getsockname()[1]
         finally:
-            server.close()
+            await close_server(server)
             # Let the connections finish, so that no transport leaks: a newly accepted one has no
             # task yet, and an aborted one is closed in a later loop iteration.
             for _ in range(10):

@@ -13,6 +13,7 @@ import threading
 from collections.abc import Callable
 from typing import Any, Self
 
+from harnesses.asyncio_servers import close_server
 from harnesses.gateway_thread import Fold, slots_of
 from harnesses.socketless_connections import CLUSTER, ping
 from leftfold.actors import App
@@ -200,7 +201,7 @@ class ScriptedCluster:
 
     def close(self, number: int) -> None:
         """Stop a replica: it accepts no new connections, and its open ones are closed."""
-        self.do(self._servers[number].close)
+        asyncio.run_coroutine_threadsafe(close_server(self._servers[number]), self._loop).result(30)
         self.replicas[number].hang_up()
 
     def publish(self, event: bytes) -> None:
@@ -230,7 +231,7 @@ class ScriptedCluster:
 
     async def _end(self) -> None:
         for server in self._servers:
-            server.close()
+            await close_server(server)
         for replica in self.replicas:
             for connection in list(replica.open):
                 connection.transport.abort()

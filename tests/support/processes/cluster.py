@@ -27,6 +27,9 @@ from processes.replica import DEADLINE_S, RunningReplica, wait_until
 
 LEADER = 3
 """The value of the counter `role` for a leader."""
+STEADY = {"election_ms": 2_000}
+"""Options for a test that relies on the leader staying the same, which the default timeout does not
+ensure on a busy machine. A killed leader is still replaced at once."""
 
 
 class Cluster:
@@ -211,4 +214,4 @@ def cluster(directory: Path, app: str = "counting:app", **config: Any) -> Genera
         running.end()
 
 
-__all__ = ["DEADLINE_S", "LEADER", "Cluster", "cluster", "time"]
+__all__ = ["DEADLINE_S", "LEADER", "STEADY", "Cluster", "cluster", "time"]

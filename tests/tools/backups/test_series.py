@@ -82,6 +82,7 @@ def test_a_time_of_day_means_its_most_recent_occurrence() -> None:
     assert parse_moment("9:05").timetuple()[3:5] == (9, 5)
 
 
+@pytest.mark.campaign
 def test_one_follower_takes_the_backup_and_the_leader_only_if_none_can(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

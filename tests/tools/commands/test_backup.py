@@ -444,6 +444,7 @@ def test_files_of_another_backup_are_refused(
         assert "identity.json at offset" in refused(copy, tmp_path / "again", capsys)
 
 
+@pytest.mark.campaign
 def test_a_damaged_tar_is_refused_wherever_the_damage_is(
     archive: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -519,6 +520,7 @@ def test_restore_cleans_up_after_killed_restores_but_not_running_ones(
     assert open_history(tmp_path / "again").last == LAST
 
 
+@pytest.mark.campaign
 def test_backup_cleans_up_after_killed_backups_but_not_running_ones(
     log: WrittenLog, tmp_path: Path
 ) -> None:

@@ -30,6 +30,7 @@ def demo(temporary: Path, *arguments: str) -> subprocess.Popen[str]:
     )
 
 
+@pytest.mark.campaign
 def test_orders_survive_kill_9_and_everything_is_cleaned_up(tmp_path: Path) -> None:
     temporary = tmp_path / "t"
     process = demo(temporary, "--orders", "1500")

@@ -214,6 +214,7 @@ def test_versions_with_the_same_replies_do_not_differ(
     assert report["outputs"] is None and report["compared"]["to"] == 5
 
 
+@pytest.mark.campaign
 def test_each_side_can_name_its_own_app(
     new_log: Callable[..., WrittenLog], charging: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -251,6 +252,7 @@ def test_two_directories_diverge_where_their_logs_do(
     assert (report["compared"]["last_a"], report["compared"]["last_b"]) == (5, 4)
 
 
+@pytest.mark.campaign
 def test_a_copy_of_a_directory_is_the_same(
     new_log: Callable[..., WrittenLog], capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -9,6 +9,7 @@ from leftfold.runtime.errors import OperatorError
 from leftfold.tools.commands.new import new
 
 
+@pytest.mark.campaign
 def test_the_project_passes_its_test_and_runs_without_arguments(tmp_path):
     new(tmp_path / "My-Poll")
 

@@ -186,6 +186,7 @@ def test_a_dead_replica_is_an_error(tmp_path: Path, capsys: pytest.CaptureFixtur
     assert "is not running" in capsys.readouterr().err
 
 
+@pytest.mark.campaign
 def test_a_page_that_breaks_is_noticed(tmp_path: Path) -> None:
     page = tmp_path / "report.html"
     page.write_text(page_of({"app": "no data"}))
