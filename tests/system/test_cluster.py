@@ -191,6 +191,7 @@ def test_a_cluster_keeps_its_state_when_all_replicas_stop(tmp_path: Path) -> Non
         running.agree()
 
 
+@pytest.mark.campaign
 def test_a_replica_that_was_down_is_sent_a_snapshot_and_the_log_after_it(tmp_path: Path) -> None:
     """The others have two snapshots by then, and have deleted the entries that it lacks."""
     with cluster(tmp_path, **STEADY) as running, load(running) as work:
@@ -198,11 +199,16 @@ def test_a_replica_that_was_down_is_sent_a_snapshot_and_the_log_after_it(tmp_pat
         leader = running.leader()
         absent = next(id for id in running.replicas if id != leader)
         running.kill(absent)
-        for _ in range(2):
+        needed = running.status(leader)["log"]["last"] + 1
+
+        def is_deleted() -> bool:
+            """A leader keeps the entries of a follower that it has heard from recently."""
             work.wait_for(200)
             for id in set(running.replicas) - {absent}:
                 take_snapshot(running, id)
-        wait_until(lambda: running.counters(leader)["log_first_index"] > 1, "log compaction")
+            return running.counters(leader)["log_first_index"] > needed
+
+        wait_until(is_deleted, "log compaction")
         first_index = running.counters(leader)["log_first_index"]
         running.start(absent)
         running.wait_ready(absent)
@@ -221,7 +227,7 @@ def test_a_replica_that_was_down_is_sent_a_snapshot_and_the_log_after_it(tmp_pat
 def test_a_subscriber_at_a_replica_that_is_sent_a_snapshot_misses_no_event(tmp_path: Path) -> None:
     """The subscriber knows no other address, so it is connected to that replica both before and
     after the snapshot."""
-    with cluster(tmp_path, app="cells:app", **STEADY) as running:
+    with cluster(tmp_path, app="cells:app") as running:
         absent = running.leader()
         others = set(running.replicas) - {absent}
         with (

@@ -508,6 +508,7 @@ UNKEPT = {
 }
 
 
+@pytest.mark.campaign
 @pytest.mark.parametrize("case", UNKEPT)
 def test_code_that_cannot_be_stored_is_reported_at_startup_and_still_runs(
     case: str, tmp_path, monkeypatch
