@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 from counting import Add, Read, Total
-from processes.cluster_load import load
+from processes.cluster_load import load, progress
 from processes.replica import APPS, RunningReplica, replica, wait_until
 
 from leftfold.runtime.client.blocking_client import BlockingClient
@@ -109,14 +109,11 @@ def test_histories_are_linearizable_while_processes_of_the_replica_are_killed(
         replica(tmp_path / "r", "cells:app", port=free_ports("127.0.0.1", 1)[0]) as running,
         load(f"127.0.0.1:{running.port}", tmp_path / "history.jsonl", deadline_s=0.5) as working,
     ):
-        progress = working.report
         for generation, process in enumerate(("logic", "gateway", "journal"), 1):
-            before = progress.answered
-            wait_until(lambda before=before: progress.answered > before + 50, "more answers")
+            progress(working, 50)
             running.kill(process)
             running.wait_for("ready", generation + 1)
-        before = progress.answered
-        wait_until(lambda: progress.answered > before + 50, "more answers")
+        progress(working, 50)
         report = working.finish()
         report.check()
     print(f"{report.answered} answered, {report.unknown} unknown, gap {report.gap_s:.2f} s")
