@@ -59,7 +59,16 @@ def test_every_reader_shows_them(tmp_path):
     at = f"{line['index']}.{line['ordinal']}"
     replayed = json.loads(cli("state", "Board", KEY, "--dir", data, "--at", at))
     assert replayed["state"] == {"odd": AS_STATE}
-    assert HUGE in cli("trace", data, line["session"], line["request"])
+    command = data, line["session"], line["request"]
+    traced = json.loads(cli("trace", *command, "--json"))
+    assert traced["command"]["fields"]["odd"] == traced["reply"]["value"] == AS_MESSAGE
+    assert cli("trace", *command).count("'ratio': inf") == 2
     assert HUGE in cli("replay", data, "--to", at)
     assert HUGE in cli("diff", data, "--from", line["index"] - 1, "--json", code=3)
     cli("upgrade", "--check", "odd_values:app", "--dir", data)
+
+    source = (APPS / "odd_values.py").read_text()
+    negated = source.replace("return odd", "return Odd(odd.cells, -odd.ratio, odd.huge)")
+    (tmp_path / "negated.py").write_text(negated)
+    checked = leftfold("upgrade", "--check", "negated:app", "--dir", data, cwd=tmp_path)
+    assert "'ratio': -inf" in checked.stdout, checked.stdout + checked.stderr

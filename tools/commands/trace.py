@@ -17,6 +17,7 @@ from typing import Annotated, Any
 from attrs import asdict
 from rich.table import Table
 
+from ...actors.codec.json_values import encode_json
 from ...actors.protocol.slot_layout import COMMAND, EntryKind, SlotType
 from ...runtime.errors import OperatorError
 from ...runtime.metrics.entry_times import TRACED_HISTOGRAMS, table_name_of, took_ns
@@ -84,7 +85,7 @@ def trace(
     for trail in trails:  # An earlier leader may have sequenced it.
         report["took_ns"] = report["took_ns"] or timings(trail.directory, index)
     if json:
-        print(json_module.dumps(report | {"hops": [*map(asdict, hops)]}, indent=2))
+        _print_json(report | {"hops": [*map(asdict, hops)]})
     else:
         stdout_console().print(_table(report))
         if hops:
@@ -114,7 +115,12 @@ def _show_recent(directory: Path, trails: list[Trails], *, as_json: bool) -> Non
             title = f"The {name} of {len(durations):,}: entry {index}, {format_ns(took)} from the gateway and back"
             stdout_console().print(title, waterfall(hops), "")
     if as_json:
-        print(json_module.dumps(report, indent=2))
+        _print_json(report)
+
+
+def _print_json(report: dict[str, Any]) -> None:
+    # The round trip replaces NaN and the infinities, which `dumps` would print although JSON lacks them.
+    print(json_module.dumps(json_module.loads(encode_json(report)), indent=2))
 
 
 def describe_command(

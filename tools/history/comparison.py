@@ -2,6 +2,7 @@
 process.
 """
 
+import json
 import os
 import subprocess
 import tempfile
@@ -10,7 +11,6 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import BinaryIO
 
-import msgspec
 from attrs import define, field, frozen
 
 from ...runtime.errors import OperatorError
@@ -108,7 +108,7 @@ class WorkerOutput:
 
 def decode(line: bytes) -> Line:
     """One JSON line."""
-    decoded: Line = msgspec.json.decode(line)
+    decoded: Line = json.loads(line)
     return decoded
 
 

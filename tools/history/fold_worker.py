@@ -142,7 +142,7 @@ def commands(history: History, builds: Builds, index: int) -> Iterator[bytes]:
     machine = _before(history, builds, index)
     for line, slots in _outputs_of(machine, history, index, index):
         described = [describe(slot, machine.app) | {"raw": bytes(slot).hex()} for slot in slots]
-        yield _line(line | {"outputs": described})
+        yield _exact(line | {"outputs": described}) + b"\n"
     yield _line({"difference": machine.difference()})
 
 
@@ -158,9 +158,8 @@ def answers_of(
     that they have in `renamed`."""
     for line, slots in _outputs_of(machine, history, first, last):
         if slots:
-            # Unlike msgspec, this keeps NaN, the infinities and None apart.
             outputs = [describe(slot, machine.app, renamed) for slot in slots]
-            command, described = json.dumps(line).encode(), json.dumps(outputs).encode()
+            command, described = _exact(line), _exact(outputs)
             yield b"%d %d\t%b\t%b\n" % (line["index"], line["ordinal"], command, described)
 
 
@@ -340,6 +339,11 @@ def _keys(machine: Machine, by_id: bool) -> Iterator[tuple[str, bytes, int]]:
         actor = machine.app.actor_types[type_id]
         for encoded in () if actor.is_keyless else instances:
             yield f"{type_id:05}" if by_id else actor.name, encoded, type_id
+
+
+def _exact(value: object) -> bytes:
+    """JSON with Python's extension, which keeps NaN, the infinities and None apart."""
+    return json.dumps(value).encode()
 
 
 def _line(line: Line) -> bytes:
