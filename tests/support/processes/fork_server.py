@@ -126,6 +126,7 @@ class ForkServer:
         with theirs:
             server = subprocess.Popen(
                 [sys.executable, "-P", MAIN, self._purpose, str(theirs.fileno()), room],
+                cwd="/",
                 env=_clean_environment(HASH_SEED),
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.DEVNULL,

@@ -123,6 +123,8 @@ def fork_program(reporting: int, *streams: int) -> None:
     """Returns only in the program."""
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)
     if pid := fork():
+        for descriptor in streams:  # A test may unmount their disk as soon as the program ends.
+            os.close(descriptor)
         os.write(reporting, pid.to_bytes(4, "little"))
         code = os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
         os.write(reporting, code.to_bytes(4, "little", signed=True))
