@@ -45,15 +45,11 @@ def install_python(version: str, folder: Path) -> Path | None:
     """Install an interpreter from conda-forge; None without micromamba, or if that fails."""
     if shutil.which("micromamba") is None:
         return None
-    command = ["micromamba", "create", "--quiet", "--yes", "--prefix", folder]
-    packages = [
-        "--override-channels",
-        "--channel",
-        "conda-forge",
-        f"python={version}",
-        "python-gil",
-    ]
-    if subprocess.run([*command, *packages], check=False).returncode:
+    channel = ["--override-channels", "--channel", "conda-forge"]
+    command = ["micromamba", "create", "--yes", "--prefix", folder, *channel, f"python={version}"]
+    result = subprocess.run(command, capture_output=True, text=True, check=False)
+    if result.returncode:
+        print(result.stdout + result.stderr, file=sys.stderr)
         return None
     return folder / f"bin/python{version}"
 
