@@ -230,8 +230,9 @@ class Code:
             path = getattr(module, "__file__", None)
             if path is None or name == "__main__" or name.partition(".")[0] == OWN:
                 continue
-            file = Path(path)
-            for root in roots:
+            # Most modules are elsewhere, which shows without a look at the disk.
+            for root in (root for root in roots if root.directory.name in path):
+                file = Path(path)
                 if file not in self._numbers and root.find(name) == file and _statements(file):
                     self._number(Source(name, file, root))
 
