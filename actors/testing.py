@@ -49,6 +49,7 @@ from .protocol.slot_layout import (
     parse_event,
 )
 from .schema.routes import Key, encode_body, encode_key, key_and_message, reply_types
+from .snapshot.reader import LoadBuild
 
 A = TypeVar("A")
 K = TypeVar("K")
@@ -197,7 +198,11 @@ class Folded:
 
         Raises CommandFailed if the @on_result method fails.
         """
-        key = next((pending.key for pending, message in self._effects() if message == effect), None)
+        # One that holds NaN equals no other, but prints the same.
+        keys = (
+            p.key for p, other in self._effects() if other == effect or repr(other) == repr(effect)
+        )
+        key = next(keys, None)
         if key is None:
             raise ValueError(f"{effect!r} is not pending; these are: {self.effects}")
         before, quarantined = self.machine.failures.counts.total(), self.machine.state.quarantined
@@ -320,7 +325,9 @@ class Folded:
 
         The outputs must match at each entry, and the state at the end.
         """
-        machine = Machine(self.app, self.machine.limits, self.machine.seed)
+        app, load = self._builds()
+        limits, seed = self.machine.limits, self.machine.seed
+        machine = Machine(app, limits, seed, load=load)
         for index, entry in enumerate(self.log, 1):
             outputs = Outputs()
             machine.apply(index, entry.time_ns, entry.kind, entry.body, outputs=outputs)
@@ -329,8 +336,12 @@ class Folded:
             )
             if index % every == 0:
                 chunks = list(machine.snapshot())
-                machine = Machine.restore(self.app, machine.limits, machine.seed, chunks)
+                machine = Machine.restore(app, limits, seed, chunks, load=load)
         assert machine.state_digest() == self.machine.state_digest(), "the state differs"
+
+    def _builds(self) -> tuple[App, LoadBuild | None]:
+        """The App with which a replay begins, and how it finds those of later builds."""
+        return self.app, None
 
     def _reply(self, slot: bytes) -> Any:
         length, _, tag, _, _, index, ordinal, status, version = REPLY.unpack_from(slot)

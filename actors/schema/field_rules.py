@@ -83,7 +83,8 @@ def check_fields(cls: type, owner: str) -> None:
             raise DefinitionError(f"{where}: private fields are not encoded; rename it")
         if field.converter is not None:
             raise DefinitionError(f"{where}: converters do not run on decoding; convert outside")
-        if field.type is None:
+        # attrs has the same type for a field that is annotated with `None`.
+        if field.type is None and all(field.name not in own_annotations(c) for c in cls.__mro__):
             raise DefinitionError(f"{where} has no annotation; write `{field.name}: <type>`")
         if Definitions.are_checked and can_change(field.default):
             raise DefinitionError(

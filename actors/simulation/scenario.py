@@ -23,6 +23,7 @@ from ..protocol.build_record import BuildRecord
 from ..protocol.rules import NEWEST
 from ..protocol.slot_layout import COMMAND, EntryKind, SlotType, Status
 from ..schema.routes import Key, encode_body, key_and_message
+from ..snapshot.reader import LoadBuild
 from ..testing import START_NS, CommandFailed, Folded
 
 IGNORED_SLOT = COMMAND.pack(COMMAND.size, SlotType.PING, 0, bytes(16), 0, 0, 0, 0)
@@ -142,6 +143,9 @@ class Scenario(Folded):
     def app_of(self, record: BuildRecord) -> App:
         """The App that a build record of this scenario's log names."""
         return self.apps[int(record.names or 0)]
+
+    def _builds(self) -> tuple[App, LoadBuild | None]:
+        return (self.apps[0], self.app_of) if len(self.apps) > 1 else super()._builds()
 
     def check_invariants(self) -> None:
         """Raise BrokenInvariant if one does not hold. Every other method calls this

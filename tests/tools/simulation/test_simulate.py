@@ -195,6 +195,7 @@ def test_sessions_survive_long_pauses_restarts_and_upgrades():
     scenario.restart()
     scenario.ask("a", cents.Save(5))
     assert scenario.actor(cents.Jar, "a").payments == [0, 200, 5]
+    scenario.check_replay()
 
 
 def test_mistakes_are_explained():
