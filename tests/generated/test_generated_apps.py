@@ -1,0 +1,42 @@
+"""Generated apps and histories, on which every reader must agree with the model."""
+
+import shutil
+
+import pytest
+from campaign_length import SHORT
+from generated_apps.pasted import generate
+
+needs_programs = pytest.mark.skipif(
+    not all(map(shutil.which, ("node", "tsc"))), reason="needs Node.js and TypeScript's compiler"
+)
+
+
+def check(seeds, mode, *options):
+    findings = generate("--seeds", seeds, "--mode", mode, "--jobs", 2, *options)
+    assert not findings, "\n".join(
+        f"{finding['signature']}: {finding['detail']}\n"
+        f"Shrink it with: --mode {mode} --seeds {finding['seeds'][0]} --shrink"
+        for finding in findings
+    )
+
+
+def test_a_few_apps_in_process():
+    check("0-5", "in-process", "--without", "TypeScript")
+
+
+@needs_programs
+@pytest.mark.campaign
+@pytest.mark.timeout(3_600)
+@pytest.mark.parametrize(
+    ("mode", "short", "whole"), [("in-process", "0-119", "0-999"), ("replicas", "0-4", "0-49")]
+)
+def test_many_apps(mode, short, whole):
+    check(short if SHORT else whole, mode)
+
+
+@needs_programs
+@pytest.mark.long
+@pytest.mark.timeout(4 * 3_600)
+@pytest.mark.parametrize(("mode", "seeds"), [("in-process", "1000-10999"), ("replicas", "50-549")])
+def test_very_many_apps(mode, seeds):
+    check(seeds, mode)

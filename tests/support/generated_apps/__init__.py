@@ -1,0 +1,38 @@
+"""Writes an app and a history from a seed, runs them, and compares everything that shows values
+with a model. CONTRIBUTING.md says how to run it and how to extend it.
+
+The case and the model, which import nothing from leftfold:
+
+cases.py            a case as plain data: actors, fields, calls, changes of an upgrade
+scalars.py          the scalar types and their edge values
+field_types.py      the other types, and how a value is compared with what is shown
+values.py           the model's values, and their source
+formats.py          the ways in which values are written
+names.py            awkward names
+routes.py           how a command leads to a write: at once, or by a timer, an effect or a post
+app_source.py       writes the app's module
+model.py            the oracle
+findings.py         what is reported
+
+Running a case:
+
+drawing.py          draws one from a seed
+running.py          runs one
+sources.py          how a command arrives
+interruptions.py    kill -9, snapshots, restores and upgrades
+readers/            everything that shows values
+worlds.py           what the two modes share
+in_process.py       on a `Scenario`
+replicas.py         on real replicas
+web_clients.py      HTTP, server-sent events and the JavaScript client, with page.mjs
+programs.py         leftfold's commands, in forks
+
+Running many:
+
+__main__.py         the command line
+campaign.py         cases side by side
+reports.py          findings by signature
+shrinking.py        makes a failing case small, and writes it as a test
+pasted.py           what such a test imports
+open_bugs.py        findings that do not fail a run yet
+"""

@@ -1,0 +1,301 @@
+"""Writes the module of a case's app, with only the methods that its history needs."""
+
+from itertools import count
+from textwrap import indent
+
+from .cases import CONFIDANT, REASON
+from .routes import ROUTES, command_type, later_type, method_name, reply_type
+from .values import source
+
+HEADER = f"""\
+import datetime
+import enum
+from dataclasses import dataclass
+from decimal import Decimal
+from math import inf, nan
+from typing import Literal
+from uuid import UUID
+
+import attrs
+from leftfold import Actor, App, Command, Context, Effect, Fields, GaveUp, Rejected, Returned, Table
+from leftfold import actor as actor_class
+from leftfold import command, effect, event, handler, index, invariant, message, on_result
+from leftfold import on_returned, on_timer, query, returned, runs, state, timer, upcast
+
+FAR = "far%d"
+
+
+def finish(self, written, ending):
+    self.is_sound = ending != "break the invariant"
+    if ending == "reject":
+        raise Rejected({REASON!r})
+    if ending == "raise":
+        raise ValueError(written)
+    if ending == "store a wrong value":
+        self.ticks = "many"\
+"""
+ECHOING_READER = "HTTP parameters"
+"""It needs queries that return their argument."""
+MERGES = {"list": "extend", "set": "update", "dict": "update", "Table": "update"}
+INDEXES = {"plain": "", "ordered": ", ordered=True", "unique": ", unique=True"}
+
+
+def app_source(case, version=0, *, rejects_all=False):
+    """With `rejects_all`, a variant of the app in which no command succeeds."""
+    module = _Module(case.readers, rejects_all)
+    actors = case.versions[version]
+    types = (type_ for actor in actors for field in actor.fields for type_ in field.type.walk())
+    module.definitions += dict.fromkeys(filter(None, (type_.definition() for type_ in types)))
+    for number, (actor, former) in enumerate(zip(actors, case.actors, strict=True)):
+        calls = [call for call in case.calls if call.actor == number]
+        _Actor(module, actor, former, calls).write()
+    lists = {"actors": [actor.name for actor in actors], "web": module.web}
+    options = [
+        f"{name}=[{', '.join(items)}]"
+        for name, items in (lists | {"imports": module.imports}).items()
+        if items
+    ]
+    app = f"app = App({', '.join(options)})"
+    return "\n\n\n".join([HEADER % version, *module.definitions, *module.functions, app]) + "\n"
+
+
+class _Module:
+    def __init__(self, readers, rejects_all):
+        self.readers, self.rejects_all = readers, rejects_all
+        self.definitions, self.functions, self.web, self.imports = [], [], [], []
+        self.ids = count(1)
+        """Both versions define their classes in the same order, which keeps the ids."""
+
+    def define(self, decorator, name, base, fields):
+        lines = [f"    {field}: {annotation}" for field, annotation in fields] or ["    pass"]
+        head = f"class {name}({base}):" if base else f"class {name}:"
+        self.definitions.append("\n".join([decorator, head, *lines]))
+
+    def message(self, name, base, fields):
+        self.define(f"@message(id={next(self.ids)})", name, base, fields)
+
+
+def _annotated(cls):
+    return [(name, type_.annotation()) for name, type_ in cls.fields]
+
+
+def _options(**options):
+    given = ", ".join(f"{name}={value!r}" for name, value in options.items() if value)
+    return f"({given})" if given else ""
+
+
+def _function(decorator, name, parameters, returns, body):
+    head = f"def {name}({', '.join(parameters)}) -> {returns}:"
+    return "\n".join([*filter(None, [decorator]), head, indent(body, "    ")])
+
+
+class _Actor:
+    """Writes one actor type, in its style."""
+
+    def __init__(self, module, actor, former, calls):
+        self.module, self.actor, self.former, self.calls = module, actor, former, calls
+        self.members, self.events = [], []
+
+    def write(self):
+        actor, module = self.actor, self.module
+        id = next(module.ids)
+        for number, field in enumerate(actor.fields):
+            self._field(field, self.former.fields[number], number)
+        self._ticks()
+        self.members.append(
+            _function("@invariant", "holds", ["self"], "bool", "return self.is_sound")
+        )
+        version = self._upcaster()
+        if actor.is_plain:
+            was = self.former.name * (self.former.name != actor.name)
+            options = _options(version=version, was=was).strip("()")
+            head = f"class {actor.name}(Actor[{actor.key.kind}]{options and ', '}{options}):"
+        else:
+            options = f"id={id}, key={actor.key.kind}, emits=[{', '.join(self.events)}]"
+            head = f"@actor_class({options}, version={version})\nclass {actor.name}:"
+        fields = "\n".join(map(_declaration, actor.all_fields))
+        module.definitions.append(
+            f"{head}\n" + indent("\n\n".join([fields, *self.members]), "    ")
+        )
+
+    def _method(self, role, name, body, fields=(), returns="None", was="", is_internal=False):
+        """Add a command, a query or a timer, with its message class if the style needs one."""
+        message, is_web = self.actor.message_name(name), role != "timer" and not is_internal
+        if role == "command" and self.module.rejects_all:
+            body = f'raise Rejected("closed")\n{body}'
+        if is_internal:
+            self.module.imports.append(message)
+        if self.actor.is_plain:
+            options = _options(web=is_web, internal=is_internal, was=was * (was != name))
+            parameters = [f"{field}: {annotation}" for field, annotation in fields]
+            self._member(f"@{role}{options}", name, parameters, returns, body)
+            return
+        self.module.message(message, "" if role == "timer" else f"Command[{returns}]", fields)
+        self.module.web += [message] * is_web
+        decorator = {"command": "@handler", "query": "@query", "timer": "@on_timer"}[role]
+        body = "".join(f"{field} = sent.{field}\n" for field, _ in fields) + body
+        decorator += _options(internal=is_internal)
+        self._member(decorator, name, [f"sent: {message}"], returns, body)
+
+    def _member(self, decorator, name, parameters, returns, body):
+        if not self.actor.is_plain:
+            parameters = [*parameters, "context: Context"]
+        elif "context" in body:
+            body = f"context = self.context\n{body}"
+        self.members.append(_function(decorator, name, ["self", *parameters], returns, body))
+
+    def _field(self, field, former, number):
+        actor, module = self.actor, self.module
+        fields = [(field.argument, field.type.annotation())]
+        if actor.is_plain:
+            was = former.event * (former.event != field.event)
+            module.define(f"@event{_options(web=True, was=was)}", field.event, "", fields)
+        else:
+            module.message(field.event, "", fields)
+            module.web.append(field.event)
+            self.events.append(field.event)
+            module.message(reply_type(actor, field).name, "", _annotated(reply_type(actor, field)))
+        calls = [call for call in self.calls if call.field == number]
+        used = {call.route for call in calls} | {"put"}
+        for name in (name for name in ROUTES if name in used):
+            self._route(field, former, name)
+        returns, reply = reply_type(actor, field).annotation(), self._reply(field)
+        was = f"{former.method}_now"
+        self._method("query", f"{field.method}_now", f"return {reply}", (), returns, was)
+        if ECHOING_READER in self.module.readers:
+            reply = field.argument if actor.is_plain else f"{returns}({field.argument})"
+            was = f"{former.method}_echo"
+            self._method("query", f"{field.method}_echo", f"return {reply}", fields, returns, was)
+        if field.index:
+            self._lookup(field, former)
+        if any(call.source == "post" for call in calls):
+            self._post(field, former)
+
+    def _reply(self, field):
+        value = f"dict(self.{field.name})" if field.type.kind == "Table" else f"self.{field.name}"
+        return value if self.actor.is_plain else f"{reply_type(self.actor, field).name}({value})"
+
+    def _write(self, field, route, value, ending="ending"):
+        if route == "merge" and field.type.kind in MERGES:
+            store = f"self.{field.name}.{MERGES[field.type.kind]}({value})"
+        else:
+            stored = f"Table({value})" if field.type.kind == "Table" else value
+            store = f"self.{field.name} = {stored}"
+        to = f", to=[{CONFIDANT!r}]" * field.is_private
+        return f"{store}\ncontext.emit({field.event}({value}){to})\nfinish(self, {value}, {ending})"
+
+    def _route(self, field, former, name):
+        actor, route = self.actor, ROUTES[name]
+        arguments = f"({field.argument}, ending)"
+        body = route.body.format(
+            write=self._write(field, name, field.argument),
+            reply=self._reply(field),
+            put=command_type(actor, field, "put").name + arguments,
+            later=later_type(actor, field, name).name + arguments,
+            tick=actor.message_name("tick") + "()",
+        )
+        message = command_type(actor, field, name)
+        returns = reply_type(actor, field).annotation() if route.has_reply else "None"
+        if route.is_function:
+            was = command_type(self.former, former, name).name
+            decorator = f"@command{_options(web=True, was=was * (was != message.name))}"
+            parameters = ["context: Context", *map(": ".join, _annotated(message))]
+            self.module.functions.append(
+                _function(decorator, message.name, parameters, returns, body)
+            )
+            return
+        method, was = method_name(field, name), method_name(former, name)
+        self._method("command", method, body, _annotated(message), returns, was)
+        if route.later in ("timer", "schedule"):
+            body = self._write(field, name, field.argument)
+            if route.later == "schedule":
+                body += "\ncontext.cancel_timer(self.alarm)\nself.alarm = 0\nself.ticks += 1"
+            self._method("timer", f"{method}_later", body, _annotated(message), was=f"{was}_later")
+        elif route.later == "returned":
+            body = 'raise Rejected("not here")'
+            fields = _annotated(message)
+            self._method("command", f"{method}_later", body, fields, "None", f"{was}_later", True)
+            body = self._write(field, name, f"sent.{field.argument}", "sent.ending")
+            self._returned(f"{method}_later", body)
+        elif route.later:
+            self._effect(field, former, name)
+
+    def _effect(self, field, former, route):
+        actor, module = self.actor, self.module
+        cls, result = later_type(actor, field, route), reply_type(actor, field).annotation()
+        was = later_type(self.former, former, route).name
+        options = {"was": was * (was != cls.name)} if actor.is_plain else {"id": next(module.ids)}
+        module.define(
+            f"@effect{_options(**options)}", cls.name, f"Effect[{result}]", _annotated(cls)
+        )
+        body = self._write(field, route, "got" if actor.is_plain else "got.value", "sent.ending")
+        parameters = [f"sent: {cls.name}", f"got: {result} | GaveUp"]
+        self._member("@on_result", f"{method_name(field, route)}_result", parameters, "None", body)
+        if ROUTES[route].later == "effect":
+            value = f"sent.{field.argument}"
+            body = f"return {value}" if actor.is_plain else f"return {result}({value})"
+            parameters = [f"sent: {cls.name}", "key: str"]
+            module.functions.append(
+                _function(f"@runs({cls.name})", f"run_{cls.name}", parameters, result, body)
+            )
+
+    def _returned(self, method, body):
+        if self.actor.is_plain:
+            decorator, sent = f"@returned({method})", "sent"
+        else:
+            decorator, sent = "@on_returned", f"sent: {self.actor.message_name(method)}"
+        self._member(decorator, f"{method}_back", [sent, "why: Returned"], "None", body)
+
+    def _post(self, field, former):
+        """The other cluster runs the same app, and posts with this command."""
+        put = command_type(self.actor, field, "put")
+        body = f'context.post("near", context.key, {put.name}({field.argument}, ending))'
+        was = method_name(former, "post")
+        self._method("command", method_name(field, "post"), body, _annotated(put), was=was)
+        self._returned(field.method, "pass")
+
+    def _lookup(self, field, former):
+        is_ordered = field.index == "ordered"
+        condition = f"order_by={field.name!r}" if is_ordered else f"{field.name}=self.{field.name}"
+        body = f"return [found.key for found in {self.actor.name}.find({condition})]"
+        returns, was = f"list[{self.actor.key.kind}]", f"{former.method}_found"
+        self._method("query", f"{field.method}_found", body, (), returns, was)
+
+    def _ticks(self):
+        actor, returns, reply = self.actor, "int", "self.ticks"
+        if not actor.is_plain:
+            returns = actor.message_name("ticks_reply")
+            reply = f"{returns}({reply})"
+            self.module.message(returns, "", [("value", "int")])
+        self._method("query", "ticks_now", f"return {reply}", returns=returns)
+        if any(call.route == "timer" for call in self.calls):
+            self._method("timer", "tick", "self.ticks += 1")
+        if any(call.source == "onLeave" for call in self.calls):
+            self._method("command", "left", "self.ticks += 1")
+
+    def _upcaster(self):
+        """Add the upcaster that the changes need, if any; return the class's version."""
+        actor, former = self.actor, self.former
+        lines = [
+            f"stored[{field.name!r}] = [stored[{former.fields[number].name!r}]]"
+            for field, number in actor.added
+            if number is not None
+        ]
+        for field, old in zip(actor.fields, former.fields, strict=True):
+            if field.name != old.name:
+                lines.append(f"stored[{field.name!r}] = stored.pop({old.name!r})")
+        if not lines:
+            return 0
+        decorator, body = "@upcast(from_version=0)\n@staticmethod", "\n".join(lines)
+        body += "\nreturn stored"
+        self.members.append(_function(decorator, "lift", ["stored: Fields"], "Fields", body))
+        return 1
+
+
+def _declaration(field):
+    annotation, default = field.type.annotation(), source(field.default)
+    if field.type.kind == "Table":
+        annotation, default = "Table" + annotation.removeprefix("dict"), f"Table({default})"
+    if field.index:
+        default = f"index({default}{INDEXES[field.index]})"
+    return f"{field.name}: {annotation} = {default}"

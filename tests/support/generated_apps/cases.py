@@ -1,0 +1,130 @@
+"""A case: an app, a history and the readers to compare. It is plain data, whose repr can be pasted
+into a test, and it alone determines a run."""
+
+from functools import cached_property
+
+from attrs import evolve, frozen
+
+from .field_types import BOOL, INT, Class, Items, Scalar, Type
+
+
+@frozen
+class Field:
+    """A field of an actor. Commands write it, a query reads it, and each write emits an event."""
+
+    name: str
+    type: Type
+    default: object
+    method: str = ""
+    """How the names of its methods begin; empty if it has none."""
+    argument: str = "value"
+    event: str = ""
+    index: str = ""
+    """Empty, "plain", "ordered" or "unique"."""
+    is_private: bool = False
+    """Whether only `CONFIDANT` receives its events."""
+    changes: tuple = ()
+    """Those of `FIELD_CHANGES` that the upgrade makes."""
+
+
+CONFIDANT = "ann"
+BOOKKEEPING = (Field("is_sound", BOOL, True), Field("ticks", INT, 0), Field("alarm", INT, 0))
+"""Every actor has these: its invariant, a count by which a test sees that delayed work is done,
+and the id of its running schedule."""
+
+FIELD_CHANGES = {
+    "rename the field": lambda field: evolve(field, name=f"{field.name}2"),
+    "rename the methods": lambda field: evolve(field, method=f"{field.method}2"),
+    "rename the event": lambda field: evolve(field, event=f"{field.event}2"),
+    "add a field like it": lambda field: field,
+    "copy it into a list": lambda field: field,
+}
+"""How the upgrade changes a field. Renaming and copying it take an upcaster."""
+
+
+@frozen(slots=False)
+class ActorType:
+    name: str
+    key: Scalar
+    is_plain: bool
+    """Otherwise its handlers take message classes."""
+    fields: tuple
+    is_renamed: bool = False
+    """By the upgrade."""
+    added: tuple = ()
+    """The fields that the upgrade has added, each with the number of the field that it copies."""
+
+    @property
+    def all_fields(self):
+        return (*self.fields, *BOOKKEEPING, *(field for field, _ in self.added))
+
+    @cached_property
+    def state(self):
+        return Class(self.name, tuple((field.name, field.type) for field in self.all_fields))
+
+    def message_name(self, method):
+        return f"{self.name}.{method}" if self.is_plain else f"{self.name}_{method}"
+
+    def upgraded(self):
+        fields, added = [], []
+        for number, field in enumerate(self.fields):
+            if "add a field like it" in field.changes:
+                added.append((Field(f"{field.name}_too", field.type, field.default), None))
+            if "copy it into a list" in field.changes:
+                added.append((Field(f"{field.name}_was", Items("list", field.type), []), number))
+            for change in field.changes:
+                field = FIELD_CHANGES[change](field)
+            fields.append(field)
+        name = self.name + "2" * self.is_renamed
+        return evolve(self, name=name, fields=tuple(fields), added=tuple(added))
+
+
+@frozen
+class Call:
+    """A command that is to write a value to a field."""
+
+    source: str
+    """How it arrives: one of `sources.SOURCES`."""
+    route: str
+    """What it does then: one of `routes.ROUTES`."""
+    actor: int
+    key: object
+    field: int
+    value: object
+    ending: str = "succeed"
+    """How the write ends: one of `ENDINGS`."""
+
+
+ENDINGS = {
+    "succeed": "OK",
+    "break the invariant": "OK",
+    "reject": "REJECTED",
+    "raise": "FAILED",
+    "store a wrong value": "FAILED",
+}
+"""With the status that each leads to."""
+REASON = 'No "[/b]",\nthank you é'
+"""Of every rejection by a handler."""
+
+
+@frozen(slots=False)
+class Case:
+    mode: str
+    """ "in-process" or "replicas"."""
+    actors: tuple
+    steps: tuple
+    """Calls, and names of `interruptions.INTERRUPTIONS`."""
+    readers: tuple
+    """Names of `readers.READERS`."""
+    seed: int = 0
+    """For what the readers choose, such as the position to look at."""
+
+    @cached_property
+    def versions(self):
+        """The actor types before the upgrade and, if there is one, after it."""
+        upgraded = [tuple(actor.upgraded() for actor in self.actors)]
+        return [self.actors, *upgraded * ("upgrade" in self.steps)]
+
+    @property
+    def calls(self):
+        return [step for step in self.steps if isinstance(step, Call)]

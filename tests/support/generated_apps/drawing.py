@@ -1,0 +1,180 @@
+"""Draws a case from a seed."""
+
+from random import Random
+
+from .cases import FIELD_CHANGES, ActorType, Call, Case, Field
+from .field_types import (
+    FLAVORS,
+    NONE,
+    Choice,
+    Class,
+    Enumeration,
+    Items,
+    Mapping,
+    Scalar,
+    Tuple,
+    Union,
+    draw_comparable,
+    without_none,
+)
+from .interruptions import INTERRUPTIONS
+from .names import ACTOR_BASE, Names
+from .readers import READERS
+from .routes import ROUTES
+from .scalars import SCALARS
+from .sources import SOURCES
+
+FIELD, NESTED, KEY, MEMBER = "a field", "a nested value", "a dict's key", "a set's member"
+"""The places in which a type may stand."""
+ACTOR_KEYS = ("str", "int", "bytes", "UUID")
+SIZES = {"in-process": (3, 12), "replicas": (5, 30)}
+"""At most so many fields in an actor, and steps in a history. A replica is costly to start."""
+
+
+class TypeDrawer:
+    def __init__(self, rng, names):
+        self.rng, self.names = rng, names
+
+    def draw(self, place, depth):
+        kinds = [kind for kind, (places, _) in KINDS.items() if place in places]
+        is_leaf = depth == 0 or self.rng.random() < 0.35
+        kind = self.rng.choice([kind for kind in kinds if (kind in LEAVES) == is_leaf])
+        return KINDS[kind][1](self, NESTED if place == FIELD else place, depth - 1)
+
+    def constants(self):
+        pool = self.rng.choice([(0, 1, -7, 2**40), ("a", "A", "", "two words", 'q"\\', "7")])
+        return tuple(self.rng.sample(pool, self.rng.randint(1, 3)))
+
+    def enum(self, place, depth):
+        values = self.constants()
+        base = self.rng.choice(["Enum", "StrEnum" if isinstance(values[0], str) else "IntEnum"])
+        members = tuple(zip(("RED", "red", "default"), values, strict=False))
+        return Enumeration(self.names.of_class(), base, members)
+
+    def tuple(self, place, depth):
+        return Tuple(tuple(self.draw(place, depth) for _ in range(self.rng.randint(1, 3))))
+
+    def record(self, place, depth, fields_min=1):
+        flavor, scope = "frozen" if place == MEMBER else self.rng.choice(list(FLAVORS)), []
+        types = [self.draw(place, depth) for _ in range(self.rng.randint(fields_min, 3))]
+        fields = tuple((self.names.of_member(scope), type_) for type_ in types)
+        return Class(self.names.of_class(), fields, flavor)
+
+    def union(self, place, depth):
+        wanted = self.rng.choice([1, 1, 2, 3])
+        if place != KEY and self.rng.random() < 0.3:
+            parts = [self.record(place, depth, fields_min=0) for _ in range(2)]
+        else:
+            parts = []
+        while len(parts) < wanted:
+            part = self.draw(place, depth)
+            taken = {other.family for other in parts} | {"union", "None"}
+            if part.family not in taken and not {"class", "object"} <= {*taken, part.family}:
+                parts.append(part)
+        return Union((*parts, *[NONE] * (len(parts) == 1 or self.rng.random() < 0.3)))
+
+
+def _items(kind, place=None):
+    return lambda drawer, outer, depth: Items(kind, drawer.draw(place or outer, depth))
+
+
+def _dict(drawer, place, depth):
+    return Mapping("dict", drawer.draw(KEY, min(depth + 1, 1)), drawer.draw(place, depth))
+
+
+def _table(drawer, place, depth):
+    key = Scalar(drawer.rng.choice(["str", "int", "bytes"]))
+    return Mapping("Table", key, drawer.draw(place, depth))
+
+
+VALUES, EVERYWHERE = (FIELD, NESTED), (FIELD, NESTED, KEY, MEMBER)
+LEAVES = {
+    **{
+        kind: (EVERYWHERE if row.is_ordered else (*VALUES, KEY), lambda *_, kind=kind: Scalar(kind))
+        for kind, row in SCALARS.items()
+    },
+    "enum": (EVERYWHERE, TypeDrawer.enum),
+    "literal": (EVERYWHERE, lambda drawer, place, depth: Choice(drawer.constants())),
+}
+KINDS = {
+    **LEAVES,
+    "list": (VALUES, _items("list")),
+    "sequence": (EVERYWHERE, _items("sequence")),
+    "set": (VALUES, _items("set", MEMBER)),
+    "frozenset": (VALUES, _items("frozenset", MEMBER)),
+    "tuple": (EVERYWHERE, TypeDrawer.tuple),
+    "dict": (VALUES, _dict),
+    "Table": ((FIELD,), _table),
+    "class": ((*VALUES, MEMBER), TypeDrawer.record),
+    "union": (EVERYWHERE, TypeDrawer.union),
+}
+"""By kind of type: the places in which the manual allows it, and how to draw one."""
+
+
+def draw_case(seed, mode):
+    rng = Random(f"{mode} {seed}")
+    names, (fields_max, steps_max) = Names(rng), SIZES[mode]
+    actors = tuple(_draw_actor(rng, names, fields_max) for _ in range(rng.randint(1, 2)))
+    keys = [[_draw_key(rng, actor.key) for _ in range(3)] for actor in actors]
+    count = rng.randint(steps_max // 2, steps_max)
+    steps = [_draw_call(rng, mode, actors, keys) for _ in range(count)]
+    for name, interruption in INTERRUPTIONS.items():
+        if rng.random() < interruption.shares.get(mode, 0):
+            steps.insert(rng.randint(1, len(steps)), name)
+    readers = [name for name, row in READERS.items() if rng.random() < row.shares.get(mode, 0)]
+    return Case(mode, actors, tuple(steps), tuple(readers), seed)
+
+
+def _draw_key(rng, type_):
+    key = type_.draw(rng)
+    return key if type_.kind != "int" or -(2**63) <= key < 2**63 else _draw_key(rng, type_)
+
+
+def _draw_actor(rng, names, fields_max):
+    name, is_plain, scope = names.of_class(), rng.random() < 0.65, []
+    count = rng.randint(1, fields_max)
+    fields = tuple(_draw_field(rng, names, scope, is_plain) for _ in range(count))
+    return ActorType(name, Scalar(rng.choice(ACTOR_KEYS)), is_plain, fields, rng.random() < 0.3)
+
+
+def _draw_field(rng, names, scope, is_plain):
+    type_, index = TypeDrawer(rng, names).draw(FIELD, rng.randint(1, 3)), ""
+    default = type_.plainest() if rng.random() < 0.6 else type_.draw(rng)
+    if is_plain and can_be_indexed(type_) and rng.random() < 0.5:
+        index, default = rng.choice(["plain", "ordered", "unique"]), draw_comparable(type_, rng)
+    if index == "unique":
+        type_, default = Union((without_none(type_), NONE)), None
+    changes = [change for change in FIELD_CHANGES if rng.random() < 0.25]
+    if type_.kind == "Table":  # Only a field can be one.
+        changes = [change for change in changes if change != "copy it into a list"]
+    name, method = (names.of_member(scope, ACTOR_BASE * is_plain) for _ in range(2))
+    argument, event = names.of_member([]), names.of_class()
+    is_private = rng.random() < 0.2
+    return Field(name, type_, default, method, argument, event, index, is_private, tuple(changes))
+
+
+def can_be_indexed(type_):
+    return without_none(type_).kind in LEAVES.keys() - {"None"}
+
+
+def _draw_call(rng, mode, actors, keys):
+    number = rng.randrange(len(actors))
+    field_number = rng.randrange(len(actors[number].fields))
+    field = actors[number].fields[field_number]
+    value = draw_comparable(field.type, rng) if field.index else field.type.draw(rng)
+    while True:
+        source = rng.choice([name for name, row in SOURCES.items() if mode in row.modes])
+        route = rng.choice(["put", "merge"] if rng.random() < 0.4 else list(ROUTES))
+        ending = "succeed" if rng.random() < 0.55 else rng.choice(ROUTES[route].endings)
+        call = Call(source, route, number, rng.choice(keys[number]), field_number, value, ending)
+        if is_possible(call, field):
+            return call
+
+
+def is_possible(call, field):
+    """Whether the source can carry the call, and the manual says how it ends."""
+    if field.index == "unique" and ROUTES[call.route].later == "schedule":
+        return False  # A rejected run would not cancel its schedule.
+    if field.index == "unique" and call.ending == "store a wrong value":
+        return False  # A duplicate would make it both a failure and a rejection.
+    return SOURCES[call.source].can_carry(call, field)

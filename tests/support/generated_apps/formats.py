@@ -1,0 +1,47 @@
+"""The ways in which the manual says that values are written."""
+
+import json
+from decimal import Decimal
+
+from attrs import evolve, frozen
+
+from .findings import Wrong
+
+
+@frozen
+class Format:
+    bytes_as: tuple = ("hex",)
+    has_non_finite: bool = True
+    """Whether NaN and the infinities are spelled out. Otherwise they are null."""
+    is_text: bool = False
+    """Whether a number or a nested value may be a string that holds it, as in a CSV cell."""
+    is_sql: bool = False
+    """A Decimal is a number with its column's places, and a struct's fields go by position."""
+    is_jsonb: bool = False
+    """PostgreSQL sorts the keys of an object, and has neither NUL nor a negative zero."""
+    is_javascript: bool = False
+    """As page.mjs writes it: a Map and a Set are tagged."""
+
+    def for_names(self):
+        """The format of a dict's keys where they are the names of a JSON object."""
+        return evolve(self, is_text=True, has_non_finite=True)
+
+
+STATE = Format()
+MESSAGES = Format(bytes_as=("base64",), has_non_finite=False)
+JSONB = evolve(MESSAGES, is_jsonb=True)
+SQL = Format(bytes_as=("hex", "escaped"), is_text=True, is_sql=True)
+SQL_MESSAGES = Format(bytes_as=("base64",))
+JAVASCRIPT = Format(is_javascript=True)
+
+
+def parse_json(text):
+    """Strict JSON, in which no number is rounded."""
+
+    def refuse(constant):
+        raise ValueError(f"{constant} is not JSON")
+
+    try:
+        return json.loads(text, parse_float=Decimal, parse_constant=refuse)
+    except ValueError as error:
+        raise Wrong("invalid JSON", f"{error}: {text[:500]!r}") from None

@@ -1,0 +1,85 @@
+"""Runs a case on a `Scenario`, and saves its log as a data directory for the tools."""
+
+from contextlib import suppress
+from functools import cached_property
+from pathlib import Path
+
+from leftfold import ActorFailed, Folded
+from leftfold.testing import BrokenInvariant, Scenario, carry
+from leftfold.tools.simulation.replay_worker import AppName, Log, save
+
+from .findings import expect
+from .routes import ROUTES, reply_of
+from .values import source
+from .worlds import World
+
+
+class Tolerant(Scenario):
+    """Goes on after an invariant is broken, as a replica does."""
+
+    is_sound = True
+
+    def check_invariants(self):
+        try:
+            super().check_invariants()
+            self.is_sound = True
+        except BrokenInvariant:
+            self.is_sound = False
+
+
+class InProcess(World):
+    def start(self):
+        self.load_next_version()
+        self.scenario, self.far = Tolerant(self.modules[0].app), None
+
+    def far_cluster(self):
+        self.far = self.far or Folded(self.modules[-1].app)
+        return self.far
+
+    def carry(self):
+        carry({"near": self.scenario, self.modules[-1].FAR: self.far_cluster()})
+
+    def settle(self, call):
+        """Run what the call's command has left for later."""
+        later, scenario = ROUTES[call.route].later, self.scenario
+        if later == "returned":
+            self.carry()
+        elif later == "effect":
+            actor = self.model.actors[call.actor]
+            result = self.evaluate(source(reply_of(actor, actor.fields[call.field], call.value)))
+            with suppress(ActorFailed):
+                scenario.finish(scenario.effects[-1], result)
+        elif later in ("timer", "schedule"):
+            self.advance()
+
+    def advance(self):
+        """Time stops at each timer that fails, and all parked ones may run again."""
+        for _ in range(len(self.model.parked) + 1):
+            with suppress(ActorFailed):
+                return self.scenario.advance(seconds=1)
+
+    def index(self):
+        return len(self.scenario.log)
+
+    def check_state(self):
+        model = self.model
+        for (number, key), values in model.state.items():
+            actor = self.scenario.actor(self.evaluate(model.actors[number].name), key)
+            expect("state", source(actor), source(model.record(number, values)[1]))
+        expect("verdict of the invariant", self.scenario.is_sound, model.is_sound(model.state))
+
+    def upgrade(self):
+        self.load_next_version()
+        self.scenario.upgrade(self.modules[-1].app)
+        self.far = None
+        self.advance()
+
+    @cached_property
+    def directory(self):
+        """The log, saved as `simulate` does for a failure. There is no public function for it."""
+        scenario, directory = self.scenario, Path("data")
+        apps = tuple(AppName(module.__name__, "app", module.__file__) for module in self.modules)
+        entries = [(entry.time_ns, entry.kind, entry.body) for entry in scenario.log]
+        directory.mkdir()
+        save(Log(apps, scenario.machine.limits, scenario.machine.seed, entries), directory)
+        return directory

@@ -1,0 +1,60 @@
+"""What happens between the commands of a history. None of it may change what the model knows,
+except that an upgrade converts the state."""
+
+from collections.abc import Callable
+from pathlib import Path
+
+from attrs import frozen
+
+from .programs import Program, leftfold
+
+
+@frozen
+class Interruption:
+    happen: Callable
+    shares: dict
+    """By mode: in what share of the histories it happens."""
+
+
+INTERRUPTIONS = {}
+
+
+def interruption(name, *, in_process=0.0, replicas=0.0):
+    def register(happen):
+        INTERRUPTIONS[name] = Interruption(happen, {"in-process": in_process, "replicas": replicas})
+        return happen
+
+    return register
+
+
+@interruption("restart from a snapshot", in_process=0.6)
+def _restart(world):
+    world.scenario.restart()
+
+
+@interruption("kill -9", replicas=0.4)
+def _kill(world):
+    """The clients, the web server and the worker stay, and have to reconnect."""
+    world.stop_replica(Program.kill)
+    world.start_replica()
+
+
+@interruption("snapshot", replicas=0.5)
+def _snapshot(world):
+    leftfold("snapshot", "--dir", world.directory)
+
+
+@interruption("backup and restore", replicas=0.25)
+def _restore(world):
+    world.stop_services()
+    leftfold("backup", world.directory, "backup.tar", "--from", 1)
+    world.stop_replica(Program.kill)
+    world.directory = Path("restored")
+    leftfold("restore", "backup.tar", world.directory)
+    world.start_replica()
+
+
+@interruption("upgrade", in_process=0.3, replicas=0.35)
+def _upgrade(world):
+    world.upgrade()
+    world.model.upgrade()

@@ -1,0 +1,200 @@
+"""The oracle: what a history must lead to, by the manual. It imports nothing from leftfold."""
+
+from attrs import define, field, frozen
+
+from .cases import ENDINGS, REASON, Call
+from .field_types import NONE, Class, Type
+from .routes import ROUTES, command_type, later_type, reply_of, route_reply_type
+from .values import Member, Record, source
+
+
+@frozen
+class Run:
+    """A command, a timer or a result that has run."""
+
+    step: int
+    version: int
+    via: str
+    """How it arrived, in the words of `leftfold sql`."""
+    caller: str | None
+    actor: int | None
+    """None for a function."""
+    key: object
+    type: Class
+    message: Record
+    status: str
+    reason: str | None = None
+    """Of a rejection, if it is the handler's own."""
+    reply_type: Type = NONE
+    reply: object = None
+
+    @property
+    def is_command(self):
+        return self.via not in LATER.values()
+
+
+LATER = {"timer": "timer", "schedule": "schedule", "effect": "effect", "returned": "returned_post"}
+
+
+@frozen
+class Emitted:
+    version: int
+    call: Call
+
+
+@define
+class Model:
+    """A state maps (actor number, key) to the values of the actor's fields, oldest actor first.
+    Nothing in a state is ever modified, so a rollback is free."""
+
+    versions: list
+    version: int = 0
+    state: dict = field(factory=dict)
+    history: list = field(factory=list)
+    """The version and the state after each step."""
+    runs: list = field(factory=list)
+    events: list = field(factory=list)
+    parked: list = field(factory=list)
+    """Calls whose write has failed in a timer, a result or a returned post."""
+    pending: list = field(factory=list)
+    """Calls whose effect no worker runs."""
+    last_writes: dict = field(factory=dict)
+    """By (actor number, key, field number): the run that last changed its value."""
+
+    @property
+    def actors(self):
+        return self.versions[self.version]
+
+    def record(self, number, values, version=None):
+        """The type of an actor's state, and these values as one of that type."""
+        state = self.versions[self.version if version is None else version][number].state
+        return state, state.of(*values)
+
+    def ticks(self, call):
+        values = self.state.get((call.actor, call.key))
+        return values and values[len(self.actors[call.actor].fields) + 1]
+
+    def is_sound(self, state):
+        return all(values[len(self.actors[at].fields)] for (at, _), values in state.items())
+
+    def end_step(self):
+        self.history.append((self.version, self.state))
+
+    def upgrade(self):
+        self.version += 1
+        self.state = {
+            (number, key): (
+                *values,
+                *(
+                    added.default if copied is None else [values[copied]]
+                    for added, copied in self.actors[number].added
+                ),
+            )
+            for (number, key), values in self.state.items()
+        }
+
+    def message(self, call):
+        """The type of a call's command, and the command."""
+        actor = self.actors[call.actor]
+        type_ = command_type(actor, actor.fields[call.field], call.route)
+        key = [call.key] * ROUTES[call.route].is_function
+        return type_, type_.of(*key, call.value, call.ending)
+
+    def run(self, call, via, caller):
+        """Run a call's command and whatever it sets off. Return the command's run."""
+        actor, route = self.actors[call.actor], ROUTES[call.route]
+        declared, before = actor.fields[call.field], self.state
+        status, reason = ("OK", None) if route.later else self._write(call)
+        if call.route == "catch" and call.ending in ("reject", "raise"):
+            status, reason = "OK", None
+        reply = None
+        if status == "OK" and call.route != "delete":
+            self._update(call, {})
+            if route.has_reply:
+                reply = reply_of(actor, declared, self.state[call.actor, call.key][call.field])
+        address = (None, None) if route.is_function else (call.actor, call.key)
+        outcome = status, reason, route_reply_type(actor, declared, call.route), reply
+        command = self._log(before, via, caller, address, self.message(call), *outcome)
+        if route.later == "never":
+            self.pending.append(call)
+        elif route.later:
+            self._run_later(call, actor, declared)
+        if route.later == "timer":
+            self._tick(call, "timer", None, "tick")
+        if via == "on_leave":
+            self._tick(call, via, caller, "left")
+        return command
+
+    def _run_later(self, call, actor, declared):
+        before, later = self.state, ROUTES[call.route].later
+        status, reason = self._write(call)
+        if later == "schedule":
+            self._update(call, {len(actor.fields) + 1: self.ticks(call) + 1})
+        if status == "FAILED":
+            self.parked.append(call)
+        type_ = later_type(actor, declared, call.route)
+        message = type_, type_.of(call.value, call.ending)
+        self._log(before, LATER[later], None, (call.actor, call.key), message, status, reason)
+
+    def _tick(self, call, via, caller, method):
+        actor, before = self.actors[call.actor], self.state
+        self._update(call, {len(actor.fields) + 1: (self.ticks(call) or 0) + 1})
+        type_ = Class(actor.message_name(method), ())
+        self._log(before, via, caller, (call.actor, call.key), (type_, type_.of()), "OK")
+
+    def _log(self, before, via, caller, address, message, *outcome):
+        run = Run(len(self.history), self.version, via, caller, *address, *message, *outcome)
+        self.runs.append(run)
+        for name, values in self.state.items():
+            for number, value in enumerate(values if values is not before.get(name) else ()):
+                if name not in before or source(before[name][number]) != source(value):
+                    self.last_writes[*name, number] = run
+        return run
+
+    def _values(self, call):
+        defaults = tuple(declared.default for declared in self.actors[call.actor].all_fields)
+        return self.state.get((call.actor, call.key), defaults)
+
+    def _update(self, call, changes):
+        values = tuple(changes.get(at, value) for at, value in enumerate(self._values(call)))
+        self.state = self.state | {(call.actor, call.key): values}
+
+    def _write(self, call):
+        """Make the call's write unless it is rolled back; return its status and reason."""
+        actor, value = self.actors[call.actor], call.value
+        declared, name = actor.fields[call.field], (call.actor, call.key)
+        if ENDINGS[call.ending] != "OK":
+            return ENDINGS[call.ending], REASON if call.ending == "reject" else None
+        if call.route == "merge" and declared.type.kind == "list":
+            value = self._values(call)[call.field] + value
+        elif call.route == "merge" and declared.type.kind in ("set", "dict", "Table"):
+            value = self._values(call)[call.field] | value
+        if call.route == "delete":
+            self.state = {other: values for other, values in self.state.items() if other != name}
+            for calls in (self.parked, self.pending):
+                calls[:] = [other for other in calls if (other.actor, other.key) != name]
+        else:
+            is_unique = declared.index == "unique" and value is not None
+            if is_unique and set(self.find(call.actor, call.field, value)) - {call.key}:
+                return "REJECTED", None
+            is_sound = call.ending != "break the invariant"
+            self._update(call, {call.field: value, len(actor.fields): is_sound})
+        self.events.append(Emitted(self.version, call))
+        return "OK", None
+
+    def _column(self, actor, number):
+        return {key: values[number] for (at, key), values in self.state.items() if at == actor}
+
+    def find(self, actor, number, value):
+        """The keys of the actors whose field equals the value."""
+        return sorted(key for key, held in self._column(actor, number).items() if held == value)
+
+    def ordered(self, actor, number):
+        """The keys of all actors, by the field's value and then by key."""
+        type_, column = self.actors[actor].fields[number].type, self._column(actor, number)
+
+        def rank(key):
+            value = column[key]
+            return value is not None, type_.to_json(value) if type(value) is Member else value, key
+
+        return sorted(column, key=rank)

@@ -1,0 +1,59 @@
+"""Runs the generator from a test. It has every name that the repr of a case uses."""
+
+import datetime
+import json
+import os
+import subprocess
+import sys
+from decimal import Decimal
+from math import inf, nan
+from uuid import UUID
+
+from paths import SUPPORT
+
+from .cases import ActorType, Call, Case, Field
+from .field_types import Choice, Class, Enumeration, Items, Mapping, Scalar, Tuple, Union
+from .values import Member, Record
+
+__all__ = [
+    "UUID",
+    "ActorType",
+    "Call",
+    "Case",
+    "Choice",
+    "Class",
+    "Decimal",
+    "Enumeration",
+    "Field",
+    "Items",
+    "Mapping",
+    "Member",
+    "Record",
+    "Scalar",
+    "Tuple",
+    "Union",
+    "datetime",
+    "findings_of",
+    "inf",
+    "nan",
+]
+
+
+def generate(*arguments, stdin=""):
+    """What the command line prints with --json, as a list of findings."""
+    result = subprocess.run(
+        [sys.executable, "-m", __package__, *map(str, arguments), "--json"],
+        env=os.environ | {"PYTHONPATH": os.pathsep.join([str(SUPPORT), *sys.path])},
+        input=stdin,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    assert result.returncode in (0, 1) and result.stdout, result.stderr
+    return json.loads(result.stdout)["findings"]
+
+
+def findings_of(*cases):
+    """Each finding of these cases, as a line."""
+    findings = generate("--cases", "-", stdin=repr(list(cases)))
+    return [f"{finding['signature']}: {finding['detail']}" for finding in findings]

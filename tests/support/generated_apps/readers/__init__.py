@@ -1,0 +1,16 @@
+"""Everything that shows values, compared with the model once a history has run.
+
+registry.py     the table of readers, and what several of them need
+clients.py      `Folded` and the two Python clients
+history.py      the commands that read a log: log, state, trace, replay, diff, upgrade --check
+sql.py          `leftfold sql`, in each format
+console.py      the console's API
+operations.py   status, parked, effects, dead-letters, schema
+exports.py      each sink of `leftfold export`
+web.py          HTTP, server-sent events, the JavaScript client and its TypeScript types
+"""
+
+from . import clients, console, exports, history, operations, sql, web
+from .registry import READERS
+
+__all__ = ["READERS", "clients", "console", "exports", "history", "operations", "sql", "web"]

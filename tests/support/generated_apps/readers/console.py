@@ -1,0 +1,92 @@
+"""The console's API: its list of commands, each actor's values, and the cause of each."""
+
+import ast
+import re
+from contextlib import suppress
+
+from attrs import evolve
+
+from ..findings import Wrong, expect, gist
+from ..formats import STATE, parse_json
+from ..programs import Program, wait_until
+from ..web_clients import fetch, key_text
+from .registry import compare_runs, reader
+
+READY = re.compile(r"http://127\.0\.0\.1:(\d+)")
+CONSOLE = evolve(STATE, is_text=True)
+
+
+class Console:
+    def __init__(self, world):
+        self.program = Program("console", world.directory, "--port", 0)
+        self.port = int(self.program.wait_for(READY)[1])
+
+    def ask(self, route, **arguments):
+        status, text = fetch(self.port, f"/api/{route}", arguments)
+        answer = parse_json(text)
+        if status != 200 or "error" in answer:
+            raise Wrong(f"{route}: {gist(answer['error'])}", f"{arguments}: {text}")
+        return answer
+
+    def value(self, path, text, **actor):
+        """The value at a path as JSON would have it, from a click on everything inside it."""
+        if text[0] not in "[{":
+            with suppress(Wrong):
+                return parse_json(text)
+            return ast.literal_eval(text) if text in ("True", "False", "None") else text
+        rows = self.ask("actor", path=path, **actor)["rows"]
+        items = {
+            row["label"]: self.value([*path, row["label"]], row["text"], **actor)
+            for row in rows
+            if row["text"] is not None
+        }
+        return items if text[0] == "{" else [*items.values()]
+
+
+def _name(row):
+    return row["text"].partition("(")[0]
+
+
+@reader("console", "console", in_process=0.08, replicas=0.5)
+def _console(world):
+    console = Console(world)
+    try:
+        is_indexed = lambda: console.ask("overview").get("indexed_entry", 0) >= world.indexes[-1]
+        wait_until("the log is indexed", is_indexed, console.program.text)
+        last = console.ask("overview")["steps"]
+        _check_steps(world, console, last)
+        for name in world.model.state:
+            with world.checking():
+                _check_actor(world, console, last, name)
+    finally:
+        console.program.stop()
+
+
+def _check_steps(world, console, last):
+    def check(run, row):
+        expect(f"status of a command by {run.via}", row["status"], run.status)
+        expect(f"caller of a command by {run.via}", row["caller"] or None, run.caller)
+        if run.actor is not None:
+            expect("key", row["key"], key_text(run.key))
+
+    rows = [row for row in console.ask("steps", at=last)["rows"] if row["kind"] != "upgrade"]
+    compare_runs(world, world.model.runs, rows[::-1], _name, check)
+    for row in world.rng.sample(rows, min(len(rows), 2)):
+        with world.checking():
+            console.ask("explain", step=row["step"])
+            console.ask("pytest", step=row["step"])
+
+
+def _check_actor(world, console, last, name):
+    model = world.model
+    actor = model.actors[name[0]]
+    address = {"at": last, "actor": actor.name, "key": key_text(name[1])}
+    type_, state = model.record(name[0], model.state[name])
+    with world.checking():
+        type_.check(state, console.value([], "{", **address), CONSOLE)
+    for number, field in enumerate(actor.fields):
+        run = model.last_writes[*name, number]
+        if run.version == model.version:
+            step = console.ask("change", path=[field.name], **address)["step"]
+            blamed = step and _name(console.ask("summary", step=step))
+            expect(f"cause of a change by {run.via}", blamed, run.type.name)

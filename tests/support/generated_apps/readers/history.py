@@ -1,0 +1,194 @@
+"""The commands that read a log: log, state, trace, replay, diff and upgrade --check."""
+
+import re
+from pathlib import Path
+
+from ..app_source import app_source
+from ..findings import Wrong, expect, pair_in_any_order
+from ..formats import MESSAGES, STATE, parse_json
+from ..programs import leftfold
+from ..values import source
+from ..web_clients import key_text
+from .registry import compare_runs, reader, some_step
+
+EXIT_DIFFERENT = 3
+
+
+def _replayed(*arguments, codes=(0,)):
+    """The JSON of a command whose replay must give what was acknowledged."""
+    output = leftfold(*arguments, codes=codes)
+    if re.search("replay.* differ|differ.* replay", output.stderr, re.IGNORECASE):
+        raise Wrong("it says that the replay differs", output.stderr)
+    return parse_json(output.stdout)
+
+
+def _log_lines(world):
+    """The app's commands in the log."""
+    lines = map(parse_json, leftfold("log", world.directory).stdout.rstrip("\n").split("\n"))
+    return [line for line in lines if line["kind"] == "command" and line.get("actor") != "leftfold"]
+
+
+def _logged_runs(model):
+    """A repeat is in the log too. What runs when a user has left is not, like a timer."""
+    copies = {"idempotency_key": 2, "on_leave": 0}
+    return [run for run in model.runs if run.is_command for _ in range(copies.get(run.via, 1))]
+
+
+def _check_command(model, run, line):
+    run.type.check(run.message, line.get("fields", line), MESSAGES)
+    if run.actor is not None:
+        actor = model.versions[run.version][run.actor]
+        expect("actor", line["actor"], actor.name)
+        actor.key.check(run.key, line["key"], STATE)
+
+
+@reader("log", "log", in_process=0.25, replicas=1)
+def _log(world):
+    check = lambda run, line: _check_command(world.model, run, line)
+    compare_runs(world, _logged_runs(world.model), _log_lines(world), lambda x: x["message"], check)
+
+
+@reader("log stat", "log", in_process=0.05, replicas=0.2)
+def _log_stat(world):
+    text = leftfold("log", "stat", world.directory).stdout
+    parse_json(leftfold("log", "stat", world.directory, "--json").stdout)
+    expect("size of the output", bool(text), True)
+
+
+@reader("trace", "trace", in_process=0.15, replicas=0.4)
+def _trace(world):
+    pairs = []
+    runs, lines = _logged_runs(world.model), _log_lines(world)
+    compare_runs(world, runs, lines, lambda line: line["message"], lambda *pair: pairs.append(pair))
+    if not (pairs := [(run, line) for run, line in pairs if run.via == "client"]):
+        return
+    run, line = world.rng.choice(pairs)
+    arguments = "trace", world.directory, line["session"], line["request"]
+    if run.type.name not in (text := leftfold(*arguments).stdout):
+        raise Wrong("the text does not name the command", text)
+    report = _replayed(*arguments, "--json")
+    _check_command(world.model, run, report["command"])
+    reply = report["reply"]
+    expect("status", reply["status"], run.status)
+    if run.status == "OK":
+        run.reply_type.check(run.reply, reply.get("fields", reply.get("value")), MESSAGES)
+
+
+def _check_actor(model, version, name, values, shown):
+    actor = model.versions[version][name[0]]
+    expect("actor", (shown["actor"], shown["quarantine"]), (actor.name, None))
+    actor.key.check(name[1], shown["key"], STATE)
+    type_, state = model.record(name[0], values, version)
+    type_.check(state, shown["state"], STATE)
+
+
+def _show_state(world, version, state, *options):
+    """An argument of a program cannot hold NUL."""
+    if names := [name for name in state if "\0" not in key_text(name[1])]:
+        name = world.rng.choice(names)
+        arguments = "--", world.model.versions[version][name[0]].name, key_text(name[1])
+        shown = _replayed("state", "--dir", world.directory, *options, *arguments)
+        _check_actor(world.model, version, name, state[name], shown)
+
+
+@reader("state", "state", in_process=0.1, replicas=1)
+def _state(world):
+    _show_state(world, world.model.version, world.model.state)
+
+
+@reader("state --at", "state", in_process=0.15, replicas=0.2)
+def _past_state(world):
+    index, version, state = some_step(world)
+    _show_state(world, version, state, "--at", index)
+
+
+@reader("replay", "replay", in_process=0.25, replicas=0.5)
+def _replay(world):
+    model = world.model
+    index, version, state = some_step(world)
+    shown = _replayed("replay", world.directory, "--to", index, "--json")["actors"]
+    for number, actor in enumerate(model.versions[version]):
+        names = [name for name in state if name[0] == number]
+        expect("number of actors", len(shown[actor.name]), len(names))
+        for name, described in zip(names, shown[actor.name], strict=True):
+            with world.checking():
+                _check_actor(model, version, name, state[name], described)
+
+
+@reader("replay --invariants", "replay", in_process=0.1, replicas=0.2)
+def _broken_invariant(world):
+    model = world.model
+    broken = [step for step, (_, state) in enumerate(model.history) if not model.is_sound(state)]
+    output = leftfold("replay", world.directory, "--invariants", codes=(0,) if broken else (1,))
+    if broken:
+        index = int(re.search(r"^position +(\d+)", output.stdout, re.MULTILINE)[1])
+        step = next(step for step, last in enumerate(world.indexes) if index <= last)
+        expect("step", step, broken[0])
+
+
+def _check_differences(model, version, states, report):
+    """`report` compares two states, as `a` and `b`."""
+    actors, expected = model.versions[version], []
+    for name in states[0] | states[1]:
+        actor, sides = actors[name[0]], [state.get(name) for state in states]
+        if None in sides:
+            records = [values and actor.state.of(*values) for values in sides]
+            expected.append((actor, name[1], "", actor.state, records))
+            continue
+        for field, *values in zip(actor.all_fields, *sides, strict=True):
+            if source(values[0]) != source(values[1]):
+                expected.append((actor, name[1], field.name, field.type, values))
+    expect(
+        "number of actors", report["different_actors"], len({(e[0].name, e[1]) for e in expected})
+    )
+    by_field = {}
+    for row in report["differences"]:
+        by_field.setdefault(
+            (row["actor"], repr(row["key"]), re.match(r"\w*", row["field"])[0]), row
+        )
+
+    def check(difference, row):
+        actor, key, name, type_, values = difference
+        expect("field", (row["actor"], re.match(r"\w*", row["field"])[0]), (actor.name, name))
+        actor.key.check(key, row["key"], STATE)
+        if row["field"] == name:  # Otherwise it names a part of the value.
+            for value, shown in zip(values, (row["a"], row["b"]), strict=True):
+                if name or value is not None:
+                    type_.check(value, shown, STATE)
+
+    pair_in_any_order("fields that differ", expected, [*by_field.values()], check)
+
+
+@reader("diff", "diff", in_process=0.12, replicas=0.25)
+def _diff(world):
+    model = world.model
+    index, version, state = some_step(world)
+    last = max(step for step, (active, _) in enumerate(model.history) if active == version)
+    arguments = "diff", world.directory, "--from", index, "--to", world.indexes[last]
+    if world.case.mode == "in-process":
+        leftfold(*arguments, codes=(0, EXIT_DIFFERENT))
+    report = _replayed(*arguments, "--json", codes=(0, EXIT_DIFFERENT))["state"]
+    _check_differences(model, version, (state, model.history[last][1]), report)
+
+
+@reader("upgrade --check", "upgrade", in_process=0.08, replicas=0.2)
+def _check_same_app(world):
+    arguments = "upgrade", "--check", world.app_name, "--dir", world.directory, "--json"
+    report = _replayed(*arguments, codes=(0, 1))
+    expect("refusal", report["refused"], None)
+    expect("answers that would differ", report["answers"], [])
+    if world.model.version == 0:  # Otherwise an upcaster has run at another point of the log.
+        expect("verdict", report["passes"] or report, True)
+
+
+@reader("upgrade --check of other code", "upgrade", in_process=0.08, replicas=0.1)
+def _check_other_app(world):
+    model = world.model
+    Path("closed.py").write_text(app_source(world.case, model.version, rejects_all=True))
+    arguments = "upgrade", "--check", "closed:app", "--dir", world.directory
+    if world.case.mode == "in-process":
+        leftfold(*arguments, codes=(0, 1))
+    report = _replayed(*arguments, "--json", codes=(0, 1))
+    expect("refusal", report["refused"], None)
+    if model.version == 0:
+        _check_differences(model, 0, (model.state, {}), report["state"])

@@ -1,0 +1,65 @@
+"""The commands with which an operator sees what has failed or is waiting, and the schema."""
+
+from ..findings import Wrong, expect
+from ..formats import parse_json
+from ..programs import leftfold, wait_until
+from ..routes import later_type
+from .registry import reader
+
+
+@reader("status", "status", replicas=1)
+def _status(world):
+    model = world.model
+    failed = sum(run.status == "FAILED" for run in model.runs[world.runs_before_start :])
+
+    def is_reported():
+        world.near.check()
+        report = world.near.status()["failures"] or {"counts": {}, "parked": 0}
+        return sum(report["counts"].values()) >= failed and report["parked"] == len(model.parked)
+
+    wait_until("the failures are reported", is_reported, world.near.program.text)
+    leftfold("status", world.directory, "--verbose")
+
+
+def _check_waiting(world, command, calls, column):
+    """Both commands name the message and the actor of each."""
+    text = world.ask_cluster(command).stdout
+    rows = parse_json(world.ask_cluster(command, "--json").stdout)[command]
+    rows = [row for row in rows if row.get("phase") != "finished"]
+    expected = []
+    for call in calls:
+        actor = world.model.actors[call.actor]
+        message = later_type(actor, actor.fields[call.field], call.route).name
+        expected.append((message, f"{actor.name} {call.key!r}"))
+        if message not in text:
+            raise Wrong("the text does not name the message", text)
+    expect("list", sorted((row[column], row["actor"]) for row in rows), sorted(expected))
+
+
+@reader("parked", "parked", replicas=1)
+def _parked(world):
+    _check_waiting(world, "parked", world.model.parked, "message")
+
+
+@reader("effects", "effects", replicas=1)
+def _effects(world):
+    _check_waiting(world, "effects", world.model.pending, "effect")
+
+
+@reader("dead-letters", "dead-letters", replicas=1)
+def _dead_letters(world):
+    failed = [run for run in world.model.runs if run.via == "import" and run.status != "OK"]
+    if failed:
+        lines = world.ask_cluster("dead-letters", "--json").stdout.rstrip("\n").split("\n")
+        expect("number of dead letters", len([*map(parse_json, lines)]), len(failed))
+        for run, line in zip(failed, lines, strict=True):
+            if run.type.name.encode("unicode_escape").decode().partition("\\")[0] not in line:
+                raise Wrong("a dead letter lacks its message", line)
+
+
+@reader("schema", "schema", in_process=0.1)
+def _schema(world):
+    leftfold("schema", "freeze", "first:app", "--file", "schema.json")
+    leftfold("schema", "check", world.app_name, "--file", "schema.json")
+    text = leftfold("schema", "show", world.app_name).stdout
+    expect("actors left out", [a.name for a in world.model.actors if a.name not in text], [])

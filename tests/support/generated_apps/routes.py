@@ -1,0 +1,99 @@
+"""The ways from a command to the write that it asks for, and the messages that they take.
+
+A route's `body` is the source of the command's handler, with these placeholders:
+
+    {value}     the argument that holds the value     {write}     the statement that writes it
+    {put}       the message that writes it at once    {reply}     the field's value, as a reply
+    {later}     the message that carries it to a timer, a worker or another cluster
+    {tick}      the message of the timer that counts a tick
+"""
+
+from attrs import frozen
+
+from .cases import ENDINGS
+from .field_types import NONE, STR, Class
+
+
+@frozen
+class Route:
+    body: str
+    later: str = ""
+    """What runs the write: "timer", "schedule", "effect", "returned", or "never" for an effect
+    that no worker runs. If empty, the command does."""
+    has_reply: bool = False
+    endings: tuple = tuple(ENDINGS)
+    is_function: bool = False
+
+
+AFTER = "after=datetime.timedelta(milliseconds=%d)"
+SUCCESSES = ("succeed", "break the invariant")
+"""A run of a schedule cancels it, so after any other ending the schedule would go on."""
+
+ROUTES = {
+    "put": Route("{write}\nreturn {reply}", has_reply=True),
+    "merge": Route("{write}\nreturn {reply}", has_reply=True),
+    "delete": Route("{write}\ncontext.delete()", endings=("succeed", "reject", "raise")),
+    "call": Route("return context.ask(context.key, {put})", has_reply=True),
+    "catch": Route("try:\n    context.ask(context.key, {put})\nexcept Exception:\n    pass"),
+    "send": Route("context.send(context.key, {put})"),
+    "function": Route("return context.ask(actor_key, {put})", has_reply=True, is_function=True),
+    "timer": Route(
+        f"context.set_timer({{later}}, {AFTER % 1})\ncontext.set_timer({{tick}}, {AFTER % 2})",
+        later="timer",
+    ),
+    "schedule": Route(
+        "self.alarm = context.schedule({later}, every=datetime.timedelta(milliseconds=5))",
+        later="schedule",
+        endings=SUCCESSES,
+    ),
+    "cron": Route(
+        'self.alarm = context.schedule({later}, "* * * * * *", zone="Europe/Berlin")',
+        later="schedule",
+        endings=SUCCESSES,
+    ),
+    "effect": Route("context.start({later})", later="effect"),
+    "pending": Route("context.start({later})", later="never", endings=("succeed",)),
+    "returned": Route("context.post(FAR, context.key, {later})", later="returned"),
+}
+
+
+def method_name(field, route):
+    return field.method if route == "put" else f"{field.method}_by_{route}"
+
+
+def _carrying(name, field):
+    return Class(name, ((field.argument, field.type), ("ending", STR)))
+
+
+def command_type(actor, field, route):
+    """The message of a route's command."""
+    if route in ROUTES and ROUTES[route].is_function:
+        name = f"{actor.name}_{method_name(field, route)}"
+        return Class(name, (("actor_key", actor.key), *_carrying("", field).fields))
+    return _carrying(actor.message_name(method_name(field, route)), field)
+
+
+def later_type(actor, field, route):
+    """The message that carries the value to a timer, a worker or another cluster."""
+    name = f"{method_name(field, route)}_later"
+    is_effect = ROUTES[route].later in ("effect", "never")
+    return _carrying(f"{actor.name}_{name}" if is_effect else actor.message_name(name), field)
+
+
+def reply_type(actor, field):
+    """The type of a reply that holds the field's value."""
+    if actor.is_plain:
+        return field.type
+    return Class(f"{actor.name}_{field.method}_reply", (("value", field.type),))
+
+
+def reply_of(actor, field, value):
+    return value if actor.is_plain else reply_type(actor, field).of(value)
+
+
+def route_reply_type(actor, field, route):
+    return reply_type(actor, field) if ROUTES[route].has_reply else NONE
+
+
+def event_type(field):
+    return Class(field.event, ((field.argument, field.type),))

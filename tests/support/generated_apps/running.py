@@ -1,0 +1,73 @@
+"""Runs one case, and collects everything in which the product and the model disagree."""
+
+from .cases import Call
+from .findings import Refused, expect
+from .in_process import InProcess
+from .interruptions import INTERRUPTIONS
+from .readers import READERS
+from .replicas import Replicas
+from .sources import SOURCES
+
+WORLDS = {"in-process": InProcess, "replicas": Replicas}
+
+
+def run_case(case, servers):
+    """The findings, one for each signature. It fills the current directory and imports the app, so
+    it needs a process of its own."""
+    with WORLDS[case.mode](case, servers) as world:
+        if _passes(world, "start", world.start) and _run_history(world):
+            for name in case.readers:
+                world.rng.seed(f"{case.seed} {name}")
+                with world.checking(name):
+                    READERS[name].read(world)
+    return list({finding.signature: finding for finding in reversed(world.findings)}.values())
+
+
+def _passes(world, subject, action, *arguments):
+    count = len(world.findings)
+    with world.checking(subject):
+        action(*arguments)
+    return len(world.findings) == count
+
+
+def _run_history(world):
+    """Return whether the model still describes the state. If not, every reader would differ."""
+    for step in world.case.steps:
+        if isinstance(step, Call):
+            subject = f"{step.route} by {step.source}"
+            with world.checking(step.source):
+                _send(world, step)
+        else:
+            subject = step
+            with world.checking(step):
+                INTERRUPTIONS[step].happen(world)
+        if not _passes(world, f"after {subject}", _end_step, world):
+            return False
+    return True
+
+
+def _end_step(world):
+    world.check_state()
+    world.model.end_step()
+    world.indexes.append(world.index())
+
+
+def _send(world, call):
+    source, answer = SOURCES[call.source], None
+    with world.checking():
+        try:
+            answer = source.send(world, call)
+        except Refused as refused:
+            answer = refused
+    if isinstance(answer, Refused):
+        raise answer
+    run = world.model.run(call, source.via, source.caller)
+    with world.checking(f"the route {call.route}"):
+        world.settle(call)
+    if answer is None:
+        return
+    expect("status", answer.status, run.status)
+    if run.status == "OK":
+        answer.check(run.reply_type, run.reply)
+    elif run.reason is not None:
+        expect("reason", answer.reply, run.reason)

@@ -1,0 +1,147 @@
+"""The ways in which a command arrives. Timers, schedules and results are in routes.py.
+
+A source's function sends a call, and returns the `Answer` if the sender gets one.
+"""
+
+import json
+from collections.abc import Callable
+
+from attrs import frozen
+
+from leftfold import BlockingClient
+
+from .cases import CONFIDANT
+from .findings import expect
+from .routes import ROUTES, command_type
+from .values import source as source_of
+from .web_clients import USER, actor_expression, key_text
+from .worlds import answer_of, attempt
+
+IMPORTED = "imported.jsonl"
+LEAVER = "cy"
+ON_LEAVE_BYTES_MAX = 256
+
+
+@frozen
+class Source:
+    send: Callable
+    modes: tuple
+    via: str
+    caller: str | None
+    can_carry: Callable
+    """Takes a call and its field."""
+
+
+SOURCES = {}
+
+
+def source(name, via, caller=None, modes=("replicas",), can_carry=lambda call, field: True):
+    def register(send):
+        SOURCES[name] = Source(send, modes, via, caller, can_carry)
+        return send
+
+    return register
+
+
+@source("Folded", "client", CONFIDANT, modes=("in-process",))
+def _folded(world, call):
+    return attempt(world.scenario.ask, *world.request(call), caller=CONFIDANT)
+
+
+@source("blocking client", "client", CONFIDANT)
+def _blocking(world, call):
+    return attempt(world.blocking.ask, *world.request(call))
+
+
+@source("asyncio client", "client")
+def _asyncio(world, call):
+    return attempt(world.in_asyncio, lambda client: client.ask(*world.request(call)))
+
+
+@source("ask_many", "client")
+def _ask_many(world, call):
+    request = world.request(call)
+    requests = [request if len(request) == 2 else request[0]]
+    (reply,) = world.in_asyncio(lambda client: client.ask_many(requests))
+    return answer_of(reply)
+
+
+def web_name(type_):
+    """What a browser calls a message."""
+    return type_.name.rpartition(".")[2]
+
+
+@source("HTTP", "client", USER)
+def _http(world, call, headers=None):
+    type_, message = world.model.message(call)
+    address = world.model.actors[call.actor].name, key_text(call.key)
+    names = [*(["App"] if ROUTES[call.route].is_function else address), web_name(type_)]
+    return world.web.request("ask", names, type_.to_json(message), headers)
+
+
+@source("HTTP with an idempotency key", "idempotency_key", USER)
+def _http_twice(world, call):
+    headers = {"Idempotency-Key": f"step {len(world.model.history)}"}
+    answer = _http(world, call, headers)
+    expect("answer to the repeat", _http(world, call, headers), answer)
+    return answer
+
+
+def call_expression(model, call, verb, app="app"):
+    """The JavaScript that sends a call's command."""
+    type_, message = model.message(call)
+    is_function = ROUTES[call.route].is_function
+    to = app if is_function else actor_expression(model.actors[call.actor], call.key, app)
+    return f"{to}.{verb}({json.dumps(web_name(type_))}, {type_.to_javascript(message)})"
+
+
+@source("JavaScript", "client", USER)
+def _javascript(world, call):
+    return world.page.run(f"return {call_expression(world.model, call, 'ask')}")
+
+
+def _can_be_left(call, field):
+    """Its timers would run in no particular order with the command that signals the leaving."""
+    size = len(source_of((call.key, field.argument, call.value, call.ending)).encode())
+    return size < ON_LEAVE_BYTES_MAX // 2 and not ROUTES[call.route].later
+
+
+@source("onLeave", "on_leave", LEAVER, can_carry=_can_be_left)
+def _on_leave(world, call):
+    actor = world.model.actors[call.actor]
+    signal = json.dumps(actor.message_name("left").rpartition(".")[2])
+    world.page.run(f"""
+        const leaver = connect({json.dumps(LEAVER)});
+        try {{
+          await {call_expression(world.model, call, "onLeave", "leaver")};
+          await {actor_expression(actor, call.key, "leaver")}.onLeave({signal}, {{}});
+        }} finally {{
+          leaver.close();
+        }}""")
+
+
+@source("import", "import")
+def _import(world, call):
+    type_, message = world.model.message(call)
+    line = {"message": type_.name, "fields": type_.to_json(message)}
+    if not ROUTES[call.route].is_function:
+        line["key"] = world.model.actors[call.actor].key.to_json(call.key)
+    with open(IMPORTED, "a") as file:
+        print(json.dumps(line), file=file)
+    world.ask_cluster("import", world.app_name, "--from", IMPORTED, "--once")
+
+
+@source(
+    "post", "post", modes=("in-process", "replicas"), can_carry=lambda call, _: call.route == "put"
+)
+def _post(world, call):
+    actor = world.model.actors[call.actor]
+    relay = command_type(actor, actor.fields[call.field], "post")
+    message = world.evaluate(source_of(relay.of(call.value, call.ending)))
+    if world.case.mode == "in-process":
+        world.far_cluster().ask(call.key, message)
+        world.carry()
+    else:
+        with BlockingClient.connect(world.far.address) as client:
+            client.ask(call.key, message)
+        world.carry(outward=False)

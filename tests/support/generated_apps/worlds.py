@@ -1,0 +1,135 @@
+"""Where a case runs: what running it in this process and on real replicas have in common.
+
+The current directory belongs to the case. The app's versions are there as `first.py` and
+`second.py`.
+"""
+
+import importlib.util
+import sys
+import traceback
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from random import Random
+
+from attrs import frozen
+
+from leftfold import ActorFailed, Rejected
+
+from .app_source import app_source
+from .field_types import Items
+from .findings import Finding, Wrong, expect, gist
+from .formats import Format
+from .model import Model
+from .routes import reply_of, reply_type
+from .values import source
+
+MODULES = ("first", "second")
+
+
+@frozen
+class Answer:
+    """What the sender of a request is told."""
+
+    status: str
+    reply: object = None
+    """Or the reason of a rejection."""
+    format: Format | None = None
+    """None if the reply is the app's own object."""
+
+    def check(self, type_, value):
+        expect("status", self.status if self.status == "OK" else (self.status, self.reply), "OK")
+        if self.format is None:
+            expect("value", source(self.reply), source(value))
+        else:
+            type_.check(value, self.reply, self.format)
+
+
+def answer_of(reply):
+    """From a Python client's reply or exception."""
+    if isinstance(reply, Rejected):
+        return Answer("REJECTED", reply.reason)
+    if isinstance(reply, ActorFailed):
+        return Answer("FAILED", str(reply))
+    if isinstance(reply, Exception):
+        raise reply
+    return Answer("OK", reply)
+
+
+def attempt(send, *arguments, **options):
+    try:
+        return answer_of(send(*arguments, **options))
+    except (Rejected, ActorFailed) as error:
+        return answer_of(error)
+
+
+class World(ExitStack):
+    """A subclass has `start`, `settle`, `check_state`, `index`, `upgrade` and `directory`."""
+
+    def __init__(self, case, servers):
+        super().__init__()
+        self.case, self.servers, self.model = case, servers, Model(case.versions)
+        self.findings, self.modules = [], []
+        self.indexes = []
+        """The last entry of the log after each step."""
+        self.rng = Random(case.seed)
+        self.subject = ""
+
+    @contextmanager
+    def checking(self, subject=None):
+        """Turn an error in the block into a finding, and go on after it."""
+        outer, self.subject = self.subject, subject or self.subject
+        try:
+            yield
+        except Wrong as wrong:
+            self.findings.append(Finding(f"{self.subject}: {wrong.what}", wrong.detail))
+        except Exception as error:  # noqa: BLE001
+            what = f"raises {type(error).__name__}: {gist(str(error))}"
+            self.findings.append(Finding(f"{self.subject}: {what}", traceback.format_exc()))
+        finally:
+            self.subject = outer
+
+    def load_next_version(self):
+        version = len(self.modules)
+        path = Path(f"{MODULES[version]}.py").absolute()
+        path.write_text(app_source(self.case, version))
+        spec = importlib.util.spec_from_file_location(path.stem, path)
+        module = sys.modules[path.stem] = importlib.util.module_from_spec(spec)
+        spec.loader.exec_module(module)
+        self.modules.append(module)
+
+    @property
+    def app_name(self):
+        return f"{MODULES[self.model.version]}:app"
+
+    def evaluate(self, expression):
+        return eval(expression, vars(self.modules[self.model.version]))
+
+    def request(self, call):
+        """The arguments of a Python client's `ask`."""
+        type_, message = self.model.message(call)
+        key = [call.key] * ("actor_key" not in dict(type_.fields))
+        return *key, self.evaluate(source(message))
+
+    def check_queries(self, query):
+        """Ask for every field of every actor. `query` takes the actor type, a key and a method."""
+        model = self.model
+        for (number, key), values in model.state.items():
+            actor = model.actors[number]
+            for at, (field, value) in enumerate(zip(actor.fields, values, strict=False)):
+                with self.checking():
+                    answer = query(actor, key, f"{field.method}_now")
+                    answer.check(reply_type(actor, field), reply_of(actor, field, value))
+                if not field.index:
+                    continue
+                with self.checking(f"{self.subject}, {field.index} index"):
+                    is_ordered = field.index == "ordered"
+                    keys = (
+                        model.ordered(number, at) if is_ordered else model.find(number, at, value)
+                    )
+                    query(actor, key, f"{field.method}_found").check(Items("list", actor.key), keys)
+
+    def python_query(self, send):
+        """A `query` for `check_queries`, from a Python client's."""
+        return lambda actor, key, method: attempt(
+            send, key, self.evaluate(f"{actor.message_name(method)}()")
+        )
