@@ -25,7 +25,7 @@ from ...actors.machine_state.pending_effects import EFFECT, decode_effect
 from ...actors.machine_state.timers import Timer
 from ...actors.machine_state.wills import OnBehalf
 from ...actors.post import EncodedCommand, Returned, by_id
-from ...actors.protocol.failure import encoded_text
+from ...actors.protocol.failure import encoded_text, reason_of
 from ...actors.protocol.slot_layout import COMMAND, REPLY, EntryKind, SlotType, Status
 from ...actors.protocol.system_requests import (
     REQUESTS,
@@ -189,7 +189,7 @@ class Steps(Witness):
     def failed(self, position: Position, status: Status, reason: object) -> None:
         """The first failure of a position is its cause."""
         if isinstance(reason, Rejected):
-            reason = getattr(reason, "reason", "")
+            reason = reason_of(reason)
         text = encoded_text(reason, self.machine.limits.reason_bytes_max).decode()
         step = self._seen.get(position[1])
         if step is None:
