@@ -8,5 +8,4 @@ portable_math.py   `**` and `math` with the same results on every machine
 portable_sum.c     `sum` with the results of a chosen Python
 python_versions.py which Python's results an entry gets
 sorted_sets.c      sets in sorted order, for codec/set_order.py
-unpacking.py       the same for `*members`
 """

@@ -27,9 +27,8 @@ from collections.abc import Callable, Iterator
 from datetime import date, datetime
 from functools import cache, partial, wraps
 from inspect import CO_VARARGS
-from types import BuiltinFunctionType, CodeType, FrameType, ModuleType
+from types import BuiltinFunctionType, CodeType, FrameType
 from typing import Any
-from weakref import WeakSet
 
 from .. import _native
 from .._native import CHECKED_CALLS, PORTABLE_FLOATS
@@ -37,8 +36,7 @@ from ..app import App
 from ..protocol.failure import RefusedCall
 from .advice import CLOCK, ENVIRONMENT, OUTSIDE, RANDOMNESS, READING, THREADS, Source
 from .handler_code import STORE_GLOBAL
-from .python_versions import READS_SET_TABLES, RUNNING, sum_of
-from .unpacking import sort_unpacked_sets
+from .python_versions import RUNNING, sum_of
 
 FUNCTIONS: tuple[tuple[object, str, Source], ...] = (
     (time, "time monotonic perf_counter process_time thread_time clock_gettime", CLOCK),
@@ -94,35 +92,13 @@ _application_packages: set[str] = set()
 """The packages that define actors."""
 _import_locks: object = getattr(sys.modules["_frozen_importlib"], "_module_locks", True)
 """Empty unless a module is being imported, which saves most sums a walk over the stack."""
-_with_sorted_unpacking: WeakSet[type] = WeakSet()
-"""The actor classes whose functions unpacking.py has visited."""
 
 
-def install(app: App, mode: int) -> None:
-    """Prepare for this App's handlers, in this call mode. Calls outside of handlers are unaffected."""
-    classes = [actor.cls for actor in app.actor_types.values()]
-    _application_packages.update(cls.__module__.partition(".")[0] for cls in classes)
+def install(app: App) -> None:
+    """Prepare for this App's handlers. Calls outside of handlers are unaffected."""
+    modules = (actor.cls.__module__ for actor in app.actor_types.values())
+    _application_packages.update(module.partition(".")[0] for module in modules)
     patch_interpreter()
-    is_unpacking_right = (RUNNING >= READS_SET_TABLES) == bool(mode & _native.TABLE_ORDER)
-    if app.has_sets and not is_unpacking_right and not _with_sorted_unpacking.issuperset(classes):
-        modules = {cls.__module__ for cls in classes}
-        roots = [*classes, *app.messages.values(), *map(sys.modules.get, modules)]
-        sort_unpacked_sets(roots, lambda module: _is_application(module, modules))
-        _with_sorted_unpacking.update(classes)
-
-
-def _is_application(module: ModuleType, actor_modules: set[str]) -> bool:
-    """The application is whatever is not installed, and the packages that define its actors."""
-    name = str(vars(module).get("__name__"))
-    package = name.partition(".")[0]
-    if package == MACHINE.partition(".")[0]:  # A bundled app, or leftfold itself.
-        return any(f"{name}.".startswith(f"{own}.") for own in actor_modules)
-    if package == "graphlib":  # It unpacks the sets that it is given.
-        return True
-    is_installed = "-packages/" in str(vars(module).get("__file__"))
-    return package in _application_packages or not (
-        is_installed or package in sys.stdlib_module_names
-    )
 
 
 def patch_interpreter() -> None:

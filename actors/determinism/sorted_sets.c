@@ -1,8 +1,8 @@
 /* Makes sets and frozensets give their members in sorted order, in the mode SORTED_SETS; see codec/set_order.py.
  *
  * Up to Python 3.12, replacing their iterator is nearly enough. From 3.13 on, whatever makes a list of a set reads its
- * table directly, so the slots that do this are replaced too. handler_calls.c does the same for built-in functions, and
- * unpacking.py for `*members`.
+ * table directly, so the slots that do this are replaced too. handler_calls.c does the same for built-in functions.
+ * The instruction for `*members` has no slot, so it stays an exception.
  */
 #include "handler_calls.h"
 #include "type_object.h"
@@ -126,17 +126,10 @@ static PyObject *intercept_set_iteration(PyObject *module, PyObject *sort)
     Py_RETURN_NONE;
 }
 
-static PyObject *in_reading_order_for_python(PyObject *module, PyObject *items)
-{
-    (void)module;
-    return in_reading_order(items);
-}
-
 int add_sorted_sets(PyObject *module)
 {
     static PyMethodDef functions[] = {
         {"intercept_set_iteration", intercept_set_iteration, METH_O, "(sort): in SORTED_SETS, sets iterate over sort(members)."},
-        {"in_reading_order", in_reading_order_for_python, METH_O, "(items): in SORTED_SETS, a list in place of a set."},
         {NULL, NULL, 0, NULL},
     };
     return PyModule_AddFunctions(module, functions) == 0;

@@ -115,7 +115,7 @@ class Executor(ABC):
         self.encode = self.context._encode_body
         if self._call_mode:
             check_interpreter(with_sets=app.has_sets)
-            handler_calls.install(app, self._call_mode)
+            handler_calls.install(app)
         self.handlers = _native.HandlerTimes(metrics, self._call_mode)
         self._query_handlers = _native.HandlerTimes(metrics, query_mode)
         self.refused_lines = deque[tuple[tuple[int, int], str]](maxlen=REFUSED_LINES_MAX)

@@ -10,13 +10,11 @@ import heapq
 import sys
 from collections.abc import Callable
 from functools import cache
-from types import FunctionType
 from typing import Any
 
 from .. import _native
 from ..codec import set_order
 from ..determinism import handler_calls
-from ..determinism.unpacking import rewritten
 from ..protocol.failure import RefusedCall
 from ..transaction.shapes import prepare_process
 
@@ -127,14 +125,13 @@ def _read_set() -> list[object]:
     extended.extend(numbers)
     added += numbers
     assigned[:] = numbers
-    lists = [list(numbers), [*numbers], extended, added, assigned, list(dict.fromkeys(numbers))]
+    lists = [list(numbers), extended, added, assigned, list(dict.fromkeys(numbers))]
     lists += [list(iter(numbers)), sorted(numbers, key=bool)]
     return [*lists, repr(numbers), "".join(set("fedcba")), numbers.pop()]
 
 
 def _sets() -> bool:
-    read = FunctionType(rewritten(_read_set.__code__), globals())
-    return _always(_native.SORTED_SETS, read, [*[[1, 8]] * 8, "{1, 8}", "abcdef", 1])
+    return _always(_native.SORTED_SETS, _read_set, [*[[1, 8]] * 7, "{1, 8}", "abcdef", 1])
 
 
 CHECKS: dict[str, Callable[[], bool]] = {

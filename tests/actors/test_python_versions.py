@@ -1,25 +1,20 @@
 """A log gives the same results on every Python. Each expected value here holds on all of them."""
 
-import dis
 import functools
-import graphlib
 import math
 import pprint
 import random
 import sys
 import time
-import traceback
-import types
 from enum import Enum
 from fractions import Fraction
-from pathlib import Path
 
 import attrs
 import pytest
 
 from leftfold import Actor, App, Folded, Rejected, command, query
 from leftfold.actors import _native
-from leftfold.actors.determinism import python_versions, unpacking
+from leftfold.actors.determinism import python_versions
 from leftfold.actors.machine import self_test
 from leftfold.actors.machine.machine import Machine
 from leftfold.actors.protocol.build_record import BuildRecord, python_of
@@ -50,11 +45,6 @@ def assigned(members):
     return items
 
 
-@functools.cache
-def unpacked_under_a_decorator(members):
-    return [*members]
-
-
 READINGS = {
     "repr": repr,
     "str": lambda members: str(frozenset(members)),
@@ -63,11 +53,8 @@ READINGS = {
     "pprint": pprint.pformat,
     "join": lambda members: "".join({*"fbdace"}) + b"".join({b"y", b"z", b"x"}).decode(),
     "slice": assigned,
-    "list": lambda members: [*members],
-    "tuple": lambda members: (0, *members),
-    "call": lambda members: "{}{}{}".format(0, *members),
-    "graph": lambda members: list(graphlib.TopologicalSorter({0: members}).static_order()),
-    "decorated": lambda members: unpacked_under_a_decorator(frozenset(members)),
+    "list": list,
+    "tuple": tuple,
 }
 
 
@@ -106,7 +93,7 @@ class Room(Actor[str]):
 
     @command
     def refuse(self) -> None:
-        raise Rejected(f"{[*self.taken | {8, 1}]} are taken")
+        raise Rejected(f"{self.taken | {8, 1}} are taken")
 
     @command
     def total(self) -> list[float]:
@@ -145,18 +132,15 @@ def test_a_converted_tuple_hashes_like_an_equal_one():
         ("join", "abcdefxyz"),
         ("slice", "[1, 8]"),
         ("list", "[1, 8]"),
-        ("tuple", "(0, 1, 8)"),
-        ("call", "018"),
-        ("graph", "[1, 8, 0]"),
-        ("decorated", "[1, 8]"),
+        ("tuple", "(1, 8)"),
     ],
 )
 def test_a_set_is_sorted_however_it_is_read(how, expected):
     assert Folded(app).at(Room, "a").read(how) == expected
 
 
-def test_a_command_itself_unpacks_a_set_in_sorted_order():
-    with pytest.raises(Rejected, match=r"\[1, 8\] are taken"):
+def test_a_rejection_shows_a_set_in_sorted_order():
+    with pytest.raises(Rejected, match=r"\{1, 8\} are taken"):
         Folded(app).at(Room, "a").refuse()
 
 
@@ -197,7 +181,7 @@ def test_old_entries_keep_their_writers_results_until_version_7(minor, totals, o
     fold = written_by(minor, rules=6)
     room = fold.at(Room, "a")
     assert room.total() == totals
-    assert [room.read(how)[1:-1] for how in ("repr", "list", "slice")] == [order] * 3
+    assert [room.read(how)[1:-1] for how in ("repr", "slice")] == [order] * 2
     fold.apply(EntryKind.UPGRADE, BuildRecord(name_on(minor), 7).encode())
     assert (room.total(), room.read("repr"), room.read("list")) == ([0.6, 1], "{1, 8}", "[1, 8]")
 
@@ -252,70 +236,6 @@ def test_our_sum_for_this_python_equals_the_built_in_one():
         calls += functools.partial(sum, terms), functools.partial(sum, terms, start)
     for call in calls:
         assert outcome(functools.partial(_native.create_in_mode, mode, call)) == outcome(call), call
-
-
-def described(code):
-    """What each instruction does, where it is in the source, and where its jump and its handler lead.
-    An inserted call counts as a part of the instruction that follows it."""
-    listed, numbers, is_inserted = [], {}, False
-    for each in dis.get_instructions(code):
-        numbers[each.offset] = len(listed)
-        is_inserted = each.argval is _native.in_reading_order or (
-            is_inserted and each.opname != "LIST_EXTEND"
-        )
-        if not is_inserted and each.opname != "EXTENDED_ARG":
-            listed.append(each)
-    numbers[len(code.co_code)] = len(listed)
-    handlers = [
-        (numbers[entry.start], numbers[entry.end], numbers[entry.target], entry.depth, entry.lasti)
-        for entry in dis.Bytecode(code).exception_entries
-    ]
-    nested = [described(each) for each in code.co_consts if isinstance(each, types.CodeType)]
-    steps = [
-        (
-            each.opname,
-            each.positions,
-            numbers[each.argval] if each.opcode in dis.hasjrel else each.arg,
-        )
-        for each in listed
-    ]
-    return steps, handlers, nested
-
-
-STEP = "            found = [*found[:1], *(items if item else [1, 2, 3])]\n"
-LONG_FUNCTION = f"""
-async def long(items, source):
-    found = []
-    async for item in source:
-        try:
-{STEP * 60}
-        except TypeError:
-            found += [*range(2)]
-    return found
-"""
-
-
-def test_rewritten_code_differs_only_by_its_calls():
-    for source in (LONG_FUNCTION, Path(unpacking.__file__).read_text(), Path(__file__).read_text()):
-        code = compile(source, "sample.py", "exec")
-        changed = unpacking.rewritten(code)
-        assert changed is not code and unpacking.rewritten(changed) is changed
-        assert described(changed) == described(code)
-
-
-def test_rewritten_code_runs_and_reports_the_same_line():
-    async def source():
-        yield True
-
-    names = {}
-    exec(unpacking.rewritten(compile(LONG_FUNCTION, "sample.py", "exec")), names)  # noqa: S102
-    for items, expected in (("ab", ["a", "a", "b"]), (None, [0, 1])):
-        with pytest.raises(StopIteration) as ended:
-            names["long"](items, source()).send(None)
-        assert ended.value.value == expected
-    with pytest.raises(ZeroDivisionError) as failed:
-        names["long"]((1 / 0 for _ in "a"), source()).send(None)
-    assert traceback.extract_tb(failed.tb)[1].lineno == 6
 
 
 @pytest.mark.skipif(sys.version_info < (3, 12), reason="sys.monitoring is new in Python 3.12")
