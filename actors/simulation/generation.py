@@ -4,15 +4,21 @@ Hypothesis takes longer to draw a message than the machine takes to run fifty. S
 is drawn from once, into a pool, and histories combine the pools' values with a seeded generator.
 Hypothesis is fed seeded bytes: its own generator mixes in constants of whatever modules happen to be
 imported, so a test would get different histories alone and in a suite.
+
+Whatever may be an id is often replaced with one that the history has produced (run.py), and
+guidance.py decides where a history begins.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import suppress
+import sys
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import nullcontext, suppress
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
+from functools import partial
+from itertools import repeat
 from random import Random
 from types import NoneType, UnionType
-from typing import Annotated, Any, Union, cast, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, TypeVar, Union, cast, get_args, get_origin, get_type_hints
 from uuid import UUID
 
 import attrs
@@ -20,19 +26,21 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from ..app import App
-from ..codec.records import field_names
 from ..codec.unions import is_tagged_union
 from ..effect import GaveUp
 from ..limits import SECOND_NS
 from ..message import is_boxed, message_class
-from ..schema.routes import NO_KEY, Key, Route, encode_body, reply_types
+from ..schema.routes import NO_KEY, Key, Route, decode_key, encode_body, reply_types
 from ..table import dict_hint
 from ..testing import START_NS
 from . import steps
+from .guidance import Guide
+from .run import Run
 from .scenario import Scenario
 from .source import fields_of, is_record
-from .steps import Advance, Ask, Finish, Restart, ReturnPost, Setup, Step, Upgrade
+from .steps import Advance, Ask, Finish, History, Restart, ReturnPost, Setup, Step, Upgrade
 
+T = TypeVar("T")
 Strategy = st.SearchStrategy[Any]
 
 KEYS: dict[type, Sequence[Any]] = {
@@ -70,39 +78,56 @@ class Generator:
         self._keys = {cls.__qualname__: values for cls, values in keys.items()}
         self._pools: dict[Any, list[Any]] = {}
         self._fields: dict[type, dict[str, Any]] = {}
-        self._names: dict[type, list[str] | None] = {}
-        """The field names of replies and events; None for a bare value."""
         self._rng = Random()
-        self._seen: dict[type, list[Any]] = {}
-        """The ids and amounts in this history's replies and events, by type."""
+        self._focus = 0.0
+        """How often this history stays with the actor that it has just used."""
+        self.guide = Guide(setup.app)
+        self._run = Run(setup, steps.begin(setup, False))
 
     def history(self, number: int, steps_max: int) -> tuple[list[Step], Scenario, Exception | None]:
-        """Generate and run one history. It ends at the first step that raises."""
-        rng = self._rng = Random(f"{self._seed} {number}")
-        length = rng.randint(1, steps_max)
-        upgrade_at = rng.randrange(length) if self.setup.previous and number % 2 else None
-        scenario = steps.begin(self.setup, upgrade_at is not None)
+        """Generate and run the next history. It ends at the first step that raises."""
+        self._rng = Random(f"{self._seed} {number}")
+        upgrades = self.setup.previous is not None and number % 2 == 1
+        run = self._run = Run(self.setup, steps.begin(self.setup, upgrades))
+        is_watched = self.guide.watches(self._rng)
+        for step in self._steps(upgrades, steps_max):
+            try:
+                with self.guide.lines if is_watched else nullcontext():
+                    run.take(step)
+            except Exception as error:  # noqa: BLE001 - every kind is a finding
+                if upgrades and Upgrade() not in run.history:
+                    return [], steps.begin(self.setup, False), None  # The old version's bug.
+                return run.history, run.scenario, error
+            self.guide.record(run)
+        if is_watched and sys.gettrace() is not None:  # For the debugger or coverage tool.
+            steps.replay(run.history, self.setup)
+        return run.history, run.scenario, None
+
+    def with_current_ids(self, history: History) -> History:
+        """Part of a history, in which each command uses the ids that the earlier steps produce
+        now."""
+        run = Run(self.setup, steps.begin(self.setup, Upgrade() in history))
+        with suppress(Exception):  # The history ends at the step that fails.
+            for step in history:
+                run.take(self._renamed(step, run))
+        return run.history
+
+    def _steps(self, upgrades: bool, steps_max: int) -> Iterator[Step]:
+        """The steps of the current run, each chosen once the one before it has been taken."""
+        rng, run = self._rng, self._run
+        beginning = self.guide.begin(rng, upgrades, steps_max)
+        for step in beginning:
+            yield self._renamed(step, run)
+        length = rng.randint(1, steps_max - len(beginning))
+        upgrade_at = rng.randrange(length) if upgrades and not beginning else None
         # Each history leaves out some commands and keys, or rare sequences would stay rare.
-        width = rng.choice((1, 2, 3, 1_000))
-        routes = {app: self._some_routes(app) for app in (scenario.apps[0], self.setup.app)}
-        history: list[Step] = []
-        self._seen = {}
+        width, apps = rng.choice((1, 2, 3, 1_000)), run.scenario.apps
+        self._focus = rng.choice((0.0, 0.5, 0.9))
+        routes = {app: self._some_routes(app) for app in (apps[0], self.setup.app)}
         for at in range(length):
             is_old_client = rng.random() < 0.2
-            candidates = routes[scenario.apps[0 if is_old_client else -1]]
-            history.append(
-                Upgrade() if at == upgrade_at else self._step(scenario, candidates, width)
-            )
-            events = len(scenario.events)
-            try:
-                self._remember(steps.run(history[-1], scenario, self.setup))
-            except Exception as error:  # noqa: BLE001 - every kind is a finding
-                if upgrade_at is not None and at < upgrade_at:
-                    return [], steps.begin(self.setup, False), None  # The old version's bug.
-                return history, scenario, error
-            for event in scenario.events[events:]:
-                self._remember(event.message)
-        return history, scenario, None
+            candidates = routes[apps[0 if is_old_client else -1]]
+            yield Upgrade() if at == upgrade_at else self._step(run.scenario, candidates, width)
 
     def keys_of(self, route: Route) -> Sequence[Key]:
         """The keys that clients use for the actors of a route."""
@@ -127,7 +152,7 @@ class Generator:
             raise ValueError(f"App {app.name!r} has no command that a client may send")
         chosen = [route for route in commands if self._rng.random() < 0.75] or commands
         queries = [route for route in app.queries.values() if not route.method.internal]
-        return chosen * 4 + queries
+        return chosen * 4 + queries + [*filter(self.guide.favors, commands + queries)] * 3
 
     def _step(self, scenario: Scenario, routes: list[Route], width: int) -> Step:
         rng, timers = self._rng, scenario.machine.state.timers
@@ -144,8 +169,12 @@ class Generator:
         if roll > 0.9 and scenario.posts:
             return ReturnPost(rng.randrange(len(scenario.posts)))
         route = rng.choice(routes)
-        key = rng.choice(self.keys_of(route)[:width])
-        return Ask(key, self._message(route.message), rng.choice(self.callers))
+        message = self._message(route.message)
+        if constants := self.guide.constants.get(route.message):
+            message = self._replace_ids(
+                route.message, message, partial(self._maybe_one_of, constants)
+            )
+        return Ask(self._key(route, width), message, rng.choice(self.callers))
 
     def _pause_s(self, scenario: Scenario) -> float:
         pause_s = self._rng.choice(PAUSES_S)
@@ -170,18 +199,77 @@ class Generator:
         return self._rng.choice(self._pool(cls))
 
     def _value(self, hint: Any) -> Any:
-        seen = self._seen.get(hint)
-        is_reused = seen and hint not in self._strategies and self._rng.random() < 0.25
-        return self._rng.choice(seen if seen and is_reused else self._pool(hint))
+        return self._replace_ids(hint, self._rng.choice(self._pool(hint)), self._maybe_known)
 
-    def _remember(self, reply: Any) -> None:
-        cls: type = reply.__class__
-        if cls not in self._names:
-            self._names[cls] = field_names(cls) if attrs.has(cls) else None
-        names = self._names[cls]
-        for value in [reply] if names is None else [getattr(reply, name) for name in names]:
-            if type(value) in KEYS:
-                self._seen.setdefault(value.__class__, []).append(value)
+    def _key(self, route: Route, width: int) -> Key:
+        """Often the same as before. Unless the user has listed the keys, also often that of an
+        existing actor, or an id from a reply."""
+        rng, actor = self._rng, route.actor
+        if rng.random() < self._focus and (last := self._run.last_key(actor)) is not None:
+            return last
+        key = rng.choice(self.keys_of(route)[:width])
+        if actor.is_keyless or actor.name in self._keys:
+            return key
+        if rng.random() < 0.5 and (existing := self._run.existing_keys(actor)):
+            return decode_key(actor.key, self._mostly_recent(existing))
+        return self._maybe_known(key)
+
+    def _maybe_known(self, value: Key) -> Key:
+        """This value, or an id of its type from the current history. A UUID cannot be guessed."""
+        known = self._run.ids.get(type(value))
+        if known and self._rng.random() < (0.75 if type(value) is UUID else 0.25):
+            return self._mostly_recent(known)
+        return value
+
+    def _maybe_one_of(self, constants: Mapping[type, list[Any]], value: Key) -> Key:
+        of_type = constants.get(type(value))
+        return self._rng.choice(of_type) if of_type and self._rng.random() < 0.5 else value
+
+    def _mostly_recent(self, values: list[T]) -> T:
+        return self._rng.choice(values[-ITEMS_MAX:] if self._rng.random() < 0.5 else values)
+
+    def _renamed(self, step: Step, run: Run) -> Step:
+        """A step of an earlier run, with the ids of this one."""
+        if not isinstance(step, Ask) or not run.renamed:
+            return step
+
+        def current(id: Key) -> Key:
+            return run.renamed.get(id, id)
+
+        is_listed = any(step.key in keys for keys in self._keys.values())
+        message = self._replace_ids(step.message.__class__, step.message, current)
+        return attrs.evolve(step, key=step.key if is_listed else current(step.key), message=message)
+
+    def _replace_ids(self, hint: Any, value: Any, replace: Callable[[Key], Key]) -> Any:
+        """A copy of a value, with `replace` applied to whatever may be an id. What the user's
+        strategies have generated stays as it is."""
+        cls: Any = value.__class__
+        if hint in self._strategies or cls in self._strategies:
+            return value
+        if hint in KEYS:
+            return replace(value)
+        origin, arguments = get_origin(hint), get_args(hint)
+        if origin is Annotated:
+            return self._replace_ids(arguments[0], value, replace)
+        if origin in (Union, UnionType):
+            hint = next((part for part in arguments if (get_origin(part) or part) is cls), None)
+            return self._replace_ids(hint, value, replace)
+        if origin in (list, set, frozenset) or (origin is tuple and Ellipsis in arguments):
+            items = value if origin in (list, tuple) else sorted(value, key=_complexity)
+            return cls(self._replace_ids(arguments[0], item, replace) for item in items)
+        if origin is tuple:
+            return tuple(map(self._replace_ids, arguments, value, repeat(replace)))
+        if origin is dict:
+            pair: Any = tuple[arguments]
+            return dict(self._replace_ids(pair, item, replace) for item in value.items())
+        if is_record(cls):
+            fields = {
+                name: self._replace_ids(part, getattr(value, name), replace)
+                for name, part in self._fields_of(cls).items()
+            }
+            if _is_valid(built := _built(cls, fields)):
+                return built
+        return value
 
     def _fields_of(self, cls: Any) -> dict[str, Any]:
         if cls not in self._fields:

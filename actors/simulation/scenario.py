@@ -69,6 +69,8 @@ class Scenario(Folded):
         """`invariants` are checked in addition to the App's own."""
         self.apps = [app]
         """The first App, and those that `upgrade` was given."""
+        self.refusal: str | None = None
+        """Why the last `attempt` was rejected or refused; None if it succeeded."""
         self._invariants: Invariants | None = None
         self._padding = b""
         self._returned = 0
@@ -97,14 +99,16 @@ class Scenario(Folded):
 
     def attempt(self, key: Any, command: Any = None, *, caller: str = "") -> Any:
         """As `ask`, but a rejection or a refusal is returned as None. Only a bug raises."""
+        self.refusal = None
         try:
             return self.ask(key, command, caller=caller)
-        except Rejected:
-            return None
+        except Rejected as rejection:
+            self.refusal = f"REJECTED: {rejection}"
         except CommandFailed as failure:
             if failure.status == Status.FAILED:
                 raise
-            return None
+            self.refusal = str(failure)
+        return None
 
     def return_post(self, post: Post, reason: str = "rejected") -> None:
         """Have one of `posts` fail in the other cluster, and come back to its sender."""

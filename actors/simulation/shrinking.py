@@ -24,6 +24,10 @@ def shrink(history: History, fails: Callable[[History], bool], generator: Genera
             if fails(candidate):
                 history = candidate
                 break
+            current = generator.with_current_ids(candidate)
+            if current != candidate[: len(current)] and fails(current):
+                history = current
+                break
         else:
             return history
 

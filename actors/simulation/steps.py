@@ -7,7 +7,7 @@ any part of a history is a history, which is what shrinking needs.
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
-from attrs import frozen
+from attrs import field, frozen
 
 from ..app import App
 from ..invariants import Invariant
@@ -28,7 +28,13 @@ class Setup:
 
 
 @frozen
-class Ask:
+class _Step:
+    ids: tuple[Key, ...] = field(default=(), kw_only=True, eq=False, repr=False)
+    """What the step produced when it was last taken (run.py)."""
+
+
+@frozen
+class Ask(_Step):
     """A command or a query from a client."""
 
     key: Key
@@ -37,14 +43,14 @@ class Ask:
 
 
 @frozen
-class Advance:
+class Advance(_Step):
     """Time passes, and timers fire."""
 
     seconds: float
 
 
 @frozen
-class Finish:
+class Finish(_Step):
     """A pending effect of this class gets its result. They are numbered from the oldest."""
 
     effect: type
@@ -53,19 +59,19 @@ class Finish:
 
 
 @frozen
-class ReturnPost:
+class ReturnPost(_Step):
     """A post comes back."""
 
     number: int
 
 
 @frozen
-class Restart:
+class Restart(_Step):
     """The replica restarts from a snapshot."""
 
 
 @frozen
-class Upgrade:
+class Upgrade(_Step):
     """The previous version of the App is replaced. Without this step, a history has no such version."""
 
 

@@ -8,6 +8,7 @@ The determinism check runs in other processes, so it shows only in the elapsed t
 
 import statistics
 import time
+import warnings
 from typing import Any
 
 from ...runtime.builds.load_app import load_app
@@ -20,7 +21,8 @@ from .replica import LEDGER_APP
 def run(app: str = LEDGER_APP, histories: int = 500, runs: int = 3) -> dict[str, Any]:
     """Commands per second of each run, by CPU time and by elapsed time."""
     loaded = load_app(app)
-    simulate(loaded, histories=1, determinism=False)  # Imports Hypothesis.
+    with warnings.catch_warnings(action="ignore"):  # One history cannot reach every command.
+        simulate(loaded, histories=1, determinism=False)  # Imports Hypothesis.
     rates: dict[str, list[float]] = {"cpu": [], "elapsed": []}
     for seed in range(runs):
         began_s = time.process_time()

@@ -4,12 +4,13 @@ import os
 import sys
 import tempfile
 import time
+import warnings
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import ExitStack, nullcontext
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from attrs import frozen
+from attrs import field, frozen
 
 from ...actors import ActorsError, App
 from ...actors.invariants import BrokenInvariant, Invariant, Invariants, invariants_for
@@ -44,6 +45,8 @@ class Simulation:
     commands: int
     """Commands and queries."""
     seconds: float
+    never_succeeded: dict[str, str] = field(factory=dict[str, str], hash=False)
+    """The commands and queries that never succeeded, by name, each with its most common refusal."""
 
 
 class SimulationFailed(ActorsError, AssertionError):
@@ -88,7 +91,8 @@ def simulate(
 
         simulate(app, histories=10, keys={Account: ["alice", "bob"]})
 
-    A bug is a broken invariant, an exception other than `Rejected`, or nondeterminism.
+    A bug is a broken invariant, an exception other than `Rejected`, or nondeterminism. A command
+    that never succeeds is named in a warning, and in the result's `never_succeeded`.
 
     - `strategies`: Hypothesis strategies that replace the generated ones, by command or by type.
     - `keys`: the keys to use, by actor class.
@@ -145,7 +149,23 @@ def simulate(
                     submitted, batch = [history for history, _ in batch], []
             advance(number)
         collect()
-    return Simulation(histories, commands, time.monotonic() - began_s)
+    never_succeeded = generator.guide.never_succeeded()
+    if never_succeeded:
+        _warn_of(never_succeeded)
+    return Simulation(histories, commands, time.monotonic() - began_s, never_succeeded)
+
+
+def _warn_of(never_succeeded: dict[str, str]) -> None:
+    listed = "".join(f"\n  {name}: {outcome}" for name, outcome in never_succeeded.items())
+    text = (
+        f"simulate has not tested what these do, because they never succeeded:{listed}\n"
+        "Give it more histories, or the strategies, keys or callers that they need."
+    )
+    try:
+        warnings.warn(text, stacklevel=3)
+    except UserWarning as warning:  # It is no bug, so it must not fail a suite under `-W error`.
+        caller = sys._getframe(2)  # pyright: ignore[reportPrivateUsage]
+        warnings.showwarning(warning, UserWarning, caller.f_code.co_filename, caller.f_lineno)
 
 
 def _check_empty_state(setup: Setup) -> None:

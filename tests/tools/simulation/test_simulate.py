@@ -86,10 +86,19 @@ def test_a_planted_bug_is_found_shrunk_and_written_as_a_test(name: str, tmp_path
 
 @pytest.mark.campaign
 @pytest.mark.parametrize("name", ["ledger", "tickets", "exchange", "game", "cache", "cards"])
+@pytest.mark.filterwarnings("ignore:simulate has not tested")
 def test_the_bundled_apps_pass(name: str):
     app = importlib.import_module(f"leftfold.actors.{name}").app
     histories = rounds(100)
     assert simulate(app, histories=histories).commands > 10 * histories
+
+
+@pytest.mark.campaign
+@pytest.mark.parametrize("name", ["tickets", "cards"])
+def test_every_command_of_a_bundled_app_is_reached(name: str):
+    """A show needs a long hold time, and a bet needs two players and a deal."""
+    app = importlib.import_module(f"leftfold.actors.{name}").app
+    assert simulate(app, determinism=False).never_succeeded == {}
 
 
 def test_the_same_seed_gives_the_same_histories():

@@ -1,0 +1,92 @@
+"""What a simulation learns from an App's code: the lines that have run, and the constants that a
+handler uses.
+
+The same seed must give the same histories, whatever the process has run before. So only the modules
+of the handlers count, since others may keep state, and nothing below a cached function does.
+"""
+
+import sys
+from collections.abc import Callable, Iterator
+from types import CodeType, FrameType, FunctionType
+from typing import Any, cast
+
+from ..app import App
+from ..schema.routes import Route
+
+CONSTANT_LENGTH_MAX = 64
+
+TraceFunction = Callable[[FrameType, str, Any], Any]
+
+
+class Lines:
+    """Records the lines of the first handler in a `with` block, and of what it calls. The rest,
+    such as the checks of strict mode, runs at full speed. A debugger is suspended meanwhile."""
+
+    def __init__(self, app: App) -> None:
+        self.reached: set[tuple[str, int]] = set()
+        self._suspended: Any = None
+        self._outermost: FrameType | None = None
+        tables = (app.commands, app.queries, app.timers, app.results)
+        functions: list[Any] = [
+            route.method.function for by_id in tables for route in by_id.values()
+        ]
+        handlers = {id(function.__code__) for function in functions}
+        modules = {function.__module__ for function in functions}
+        add = self.reached.add
+
+        def on_line(frame: FrameType, event: str, argument: object) -> TraceFunction:
+            if event == "line":
+                add((frame.f_code.co_filename, frame.f_lineno))
+            elif event == "return" and frame is self._outermost:
+                sys.settrace(None)
+            return on_line
+
+        def on_call(frame: FrameType, event: str, argument: object) -> TraceFunction | None:
+            if id(frame.f_code) in handlers:
+                self._outermost = self._outermost or frame
+                return on_line
+            names = frame.f_globals
+            if names.get("__name__") not in modules:
+                return None
+            is_cached = hasattr(names.get(frame.f_code.co_name), "cache_info")
+            caller = frame.f_back
+            return on_line if caller and caller.f_trace is on_line and not is_cached else None
+
+        self._on_call = on_call
+
+    def __enter__(self) -> None:
+        self._suspended = sys.gettrace()
+        sys.settrace(self._on_call)
+
+    def __exit__(self, *raised: object) -> None:
+        self._outermost = None
+        sys.settrace(self._suspended)
+
+
+def constants_of(route: Route) -> dict[type, list[Any]]:
+    """By type, the integers and words in a handler and the functions of its module that it calls:
+    literals, and global constants. Integers come with their neighbors."""
+    found: set[Any] = set()
+    function: Any = route.method.function
+    for value in _values_in(function.__code__, function.__globals__, route.actor.cls, set()):
+        if type(value) is int and abs(value) < 1 << 62:
+            found |= {value - 1, value, value + 1}
+        elif type(value) is str and len(value) <= CONSTANT_LENGTH_MAX and " " not in value:
+            found.add(value)
+    return {cls: sorted(value for value in found if type(value) is cls) for cls in (int, str)}
+
+
+def _values_in(value: Any, names: dict[str, Any], actor: type, seen: set[Any]) -> Iterator[Any]:
+    parts: list[Any] = []
+    if isinstance(value, FunctionType) and value.__globals__ is names:
+        parts = [value.__code__]
+    elif isinstance(value, CodeType) and value not in seen:
+        seen.add(value)
+        named = (names.get(name, vars(actor).get(name)) for name in value.co_names)
+        parts = [*value.co_consts, *named]
+    elif isinstance(value, tuple | frozenset):
+        parts = list(cast(tuple[Any, ...], value))
+    else:
+        yield value
+    for part in parts:
+        yield from _values_in(part, names, actor, seen)
