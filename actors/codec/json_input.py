@@ -85,6 +85,8 @@ def _translated(data: Any, info: inspect.Type, *, is_key: bool = False) -> Any:
     if type(data) is Decimal:
         is_exact = _find(members, inspect.DecimalType) and not _find(members, inspect.FloatType)
         return data if is_exact else _float(data)
+    if data == "-0" and _find(members, inspect.DecimalType):
+        return Decimal(data)  # Unless it is strict, msgspec would read the integer 0.
     if type(data) is str:
         return data if _find(members, _TEXTS) else _from_text(data, members)
     if type(data) is list:

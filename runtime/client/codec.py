@@ -36,7 +36,7 @@ from ...actors.protocol.assigned_ids import ACTOR
 from ...actors.protocol.slot_layout import Status
 from ...actors.protocol.system_requests import SYSTEM
 from ...actors.schema.annotations import prepare_annotations
-from ...actors.schema.routes import Key, encode_body, encode_key, reply_types
+from ...actors.schema.routes import Key, decode_key, encode_body, encode_key, reply_types
 from ..protocol import client_frames as frames
 from ..protocol.client_frames import Position
 from .errors import Unreadable, failure_of
@@ -414,11 +414,7 @@ class EventFilter:
     def event(self, frame: "frames.EventFrame") -> Event[Any]:
         """The event object of a frame."""
         decode = self.decoders.get(frame.message_id)
-        key: Key = frame.key
-        if self.key_kind is str:
-            key = frame.key.decode()
-        elif self.key_kind is int:
-            key = int.from_bytes(frame.key, "little", signed=True)
+        key = decode_key(self.key_kind, frame.key)
         try:
             message = None if decode is None else decode(frame.version, frame.body)
         except Unreadable as error:

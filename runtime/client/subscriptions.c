@@ -83,6 +83,8 @@ PyObject *new_event_frame(const struct event_frame_class *class, const struct ev
     return event;
 }
 
+enum { UUID_BYTES = 16 };
+
 /* NULL without an exception if the bytes are not a key of this class. */
 static PyObject *new_key(PyObject *key_class, PyObject *key)
 {
@@ -97,8 +99,10 @@ static PyObject *new_key(PyObject *key_class, PyObject *key)
             PyErr_Clear();
         return string;
     }
-    if (key_class != (PyObject *)&PyLong_Type)
+    if (key_class == (PyObject *)&PyBytes_Type)
         return Py_NewRef(key);
+    if (key_class != (PyObject *)&PyLong_Type) /* UUID(hex=None, bytes=key) */
+        return length == UUID_BYTES ? PyObject_CallFunctionObjArgs(key_class, Py_None, key, NULL) : NULL;
     if (length != sizeof number)
         return NULL;
     memcpy(&number, bytes, sizeof number);

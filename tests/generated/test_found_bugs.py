@@ -1,8 +1,16 @@
 """Bugs that generated apps have found, each as the smallest app that shows it."""
 
+from dataclasses import dataclass
+from decimal import Decimal
 from math import isnan, nan
+from uuid import UUID
 
 from leftfold import Actor, App, Effect, Folded, GaveUp, command, effect, event, on_result, state
+from leftfold.actors.codec.integers import encode
+from leftfold.actors.codec.json_input import from_plain
+from leftfold.runtime.client.codec import EventFilter
+from leftfold.runtime.protocol.client_frames import EventFrame
+from leftfold.tools.console import values
 
 
 @state
@@ -10,7 +18,7 @@ class Blank:
     nothing: None = None
 
 
-@event
+@event(id=1)
 class Cleared:
     nothing: None
 
@@ -20,10 +28,21 @@ class Measure(Effect[float]):
     guess: float
 
 
-class Probe(Actor[str]):
+@dataclass
+class Cash:
+    cents: int
+
+
+@dataclass
+class Voucher:
+    cents: int
+
+
+class Probe(Actor[UUID]):
     nothing: None = None
     blank: Blank = Blank()
     reading: float = 0.0
+    payment: Cash | Voucher | None = None
 
     @command
     def clear(self, nothing: None) -> Blank:
@@ -41,17 +60,36 @@ class Probe(Actor[str]):
 
 
 app = App(actors=[Probe])
+KEY = UUID(int=7)
 
 
 def test_none_is_an_annotation():
     fold = Folded(app)
-    assert fold.at(Probe, "a").clear(None) == Blank()
+    assert fold.at(Probe, KEY).clear(None) == Blank()
     assert [event.message for event in fold.events] == [Cleared(None)]
     fold.check_replay()
 
 
 def test_an_effect_that_holds_nan_can_be_finished():
     fold = Folded(app)
-    fold.at(Probe, "a").measure(nan)
+    fold.at(Probe, KEY).measure(nan)
     fold.finish(fold.effects[0], nan)
-    assert isnan(fold.actor(Probe, "a").reading) and not fold.effects
+    assert isnan(fold.actor(Probe, KEY).reading) and not fold.effects
+
+
+def test_a_subscriber_gets_a_uuid_key_as_a_uuid():
+    wanted = EventFilter.of(Probe, None)
+    frame = EventFrame(1, (1, 0, 1), 1, 0, KEY.bytes, encode(Cleared(None)))
+    (from_c,) = wanted.events([frame])
+    assert from_c.key == wanted.event(frame).key == KEY
+
+
+def test_the_console_tells_the_classes_of_a_union_apart():
+    cash, voucher = values.fingerprint(Cash(5)), values.fingerprint(Voucher(5))
+    assert cash != voucher
+    for value in (Cash(5), values.decoded(cash)):
+        assert values.text_of(value) == '{$type: "Cash", cents: 5}'
+
+
+def test_a_decimal_in_a_query_string_keeps_the_sign_of_zero():
+    assert str(from_plain("-0", Decimal, strict=False)) == "-0"

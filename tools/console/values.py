@@ -8,7 +8,7 @@ import json
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from itertools import islice
+from itertools import chain, islice
 from typing import Any, Final, cast
 
 import msgspec
@@ -16,6 +16,7 @@ import msgspec
 from ...actors.codec.integers import decode_untyped, encode
 from ...actors.codec.json_values import STATE, to_plain
 from ...actors.codec.set_order import in_order
+from ...actors.codec.unions import TAG, tag_of, tagged
 from ...actors.simulation.source import fields_of, is_record
 
 Row = dict[str, Any]
@@ -44,10 +45,9 @@ def is_container(value: object) -> bool:
 def children(value: Any) -> Iterator[tuple[str, Any]]:
     """The fields or items of a value, with their labels."""
     if is_record(value.__class__):
-        return (
-            (attribute.name, getattr(value, attribute.name, ABSENT))
-            for attribute in fields_of(value.__class__)
-        )
+        names = (attribute.name for attribute in fields_of(value.__class__))
+        fields = ((name, getattr(value, name, ABSENT)) for name in names)
+        return chain([(TAG, tag)], fields) if (tag := tag_of(value.__class__)) else fields
     if isinstance(value, Mapping):
         mapping = cast(Mapping[Any, Any], value)
         return ((_label_in(mapping, key), item) for key, item in mapping.items())
@@ -96,7 +96,7 @@ def fingerprint(value: object) -> bytes:
     if value is ABSENT:
         return b""
     try:
-        return encode(value)
+        return encode(tagged([value])[0])  # The value itself may be the member of a union.
     except (TypeError, ValueError, RecursionError):  # A quarantined actor may hold anything.
         return encode(repr(to_plain(value, STATE)))
 
@@ -155,7 +155,7 @@ def text_of(value: Any, depth: int = 0) -> str | None:
 def size_of(value: Any) -> int:
     """How many children a value has."""
     if is_record(value.__class__):
-        return len(fields_of(value.__class__))
+        return sum(1 for _ in children(value))
     return len(value) if is_container(value) else 0
 
 
