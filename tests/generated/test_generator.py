@@ -40,7 +40,7 @@ USED_BY_HISTORIES = ("run", "snapshot", "backup", "restore", "work", "import")
 
 @cache
 def cases():
-    return [draw_case(seed, mode) for mode in SIZES for seed in range(100)]
+    return [draw_case(seed, mode) for mode in SIZES for seed in range(200)]
 
 
 def test_every_supported_type_is_drawn():

@@ -1,7 +1,9 @@
 """What the generator reports. Findings with one signature are probably one bug."""
 
+import operator
 import re
 from difflib import SequenceMatcher
+from itertools import takewhile
 
 from attrs import frozen
 
@@ -30,6 +32,9 @@ class Refused(Wrong):
 
 def expect(what, shown, expected):
     if shown != expected:
+        if isinstance(shown, list) and isinstance(expected, list):
+            same = len([*takewhile(bool, map(operator.eq, shown, expected))])
+            shown, expected = shown[same : same + 2], expected[same : same + 2]
         raise Wrong(f"wrong {what}", f"{shown!r}, expected {expected!r}")
 
 

@@ -49,7 +49,9 @@ def _restore(world):
     world.stop_services()
     leftfold("backup", world.directory, "backup.tar", "--from", 1)
     world.stop_replica(Program.kill)
-    world.directory = Path("restored")
+    world.directory, step = Path("restored"), len(world.indexes)
+    if any(earlier in ("snapshot", "upgrade") for earlier in world.case.steps[:step]):
+        world.first_step = step  # A restored log begins at the newest snapshot.
     leftfold("restore", "backup.tar", world.directory)
     world.start_replica()
 

@@ -38,6 +38,7 @@ LATER = {"timer": "timer", "schedule": "schedule", "effect": "effect", "returned
 
 @frozen
 class Emitted:
+    step: int
     version: int
     call: Call
 
@@ -92,6 +93,9 @@ class Model:
             )
             for (number, key), values in self.state.items()
         }
+        parked, self.parked = self.parked, []
+        for call in parked:  # The new build tries them again, and they fail as before.
+            self._run_later(call)
 
     def message(self, call):
         """The type of a call's command, and the command."""
@@ -118,21 +122,21 @@ class Model:
         if route.later == "never":
             self.pending.append(call)
         elif route.later:
-            self._run_later(call, actor, declared)
+            self._run_later(call)
         if route.later == "timer":
             self._tick(call, "timer", None, "tick")
         if via == "on_leave":
             self._tick(call, via, caller, "left")
         return command
 
-    def _run_later(self, call, actor, declared):
-        before, later = self.state, ROUTES[call.route].later
+    def _run_later(self, call):
+        actor, before, later = self.actors[call.actor], self.state, ROUTES[call.route].later
         status, reason = self._write(call)
         if later == "schedule":
             self._update(call, {len(actor.fields) + 1: self.ticks(call) + 1})
         if status == "FAILED":
             self.parked.append(call)
-        type_ = later_type(actor, declared, call.route)
+        type_ = later_type(actor, actor.fields[call.field], call.route)
         message = type_, type_.of(call.value, call.ending)
         self._log(before, LATER[later], None, (call.actor, call.key), message, status, reason)
 
@@ -171,15 +175,19 @@ class Model:
             value = self._values(call)[call.field] | value
         if call.route == "delete":
             self.state = {other: values for other, values in self.state.items() if other != name}
-            for calls in (self.parked, self.pending):
-                calls[:] = [other for other in calls if (other.actor, other.key) != name]
+            # Its timers and effects go with it, but a post that has come back stays parked.
+            stays = lambda other: (other.actor, other.key) != name or other.route == "returned"
+            self.parked, self.pending = (
+                [*filter(stays, self.parked)],
+                [*filter(stays, self.pending)],
+            )
         else:
             is_unique = declared.index == "unique" and value is not None
             if is_unique and set(self.find(call.actor, call.field, value)) - {call.key}:
                 return "REJECTED", None
             is_sound = call.ending != "break the invariant"
             self._update(call, {call.field: value, len(actor.fields): is_sound})
-        self.events.append(Emitted(self.version, call))
+        self.events.append(Emitted(len(self.history), self.version, call))
         return "OK", None
 
     def _column(self, actor, number):

@@ -26,7 +26,7 @@ from .findings import Wrong, expect_no_traceback, gist
 
 ENVIRONMENT = {"PYTHONHASHSEED": "1", "TZ": "UTC", "LC_ALL": "C.UTF-8"}
 """That of a replica whose log `Scenario` has written."""
-DEADLINE_S = 60
+DEADLINE_S = 45
 WARM_PACKAGES = ("commands", "console", "history", "simulation", "sql")
 WARM_MODULES = ("leftfold.tools.cli", "leftfold.testing", "pyarrow.parquet", "pyarrow.dataset")
 

@@ -182,3 +182,5 @@ class Replicas(World):
             return report["build"] == report["voters"][0]["offers"]
 
         wait_until("the new build is active", is_active, self.near.program.text)
+        parked = lambda: parse_json(self.ask_cluster("parked", "--json").stdout)["total"]
+        wait_until("what was parked has run again", lambda: parked() == len(self.model.parked))

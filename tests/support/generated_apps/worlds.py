@@ -71,6 +71,8 @@ class World(ExitStack):
         self.findings, self.modules = [], []
         self.indexes = []
         """The last entry of the log after each step."""
+        self.first_step = 0
+        """The tools can show the state after this step, and the log after that."""
         self.rng = Random(case.seed)
         self.subject = ""
 
@@ -100,6 +102,19 @@ class World(ExitStack):
     @property
     def app_name(self):
         return f"{MODULES[self.model.version]}:app"
+
+    @property
+    def first_index(self):
+        """The first entry of the log that the tools are sure to have."""
+        return self.indexes[self.first_step] + 1 if self.first_step else 1
+
+    def is_retained(self, happened):
+        """Whether a run or an event of the model is in the log from `first_index` on."""
+        return happened.step > self.first_step or not self.first_step
+
+    @property
+    def runs(self):
+        return [*filter(self.is_retained, self.model.runs)]
 
     def evaluate(self, expression):
         return eval(expression, vars(self.modules[self.model.version]))

@@ -19,7 +19,7 @@ def _folded(world):
         [(e.actor.__name__, e.key, source(e.message), e.to and [*e.to]) for e in scenario.events],
         [
             (event.actor.name, event.key, source(event.message), event.audience)
-            for event in expected_events(model, as_emitted=True)
+            for event in expected_events(world, as_emitted=True)
         ],
     )
     pending = []
@@ -38,7 +38,7 @@ def _check_replay(world):
 def _check_subscriptions(world, caller, take):
     """`take` returns so many events of an actor class."""
     for actor in world.model.actors:
-        events = [e for e in expected_events(world.model, caller=caller) if e.actor is actor]
+        events = [e for e in expected_events(world, caller=caller) if e.actor is actor]
         shown = take(world.evaluate(actor.name), len(events))
         expect(
             "events",

@@ -47,7 +47,7 @@ def _name(row):
     return row["text"].partition("(")[0]
 
 
-@reader("console", "console", in_process=0.08, replicas=0.5)
+@reader("console", "console", in_process=0.06, replicas=0.5)
 def _console(world):
     console = Console(world)
     try:
@@ -69,8 +69,14 @@ def _check_steps(world, console, last):
         if run.actor is not None:
             expect("key", row["key"], key_text(run.key))
 
-    rows = [row for row in console.ask("steps", at=last)["rows"] if row["kind"] != "upgrade"]
-    compare_runs(world, world.model.runs, rows[::-1], _name, check)
+    rows = [
+        row
+        for row in console.ask("steps", at=last)["rows"]
+        if row["kind"] != "upgrade"
+        and row["status"] != "DUPLICATE"
+        and float(row["position"]) >= world.first_index
+    ]
+    compare_runs(world, world.runs, rows[::-1], _name, check)
     for row in world.rng.sample(rows, min(len(rows), 2)):
         with world.checking():
             console.ask("explain", step=row["step"])
@@ -86,7 +92,7 @@ def _check_actor(world, console, last, name):
         type_.check(state, console.value([], "{", **address), CONSOLE)
     for number, field in enumerate(actor.fields):
         run = model.last_writes[*name, number]
-        if run.version == model.version:
+        if run.version == model.version and world.is_retained(run):
             step = console.ask("change", path=[field.name], **address)["step"]
             blamed = step and _name(console.ask("summary", step=step))
             expect(f"cause of a change by {run.via}", blamed, run.type.name)

@@ -16,7 +16,7 @@ def _export(world, url):
 
 
 def _check(world, texts, format=MESSAGES, audience="to"):
-    events, rows = expected_events(world.model), [*map(parse_json, texts)]
+    events, rows = expected_events(world), [*map(parse_json, texts)]
     expect(
         "events",
         [(row["actor"], row["message"]) for row in rows],

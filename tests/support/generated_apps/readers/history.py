@@ -24,14 +24,16 @@ def _replayed(*arguments, codes=(0,)):
 
 def _log_lines(world):
     """The app's commands in the log."""
-    lines = map(parse_json, leftfold("log", world.directory).stdout.rstrip("\n").split("\n"))
+    text = leftfold("log", world.directory).stdout
+    lines = [parse_json(line) for line in text.split("\n") if line]
+    lines = [line for line in lines if line["index"] >= world.first_index]
     return [line for line in lines if line["kind"] == "command" and line.get("actor") != "leftfold"]
 
 
-def _logged_runs(model):
+def _logged_runs(world):
     """A repeat is in the log too. What runs when a user has left is not, like a timer."""
     copies = {"idempotency_key": 2, "on_leave": 0}
-    return [run for run in model.runs if run.is_command for _ in range(copies.get(run.via, 1))]
+    return [run for run in world.runs if run.is_command for _ in range(copies.get(run.via, 1))]
 
 
 def _check_command(model, run, line):
@@ -42,23 +44,23 @@ def _check_command(model, run, line):
         actor.key.check(run.key, line["key"], STATE)
 
 
-@reader("log", "log", in_process=0.25, replicas=1)
+@reader("log", "log", in_process=0.15, replicas=1)
 def _log(world):
     check = lambda run, line: _check_command(world.model, run, line)
-    compare_runs(world, _logged_runs(world.model), _log_lines(world), lambda x: x["message"], check)
+    compare_runs(world, _logged_runs(world), _log_lines(world), lambda x: x["message"], check)
 
 
-@reader("log stat", "log", in_process=0.05, replicas=0.2)
+@reader("log stat", "log", in_process=0.02, replicas=0.2)
 def _log_stat(world):
     text = leftfold("log", "stat", world.directory).stdout
     parse_json(leftfold("log", "stat", world.directory, "--json").stdout)
     expect("size of the output", bool(text), True)
 
 
-@reader("trace", "trace", in_process=0.15, replicas=0.4)
+@reader("trace", "trace", in_process=0.06, replicas=0.4)
 def _trace(world):
     pairs = []
-    runs, lines = _logged_runs(world.model), _log_lines(world)
+    runs, lines = _logged_runs(world), _log_lines(world)
     compare_runs(world, runs, lines, lambda line: line["message"], lambda *pair: pairs.append(pair))
     if not (pairs := [(run, line) for run, line in pairs if run.via == "client"]):
         return
@@ -91,18 +93,18 @@ def _show_state(world, version, state, *options):
         _check_actor(world.model, version, name, state[name], shown)
 
 
-@reader("state", "state", in_process=0.1, replicas=1)
+@reader("state", "state", in_process=0.04, replicas=1)
 def _state(world):
     _show_state(world, world.model.version, world.model.state)
 
 
-@reader("state --at", "state", in_process=0.15, replicas=0.2)
+@reader("state --at", "state", in_process=0.06, replicas=0.2)
 def _past_state(world):
     index, version, state = some_step(world)
     _show_state(world, version, state, "--at", index)
 
 
-@reader("replay", "replay", in_process=0.25, replicas=0.5)
+@reader("replay", "replay", in_process=0.15, replicas=0.5)
 def _replay(world):
     model = world.model
     index, version, state = some_step(world)
@@ -115,8 +117,10 @@ def _replay(world):
                 _check_actor(model, version, name, state[name], described)
 
 
-@reader("replay --invariants", "replay", in_process=0.1, replicas=0.2)
+@reader("replay --invariants", "replay", in_process=0.05, replicas=0.2)
 def _broken_invariant(world):
+    if world.first_step:
+        return
     model = world.model
     broken = [step for step, (_, state) in enumerate(model.history) if not model.is_sound(state)]
     output = leftfold("replay", world.directory, "--invariants", codes=(0,) if broken else (1,))
@@ -159,7 +163,7 @@ def _check_differences(model, version, states, report):
     pair_in_any_order("fields that differ", expected, [*by_field.values()], check)
 
 
-@reader("diff", "diff", in_process=0.12, replicas=0.25)
+@reader("diff", "diff", in_process=0.05, replicas=0.25)
 def _diff(world):
     model = world.model
     index, version, state = some_step(world)
@@ -171,7 +175,7 @@ def _diff(world):
     _check_differences(model, version, (state, model.history[last][1]), report)
 
 
-@reader("upgrade --check", "upgrade", in_process=0.08, replicas=0.2)
+@reader("upgrade --check", "upgrade", in_process=0.03, replicas=0.2)
 def _check_same_app(world):
     arguments = "upgrade", "--check", world.app_name, "--dir", world.directory, "--json"
     report = _replayed(*arguments, codes=(0, 1))
@@ -181,7 +185,7 @@ def _check_same_app(world):
         expect("verdict", report["passes"] or report, True)
 
 
-@reader("upgrade --check of other code", "upgrade", in_process=0.08, replicas=0.1)
+@reader("upgrade --check of other code", "upgrade", in_process=0.02, replicas=0.1)
 def _check_other_app(world):
     model = world.model
     Path("closed.py").write_text(app_source(world.case, model.version, rejects_all=True))
@@ -190,5 +194,5 @@ def _check_other_app(world):
         leftfold(*arguments, codes=(0, 1))
     report = _replayed(*arguments, "--json", codes=(0, 1))
     expect("refusal", report["refused"], None)
-    if model.version == 0:
+    if model.version == 0 and not world.first_step:
         _check_differences(model, 0, (model.state, {}), report["state"])

@@ -57,7 +57,7 @@ def _dead_letters(world):
                 raise Wrong("a dead letter lacks its message", line)
 
 
-@reader("schema", "schema", in_process=0.1)
+@reader("schema", "schema", in_process=0.05)
 def _schema(world):
     leftfold("schema", "freeze", "first:app", "--file", "schema.json")
     leftfold("schema", "check", world.app_name, "--file", "schema.json")

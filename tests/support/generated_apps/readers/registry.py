@@ -58,10 +58,10 @@ class Expected:
         return [CONFIDANT] if self.field.is_private else None
 
 
-def expected_events(model, *, caller=CONFIDANT, as_emitted=False):
-    """The events that a caller may see, under their current names or those they were emitted with."""
-    events = []
-    for emitted in model.events:
+def expected_events(world, *, caller=CONFIDANT, as_emitted=False):
+    """The events that a caller may see, under their current names; or as the log has them."""
+    model, events = world.model, []
+    for emitted in filter(world.is_retained, model.events) if as_emitted else model.events:
         call = emitted.call
         actor = model.versions[emitted.version if as_emitted else model.version][call.actor]
         field = actor.fields[call.field]
@@ -73,5 +73,5 @@ def expected_events(model, *, caller=CONFIDANT, as_emitted=False):
 
 def some_step(world):
     """A step of the history: the last log index of it, and the version and the state after it."""
-    step = world.rng.randrange(len(world.indexes))
+    step = world.rng.randrange(world.first_step, len(world.indexes))
     return world.indexes[step], *world.model.history[step]

@@ -119,7 +119,7 @@ def _pair_rows(expected, rows, check):
             raise in_order from None
 
 
-@reader("sql --json", "sql", in_process=0.15, replicas=0.2)
+@reader("sql --json", "sql", in_process=0.1, replicas=0.2)
 def _json(world):
     warnings = []
 
@@ -141,7 +141,7 @@ def _json(world):
                 raise Wrong("a number has become text without a warning", shown)
 
 
-@reader("sql --format csv", "sql", in_process=0.1, replicas=0.1)
+@reader("sql --format csv", "sql", in_process=0.08, replicas=0.1)
 def _csv(world):
     def read(*arguments):
         """Python's reader would not tell a quoted empty cell from NULL."""
@@ -160,7 +160,7 @@ def _csv(world):
     _check_some_table(world, read, unescaped)
 
 
-@reader("sql --format parquet", "sql", in_process=0.1, replicas=0.1)
+@reader("sql --format parquet", "sql", in_process=0.08, replicas=0.1)
 def _parquet(world):
     def read(*arguments):
         _sql(world, *arguments, "--output", "result.parquet")
@@ -170,7 +170,7 @@ def _parquet(world):
     _check_some_table(world, read)
 
 
-@reader("sql as a table", "sql", in_process=0.04, replicas=0.05)
+@reader("sql as a table", "sql", in_process=0.02, replicas=0.05)
 def _for_people(world):
     tables = _tables(world.model.actors, world.model.state)
     listed = parse_json(leftfold("sql", "--dir", world.directory, "--json").stdout)
@@ -181,10 +181,11 @@ def _for_people(world):
 
 def _log_table(world, name):
     name = _free_name(name, _tables(world.model.actors, {}))
-    return parse_json(_sql(world, f"select * from {name}", "--json").stdout)
+    statement = f"select * from {name} where log_index >= {world.first_index}"
+    return parse_json(_sql(world, statement, "--json").stdout)
 
 
-@reader("sql commands", "sql", in_process=0.15, replicas=0.5)
+@reader("sql commands", "sql", in_process=0.1, replicas=0.5)
 def _commands(world):
     def check(run, row):
         run.type.check(run.message, row["fields"], SQL_MESSAGES)
@@ -200,12 +201,12 @@ def _commands(world):
         expect("via", row.get("via"), run.via)
 
     rows = _log_table(world, "commands")
-    compare_runs(world, world.model.runs, rows, lambda row: row["message"], check)
+    compare_runs(world, world.runs, rows, lambda row: row["message"], check)
 
 
-@reader("sql events", "sql", in_process=0.08, replicas=0.15)
+@reader("sql events", "sql", in_process=0.04, replicas=0.15)
 def _events(world):
-    events, rows = expected_events(world.model, as_emitted=True), _log_table(world, "events")
+    events, rows = expected_events(world, as_emitted=True), _log_table(world, "events")
     rows = [row for row in rows if (row["actor"], row["message"]) != ("leftfold", "Post")]
     expect(
         "events",

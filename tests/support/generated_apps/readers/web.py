@@ -1,6 +1,7 @@
 """HTTP, server-sent events, the JavaScript client and its TypeScript types."""
 
 import json
+import re
 from pathlib import Path
 from urllib.parse import urlencode
 
@@ -66,7 +67,7 @@ def _parameters(world):
 
 def _by_class(world, caller):
     classes = {}
-    for event in expected_events(world.model, caller=caller):
+    for event in expected_events(world, caller=caller):
         classes.setdefault((event.actor.name, event.type.name), []).append(event)
     return classes.items()
 
@@ -102,7 +103,7 @@ def _javascript(world):
             _check_events(events, [(key, fields) for fields, _, key in calls], JAVASCRIPT)
 
 
-@reader("TypeScript", "types", in_process=0.2, replicas=1)
+@reader("TypeScript", "types", in_process=0.15, replicas=1)
 def _typescript(world):
     """Write the app's declarations, and a page that sends the history's commands."""
     TYPESCRIPT.mkdir()
@@ -113,5 +114,7 @@ def _typescript(world):
         expression, name = call_expression(model, call, "ask"), model.actors[call.actor].name
         if name[0].isupper():  # Only these are properties; `actor` takes any name, without types.
             expression = expression.replace(f"app.actor({json.dumps(name)})", f"app.{name}", 1)
-        lines.append(f"{expression};")
+        # TypeScript 4 confuses these fields of a union's classes with the members of Object.
+        if not ("$type" in expression and re.search("(toString|constructor): ", expression)):
+            lines.append(f"{expression};")
     (TYPESCRIPT / "page.ts").write_text("\n".join(lines) + "\n")
