@@ -124,6 +124,24 @@ def test_one_follower_takes_the_backup_and_the_leader_only_if_none_can(
     assert any("cut off" in line for line in warnings)
 
 
+def test_an_unverified_backup_counts_as_a_failure_and_is_not_taken_again(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(schedule, "health_of", lambda _: Health(True, True, False, ""))
+    open_identity(tmp_path, "a:b")
+    warnings = []
+
+    def take() -> int:
+        raise schedule.UnverifiedBackup("Its replay differs.")
+
+    hourly = schedule.Schedule(tmp_path, stores.Folder(tmp_path), 3600, take, warnings.append)
+    for minute in range(120):
+        hourly.poll(MONDAY.timestamp() + 60 * minute)
+
+    assert warnings == ["Its replay differs."] * 2
+    assert backup_status(tmp_path, (MONDAY + 2 * HOUR).timestamp())["failures"] == 2
+
+
 def test_every_says_when_the_next_backup_is_due(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
