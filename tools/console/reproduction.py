@@ -20,7 +20,7 @@ from ...actors.simulation.source import Source
 from ...actors.testing import CommandFailed
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.slots import slots_of
-from ..history.steps import DUPLICATE, Step
+from ..history.steps import DUPLICATE, Step, Via
 from .index_files import Entry
 from .values import fingerprint
 
@@ -53,11 +53,7 @@ class Reproduction:
         source = self._source
         self._before = {actor: fingerprint(self._instance(actor)) for actor in self.actors}
         if sum(map(len, self._before.values())) > STATE_BYTES_MAX:
-            position = f"{self.entry.index}.{self.ordinal}"
-            self._refusal = (
-                "The actors are too large for a test. Debug the step in place instead: "
-                f"leftfold replay DIR --to {position} --pdb"
-            )
+            self._refuse("The actors are too large for a test.")
             return
         for actor in self.actors:
             if (instance := self._instance(actor)) is not None:
@@ -82,7 +78,9 @@ class Reproduction:
 
     def source(self, step: Step | None) -> str:
         """The test. It sets the position and the seed only if the step depends on them."""
-        if step is not None and not self._action:
+        if step is not None and step.via == Via.RETURNED_POST:
+            self._refuse("A test cannot begin with a returned post.")
+        elif step is not None and not self._action:
             self._action = self._command(step)
         if self._refusal or step is None or not self._action:
             raise OperatorError(
@@ -109,6 +107,10 @@ class Reproduction:
             if _passes(text, name):
                 return text
         return NOT_REPRODUCED + text
+
+    def _refuse(self, reason: str) -> None:
+        command = f"leftfold replay DIR --to {self.entry.index}.{self.ordinal} --pdb"
+        self._refusal = f"{reason} Debug the step in place instead: {command}"
 
     def _outcome(self, step: Step) -> list[str]:
         source, action = self._source, self._action

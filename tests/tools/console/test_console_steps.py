@@ -79,7 +79,9 @@ def test_a_command_is_traced_and_reproduced_however_it_arrived(running, via):
         assert running.api("explain", step=step)["calls"][0]["name"] == "Counter.add"
 
 
-def test_a_repeat_is_not_offered_as_a_test(running):
+def test_neither_a_returned_post_nor_a_repeat_is_offered_as_a_test(running):
+    with pytest.raises(Refused, match=r"returned post\. Debug the step in place"):
+        running.api("pytest", step=number_of("returned_post", "Counter.add", "REJECTED"))
     with pytest.raises(Refused, match="runs no handler"):
         running.api("pytest", step=number_of("idempotency_key", "Counter.add", "DUPLICATE"))
 
