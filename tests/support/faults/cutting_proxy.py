@@ -53,8 +53,8 @@ class CuttingProxy:
             yield server.sockets[0].getsockname()[1]
         finally:
             await close_server(server)
-            # Let the connections finish, so that no transport leaks: a newly accepted one has no
-            # task yet, and an aborted one is closed in a later loop iteration.
+            # Let the connections finish, so that no transport leaks: an aborted one is closed in a
+            # later loop iteration.
             for _ in range(10):
                 await asyncio.sleep(0)
                 while others := asyncio.all_tasks() - {asyncio.current_task()}:
