@@ -17,7 +17,7 @@ EXIT_DIFFERENT = 3
 def _replayed(*arguments, codes=(0,)):
     """The JSON of a command whose replay must give what was acknowledged."""
     output = leftfold(*arguments, codes=codes)
-    if re.search("replay.* differ|differ.* replay", output.stderr, re.IGNORECASE):
+    if "different results than clients received" in output.stderr:
         raise Wrong("it says that the replay differs", output.stderr)
     return parse_json(output.stdout)
 
