@@ -50,6 +50,10 @@ class Batch:
 
     def read(self, pairs: Iterable[Item[Any]]) -> Iterator[Item[Any]]:
         """The input, which ends at its first error."""
+        cannot_fail = type(pairs) in (list, tuple)  # Then C reads it without running Python.
+        return iter(pairs) if cannot_fail else self._until_error(pairs)
+
+    def _until_error(self, pairs: Iterable[Item[Any]]) -> Iterator[Item[Any]]:
         try:
             for pair in pairs:  # noqa: UP028 - `yield from` would close the caller's generator.
                 yield pair

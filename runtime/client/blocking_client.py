@@ -58,6 +58,12 @@ def _nothing() -> None:
     pass
 
 
+def _is_silent(subscription: Subscription, deadline: float) -> bool:
+    """Whether the deadline has passed, and no other thread has received anything for the reader."""
+    has_news = subscription.events or subscription.behind or subscription.error
+    return time.monotonic() >= deadline and not has_news
+
+
 class _Leave(Exception):
     """Raised to drop the connection."""
 
@@ -120,7 +126,8 @@ class BlockingClient(ClusterClient):
         Calls that wait in other threads raise ClientClosed."""
         turns = self._one_thread()
         self._closing = True  # The thread whose turn it is sees this, and closes the client.
-        turns.run(self._close)
+        # It may be stuck in the input of `ask_many`, though, so the wait has a limit.
+        turns.run(self._close, self._deadline(self.connect_s), self._close)
         self._stop_recording()
 
     def _close(self) -> None:
@@ -348,7 +355,8 @@ class BlockingClient(ClusterClient):
             while True:
                 deadline = deadline or time.monotonic() + (inf if silence_s is None else silence_s)
                 receive = partial(self._next_events, subscriptions, subscription, deadline)
-                received = self._one_thread().run(receive, deadline, _nothing)
+                is_silent = partial(_is_silent, subscription, deadline)
+                received = self._one_thread().run(receive, inf, _nothing, is_silent)
                 if received is None:
                     return
                 if not received:
@@ -473,11 +481,13 @@ class BlockingClient(ClusterClient):
         self._pause(pause_s, deadline)
         if self._closing:
             return False
-        attempt_s = ATTEMPT_S if self._addresses.several else self.connect_s
-        left_s = min(attempt_s, deadline - time.monotonic())
-        if left_s <= 0:
+        if deadline <= time.monotonic():
             return False
-        self._socket = open_socket(address, self._tls, time.monotonic() + left_s)
+        attempt_s = ATTEMPT_S if self._addresses.several else self.connect_s
+        self._socket = open_socket(address, self._tls, attempt_s, deadline)
+        if self._closing:  # `close` may have given up waiting for this turn.
+            self._drop()
+            return False
         self._wait_for_socket = waiter(self._socket)
         self._link = Link()
         self._unsent = frames.hello(self.session.cluster_id, self.token)

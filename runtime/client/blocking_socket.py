@@ -18,19 +18,23 @@ Wait = Callable[[bool, float], bool]
 """(also for room to write, timeout in seconds): whether there is something to receive."""
 
 
-def open_socket(address: Address, tls: ssl.SSLContext | None, deadline: float) -> socket.socket:
-    """A connected, non-blocking socket. The deadline covers the name lookup and the handshake."""
+def open_socket(
+    address: Address, tls: ssl.SSLContext | None, attempt_s: float, deadline: float
+) -> socket.socket:
+    """A connected, non-blocking socket. Each IP address of the host gets `attempt_s`, since the
+    first may be unreachable. The deadline covers them all, the name lookup and the handshake."""
     error = OSError("the name has no address")
     for host in _hosts_of(address, deadline):
         try:
-            connected = socket.create_connection((host, address[1]), _left_s(deadline))
+            limit_s = min(attempt_s, _left_s(deadline))
+            connected = socket.create_connection((host, address[1]), limit_s)
         except OSError as failure:
             error = failure
             continue
         try:
             connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             if tls is not None:
-                connected.settimeout(_left_s(deadline))
+                connected.settimeout(min(attempt_s, _left_s(deadline)))
                 connected = tls.wrap_socket(connected, server_hostname=address[0])
             connected.setblocking(False)
         except BaseException:
@@ -86,7 +90,7 @@ def _hosts_of(address: Address, deadline: float) -> list[str]:
 
     thread = threading.Thread(target=look_up, name="leftfold name lookup", daemon=True)
     thread.start()
-    thread.join(_left_s(deadline))
+    thread.join(min(_left_s(deadline), threading.TIMEOUT_MAX))
     if not outcome:
         raise TimeoutError
     if isinstance(outcome[0], Exception):

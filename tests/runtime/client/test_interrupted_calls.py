@@ -8,7 +8,9 @@ import select
 import socket
 import sys
 import threading
-from concurrent.futures import ThreadPoolExecutor
+import time
+from concurrent.futures import ThreadPoolExecutor, wait
+from contextlib import contextmanager
 
 import pytest
 from harnesses.gateway_thread import Fold, RunningGateway, until
@@ -38,7 +40,7 @@ from leftfold.actors.machine.machine import Outputs
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.rules import NEWEST
 from leftfold.actors.protocol.slot_layout import EntryKind
-from leftfold.runtime.client import batch
+from leftfold.runtime.client import batch, blocking_client
 
 WINDOW = 16
 NEVER_S = 3_600
@@ -180,7 +182,7 @@ def test_an_interrupted_batch_reports_each_command_once_at_any_line(client):
 
     def trace(frame, kind, _):
         nonlocal left
-        if frame.f_code.co_filename != batch.__file__ or frame.f_code.co_name == "read":
+        if frame.f_code.co_filename != batch.__file__ or frame.f_code.co_name == "_until_error":
             return None
         if kind == "line" and (left := left - 1) == 0:
             sys.settrace(None)
@@ -250,6 +252,63 @@ def test_a_name_lookup_ends_at_the_deadline(monkeypatch):
             pass
     finally:
         answered.set()
+
+
+def test_a_name_whose_first_address_never_answers_is_reached_at_its_second(served, monkeypatch):
+    connect, look_up, silent = socket.create_connection, socket.getaddrinfo, "127.0.0.99"
+
+    def two_addresses(host, *rest, **named):
+        hosts = (silent, served.host) if host == "localhost" else (host,)
+        return [found for each in hosts for found in look_up(each, *rest, **named)]
+
+    def connect_unless_silent(address, timeout_s):
+        if address[0] != silent:
+            return connect(address, NEVER_S)
+        time.sleep(timeout_s)
+        raise TimeoutError
+
+    monkeypatch.setattr(socket, "getaddrinfo", two_addresses)
+    monkeypatch.setattr(socket, "create_connection", connect_unless_silent)
+    monkeypatch.setattr(blocking_client, "ATTEMPT_S", 0.1)
+    with BlockingClient.connect([("localhost", served.port), (silent, served.port)]) as client:
+        assert client.ask("a", Tally.add(1)) == 1
+
+
+@contextmanager
+def stuck_in_its_input(client):
+    """Another thread has the client, until the block ends or calls what this yields."""
+    is_stuck, may_go_on = threading.Event(), threading.Event()
+
+    def rows():
+        is_stuck.set()
+        may_go_on.wait()
+        yield "a", Tally.add(1)
+
+    with ThreadPoolExecutor(1) as pool:
+        asking = pool.submit(client.ask_many, rows())
+        is_stuck.wait()
+        try:
+            yield lambda: may_go_on.set() or asking.result()
+        finally:
+            may_go_on.set()
+
+
+def test_closing_does_not_wait_for_the_input_of_a_batch(client):
+    client.connect_s = 0.01
+    with stuck_in_its_input(client) as finish:
+        client.close()
+        assert [type(outcome) for outcome in finish()] == [ClientClosed]
+
+
+def test_events_that_another_thread_has_received_are_no_silence(client):
+    events = client.events(actor=Tally, after=None, silence_s=0.01)
+    client.ask("a", Tally.add(5))
+    client.query("a", Tally.read())
+    with ThreadPoolExecutor(1) as pool, stuck_in_its_input(client) as finish:
+        reading = pool.submit(next, events, None)
+        assert not wait([reading], timeout=0.15).done
+        finish()
+    assert reading.result().message.total == 5
 
 
 def test_closing_wakes_other_threads_and_names_their_commands(served, client):
