@@ -30,7 +30,7 @@ from .plain.contents import Contents
 from .plain.indexes import indexed_fields
 from .post import KEY_TYPES, Returned, decode_post
 from .protocol.assigned_ids import ACTOR, Claim, assign
-from .protocol.rules import Definitions
+from .protocol.rules import Definitions, Rules
 from .schema.field_rules import check_types
 from .schema.resp_commands import RespCommand, resp_commands_of
 from .schema.routes import (
@@ -171,6 +171,11 @@ class App:
     def has_sets(self) -> bool:
         """Whether a set is declared anywhere. Then all sets are sorted in this App's handlers."""
         return holds_sets([*self.messages.values(), *self._types])
+
+    def sorts_sets(self, rules: Rules) -> bool:
+        """The same, for the entries of one cluster version."""
+        classes = [*self.messages.values(), *self._types]
+        return holds_sets(classes, in_aliases=rules.aliased_sets_sorted)
 
     @cached_property
     def needs_entropy(self) -> bool:

@@ -28,9 +28,11 @@ class SetOrder:
     is_encoded_sorted: ClassVar[bool] = False
 
 
-def holds_sets(classes: Iterable[type]) -> bool:
-    """Whether a set is declared in one of these checked classes, at any depth."""
-    return any(vars(cls).get("__holds_sets__") for cls in classes)
+def holds_sets(classes: Iterable[type], *, in_aliases: bool = True) -> bool:
+    """Whether a set is declared in one of these checked classes, at any depth. `in_aliases`: the
+    values of generic aliases count too."""
+    mark = "__holds_sets__" if in_aliases else "__shows_sets__"
+    return any(vars(cls).get(mark) for cls in classes)
 
 
 @cache

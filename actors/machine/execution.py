@@ -105,9 +105,10 @@ class Executor(ABC):
         self._rules = rules
         self._failures = failures
         self.quarantined = state.quarantined
+        self._sorts_sets = app.sorts_sets(rules)
         query_mode = _native.PORTABLE_FLOATS if rules.floats_portable else 0
         query_mode |= _native.TRACKED_WRITES if rules.transactions else 0
-        query_mode |= _native.SORTED_SETS if app.has_sets else 0
+        query_mode |= _native.SORTED_SETS if self._sorts_sets else 0
         query_mode |= python_versions.call_mode(rules, state.writer_python)
         self._call_mode = query_mode | (_native.CHECKED_CALLS if checks_calls else 0)
         self.context = self._new_context(seed)
@@ -163,7 +164,7 @@ class Executor(ABC):
     def begin_entry(self, index: int, time_ns: int) -> None:
         """The executions that follow belong to this entry."""
         DefaultValue.rules = self._rules
-        SetOrder.is_encoded_sorted = self._app.has_sets
+        SetOrder.is_encoded_sorted = self._sorts_sets
         self.context._index = index
         self.context.time_ns = time_ns
         self._position[0] = index

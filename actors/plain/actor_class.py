@@ -28,6 +28,7 @@ from ..actor import Declaration, Mark, Method, checked_method, define_actor
 from ..context import Context
 from ..errors import DefinitionError
 from ..message import check_id, former_names, is_message, message_class
+from ..protocol.rules import Definitions
 from ..schema.aliases import has_default, without_alias
 from ..schema.class_scope import signature_of
 from ..schema.field_rules import check_nothing_cached
@@ -95,6 +96,11 @@ def _check_no_hidden_state(cls: type) -> None:
 
 def _key_type(cls: type) -> type | None:
     """None: it is a generic base, and a subclass names the type."""
+    if not Definitions.rules.keys_follow_parameters:
+        bases = (base for each in cls.__mro__ for base in vars(each).get("__orig_bases__", ()))
+        firsts = (get_args(base)[0] for base in bases if isinstance(get_origin(base), ActorClass))
+        if first := next((first for first in firsts if isinstance(first, type)), None):
+            return first
     key = _key_hint(cls)
     key = without_alias(key.__default__ if has_default(key) else key)
     return key if isinstance(key, type) else None

@@ -15,6 +15,7 @@ from typing import Any, cast
 from .. import _native
 from ..lazy_imports import names_in, values_named
 from ..message import is_message
+from ..protocol.rules import Definitions
 
 OWN = __name__.partition(".")[0]
 MAPPINGS = (dict, getattr(builtins, "frozendict", dict))
@@ -59,8 +60,7 @@ def _named_by(thing: object, packages: set[str]) -> Iterator[object]:
     elif isinstance(thing, type):
         for base in thing.__mro__:
             members = dict[str, object]() if _is_library(base, packages) else vars(base)
-            # From Python 3.14 on, a function holds the annotations. They do not count as code.
-            yield from (members[name] for name in members if not name.startswith("__annotate"))
+            yield from (members[name] for name in members if _is_code(name))
     elif type(thing) in (*MAPPINGS, list, tuple):  # Such as a table of event classes.
         values = cast(Any, thing).values() if type(thing) in MAPPINGS else cast(Any, thing)
         yield from (value for value in values if isinstance(value, type | FunctionType))
@@ -68,6 +68,13 @@ def _named_by(thing: object, packages: set[str]) -> Iterator[object]:
         yield getattr(thing, "__wrapped__", None)
         if not _is_library(thing, packages):
             yield from _named_by_function(thing)
+
+
+def _is_code(member: str) -> bool:
+    """From Python 3.14 on, a function holds a class's annotations. Only old builds count it."""
+    if not member.startswith("__annotate"):
+        return True
+    return not Definitions.rules.annotations_name_no_events and (Definitions.python or 0) >= 14
 
 
 def _named_by_function(function: FunctionType) -> Iterator[object]:

@@ -8,7 +8,8 @@ To change a reply, the text of a rejection, a limit or a digest, add a `Rule` he
 name where the behavior differs: `if rules.unknown_fields_refused`. Older logs keep the old behavior.
 
 Which classes are accepted is not a rule. But a log may need classes that a later release refuses,
-so those refusals do not apply to code that is loaded from a log (`code_of_a_log`).
+so those refusals do not apply to code that is loaded from a log (`code_of_a_log`). That code's
+classes also keep the meaning that they had under the version of its build.
 """
 
 from collections.abc import Generator
@@ -92,6 +93,15 @@ class Rules:
     pythons_agree = Rule(7)
     """`sum` of floats and the order in which a set is read are the same on every Python. Before, they
     were those of the Python that wrote the entry."""
+    aliased_sets_sorted = Rule(7)
+    """A set in the value of a generic alias, as in `type Tags[T] = set[T]`, makes an app's sets sorted.
+    Before, it did not count as declared."""
+    keys_follow_parameters = Rule(7)
+    """An actor's keys have the type that its bases pass on to `Actor[...]`. Before, they had that of
+    the first argument of a generic base."""
+    annotations_name_no_events = Rule(7)
+    """An actor's events and effects are found in its code. Before, also through the annotations of
+    classes, if the build ran on Python 3.14 or later."""
     restored_actors_checked = Rule(7)
     """A wrong value also fails its command if a failed call had deleted and recreated the actor.
     Before, the value stayed, and no snapshot could hold it."""
@@ -106,16 +116,21 @@ def __getattr__(name: str) -> int:
 
 
 class Definitions:
-    """Whether classes that older releases accepted may be refused now."""
+    """How the classes that are being defined are read."""
 
     are_checked = True
+    """Whether those that older releases accepted may be refused now."""
+    rules = Rules(NEWEST)
+    python: int | None = None
+    """The minor version on which their build first ran, if a log says so."""
 
 
 @contextmanager
-def code_of_a_log() -> Generator[None]:
+def code_of_a_log(rules: int = NEWEST, python: int | None = None) -> Generator[None]:
     """Accept, while a module is imported, what the release that wrote the log accepted."""
-    before, Definitions.are_checked = Definitions.are_checked, False
+    before = Definitions.are_checked, Definitions.rules, Definitions.python
+    Definitions.are_checked, Definitions.rules, Definitions.python = False, Rules(rules), python
     try:
         yield
     finally:
-        Definitions.are_checked = before
+        Definitions.are_checked, Definitions.rules, Definitions.python = before

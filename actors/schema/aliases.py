@@ -6,6 +6,7 @@ from types import GenericAlias
 from typing import Any, get_args, get_origin
 
 from ..errors import DefinitionError
+from ..protocol.rules import Definitions
 from .class_scope import evaluated, type_parameters
 
 ALIAS = getattr(typing, "TypeAliasType", ())
@@ -26,7 +27,9 @@ def value_of(alias: Any, arguments: tuple[Any, ...]) -> Any:
         value = evaluated(alias.__value__, module, parameters)
     except ImportError as error:  # A lazy import, from a module that is still being imported.
         raise NameError(str(error)) from error
-    if not parameters:
+    # Older releases left it to msgspec, which takes a parameter without an argument for its bound.
+    is_left_open = not (arguments or Definitions.are_checked)
+    if not parameters or (is_left_open and not all(map(has_default, parameters.values()))):
         return value
     # Python matches arguments to parameters in their order of appearance, and fills in defaults.
     with_parameters: Any = GenericAlias(tuple, (GenericAlias(tuple, alias.__parameters__), value))

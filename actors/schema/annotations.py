@@ -23,7 +23,7 @@ from ..codec.records import field_names, is_record, store_defaults_in_instances
 from ..codec.unions import TaggedUnion, is_tagged_union
 from ..errors import DefinitionError
 from ..table import Table, dict_hint
-from .aliases import alias_in, value_of
+from .aliases import ALIAS, alias_in, value_of
 from .class_scope import evaluated, hiding_members, own_annotations, type_parameters
 
 AWARE = msgspec.Meta(tz=True)
@@ -55,6 +55,7 @@ def prepare_annotations(root: type) -> None:
     all_fields = [field for by_name in fields.values() for field in by_name.values()]
     if any(field.has_set for field in all_fields):
         cast(Any, root).__holds_sets__ = True
+        cast(Any, root).__shows_sets__ = _shows_set(root, set())
         set_order.install()
     holders: dict[type, frozenset[str]] = {}
     while True:
@@ -70,6 +71,23 @@ def prepare_annotations(root: type) -> None:
         cast(Any, cls).__union_fields__ = names
 
 
+def _shows_set(hint: Any, seen: set[type]) -> bool:
+    """Whether a hint, as it was written, leads to a set other than through the value of a generic
+    alias. Up to cluster version 6, only such a set counts."""
+    if isinstance(hint, ALIAS):
+        parts = [cast(Any, hint).__value__]
+    elif is_tagged_union(hint):
+        parts = hint.alternatives
+    elif isinstance(hint, type) and is_record(hint):
+        fields = () if hint in seen else _hints(hint)
+        parts = [vars(owner).get("__written__", {}).get(name, now) for name, owner, now in fields]
+        seen.add(hint)
+    else:
+        parts = get_args(hint)
+    is_set = (get_origin(hint) or hint) in (set, frozenset)
+    return is_set or any(_shows_set(part, seen) for part in parts)
+
+
 def _reaches(field: Contents, holders: dict[type, frozenset[str]]) -> bool:
     return field.has_union or any(cls in holders for cls in field.classes)
 
@@ -82,6 +100,8 @@ def _prepare(cls: type) -> dict[str, Contents]:
         if rewritten is hint:
             continue
         owner.__annotations__ = {**own_annotations(owner), name: rewritten}
+        # For `_shows_set`, the first form is kept.
+        cast(Any, owner).__written__ = {name: hint, **vars(owner).get("__written__", {})}
         if any(map(alias_in, (hint, *get_args(hint)))):  # For `state_fields` in message_codec.py.
             cast(Any, owner).__aliased__ = {*vars(owner).get("__aliased__", ()), name}
     return fields

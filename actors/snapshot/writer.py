@@ -24,6 +24,8 @@ from ..machine_state.retained_events import RetainedEvents
 from ..machine_state.sessions import Sessions
 from ..machine_state.state import State
 from ..machine_state.streams import Streams
+from ..protocol.build_record import BuildRecord
+from ..protocol.rules import FIRST, Rules
 from ..schema.routes import ActorType, decode_key, encode_body
 from ..table import Table
 from . import format as records
@@ -120,7 +122,8 @@ class Writer:
     def records(self) -> Iterator[bytes]:
         """Everything but the end."""
         state = self.state
-        SetOrder.is_encoded_sorted = self.app.has_sets
+        build = BuildRecord.read(state.build)
+        SetOrder.is_encoded_sorted = self.app.sorts_sets(Rules(build.rules if build else FIRST))
         if state.build:
             builds: list[object] = [state.build, state.previous_build, state.withdrawn_build]
             if state.unchecked_build or state.ids:

@@ -19,11 +19,12 @@ from typing import Any
 
 from attrs import define, field
 
-from ...actors.protocol.rules import code_of_a_log
+from ...actors.protocol.rules import NEWEST, code_of_a_log
 from ..protocol.build_names import Build
 from .code_hash import OWN, ImportRoot
 from .data_files import name_within
 from .import_effects import DjangoState, contained
+from .libraries import PYTHON
 from .source_archive import DecimalContext, SourceArchive
 
 USES_FILES = re.compile(r"__file__|__path__|__spec__|importlib|pkgutil")
@@ -37,6 +38,8 @@ class ArchiveFinder(MetaPathFinder, InspectLoader):
     archive: SourceArchive
     directory: Path
     """Where the offered application was imported from."""
+    rules: int = NEWEST
+    """The cluster version with which the log names the build."""
     root: Path | None = field(default=None, init=False)
     """The build's own directory, if it has one."""
     imported: set[str] = field(factory=set[str], init=False)
@@ -124,7 +127,8 @@ class ArchiveFinder(MetaPathFinder, InspectLoader):
     def exec_module(self, module: ModuleType) -> None:
         """Run the module's source."""
         code = self.get_code(module.__name__)
-        with code_of_a_log(), contained():
+        minor = self.archive.extras.libraries.get(PYTHON, "").partition(".")[2]
+        with code_of_a_log(self.rules, int(minor) if minor else None), contained():
             exec(code, vars(module))  # noqa: S102 - this is how a loader runs a module
 
     def get_code(self, fullname: str) -> CodeType:

@@ -161,7 +161,7 @@ class BuildLoader:
             self._loaded = last
             return last.app
         try:
-            app = self._import(build, SourceArchive.unpack(record.sources))
+            app = self._import(build, SourceArchive.unpack(record.sources), record.rules)
         except ImportError as error:
             self._unload()
             raise BuildUnavailable(
@@ -199,9 +199,9 @@ class BuildLoader:
             return None
         return BuildRecord(named.text, FIRST, sources) if first.is_same_as(named) else None
 
-    def _import(self, build: Build, archive: SourceArchive) -> App:
+    def _import(self, build: Build, archive: SourceArchive, rules: int = NEWEST) -> App:
         """Import an App from its sources. Raises ImportError, whatever the modules raise."""
-        finder = ArchiveFinder(build, archive, self.directory)
+        finder = ArchiveFinder(build, archive, self.directory, rules)
         if finder.uses_files:
             self._write(finder)
         self._enter(finder)

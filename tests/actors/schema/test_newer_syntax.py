@@ -10,14 +10,16 @@ from pathlib import Path
 from textwrap import dedent
 from types import ModuleType
 
+import attrs
 import pytest
 from imported_modules import imports_undone
 from samples.app_sources import write
 
 from leftfold import DefinitionError, Folded
+from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.runtime.builds.app_build import build_of
 from leftfold.runtime.builds.build_loader import BuildLoader
-from leftfold.runtime.builds.source_archive import SourceArchive
+from leftfold.runtime.builds.source_archive import Module, SourceArchive
 
 HEAD = """
 from dataclasses import dataclass
@@ -304,6 +306,89 @@ def test_an_app_is_the_same_build_on_every_python(load):
 
     assert shop.Closed not in shop.app.messages.values()
     assert str(build_of(shop.app, "shop")) == "ddabd89422a4c305"
+
+
+EMITTER = """
+@event
+class Closed:
+    pass
+
+@state
+class Door:
+    def close(self, context) -> None:
+        context.emit(Closed())
+
+class Shop(Actor[str]):
+    door: Door | None = None
+
+    @command
+    def put(self, door: Door) -> int:
+        door.close(self.context)
+        return 1
+"""
+KEYED = """
+T = TypeVar("T")
+class Base(Actor[str], Generic[T]): ...
+
+class Shop(Base[int]):
+    @command
+    def put(self, value: int) -> int:
+        return self.key
+"""
+BOUND = "type Some[T: int] = T | None\n" + HOLDER.format(
+    hint="Some", argument="Some", default="None", stored="value"
+)
+OLD_BUILDS = {
+    "the first argument is the key": (11, KEYED, 1, "0"),
+    "a parameter stands for its bound": (12, BOUND, "a", "1"),
+    "an annotation leads to an event": (14, EMITTER, "a", "Door()"),
+}
+
+
+@pytest.mark.parametrize(("source", "key", "argument"), since(OLD_BUILDS))
+def test_a_build_of_cluster_version_6_keeps_its_meaning(load, source, key, argument):
+    shop = load(METHOD.format("(self)"))
+    loader = BuildLoader.of(shop.app, "shop:app", Path(shop.__file__).parent, tried=False)
+    modules = {"shop": Module(f"{HEAD}{source}\napp = App(actors=[Shop])", False)}
+    archive = attrs.evolve(SourceArchive.unpack(loader.offered.sources), modules=modules)
+
+    old = loader.load(BuildRecord("older", 6, archive.pack()))
+    try:
+        put = eval(f"Shop.put({argument})", old.namespace)
+        assert Folded(old, rules=6).ask(key, put) == 1
+    finally:
+        loader.load(loader.offered)
+
+
+TAGGED = """
+{}
+
+@dataclass
+class Label:
+    tags: {} | None = None
+
+class Shop(Actor[str]):
+    label: Label | None = None
+
+    @command
+    def order(self) -> list[int]:
+        return list({{1, 8}})
+"""
+SETS = {
+    "no alias": (11, "", "set[int]", [1, 8]),
+    "in a plain alias": (12, "type Tags = set[int]", "Tags", [1, 8]),
+    "in a generic alias": (12, "type Tags[T] = set[T]", "Tags[int]", [8, 1]),
+    "in its argument": (12, "type Many[T] = list[T]", "Many[set[int]]", [1, 8]),
+}
+
+
+@pytest.mark.parametrize(("alias", "hint", "before"), since(SETS))
+def test_a_set_in_a_generic_alias_counts_from_cluster_version_7(load, alias, hint, before):
+    shop = load(TAGGED.format(alias, hint))
+
+    orders = [Folded(shop.app, rules=rules).at(shop.Shop, "a").order() for rules in (6, 7)]
+
+    assert orders == [before, [1, 8]]
 
 
 FIELD = "class Shop(Actor[str]):\n    held: {} | None = None\n"
