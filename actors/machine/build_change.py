@@ -70,7 +70,7 @@ def convert(
     chunks = writer.write(old, rest, seed, chunk_bytes=chunk_bytes, verify=False)
     _, converted = reader.read(new, limits, seed, chunks)
     converted.sessions, converted.events = state.sessions, state.events
-    converted.receipts = state.receipts
+    converted.receipts, converted.writer_python = state.receipts, state.writer_python
     converted.actors |= moved
     converted.actors_count = state.actors_count
     for actor in new.actor_types.values():

@@ -210,7 +210,9 @@ class Machine:
             WebRequests(self.app, state, self._executor).run_wills(len(self.fired))
         elif kind in (EntryKind.TERM_START, EntryKind.UPGRADE):
             self._change_build(kind, bytes(body))
-            self.note_writer(bytes(body), state.writer_python)
+            # A rollback has no body, and the same leader as the entries before it.
+            if len(body) or kind == EntryKind.TERM_START:
+                self._note_writer(bytes(body))
             if self.active_rules.differences_settled:
                 self.unsettled = quarantines.unsettled(self.app, self.state)
         elif kind == EntryKind.QUARANTINE:
@@ -313,12 +315,15 @@ class Machine:
             adoption.release_all(self.app, state)
         self._prepare()
 
-    def note_writer(self, names: bytes, otherwise: int | None = None) -> None:
+    def note_sole_writer(self, names: bytes) -> None:
+        """The snapshot, whose header has these names, is of a replica without peers. Only such a
+        replica records its build at every start: a cluster may have changed Python since then."""
+        self._note_writer(names, self.state.build)
+
+    def _note_writer(self, names: bytes, otherwise: bytes = b"") -> None:
         """Up to cluster version 6, give the next entries the results of the Python that wrote them.
-        `names` is the body of a TERM_START or an UPGRADE entry, or the build in a snapshot's header."""
-        writer = None
-        if not self.active_rules.pythons_agree:
-            writer = python_of(names) or otherwise or python_of(self.state.build)
+        Where the log does not say which that is, they get those of the running one."""
+        writer = None if self.active_rules.pythons_agree else python_of(names) or python_of(otherwise)
         if writer != self.state.writer_python:
             self.state.writer_python = writer
             self._prepare()

@@ -69,7 +69,7 @@ class State:
         factory=dict[tuple[int, bytes], tuple[int, int]], repr=False
     )
     # Up to cluster version 6: the minor version of the Python that writes the entries, if the log
-    # names it. It is not in a snapshot's content, since the header names it (Machine.note_writer).
+    # names it. It is not in a snapshot's content (Machine.note_sole_writer).
     writer_python: int | None = field(default=None, repr=False, eq=False, kw_only=True)
 
     @property

@@ -486,9 +486,10 @@ class Logic:
                 "changed: start the code that wrote it, or fix this one."
             ) from error
         assert machine.state.index == index, f"{machine.state.index} was restored for {index}"
-        machine.note_writer(build.encode())
         if self.has_peers:  # Subscribers here did not get the events in between.
             self._write(self.egress, slots.HEADER.pack(slots.HEADER_BYTES, slots.RESTORE, 0))
+        else:
+            machine.note_sole_writer(build.encode())
         self.failure_reports.collect(self.machine)
         self.machine, self.build_since = machine, 0
         self.on_build(machine)

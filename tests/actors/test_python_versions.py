@@ -188,19 +188,29 @@ def test_old_entries_keep_their_writers_results_until_version_7(minor, totals, o
 
 def test_each_term_has_its_own_writer():
     fold = written_by(11, rules=6)
-    fold.apply(EntryKind.TERM_START, b"a name without a Python")
     assert fold.at(Room, "a").total() == [NAIVE, 0]
     fold.apply(EntryKind.TERM_START, f"another name\n{name_on(12)}".encode())
     assert fold.at(Room, "a").total() == [0.6, 0]
 
 
-def test_after_a_restore_the_writer_is_in_the_header_or_else_among_the_libraries():
+def test_a_term_that_names_no_python_gets_the_running_one_and_not_that_of_the_build():
+    other = "3.11" if python_versions.RUNNING > 11 else "3.14"
+    sources = SourceArchive("shop:app", extras=Extras(libraries={"Python": other})).pack()
+    own = written_by(python_versions.RUNNING, rules=6).at(Room, "a").total()
+    fold = Folded(app, rules=6)
+    fold.apply(EntryKind.UPGRADE, BuildRecord("with settings", 6, sources).encode())
+    assert fold.at(Room, "a").total() != own
+    fold.apply(EntryKind.TERM_START, b"with settings")
+    assert fold.at(Room, "a").total() == own
+
+
+def test_after_a_restore_a_sole_writer_is_in_the_header_or_else_among_the_libraries():
     sources = SourceArchive("shop:app", extras=Extras(libraries={"Python": "3.12"})).pack()
     fold = Folded(app, rules=6)
     fold.apply(EntryKind.UPGRADE, BuildRecord("with settings", 6, sources).encode())
     for header, totals in (("with settings", [0.6, 0]), (name_on(11), [NAIVE, 0])):
         fold.machine = Machine.restore(app, None, 1, list(fold.machine.snapshot()))
-        fold.machine.note_writer(header.encode())
+        fold.machine.note_sole_writer(header.encode())
         assert fold.at(Room, "a").total() == totals
     assert python_of(BuildRecord("", 6, SourceArchive("shop:app").pack()).encode()) is None
 

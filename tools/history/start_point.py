@@ -97,5 +97,7 @@ def _restore(
         raise OperatorError(f"{file.path} does not fit the app: {refused}.") from None
     if machine.state.index != index:
         raise CorruptSnapshot(file.path, 48, f"its content is of index {machine.state.index}")
-    machine.note_writer(read_header(file.stable_path).build.encode())
+    header = read_header(file.stable_path)
+    if not header.membership:
+        machine.note_sole_writer(header.build.encode())
     return machine
