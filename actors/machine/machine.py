@@ -323,7 +323,9 @@ class Machine:
     def _note_writer(self, names: bytes, otherwise: bytes = b"") -> None:
         """Up to cluster version 6, give the next entries the results of the Python that wrote them.
         Where the log does not say which that is, they get those of the running one."""
-        writer = None if self.active_rules.pythons_agree else python_of(names) or python_of(otherwise)
+        writer = (
+            None if self.active_rules.pythons_agree else python_of(names) or python_of(otherwise)
+        )
         if writer != self.state.writer_python:
             self.state.writer_python = writer
             self._prepare()

@@ -75,7 +75,7 @@ def _shows_set(hint: Any, seen: set[type]) -> bool:
     """Whether a hint, as it was written, leads to a set other than through the value of a generic
     alias. Up to cluster version 6, only such a set counts."""
     if isinstance(hint, ALIAS):
-        parts = [cast(Any, hint).__value__]
+        parts = [hint.__value__]
     elif is_tagged_union(hint):
         parts = hint.alternatives
     elif isinstance(hint, type) and is_record(hint):
