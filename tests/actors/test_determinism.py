@@ -47,6 +47,7 @@ ALLOWED = {  # Random is seeded from the position.
     # They generate and print values, from a seed.
     ("simulation/generation.py", "datetime"),
     ("simulation/generation.py", "random"),
+    ("simulation/guidance.py", "random"),
     ("simulation/source.py", "datetime"),
 }
 
