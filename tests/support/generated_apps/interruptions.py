@@ -42,6 +42,7 @@ def _kill(world):
 @interruption("snapshot", replicas=0.5)
 def _snapshot(world):
     leftfold("snapshot", "--dir", world.directory)
+    _note_snapshot(world)
 
 
 @interruption("backup and restore", replicas=0.25)
@@ -60,3 +61,10 @@ def _restore(world):
 def _upgrade(world):
     world.upgrade()
     world.model.upgrade()
+    _note_snapshot(world)
+
+
+def _note_snapshot(world):
+    """A log that begins at a snapshot loses its start when newer ones replace that."""
+    if world.first_step:
+        world.first_step = len(world.indexes)
