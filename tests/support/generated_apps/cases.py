@@ -110,7 +110,7 @@ REASON = 'No "[/b]",\nthank you é'
 @frozen(slots=False)
 class Case:
     mode: str
-    """ "in-process" or "replicas"."""
+    """One of `running.WORLDS`."""
     actors: tuple
     steps: tuple
     """Calls, and names of `interruptions.INTERRUPTIONS`."""

@@ -8,6 +8,7 @@ from itertools import takewhile
 from attrs import frozen
 
 DETAIL_MAX = 1_500
+ERROR_LINE = re.compile(r"[\w.]*(Error|Exception): .*")
 
 
 @frozen
@@ -46,9 +47,11 @@ def gist(error):
 
 
 def expect_no_traceback(output):
-    if "Traceback (most recent call last)" in output:
-        errors = re.findall(r"^(?:.*\| )?([\w.]+(?:Error|Exception)\b.*)", output, re.MULTILINE)
-        raise Wrong(f"traceback: {gist(errors[-1] if errors else output)}", output)
+    """A replica's output has a time before each line, and goes on after a traceback."""
+    if (start := output.find("Traceback (most recent call last)")) >= 0:
+        error = ERROR_LINE.search(output, start)
+        text = output[start : error and error.end()]
+        raise Wrong(f"traceback: {gist(error[0] if error else text)}", text)
 
 
 def pair_in_any_order(what, expected, shown, check):
