@@ -54,6 +54,7 @@ ELSEWHERE = {
     r"(deploy|membership): leftfold run .*--member": (
         "system/test_deployment.py::test_all_machines_get_new_addresses"
     ),
+    r"CONTRIBUTING: .*(PYTHONPATH|generated_apps)": "generated/test_generated_apps.py::test_",
     r"browsers: leftfold demo": "tools/commands/test_demo_web.py::test_",
     (
         r"deploy: (useradd|python3|/opt|cp|chown|systemctl|export)|membership: (sed|systemctl)"

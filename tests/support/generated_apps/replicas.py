@@ -126,7 +126,7 @@ class Replicas(World):
 
     @cached_property
     def far(self):
-        return Replica(Path(f"{self.modules[-1].FAR}-of-{self.directory}"))
+        return Replica(Path(self.modules[-1].FAR))
 
     def ask_cluster(self, command, *arguments):
         """The output of a command that connects to the replica."""

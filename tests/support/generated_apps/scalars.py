@@ -106,6 +106,12 @@ def _parsed_by(parse):
     return lambda value, shown, format: value == (parse(shown) if type(shown) is str else shown)
 
 
+def _duration_is_shown(value, shown, format):
+    if format.is_sql and isinstance(shown, Decimal):  # In Parquet, if one exceeds 64 bits.
+        return shown == value // timedelta.resolution
+    return _parsed_by(_duration)(value, shown, format)
+
+
 def _is_same(value, shown, format):
     return shown is value
 
@@ -191,7 +197,7 @@ SCALARS = {
             *(timedelta(-2, 7), timedelta.min, timedelta.max),
         ),
         lambda rng: timedelta(seconds=rng.uniform(-1e6, 1e6)),
-        _parsed_by(_duration),
+        _duration_is_shown,
         to_json=_duration_text,
     ),
     "UUID": ScalarKind(

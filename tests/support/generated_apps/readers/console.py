@@ -80,7 +80,7 @@ def _check_steps(world, console, last):
     for row in world.rng.sample(rows, min(len(rows), 2)):
         with world.checking():
             console.ask("explain", step=row["step"])
-            if row["via"] != "returned_post":
+            if row.get("via") != "returned_post":
                 console.ask("pytest", step=row["step"])
 
 
