@@ -112,8 +112,11 @@ def _typescript(world):
     lines = ['import { connect } from "./app";', "const app = connect({ bigint: true });"]
     for call in world.case.calls:
         expression, name = call_expression(model, call, "ask"), model.actors[call.actor].name
-        if name[0].isupper():  # Only these are properties; `actor` takes any name, without types.
+        if name[0].isupper():  # Only these are properties of the app.
             expression = expression.replace(f"app.actor({json.dumps(name)})", f"app.{name}", 1)
+        if any(type_.kind == "union" for type_ in model.message(call)[0].walk()):
+            # The compiler infers no union from the items of a Map or a Set.
+            expression = expression.replace("Map(", "Map<any, any>(").replace("Set(", "Set<any>(")
         # TypeScript 4 confuses these fields of a union's classes with the members of Object.
         if not ("$type" in expression and re.search("(toString|constructor): ", expression)):
             lines.append(f"{expression};")
