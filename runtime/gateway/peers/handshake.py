@@ -349,6 +349,7 @@ def object_to(
         return (
             f"{subject} runs build {their_build} of the app, and this one build {our_build}, and the log cannot have the sources of "
             "both: run the same code everywhere. For new code stop the clients, then all replicas cleanly, and start them "
-            "with it; or, if both builds answer the same, start every replica with --any-build."
+            "with it; or, if both builds answer the same, start every replica with --any-build, and with "
+            "--accept-build, which lets it replay the entries that the other build wrote."
         )
     return None

@@ -199,7 +199,10 @@ def test_each_refusal_names_both_replicas_and_what_to_do() -> None:
         ),
         (objection(expected=3), (peer, "answers where replica 3 is expected", "list of members")),
         (objection(target=5), (peer, "mistakes this replica, 2, for replica 5", "list of members")),
-        (objection(build="build 2"), (peer, "build 2", "build 1", "same code")),
+        (
+            objection(build="build 2"),
+            (peer, "build 2", "build 1", "same code", "--any-build", "--accept-build"),
+        ),
     ):
         assert message is not None and message.endswith(".") and "\n" not in message
         for part in parts:
