@@ -115,7 +115,7 @@ class Replay(Machine):
             return self.known_difference
         entry, covered = witness
         if covered > self.state.index:
-            return self._difference_in_fork(entry.index)
+            return self._difference_in_fork(covered, entry)
         self._digests.before(entry)
         return self.known_difference
 
@@ -133,12 +133,13 @@ class Replay(Machine):
                 return entry, entry.index
         return witness
 
-    def _difference_in_fork(self, last: int) -> str:
-        """What a replay up to `last` reveals. This machine stays where it is."""
+    def _difference_in_fork(self, last: int, witness: EntryHeader) -> str:
+        """What a replay up to `last` reveals, whose digest `witness` records. This machine stays
+        where it is. Later entries are not applied: one of them may be what a replica is stuck in."""
         reading, writing = os.pipe()
         parent, child = os.getpid(), os.fork()
         if not child:
-            self._report_from_fork(parent, last, writing)
+            self._report_from_fork(parent, last, witness, writing)
         os.close(writing)
         with open(reading, "rb") as pipe:
             difference = pipe.read().decode(errors="replace")
@@ -146,7 +147,9 @@ class Replay(Machine):
             os.waitpid(child, 0)
         return difference
 
-    def _report_from_fork(self, parent: int, last: int, pipe: int) -> NoReturn:
+    def _report_from_fork(
+        self, parent: int, last: int, witness: EntryHeader, pipe: int
+    ) -> NoReturn:
         try:
             die_with_parent(parent)
             sys.settrace(None)
@@ -162,6 +165,7 @@ class Replay(Machine):
                 ahead.replay(entry, body)
                 if ahead.known_difference:
                     break
+            ahead._digests.before(witness)
             os.write(pipe, ahead.known_difference.encode(errors="replace"))
         finally:
             os._exit(0)

@@ -111,6 +111,21 @@ def test_a_difference_is_found_wherever_the_replay_stops(shop, position):
     assert machine.state_digest() == before
 
 
+def test_the_check_runs_only_commands_that_a_replica_has_finished(shop, monkeypatch):
+    shop.buy(1)
+    shop.buy(1, covers=5)
+    apply_entry = Machine.apply_entry
+
+    def stuck_in_the_last_entry(machine, index, *rest):
+        assert index < 6
+        return apply_entry(machine, index, *rest)
+
+    monkeypatch.setattr(Machine, "apply_entry", stuck_in_the_last_entry)
+
+    assert shop.replayed(19, 4).difference() == ""
+    assert DIFFERS in shop.replayed(21, 4).difference()
+
+
 def test_a_replay_that_stops_before_the_difference_matches(shop):
     shop.append(EntryKind.TIME, covers=4)
 
