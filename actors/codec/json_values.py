@@ -70,10 +70,17 @@ def encode_json(value: object, format: JsonFormat = MESSAGES, *, is_untyped: boo
         except (TypeError, ValueError):
             pass
         else:
-            is_long = len(text) > INTEGER_CHARACTERS_MAX
-            if not (_NUMBER_AS_KEY.search(text) or (is_long and _TOO_LOW_TO_READ.search(text))):
+            if _is_readable(text):
                 return text
     return _encode(to_plain(value, format))
+
+
+def _is_readable(text: bytes) -> bool:
+    """Whether a parser gets all of msgspec's JSON: no key repeats, and no integer is too long."""
+    if len(text) > INTEGER_CHARACTERS_MAX and _TOO_LOW_TO_READ.search(text):
+        return False
+    # A round trip drops a repeated key, and takes a fraction of the time of `to_plain`.
+    return not _NUMBER_AS_KEY.search(text) or _encode(msgspec.json.decode(text)) == text
 
 
 def to_plain(value: object, format: JsonFormat = MESSAGES) -> Any:

@@ -13,7 +13,7 @@ from samples.edge_values import HUGE, SAMPLES, Cash, Point, Voucher, nestings
 
 from leftfold import message
 from leftfold.actors.actor import KEY_CLASSES
-from leftfold.actors.codec import integers, set_order
+from leftfold.actors.codec import integers, json_values, set_order
 from leftfold.actors.codec.field_types import FIELD_TYPES
 from leftfold.actors.codec.json_input import decode_json, unknown_field
 from leftfold.actors.codec.json_values import MESSAGES, STATE, encode_json, to_plain
@@ -80,6 +80,14 @@ def test_what_is_written_is_read_back_exactly(sample):
 def test_the_two_formats(value, state, messages):
     assert json.loads(encode_json(value, STATE)) == state
     assert json.loads(encode_json(value)) == messages
+
+
+def test_numbers_as_keys_need_no_conversion_in_python(monkeypatch):
+    monkeypatch.delattr(json_values, "to_plain")
+
+    text = encode_json([{1: 0.1, 2: 1e22}, {1: "é", 2: 2**70}])
+
+    assert text.decode() == f'[{{"1":0.1,"2":1e22}},{{"1":"é","2":{2**70}}}]'
 
 
 def test_fields_keep_the_order_that_each_format_was_released_with():
