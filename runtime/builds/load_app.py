@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any
 from weakref import WeakKeyDictionary
 
-from attrs import frozen
+from attrs import define, frozen
 
 from ...actors import App
 from ...actors.lazy_imports import import_own_modules
@@ -27,6 +27,11 @@ from ..replica.settings_file import SettingsFile
 from .data_files import files_read
 
 EXAMPLE = "for example leftfold.actors.ledger:app"
+_LIBRARIES = (
+    *(f"{Path(__file__).parents[2] / name}/" for name in ("actors", "runtime")),
+    f"{Path(inspect.getfile(define)).parent}/",
+)
+"""The folders of the code that checks an app's classes: leftfold's own, and that of attrs."""
 _settings: list[tuple[App, AppSettings]] = []
 """For the Apps that have read settings. A module is imported once, so it reads them once."""
 
@@ -148,9 +153,5 @@ def _where(error: Exception) -> str:
     if not frames:
         return text
     # If a class breaks a rule, leftfold raises the error; the line to correct is in the app.
-    own = [
-        frame
-        for frame in frames
-        if "/leftfold/" not in frame.filename and frame.filename != inspect.getfile(AppSettings)
-    ] or frames
+    own = [frame for frame in frames if not frame.filename.startswith(_LIBRARIES)] or frames
     return f"{text} ({own[-1].filename}:{own[-1].lineno})"

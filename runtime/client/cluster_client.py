@@ -268,7 +268,8 @@ class ClusterClient:
     def _overdue(self, request: Request) -> ClientError:
         """The deadline of a call has passed."""
         if request.is_query:
-            return TimedOut("the query was not answered in time")
+            cause = "" if self.session.opened else f". {self._unopened()}"
+            return TimedOut(f"the query was not answered in time{cause}")
         if request.number:
             return Unknown(request.number, request.reason)
         return Disconnected(NOT_SENT)

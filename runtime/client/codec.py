@@ -232,7 +232,10 @@ def _id_and_version(cls: type) -> tuple[int, int]:
     if _native.Method in cls.__mro__:
         raise TypeError("call the method to build its message, as in Account.deposit(100)")
     if not is_message(cls):
-        raise TypeError(f"{cls.__qualname__} is not a message; decorate it with @message(id=...)")
+        raise TypeError(
+            f"{cls.__qualname__} is not a message; give the key and then the message, as in "
+            '("ann", Account.deposit(100)). A message class needs @message(id=...)'
+        )
     _reply_decoders(cls)  # It fails if a reply's class is not defined.
     return message_id(cls) or 0, message_version(_prepared(cls))
 

@@ -217,7 +217,7 @@ def _apply_timers(machine: Replay, entry: EntryHeader, body: memoryview, last: i
 
 def _explain(error: duckdb.Error) -> str:
     """DuckDB's message, with a remedy for the mistakes that are ours to explain."""
-    message = str(error).strip()
+    message = str(error).strip().expandtabs(4)  # A tab would be shown escaped.
     if isinstance(error, duckdb.PermissionException):
         return "A statement cannot read or write files: it sees only this replica's tables."
     if keyword := re.search(r'at or near "([A-Z][a-z]+)"', message):

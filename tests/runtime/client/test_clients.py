@@ -200,6 +200,7 @@ UNSENDABLE = [
     (None, Deposit("alice", 1), TypeError, "str, int or bytes, not NoneType"),
     (1 << 63, Deposit("alice", 1), OverflowError, "does not fit into 64 bits"),
     ("bank", Unsent(), TypeError, "Unsent is not a message"),
+    (Deposit("alice", 1), "bank", TypeError, "give the key and then the message"),
     ("k" * 1025, Deposit("alice", 1), BadRequest, "the key has 1025 bytes"),
     ("bank", Deposit("a" * 70_000, 1), BadRequest, "and 65536 are allowed"),
 ]
@@ -854,6 +855,8 @@ def test_a_client_that_finds_no_replica_raises_an_error_with_the_reason() -> Non
         asyncio.run(run())
         with pytest.raises(Disconnected, match=f"No replica answers at 127.0.0.1:{port}"):
             BlockingClient("127.0.0.1", port, connect_s=0.2).__enter__()
+        with pytest.raises(TimedOut, match=f"No replica answers at 127.0.0.1:{port}"):
+            BlockingClient("127.0.0.1", port).query("bank", BalanceOf("alice"), deadline_s=0.05)
 
 
 def test_cancelling_a_connect_leaves_no_task_behind() -> None:

@@ -289,6 +289,11 @@ def test_a_time_is_local_and_a_failure_leaves_the_file(directory: Path, tmp_path
     assert os.listdir(tmp_path) == ["report.csv"]
 
 
+def test_an_error_is_indented_with_spaces_which_the_terminal_shows(directory: Path) -> None:
+    with pytest.raises(OperatorError, match="\n    Candidate functions"):
+        run_sql(directory, "select sum(true, true)")
+
+
 def test_a_statement_is_stopped_at_its_time_limit(directory: Path) -> None:
     with pytest.raises(OperatorError, match=r"took longer than 0\.1 s"):
         run_sql(directory, "select sum(range) from range(1e15::bigint)", limits=SqlLimits(0.1))
