@@ -18,7 +18,7 @@ build: $(VENV)/.built
 
 # leftfold and its own dependencies, which is all that the demo needs.
 $(VENV)/.installed: pyproject.toml shm/build_extensions.py $(shell find shm runtime actors -name '*.[ch]')
-	@test "$$(uname)" = Linux || { echo "leftfold needs Linux: elsewhere, build the image of tools/deployment/Containerfile." >&2; exit 1; }
+	@test "$$(uname)" = Linux || { echo "Developing leftfold needs Linux: elsewhere, build the image of tools/deployment/Containerfile." >&2; exit 1; }
 	@command -v cc >/dev/null || { echo "leftfold needs a C compiler: apt install gcc (or clang)." >&2; exit 1; }
 	@test -x $(BIN)/python || $(PYTHON) -c 'import sys, sysconfig; sys.exit(None if sys.version_info >= (3, 11) and not sysconfig.get_config_var("Py_GIL_DISABLED") else "leftfold needs Python 3.11 or later, and not a free-threaded build: run make with PYTHON=path/to/python.")'
 	@echo "Building leftfold in $(VENV), which takes up to a minute."

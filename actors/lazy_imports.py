@@ -14,6 +14,7 @@ from importlib.util import find_spec
 from typing import Any, cast
 
 from .errors import DefinitionError
+from .protocol.file_paths import is_installed
 from .protocol.rules import Definitions
 
 OWN = __name__.partition(".")[0]
@@ -111,5 +112,5 @@ def _is_own(module: str, packages: set[str]) -> bool:
     with suppress(ImportError, ValueError):
         if (spec := find_spec(top)) is not None:
             places = spec.submodule_search_locations or [spec.origin or ""]
-            return not any("-packages/" in place for place in places)
+            return not any(map(is_installed, places))
     return False

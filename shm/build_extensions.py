@@ -6,6 +6,9 @@ sorted, which keeps the link order the same on every machine. An extension whose
 binding from the headers. cffi understands plain declarations only, so it does not see the lines of
 a header between `#ifndef CFFI_CDEF` and its `#endif`. Generated C goes to the build directory, not
 into the source tree.
+
+For macOS and Windows, only the portable extension is built. A wheel is for the platform that
+`--plat-name` names, if that is given; the caller then provides the cross compiler.
 """
 
 import os
@@ -30,14 +33,17 @@ INCLUDED = re.compile(r'^#include "(.+)"', re.MULTILINE)
 FLAGS = ["-std=gnu11", "-O3", "-Wall", "-Wextra", "-fvisibility=hidden"]
 STABLE_ABI = ("Py_LIMITED_API", "0x030B0000")
 GLIBC_MIN = (2, 26)  # The first with pwritev2.
-HEADERS = b"#include <Python.h>\n#include <stdatomic.h>\n#include <sys/random.h>\n"
+PORTABLE = "leftfold.actors._native"
+HEADERS = b"#include <Python.h>\n#include <stdatomic.h>\n"
 
 
 def unsupported() -> str:
     """The requirement that this system fails to meet; empty if it is supported."""
     system = platform.system()
-    if system != "Linux":
-        return f"Linux, and this is {'macOS' if system == 'Darwin' else system}"
+    if system == "Windows":
+        return "its wheel on Windows, which `make wheel` builds on Linux or in WSL"
+    if system not in ("Linux", "Darwin"):
+        return f"Linux, macOS or Windows, and this is {system}"
     if sysconfig.get_config_var("Py_GIL_DISABLED"):
         return "a Python with the GIL, and this is a free-threaded build"
     library, version = platform.libc_ver()
@@ -90,19 +96,38 @@ class build_ext(setuptools_build_ext.build_ext):
         find_sources(self.distribution.ext_modules)
         super().finalize_options()
 
+    def is_for(self, system: str) -> bool:
+        """Whether the name of the target platform begins with this."""
+        _, named = self.distribution.get_option_dict("bdist_wheel").get("plat_name", ("", ""))
+        return re.sub("^(many|musl)", "", named or self.plat_name).startswith(system)
+
+    def run(self) -> None:
+        """Leave out the modules that only a replica needs, unless the target can run one."""
+        if not self.is_for("linux"):
+            self.extensions = [ext for ext in self.extensions if ext.name == PORTABLE]
+        super().run()
+
+    def get_ext_filename(self, fullname: str) -> str:
+        """setuptools would choose the suffix of the system that builds."""
+        if self.is_for("win"):
+            return os.path.join(*fullname.split(".")) + ".pyd"
+        return super().get_ext_filename(fullname)
+
     def build_extensions(self) -> None:
         """Compile all extension modules, if there are a compiler and headers."""
         includes = [f"-I{folder}" for folder in self.compiler.include_dirs]
-        command = [*self.compiler.compiler_so, *includes, "-fsyntax-only", "-x", "c", "-"]
+        command = [*self.compiler.compiler_so, *includes, "-E", "-x", "c", "-"]
         try:
             subprocess.run(command, input=HEADERS, capture_output=True, check=True)
         except (OSError, subprocess.CalledProcessError):
             refuse(
                 "a C compiler and the headers of Python and the C library where no wheel fits "
-                "(`apt install gcc python3-dev`; with musl, `apk add gcc musl-dev python3-dev`)"
+                "(`apt install gcc python3-dev`; with musl, `apk add gcc musl-dev python3-dev`; "
+                "on macOS, `xcode-select --install`)"
             )
         compile_serially = self.compiler.compile
-        with ThreadPoolExecutor(len(os.sched_getaffinity(0))) as pool:
+        cores = len(os.sched_getaffinity(0)) if sys.platform == "linux" else os.cpu_count()
+        with ThreadPoolExecutor(cores) as pool:
             # setuptools compiles the files of one module in turn, and one module has most files.
             def compile_in_parallel(sources: list[str], **options: object) -> list[str]:
                 objects = pool.map(lambda source: compile_serially([source], **options), sources)

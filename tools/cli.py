@@ -93,6 +93,12 @@ TASKS = {
 }
 """The commands with their summaries, in the groups and the order of `leftfold --help`."""
 COMMANDS = tuple(command for commands in TASKS.values() for command in commands.items())
+PORTABLE = ("new", "schema", "types")
+"""The commands that also run on macOS and Windows."""
+
+
+def _runs_here(command: str) -> bool:
+    return sys.platform == "linux" or command in PORTABLE
 
 
 def _shown_default(default: object) -> str | None:
@@ -141,6 +147,9 @@ GROUPS = {"bench": "benches", "log": "logs", "schema": "schemas"}
 for _rank, (_task, _commands) in enumerate(TASKS.items()):
     _group = Group(_task, sort_key=_rank)
     for _position, (_name, _help) in enumerate(_commands.items()):
+        if not _runs_here(_name):  # Its module may not be importable, but the help lists it.
+            cli.command(App(name=_name, help=_help, group=_group, sort_key=_position))
+            continue
         _module = _module_of(_name)
         cli.command(
             f"leftfold.tools.commands.{_module}:{GROUPS.get(_name, _module)}",
@@ -159,7 +168,7 @@ for _name in ("--help", "--version", "--install-completion"):
 
 def import_command(arguments: Sequence[str]) -> None:
     """Import the module of the command that these arguments name, if any."""
-    if arguments and arguments[0] in dict(COMMANDS):
+    if arguments and arguments[0] in dict(COMMANDS) and _runs_here(arguments[0]):
         import_module(f"leftfold.tools.commands.{_module_of(arguments[0])}")
 
 
@@ -175,6 +184,8 @@ def call(arguments: Sequence[str]) -> int:
 
 
 def _dispatch(arguments: Sequence[str]) -> int:
+    if arguments and arguments[0] in dict(COMMANDS) and not _runs_here(arguments[0]):
+        return _report_error(_linux_message(arguments[0]), EXIT_OPERATOR)
     try:
         outcome = cli(respell(cli, arguments), exit_on_error=False, print_error=False)
     except CycloptsError as error:
@@ -191,6 +202,16 @@ def _report_error(message: str, code: int) -> int:
     with contextlib.suppress(OSError):  # If stderr is unwritable, the exit code must do.
         print(f"{level}leftfold: {several_lines(message)}", file=sys.stderr)
     return code
+
+
+def _linux_message(command: str) -> str:
+    """How to run a command that this system cannot."""
+    wsl = "in WSL (`wsl --install`) or " if sys.platform == "win32" else ""
+    then = "" if command == "dev" else f", then `docker compose exec dev leftfold {command}`"
+    return (
+        f"`leftfold {command}` needs Linux, as replicas do. Run it {wsl}in a container: in a "
+        f"project from `leftfold new`, use `docker compose up`{then}."
+    )
 
 
 def _usage_message(error: CycloptsError) -> str:

@@ -34,6 +34,7 @@ from .. import _native
 from .._native import CHECKED_CALLS, PORTABLE_FLOATS
 from ..app import App
 from ..protocol.failure import RefusedCall
+from ..protocol.file_paths import is_installed
 from .advice import CLOCK, ENVIRONMENT, OUTSIDE, RANDOMNESS, READING, THREADS, Source
 from .handler_code import STORE_GLOBAL
 from .python_versions import RUNNING, sum_of
@@ -249,7 +250,7 @@ def _is_library(frames: list[FrameType]) -> bool:
     """Whether the first frame belongs to an installed package other than the handler's own, which
     may be installed on one replica and loaded from the log on another.
     """
-    if not frames or "-packages/" not in frames[0].f_code.co_filename:
+    if not frames or not is_installed(frames[0].f_code.co_filename):
         return False
     return _package(frames[0]) not in _application_packages
 

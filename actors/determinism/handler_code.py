@@ -22,6 +22,7 @@ import attrs
 from .. import _native
 from ..errors import DefinitionError
 from ..lazy_imports import import_libraries, names_in
+from ..protocol.file_paths import file_name
 from ..protocol.rules import Definitions
 from .advice import CLOCK, ENVIRONMENT, OUTSIDE, RANDOMNESS, THREADS
 
@@ -243,7 +244,7 @@ def suspicion(function: Callable[..., object]) -> str:
     code, names = getattr(function, "__code__", None), getattr(function, "__globals__", {})
     if code is None:
         return "its code is not known"
-    file = code.co_filename.rpartition("/")[2]
+    file = file_name(code.co_filename)
     constants: list[str] = []
     for line, description, is_certain in _dependencies(code, names):
         if is_certain:

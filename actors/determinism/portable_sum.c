@@ -36,18 +36,18 @@ static PyObject *plus(PyObject *new_total, PyObject *new_item)
 
 /* Each of these three adds items up to the first one that it cannot take itself, and then that one with `+`. */
 
-static PyObject *add_integers(long total, struct items *items)
+static PyObject *add_integers(long long total, struct items *items)
 {
     PyObject *new_item;
     while ((new_item = take(items)) && (PyLong_CheckExact(new_item) || PyBool_Check(new_item))) {
         int is_large;
-        long next;
-        if (__builtin_add_overflow(total, PyLong_AsLongAndOverflow(new_item, &is_large), &next) || is_large)
+        long long next;
+        if (__builtin_add_overflow(total, PyLong_AsLongLongAndOverflow(new_item, &is_large), &next) || is_large)
             break;
         total = next;
         Py_DECREF(new_item);
     }
-    return plus(PyLong_FromLong(total), new_item);
+    return plus(PyLong_FromLongLong(total), new_item);
 }
 
 struct real {
@@ -71,7 +71,7 @@ static double value_of(struct real total)
 static int add_integer(struct real *total, PyObject *integer, int version)
 {
     int is_large;
-    double term = (double)PyLong_AsLongAndOverflow(integer, &is_large);
+    double term = (double)PyLong_AsLongLongAndOverflow(integer, &is_large);
     if (is_large && (version != SUM_3_14 || ((term = PyLong_AsDouble(integer)) == -1 && PyErr_Occurred()))) {
         PyErr_Clear();
         return 0;
@@ -129,7 +129,7 @@ PyObject *portable_sum(PyObject *iterable, PyObject *start, int (*choose_version
     PyObject *new_total = start ? Py_NewRef(start) : PyLong_FromLong(0);
     if (new_total && PyLong_CheckExact(new_total)) {
         int is_large;
-        long first = PyLong_AsLongAndOverflow(new_total, &is_large);
+        long long first = PyLong_AsLongLongAndOverflow(new_total, &is_large);
         if (!is_large)
             replace(&new_total, add_integers(first, &items));
     }

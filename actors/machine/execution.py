@@ -41,6 +41,7 @@ from ..protocol.failure import (
     encoded_text,
     reason_of,
 )
+from ..protocol.file_paths import file_name
 from ..protocol.rules import Rules
 from ..protocol.slot_layout import AUDIENCE_SHIFT, Status
 from ..protocol.system_requests import SYSTEM
@@ -339,7 +340,7 @@ class Executor(ABC):
         text = f"{Code.RAISED} {name}: {describe_error(error)}"
         if self._rules.transactions and (stack := stack_of(error)):
             file, line, _ = stack[-1]
-            text += f" (at {file.rpartition('/')[2]}:{line})"
+            text += f" (at {file_name(file)}:{line})"
         return self._text(Status.FAILED, text)
 
     def refuse_answer(self, length: int) -> Answer:

@@ -4,6 +4,7 @@
  * actors/machine/execution.c and for Python.
  */
 #include "objects.h"
+#include "operating_system.h"
 
 #define NO_HOLD UINT64_MAX
 enum { MARK_BYTES = 16 * 1024, PREFETCH_BYTES = 512 };

@@ -4,8 +4,7 @@
  * actors/machine/execution.c admit requests and keep replies in the table directly.
  */
 #include "objects.h"
-
-#include <sys/random.h>
+#include "operating_system.h"
 
 static struct sessions_object *as_sessions(PyObject *self) { return (struct sessions_object *)self; }
 
@@ -21,7 +20,7 @@ static PyObject *sessions_new(PyTypeObject *type, PyObject *arguments, PyObject 
         return NULL;
     sessions->sessions_max = sessions_max;
     sessions->timeout_ns = timeout_ns;
-    if (getrandom(sessions->table.key, sizeof sessions->table.key, 0) != sizeof sessions->table.key) {
+    if (!fill_randomly(sessions->table.key, sizeof sessions->table.key)) {
         PyErr_SetFromErrno(PyExc_OSError);
         Py_DECREF((PyObject *)sessions);
         return NULL;

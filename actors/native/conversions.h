@@ -46,8 +46,18 @@ static inline void drop_reference_if_any(PyObject *object)
 #define Py_XDECREF(object) drop_reference_if_any((PyObject *)(object))
 #endif
 
-/* Python 3.11 has this function, and 3.12 added it to the stable ABI unchanged. */
+/* Python 3.11 has these functions, and 3.12 added them to the stable ABI unchanged. */
+#ifdef _WIN32
+/* The python3.dll of 3.11 lacks them, so windows.c forwards them to the interpreter's own DLL. */
+int find_vectorcalls(void);
+#define PyObject_Vectorcall forward_vectorcall
+#define PyVectorcall_Call forward_call
+PyObject *forward_vectorcall(PyObject *, PyObject *const *, size_t, PyObject *);
+PyObject *forward_call(PyObject *, PyObject *, PyObject *);
+#else
 PyAPI_FUNC(PyObject *) PyObject_Vectorcall(PyObject *, PyObject *const *, size_t, PyObject *);
+PyAPI_FUNC(PyObject *) PyVectorcall_Call(PyObject *, PyObject *, PyObject *);
+#endif
 
 /* Like memcmp, without a call: for names and keys, which are short. */
 static inline int are_equal(const uint8_t *left, const uint8_t *right, size_t length)

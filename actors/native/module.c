@@ -70,6 +70,10 @@ static int add_type(PyObject *module, PyType_Spec *spec, PyTypeObject **destinat
 
 PyMODINIT_FUNC PyInit__native(void)
 {
+#ifdef _WIN32
+    if (!find_vectorcalls())
+        return NULL;
+#endif
     if (!hash_table_seed())
         return PyErr_SetFromErrno(PyExc_OSError);
     PyObject *module = PyModule_Create(&native_module);

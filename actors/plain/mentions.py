@@ -15,6 +15,7 @@ from typing import Any, cast
 from .. import _native
 from ..lazy_imports import names_in, values_named
 from ..message import is_message
+from ..protocol.file_paths import is_installed
 from ..protocol.rules import Definitions
 
 OWN = __name__.partition(".")[0]
@@ -47,7 +48,7 @@ def _is_library(thing: object, packages: set[str]) -> bool:
         return False
     file = getattr(sys.modules.get(str(getattr(thing, "__module__", ""))), "__file__", None)
     package = _package(thing).partition(".")[0]
-    return package in (OWN, *sys.stdlib_module_names) or "-packages/" in (file or "")
+    return package in (OWN, *sys.stdlib_module_names) or is_installed(file or "")
 
 
 def _named_by(thing: object, packages: set[str]) -> Iterator[object]:

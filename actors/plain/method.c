@@ -7,9 +7,8 @@
 
 #include <structmember.h>
 
-/* Python 3.11 has both, and 3.12 added them to the stable ABI unchanged. */
+/* Python 3.11 has this flag, and 3.12 added it to the stable ABI unchanged. */
 #define HAS_VECTORCALL (1UL << 11)
-PyAPI_FUNC(PyObject *) PyVectorcall_Call(PyObject *, PyObject *, PyObject *);
 
 enum { ARGUMENTS_MAX = 64 };
 

@@ -1,9 +1,7 @@
 /* See sorted_entries.h. */
-#include "sorted_entries.h"
+#include "operating_system.h"
 
-#include <stdlib.h>
-#include <string.h>
-#include <sys/mman.h>
+#include "sorted_entries.h"
 
 /* Entries */
 
@@ -257,11 +255,11 @@ static int add_block(struct sorted_entries *tree)
     tree->blocks = blocks;
     int is_large = tree->count * LEAF_BYTES >= HUGE_PAGE_BYTES;
     size_t bytes = is_large ? HUGE_PAGE_BYTES : LEAF_BYTES;
-    char *block = aligned_alloc(is_large ? HUGE_PAGE_BYTES : LINE_BYTES, bytes);
+    char *block = allocate_aligned(is_large ? HUGE_PAGE_BYTES : LINE_BYTES, bytes);
     if (!block)
         return 0;
     if (is_large)
-        (void)madvise(block, bytes, MADV_HUGEPAGE);
+        prefer_huge_pages(block, bytes);
     blocks[tree->blocks_count++] = block;
     for (size_t count = bytes / LEAF_BYTES; count--;)
         release_leaf(tree, block + count * LEAF_BYTES);
@@ -279,7 +277,7 @@ static struct leaf *allocate_leaf(struct sorted_entries *tree)
 static void free_blocks(struct sorted_entries *tree)
 {
     while (tree->blocks_count)
-        free(tree->blocks[--tree->blocks_count]);
+        free_aligned(tree->blocks[--tree->blocks_count]);
     tree->unused = NULL;
 }
 

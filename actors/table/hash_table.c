@@ -1,11 +1,7 @@
 /* See hash_table.h. Probing is linear, and at most half of the cells are in use. */
-#define _GNU_SOURCE
-#include "hash_table.h"
+#include "operating_system.h"
 
-#include <stdlib.h>
-#include <string.h>
-#include <sys/mman.h>
-#include <unistd.h>
+#include "hash_table.h"
 
 #define EMPTY 0u
 #define REMOVED UINT32_MAX
@@ -17,7 +13,7 @@ size_t large_tables;
 uint64_t large_tables_released;
 static uint64_t secret[4];
 
-int hash_table_seed(void) { return getentropy(secret, sizeof secret) == 0; }
+int hash_table_seed(void) { return fill_randomly(secret, sizeof secret); }
 
 /* Keys */
 
@@ -171,13 +167,13 @@ static int allocate(struct hash_table *table, size_t capacity)
     size_t bytes = bytes_for(table, capacity);
     void *block;
     if (bytes < HUGE_PAGE_BYTES) {
-        if (!(block = aligned_alloc(sizeof(struct record), bytes)))
+        if (!(block = allocate_aligned(sizeof(struct record), bytes)))
             return 0;
         memset(block, 0, bytes);
     } else {
-        if ((block = mmap(NULL, bytes, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0)) == MAP_FAILED)
+        if (!(block = map_pages(bytes)))
             return 0;
-        (void)madvise(block, bytes, MADV_HUGEPAGE);
+        prefer_huge_pages(block, bytes);
     }
     lay_out(table, block, capacity);
     return 1;
@@ -187,9 +183,9 @@ static void release(const struct hash_table *table)
 {
     count_release(table);
     if (is_mapped(table))
-        munmap(table->records, bytes_for(table, capacity_of(table)));
+        unmap_pages(table->records, bytes_for(table, capacity_of(table)));
     else
-        free(table->records);
+        free_aligned(table->records);
 }
 
 /* Give `rebuilt` the mapped block of `table`, at least as large as before and with empty cells. Copying the records to
@@ -197,8 +193,8 @@ static void release(const struct hash_table *table)
 static int remap(struct hash_table *rebuilt, struct hash_table *table, size_t capacity)
 {
     size_t before = capacity_of(table), bytes = bytes_for(table, before);
-    char *block = mremap(table->records, bytes, bytes_for(table, capacity), MREMAP_MAYMOVE);
-    if (block == MAP_FAILED)
+    char *block = remap_pages(table->records, bytes, bytes_for(table, capacity));
+    if (!block)
         return 0;
     count_release(table);
     lay_out(rebuilt, block, capacity);

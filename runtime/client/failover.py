@@ -30,6 +30,8 @@ FORBIDDEN = 17
 """The code of ERROR for a subscription that the token's role does not permit."""
 FATAL_ERRORS = {2, 3, FORBIDDEN}
 """Codes of ERROR after which reconnecting cannot help: wrong version, wrong cluster, forbidden."""
+REFUSED_MARKS = (f"[Errno {errno.ECONNREFUSED}]", "[WinError 1225]")
+"""How the text of an error names a refused connection."""
 
 
 @frozen
@@ -109,7 +111,7 @@ def reason_of(error: OSError | UnicodeError) -> str:
     if isinstance(error, UnicodeError):  # A part of the name is empty, or too long.
         return "this is not a valid host name; correct the address"
     # asyncio merges the errors of several addresses into one, which has no errno.
-    if error.errno == errno.ECONNREFUSED or f"[Errno {errno.ECONNREFUSED}]" in text:
+    if isinstance(error, ConnectionRefusedError) or any(mark in text for mark in REFUSED_MARKS):
         return (
             "connection refused: nothing listens there; start the replica, or correct the address"
         )

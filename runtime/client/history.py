@@ -93,7 +93,8 @@ class Recorder:
     _lock: Lock = field(factory=Lock, init=False)
 
     def __attrs_post_init__(self) -> None:
-        self._fd = os.open(self.path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o644)
+        binary = getattr(os, "O_BINARY", 0)  # Windows would translate line ends.
+        self._fd = os.open(self.path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | binary, 0o644)
 
     def invoke(self, key: Key, message: Any) -> Recording:
         """An operation begins."""

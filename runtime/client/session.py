@@ -35,7 +35,6 @@ from typing import Any
 
 from ...actors._native import SessionCore
 from ...actors.protocol.slot_layout import COMMAND, SlotType, Status
-from .._native import lib
 from ..protocol import client_frames as frames
 from ..protocol.client_frames import KEY_BYTES_MAX, Position
 from .errors import (
@@ -52,9 +51,8 @@ from .request import Request, Settle
 from .session_resume import PROBE, Resumption
 from .subscriptions import LOOKUPS, Named, Subscription, Subscriptions
 
-NOT_LEADER, NOT_READY = lib.REFUSED_NOT_LEADER, lib.REFUSED_NOT_READY
-DISK_FULL, DRAINING = lib.REFUSED_DISK_FULL, lib.REFUSED_DRAINING
-"""Reasons of REFUSED."""
+NOT_LEADER, NOT_READY, DISK_FULL, DRAINING = 1, 2, 3, 4
+"""Reasons of REFUSED. They repeat runtime/protocol/slots.h, which is compiled only for Linux."""
 
 REFUSAL_REASONS = {
     NOT_LEADER: "the replica is not the leader",

@@ -12,7 +12,6 @@ The supervisor locks the directory, and its four children inherit the lock. So n
 start in the directory as long as one of the five processes is alive.
 """
 
-import fcntl
 import hashlib
 import json
 import os
@@ -275,6 +274,8 @@ def lock_directory(directory: Path, wait_s: float = LOCK_WAIT_S) -> int:
     descriptor, and the lock lasts until every process has closed it or exited. Raises
     DirectoryInUse.
     """
+    import fcntl  # Only here, since `leftfold schema` imports this module on Windows.
+
     path = directory / LOCK_NAME
     try:
         file = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)

@@ -68,7 +68,8 @@ FREE_THREADED = "import sysconfig; sysconfig.get_config_vars()['Py_GIL_DISABLED'
 @pytest.mark.parametrize(
     ("system", "needed"),
     [
-        ("platform.system = lambda: 'Darwin'", "Linux, and this is macOS"),
+        ("platform.system = lambda: 'FreeBSD'", "Linux, macOS or Windows, and this is FreeBSD"),
+        ("platform.system = lambda: 'Windows'", "its wheel on Windows"),
         ("platform.libc_ver = lambda: ('glibc', '2.17')", "glibc 2.26 or later"),
         (FREE_THREADED, "a Python with the GIL"),
         (f"{FREE_THREADED}; distribution.run_command('bdist_wheel')", "a Python with the GIL"),

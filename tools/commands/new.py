@@ -4,6 +4,7 @@ import keyword
 import shlex
 import sys
 from pathlib import Path
+from subprocess import list2cmdline
 
 from ...runtime.errors import OperatorError
 
@@ -13,6 +14,7 @@ FILES = {
     "test_app.py.in": "test_{module}.py",
     "index.html.in": "pages/index.html",
     "leftfold.toml.in": "leftfold.toml",
+    "compose.yaml.in": "compose.yaml",
     "README.md.in": "README.md",
     "gitignore.in": ".gitignore",
 }
@@ -28,16 +30,21 @@ def new(name: Path, /) -> None:
     """
     module = _module_name(name.resolve().name)
     paths = {template: name / path.format(module=module) for template, path in FILES.items()}
+    if (name / "compose.yaml").exists():  # The project works without ours.
+        del paths["compose.yaml.in"]
     if existing := [str(path) for path in paths.values() if path.exists()]:
         raise OperatorError(f"This would overwrite {', '.join(existing)}: choose another name.")
     try:
         for template, path in paths.items():
             path.parent.mkdir(parents=True, exist_ok=True)
-            path.write_text((TEMPLATES / template).read_text().replace("@MODULE@", module))
+            text = (TEMPLATES / template).read_text(encoding="utf-8")
+            path.write_text(text.replace("@MODULE@", module), encoding="utf-8", newline="\n")
     except OSError as error:
         raise OperatorError(f"Cannot write {error.filename}: {error.strerror}.") from None
     print(f"Created {name}, with the app in {module}.py. Next:\n")
-    print(f"  cd {shlex.quote(str(name))}\n  pytest\n  leftfold dev")
+    quoted = list2cmdline([name]) if sys.platform == "win32" else shlex.quote(str(name))
+    serve = "leftfold dev" if sys.platform == "linux" else "docker compose up   (see README.md)"
+    print(f"  cd {quoted}\n  pytest\n  {serve}")
 
 
 def _module_name(directory: str) -> str:

@@ -174,9 +174,9 @@ def _write(file: Path, schema: Schema) -> None:
     try:
         descriptor, name = tempfile.mkstemp(dir=file.parent, prefix=f".{file.name}.")
         try:
-            with open(descriptor, "w", encoding="utf-8") as stream:
+            with open(descriptor, "w", encoding="utf-8", newline="\n") as stream:
                 stream.write(_text(schema))
-                os.fchmod(stream.fileno(), file.stat().st_mode if file.exists() else _mode())
+            os.chmod(name, file.stat().st_mode if file.exists() else _mode())
             os.replace(name, file)
         except BaseException:
             with contextlib.suppress(FileNotFoundError):

@@ -62,7 +62,7 @@ def types(
         sys.stdout.write(text)
         return
     try:
-        output.write_text(text)
+        output.write_text(text, encoding="utf-8", newline="\n")
     except OSError as error:
         raise OperatorError(f"{output} cannot be written: {error.strerror}.") from None
 
@@ -82,7 +82,9 @@ class Declarations:
         messages = self.schema["messages"]
         app = json.dumps(self.schema["app"])
         parts = [f"// What browsers may send to App {app} and see of it, by `leftfold types`.\n"]
-        parts.append(COMMON.read_text().partition("\n\n")[2].partition(APP_PART)[0].rstrip() + "\n")
+        parts.append(
+            COMMON.read_text("utf-8").partition("\n\n")[2].partition(APP_PART)[0].rstrip() + "\n"
+        )
         for id, message in messages.items():
             if message.get("boxed"):
                 continue

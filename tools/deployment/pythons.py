@@ -41,15 +41,22 @@ def find_python(version: str) -> Path | None:
     return None
 
 
-def install_python(version: str, folder: Path) -> Path | None:
-    """Install an interpreter from conda-forge; None without micromamba, or if that fails."""
+def create_environment(folder: Path, *arguments: str, **variables: str) -> bool:
+    """Install packages from conda-forge; False without micromamba, or if that fails."""
     if shutil.which("micromamba") is None:
-        return None
+        return False
     channel = ["--override-channels", "--channel", "conda-forge"]
-    command = ["micromamba", "create", "--yes", "--prefix", folder, *channel, f"python={version}"]
-    result = subprocess.run(command, capture_output=True, text=True, check=False)
+    command = ["micromamba", "create", "--yes", "--prefix", folder, *channel, *arguments]
+    environment = os.environ | variables
+    result = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
     if result.returncode:
         print(result.stdout + result.stderr, file=sys.stderr)
+    return result.returncode == 0
+
+
+def install_python(version: str, folder: Path) -> Path | None:
+    """Install an interpreter from conda-forge; None if that is impossible."""
+    if not create_environment(folder, f"python={version}"):
         return None
     return folder / f"bin/python{version}"
 

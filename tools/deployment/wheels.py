@@ -3,10 +3,11 @@
     python3 -m tools.deployment.wheels FOLDER
 
 The oldest supported Python builds them from the source archive, since later ones share its stable
-ABI; auditwheel tags them with the oldest glibc that they run on. Each Python that is found installs
-this machine's wheel from the folder alone, and runs the README's bank. Anything that cannot be
-built or tested is reported. This program uses only the standard library, since it runs before
-leftfold is installed.
+ABI; auditwheel tags those for Linux with the oldest glibc that they run on. Those for other
+platforms are cross-compiled (cross.py). Dependencies are downloaded for Linux only. Each Python
+that is found installs this machine's wheel from the folder alone, and runs the README's bank.
+Anything that cannot be built or tested is reported. This program uses only the standard library,
+since it runs before leftfold is installed.
 """
 
 import json
@@ -20,9 +21,9 @@ import tempfile
 import tomllib
 from pathlib import Path
 
+from . import cross
 from .pythons import ROOT, find_python, supported_versions
 
-MACHINES = ("x86_64", "aarch64")
 EXTRAS = ("s3", "prometheus")
 COMPILED = "posix-ipc"
 """The dependency that publishes no wheels for the newest Pythons."""
@@ -42,18 +43,16 @@ def main(folder: Path) -> None:
     folder.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(prefix="leftfold-wheels-") as scratch_name:
         scratch = Path(scratch_name)
-        tools = scratch / "tools/bin"
-        run(oldest, "-m", "venv", tools.parent)
-        run(tools / "pip", "install", "build", "auditwheel>=6.4", "patchelf")
-        run(tools / "pyproject-build", "--sdist", "--outdir", scratch, ROOT)
-        (source,) = scratch.glob("*.tar.gz")
+        tools, source = prepare(oldest, scratch)
         shutil.copy(source, folder)
-        wheels = {
-            machine: build(tools, source, machine, folder)
-            for machine in dict.fromkeys((platform.machine(), *MACHINES))
-        }
-        native = wheels[platform.machine()]
-        assert native is not None
+        own_tag = f"linux_{platform.machine()}"
+        native = publish(tools, build(tools, source, own_tag), folder)
+        for target in (target for target in cross.TARGETS if target.tag != own_tag):
+            if (python := cross.fetch_python(target, scratch)) is None:
+                print(f"No wheel for {target.tag}: {cross.UNAVAILABLE}.")
+                continue
+            variables = cross.build_variables(target, tools, python)
+            publish(tools, build(tools, source, target.tag, **variables), folder)
         for version, python in pythons.items():
             if python is None:
                 print(f"Not tested on Python {version}: there is no python{version} on the PATH.")
@@ -62,41 +61,38 @@ def main(folder: Path) -> None:
             print(f"The README's bank runs on Python {version}.", flush=True)
 
 
-def build(tools: Path, source: Path, machine: str, folder: Path) -> Path | None:
-    """Build the wheel for a processor family; None if there is no compiler for it."""
-    cross: dict[str, str] = {}
-    if machine != platform.machine():
-        compiler = f"{machine}-linux-gnu-gcc"
-        if shutil.which(compiler) is None:
-            print(f"No wheel for {machine}: that needs the cross compiler {compiler}.")
-            return None
-        # The flags that Python was built with are for this machine's processor.
-        cross = {
-            "CC": compiler,
-            "CFLAGS": "-DNDEBUG -fwrapv",
-            "LDSHARED": f"{compiler} -shared",
-        }
-    raw = source.parent / machine
-    tag = f"--config-settings=--build-option=--plat-name=linux_{machine}"
-    run(
-        tools / "pip",
-        "wheel",
-        tag,
-        "--no-deps",
-        "--no-cache-dir",
-        "--wheel-dir",
-        raw,
-        source,
-        **cross,
-    )
-    repaired = repair(tools, raw)
-    for older in folder.glob(f"leftfold-*_{machine}.whl"):  # pip might prefer its tag.
-        older.unlink()
-    wheel = Path(shutil.copy(repaired, folder))
-    print(
-        f"Built {wheel}{', which cannot be tested on this machine' if cross else ''}.", flush=True
-    )
-    fetch_dependencies(tools, wheel, machine)
+def prepare(python: Path, scratch: Path) -> tuple[Path, Path]:
+    """Install the build tools, and build the source archive. Returns the folder of their programs,
+    and the archive."""
+    tools = scratch / "tools/bin"
+    run(python, "-m", "venv", tools.parent)
+    run(tools / "pip", "install", "--no-compile", "build", "auditwheel>=6.4", "patchelf", cross.ZIG)
+    run(tools / "pyproject-build", "--sdist", "--outdir", scratch, ROOT)
+    (source,) = scratch.glob("*.tar.gz")
+    return tools, source
+
+
+def build(tools: Path, source: Path, tag: str, **variables: str) -> Path:
+    """Build the wheel for a platform, in a folder of its own."""
+    raw = source.parent / tag
+    options = ["--no-deps", "--no-cache-dir", f"--config-settings=--build-option=--plat-name={tag}"]
+    run(tools / "pip", "wheel", *options, "--wheel-dir", raw, source, **variables)
+    (wheel,) = raw.iterdir()
+    return wheel
+
+
+def publish(tools: Path, wheel: Path, folder: Path) -> Path:
+    """Copy a wheel into the folder; one for Linux gets its final tag, and its dependencies."""
+    system, _, machine = wheel.parent.name.partition("_")
+    if system == "linux":
+        wheel = repair(tools, wheel.parent)
+        for older in folder.glob(f"leftfold-*linux*_{machine}.whl"):  # pip might prefer its tag.
+            older.unlink()
+    wheel = Path(shutil.copy(wheel, folder))
+    is_tested = machine == platform.machine()
+    print(f"Built {wheel}{'' if is_tested else ', which is not tested here'}.", flush=True)
+    if system == "linux":
+        fetch_dependencies(tools, wheel, machine)
     return wheel
 
 
@@ -147,12 +143,13 @@ def compile_dependency(
 
 
 def requirements(version: str) -> list[str]:
-    """The packages that leftfold and EXTRAS need on this version of Python. pip would evaluate
-    their markers for the Python that runs it, whichever version it downloads for."""
+    """The packages that leftfold and EXTRAS need on Linux and this version of Python. pip would
+    evaluate their markers for the Python that runs it, whichever version it downloads for."""
     project = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
     extras = (line for extra in EXTRAS for line in project["optional-dependencies"][extra])
     needed: list[str] = []
     for line in (*project["dependencies"], *extras):
+        line = line.removesuffix("; sys_platform == 'linux'")
         parts = re.fullmatch(r"([^;]+)(?:; python_version < '3\.(\d+)')?", line)
         assert parts, f"an unknown kind of marker: {line}"
         if parts[2] is None or int(version.removeprefix("3.")) < int(parts[2]):

@@ -59,7 +59,7 @@ class Replayers:
     def __exit__(self, *exc_info: object) -> None:
         for worker in self._workers:
             worker.kill()
-            with suppress(BrokenPipeError), worker:
+            with suppress(OSError), worker:
                 pass
 
     def first_difference(self, scenarios: Sequence[Scenario]) -> tuple[int, Nondeterminism] | None:
@@ -141,7 +141,7 @@ def _start(hash_seed: int) -> "subprocess.Popen[bytes]":
 
 def _send(worker: "subprocess.Popen[bytes]", request: object) -> None:
     assert worker.stdin is not None
-    with suppress(BrokenPipeError):  # `_receive` reports it.
+    with suppress(OSError):  # A broken pipe, or EINVAL on Windows. `_receive` reports it.
         pickle.dump(request, worker.stdin)
         worker.stdin.flush()
 

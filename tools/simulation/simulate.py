@@ -235,6 +235,8 @@ def _expression_for(app: App, source: Source) -> str:
 
 
 def _save(scenario: Scenario, parent: Path | str | None, running: Replayers | None) -> Path:
+    if sys.platform != "linux":
+        raise ValueError("data directories need Linux. The test above reproduces it anywhere.")
     name_of(scenario.apps[-1])
     if parent is not None:
         os.makedirs(parent, exist_ok=True)

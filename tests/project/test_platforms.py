@@ -1,0 +1,163 @@
+"""The wheels for Windows and ARM Linux work, under Wine and qemu, and agree with this machine.
+
+They are built from the working tree, which needs a package index and conda-forge.
+"""
+
+import json
+import os
+import signal
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from paths import APPS, ROOT, SUPPORT
+from processes.cluster import cluster
+from processes.other_platforms import OtherPython, clean_variables, on_arm, on_windows
+
+from leftfold import BlockingClient
+from leftfold.actors.ledger import Deposit
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
+
+HERE = OtherPython([sys.executable], clean_variables())
+LEFTFOLD = ("-m", "leftfold.tools")
+NEED_LINUX = {
+    "machine/requests/test_imports.py": "starts servers",
+    "machine/test_command_loop_sanitizers.py": "compiles with gcc",
+    "machine/test_handler_times.py": "reads shared memory",
+    "protocol/test_plain_text.py": "tests a replica's reports",
+    "schema/test_newer_syntax.py": "loads builds as a replica does",
+    "test_everyday_types.py": "imports the web server",
+    "determinism/test_handler_calls.py::test_tracers_signals": "needs POSIX signals",
+    "determinism/test_handler_calls.py::test_intercepted_functions_are_still": "needs dir_fd",
+    "test_cache.py": "starts Redis",
+    "test_cache_dumps.py": "starts Redis",
+    "test_private_events.py": "starts replicas",
+}
+"""What does not run on Windows, of tests/actors."""
+TOO_DEEP = "nested_deeper or depth_limit or (fails_the_command_that_wrote_it and nested)"
+"""These overflow the stack, which is a quarter of Linux's. The README lists this limit."""
+
+VOTER = """
+import asyncio, os, sys
+from leftfold import BlockingClient, Client
+from my_poll import Poll
+
+async def main():
+    votes, after_failover = 0, 0
+    with BlockingClient.connect(sys.argv[1]) as blocking:
+        async with Client.connect(sys.argv[1]) as client:
+            while after_failover < 20:
+                blocking.at(Poll, "lunch").vote(f"b{votes}", "soup")
+                await client.ask("lunch", Poll.vote(f"a{votes}", "pizza"))
+                votes += 1
+                after_failover += os.path.exists("killed")
+                if votes == 20:
+                    print("voting", flush=True)
+            expected = [("soup", votes), ("pizza", votes)]
+            assert blocking.at(Poll, "lunch").results() == expected
+            assert await client.query("lunch", Poll.results()) == expected
+    print("counted")
+
+asyncio.run(main())
+"""
+
+
+@pytest.fixture(scope="module")
+def windows(tmp_path_factory: pytest.TempPathFactory) -> Iterator[OtherPython]:
+    with on_windows(tmp_path_factory.mktemp("windows")) as python:
+        yield python
+
+
+@pytest.fixture(scope="module")
+def arm(tmp_path_factory: pytest.TempPathFactory) -> OtherPython:
+    return on_arm(tmp_path_factory.mktemp("arm"))
+
+
+@pytest.fixture
+def project(windows: OtherPython, tmp_path: Path) -> Path:
+    assert "docker compose up" in windows.run(*LEFTFOLD, "new", "my-poll", cwd=tmp_path)
+    return tmp_path / "my-poll"
+
+
+def test_a_new_project_passes_its_tests_on_windows(windows: OtherPython, project: Path) -> None:
+    assert "2 passed" in windows.run("-m", "pytest", "-q", cwd=project)
+
+    refusal = windows.run(*LEFTFOLD, "dev", cwd=project, code=1)
+    assert "needs Linux" in refusal and "WSL" in refusal
+
+
+@pytest.mark.parametrize("command", ["types my_poll:app -o", "schema freeze my_poll:app --file"])
+def test_windows_writes_the_same_file(windows: OtherPython, project: Path, command: str) -> None:
+    windows.run(*LEFTFOLD, *command.split(), "there", cwd=project)
+    HERE.run(*LEFTFOLD, *command.split(), "here", cwd=project)
+
+    assert (project / "there").read_bytes() == (project / "here").read_bytes()
+
+
+def test_a_simulation_finds_a_bug_on_windows(windows: OtherPython, project: Path) -> None:
+    (project / "simulated.py").write_text(
+        "from leftfold.testing import simulate\n"
+        "from my_poll import Poll, app\n"
+        "print(simulate(app, histories=10).histories, 'passed')\n"
+        "def is_empty(): return not any(poll.votes for poll in Poll.all())\n"
+        "simulate(app, invariants=[is_empty])\n"
+    )
+    output = windows.run("simulated.py", cwd=project, code=1)
+
+    assert "10 passed" in output and "def test_is_empty" in output
+    assert "data directories need Linux" in output
+
+
+def test_both_clients_on_windows_survive_a_failover(windows: OtherPython, project: Path) -> None:
+    (project / "voter.py").write_text(VOTER)
+    with cluster(project.parent, "my_poll:app", app_directory=str(project)) as running:
+        addresses = ",".join(f"{host}:{port}" for host, port in running.addresses)
+        with windows.start("voter.py", addresses, cwd=project) as voter:
+            try:
+                assert voter.stdout is not None
+                assert (line := voter.stdout.readline()) == "voting\n", line + voter.stdout.read()
+                running.kill(running.leader())
+            finally:
+                (project / "killed").touch()
+
+            assert voter.communicate()[0] == "counted\n"
+
+
+def test_the_actor_tests_pass_on_windows(windows: OtherPython) -> None:
+    left_out = [f"--deselect=tests/actors/{name}" for name in NEED_LINUX if "::" in name]
+    left_out += [f"--ignore=tests/actors/{name}" for name in NEED_LINUX if "::" not in name]
+    pytest_ = ("-P", "-m", "pytest", "-q", "-p", "no:cacheprovider")
+
+    print(windows.run(*pytest_, "tests/actors", *left_out, "-k", f"not ({TOO_DEEP})", cwd=ROOT))
+
+
+@pytest.mark.parametrize("platform", ["windows", "arm"])
+def test_a_history_has_the_same_digests(platform: str, request: pytest.FixtureRequest) -> None:
+    other: OtherPython = request.getfixturevalue(platform)
+    logs = [("samples.domain_logs", name) for name in ("exchange", "ledger", "tickets")]
+    for program in (("apps.surveying",), *logs):
+        assert other.run("-m", *program, cwd=SUPPORT) == HERE.run("-m", *program, cwd=SUPPORT)
+
+
+def test_a_replica_on_arm_writes_a_log_that_replays_here(arm: OtherPython, tmp_path: Path) -> None:
+    options = ("--dir", tmp_path / "data", "--port=0", "--json", f"--end-with={os.getpid()}")
+    with arm.start(*LEFTFOLD, "run", "leftfold.actors.ledger:app", *options, cwd=APPS) as replica:
+        try:
+            assert replica.stdout is not None
+            lines: list[str] = []
+            while '"ready"' not in (line := replica.stdout.readline()):
+                assert line, "".join(lines)
+                lines.append(line)
+            with BlockingClient(*json.loads(line)["address"]) as client:
+                balances = [client.ask("bank", Deposit("ann", 2**33)).cents for _ in range(100)]
+        finally:
+            replica.send_signal(signal.SIGINT)
+            output, _ = replica.communicate()
+
+    assert replica.returncode == 0, output
+    assert balances == [count * 2**33 for count in range(1, 101)]
+    state = (*LEFTFOLD, "state", "--dir", "data", "Ledger", "bank")
+    assert str(balances[-1]) in HERE.run(*state, cwd=tmp_path)
+    assert HERE.run(*state, cwd=tmp_path) == arm.run(*state, cwd=tmp_path)

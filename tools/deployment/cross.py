@@ -1,0 +1,124 @@
+"""Compiles leftfold for other platforms, with Zig's C compiler and Python's files from conda-forge.
+
+    python3 -m tools.deployment.cross FOLDER    for .ci/run
+
+As a program, it checks that the portable extension compiles for macOS and Windows without warnings.
+It uses only the standard library, since wheels.py runs before leftfold is installed.
+"""
+
+import os
+import shlex
+import subprocess
+import sys
+import tomllib
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import NamedTuple
+
+from .pythons import ROOT, create_environment, supported_versions
+
+ZIG = "ziglang>=0.17,<0.18"
+
+
+class Target(NamedTuple):
+    """A platform, by the names that wheels, Zig and conda have for it."""
+
+    tag: str
+    triple: str
+    conda: str
+
+    @property
+    def is_linux(self) -> bool:
+        """Whether it can run a replica."""
+        return self.tag.startswith("linux")
+
+
+LINUX = Target("linux_x86_64", "x86_64-linux-gnu.2.26", "linux-64")
+LINUX_ARM = Target("linux_aarch64", "aarch64-linux-gnu.2.26", "linux-aarch64")
+MACOS = Target("macosx_11_0_x86_64", "x86_64-macos.11.0", "osx-64")
+MACOS_ARM = Target("macosx_11_0_arm64", "aarch64-macos.11.0", "osx-arm64")
+WINDOWS = Target("win_amd64", "x86_64-windows-gnu", "win-64")
+TARGETS = (LINUX, LINUX_ARM, MACOS, MACOS_ARM, WINDOWS)
+UNAVAILABLE = "that needs micromamba, and Python for that platform from conda-forge"
+
+
+def fetch_python(target: Target, folder: Path, *, runnable: bool = False) -> Path | None:
+    """Unpack the target's oldest supported Python below `folder`; None if it is unavailable.
+    Compiling needs none of the libraries that it takes to run it."""
+    prefix = folder / target.conda
+    options = ["--platform", target.conda, "--no-pyc", *([] if runnable else ["--no-deps"])]
+    # micromamba cannot detect the version of another system.
+    systems = {"CONDA_OVERRIDE_WIN": "10", "CONDA_OVERRIDE_OSX": "11"}
+    systems["CONDA_OVERRIDE_GLIBC"] = "2.28"
+    python = f"python={supported_versions()[0]}"
+    return prefix if create_environment(prefix, *options, python, **systems) else None
+
+
+def compiler(target: Target, tools: Path, python: Path) -> list[str]:
+    """The command that compiles for a target. `tools` has the programs of an environment with ZIG."""
+    zig = next(tools.parent.glob("lib/python*/site-packages/ziglang/zig"))
+    headers = next(python.glob("include/**/Python.h")).parent
+    return [str(zig), "cc", "-target", target.triple, f"-I{headers}"]
+
+
+def build_variables(target: Target, tools: Path, python: Path) -> dict[str, str]:
+    """The environment variables with which setuptools builds for a target."""
+    command = compiler(target, tools, python)
+    libraries: list[str] = []
+    if target is WINDOWS:
+        libraries = [f"-L{python / 'libs'}", "-lpython3"]
+    elif not target.is_linux:
+        libraries = ["-undefined", "dynamic_lookup"]
+    return {
+        "CC": shlex.join(command),
+        # These replace the flags that Python was built with, which are for this machine.
+        "CFLAGS": "-DNDEBUG -fwrapv -g0 -Wno-unused-command-line-argument",
+        "LDSHARED": shlex.join([*command, "-shared", "-s", *libraries]),
+    }
+
+
+def compiles(target: Target, tools: Path, python: Path) -> bool:
+    """Compile each file of the portable extension, and print the errors and warnings."""
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))
+    modules = {
+        each["name"]: each["sources"] for each in project["tool"]["setuptools"]["ext-modules"]
+    }
+    folders = [ROOT / name for name in modules["leftfold.actors._native"]]
+    includes = {f"-I{header.parent}" for folder in folders for header in folder.rglob("*.h")}
+    command = [*compiler(target, tools, python), *includes, "-DPy_LIMITED_API=0x030B0000"]
+    command += [
+        "-std=gnu11",
+        "-O0",
+        "-g0",
+        "-fno-sanitize=undefined",
+        "-Wall",
+        "-Wextra",
+        "-Werror",
+    ]
+
+    def compile_file(source: Path) -> bool:
+        output = python / f"{source.parent.name}-{source.stem}.o"
+        return subprocess.run([*command, "-c", source, "-o", output], check=False).returncode == 0
+
+    sources = [source for folder in folders for source in folder.rglob("*.c")]
+    with ThreadPoolExecutor(os.cpu_count()) as pool:
+        return all(list(pool.map(compile_file, sources)))
+
+
+def check(folder: Path) -> bool:
+    """Compile for macOS and Windows. If a Python is unavailable, say so without failing."""
+    tools = folder / "tools/bin"
+    subprocess.run([sys.executable, "-m", "venv", tools.parent], check=True)
+    subprocess.run([tools / "pip", "install", "--quiet", "--no-compile", ZIG], check=True)
+    results: list[bool] = []
+    for target in (MACOS_ARM, WINDOWS):
+        if (python := fetch_python(target, folder)) is None:
+            print(f"NOT COMPILED for {target.tag}: {UNAVAILABLE}.", file=sys.stderr)
+            continue
+        results.append(compiles(target, tools, python))
+        print(f"Compiling for {target.tag}: {'passed' if results[-1] else 'FAILED'}", flush=True)
+    return all(results)
+
+
+if __name__ == "__main__":
+    sys.exit(0 if check(Path(sys.argv[1]).resolve()) else 1)
