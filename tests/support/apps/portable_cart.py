@@ -31,7 +31,7 @@ class Cart(Actor[str]):
 
     @command
     def require(self, tags: set[str]) -> None:
-        raise Rejected(f"{tags - self.tags} not in {self.tags}: {[*(tags | self.tags)]}")
+        raise Rejected(f"{tags - self.tags} not in {self.tags}: {list(tags | self.tags)}")
 
     @command
     def parse(self, text: str) -> str:
