@@ -142,6 +142,9 @@ def test_a_history_has_the_same_digests(platform: str, request: pytest.FixtureRe
 
 
 def test_a_replica_on_arm_writes_a_log_that_replays_here(arm: OtherPython, tmp_path: Path) -> None:
+    probe = "from leftfold.shm.doorbell import adopt_orphans; adopt_orphans(True)"
+    if "Invalid argument" in arm.start("-c", probe, cwd=tmp_path).communicate()[0]:
+        pytest.skip("this qemu refuses PR_SET_CHILD_SUBREAPER, which the supervisor needs")
     options = ("--dir", tmp_path / "data", "--port=0", "--json", f"--end-with={os.getpid()}")
     with arm.start(*LEFTFOLD, "run", "leftfold.actors.ledger:app", *options, cwd=APPS) as replica:
         try:
