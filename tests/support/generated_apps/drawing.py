@@ -2,6 +2,8 @@
 
 from random import Random
 
+from attrs import evolve
+
 from .cases import FIELD_CHANGES, ActorType, Call, Case, Field
 from .field_types import (
     FLAVORS,
@@ -68,6 +70,8 @@ class TypeDrawer:
             parts = []
         while len(parts) < wanted:
             part = self.draw(place, depth)
+            if place in (KEY, MEMBER) and part.kind == "enum" and part.base == "IntEnum":
+                part = evolve(part, base="Enum")  # Its 1 would be the same key as True or 1.0.
             taken = {other.family for other in parts} | {"union", "None"}
             if part.family not in taken and not {"class", "object"} <= {*taken, part.family}:
                 parts.append(part)
