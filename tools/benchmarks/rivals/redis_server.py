@@ -83,6 +83,8 @@ def benchmark(
     if result.returncode or len(rows) != 1:
         raise OperatorError(f"redis-benchmark failed: {(result.stderr or result.stdout).strip()}")
     row_values = {name: float(value) for name, value in rows[0].items() if name != "test"}
+    # redis-benchmark counts whole milliseconds, and reports an infinite rate for a shorter run.
+    row_values["rps"] = min(row_values["rps"], requests * 1000.0)
     return Benchmark(
         row_values["rps"],
         row_values["p50_latency_ms"] * 1e3,
