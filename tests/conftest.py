@@ -90,6 +90,20 @@ def pytest_collection_finish() -> None:
 
 
 @pytest.fixture(autouse=True, scope="module")
+def restored_bundled_apps() -> Generator[None]:
+    """A tool that loads a build from a log replaces the modules of the bundled apps in it."""
+    modules = {
+        name: sys.modules[name] for name in [*sys.modules] if name.startswith("leftfold.actors.")
+    }
+    yield
+    for name, module in modules.items():
+        if sys.modules.get(name) is not module:
+            package, _, last = name.rpartition(".")
+            sys.modules[name] = module
+            setattr(modules.get(package) or sys.modules[package], last, module)
+
+
+@pytest.fixture(autouse=True, scope="module")
 def collected_garbage() -> Generator[None]:
     """Collect after each module, and exempt what survives. Otherwise a full collection comes to take
     seconds, in the middle of any test, and reports a leaked socket long after the test that leaked it."""

@@ -28,7 +28,9 @@ def test_after_the_loss_of_two_of_three_disks_the_operator_is_told_what_to_do(
     """No replica can lead then: one has the log, and the other two may not vote."""
     with cluster(tmp_path) as running:
         running.agree()
-        kept, *lost = running.replicas
+        # A leader could stay in office, and would word its advice differently.
+        leader = running.leader()
+        kept, *lost = sorted(running.replicas, key=lambda id: id == leader)
         for id in lost:
             running.kill(id)
             shutil.rmtree(running.path(id))
