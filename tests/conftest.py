@@ -62,9 +62,9 @@ test data or any other package, since .ci/run installs those."""
 
 
 def pytest_configure() -> None:
-    """Keep property tests from failing on a slow machine, and restore the default SIGINT handler: a
-    shell makes background jobs ignore Ctrl-C, and the processes that tests start would inherit
-    that."""
+    """Keep property tests from failing on a slow machine, and restore the default signal handlers: a
+    background job ignores Ctrl-C and `nohup` ignores SIGHUP, and the processes that tests start
+    would inherit that."""
     shorten_start()
     settings.register_profile(
         "patient", deadline=None, suppress_health_check=[HealthCheck.too_slow]
@@ -72,6 +72,8 @@ def pytest_configure() -> None:
     settings.load_profile("patient")
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
+    if hasattr(signal, "SIGHUP") and signal.getsignal(signal.SIGHUP) is signal.SIG_IGN:
+        signal.signal(signal.SIGHUP, lambda *_: None)  # Unlike SIG_IGN, a handler ends at exec.
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:

@@ -20,8 +20,8 @@ from whispers import CountOf, Say
 
 from leftfold import BlockingClient
 
-TOO_DEEP = "nested" if sys.version_info < (3, 14) else "missing required field"
-"""The error for 5,000 levels of JSON. From Python 3.14 on, only the size of the stack limits them."""
+TOO_DEEP = "nested" if sys.version_info < (3, 12) else "missing required field"
+"""The error for 5,000 levels of JSON. From Python 3.12 on, C code may recurse that deep."""
 APP, ORIGIN = "whispers:app", "capacitor://localhost"
 PAGE = """<!doctype html><title>whispers</title><script type="module">
 import { connect } from "./leftfold.js";
