@@ -11,6 +11,7 @@ the standard library, since it runs before leftfold is installed.
 import argparse
 import os
 import re
+import runpy
 import shutil
 import subprocess
 import sys
@@ -78,7 +79,11 @@ def passes(python: Path, folder: Path, tests: Sequence[str] = ()) -> bool:
     copy_tree(folder / "leftfold")
     settings = [f"PYTHON={python}", f"VENV={folder / 'venv'}", f"TESTS={' '.join(tests)}"]
     command = ["make", "--no-print-directory", "test", *settings]
-    return subprocess.run(command, cwd=folder / "leftfold", check=False).returncode == 0
+    # The tests' data is outside the tree, so the copy would not find it.
+    data = runpy.run_path(str(ROOT / "tests/support/paths.py"))["DATA"]
+    environment = os.environ | {"LEFTFOLD_DATA": str(data.resolve())}
+    result = subprocess.run(command, cwd=folder / "leftfold", env=environment, check=False)
+    return result.returncode == 0
 
 
 def run_on_each() -> bool:
