@@ -9,9 +9,13 @@
 
 Each call becomes one entry of a recorded log. Commands behave as they do on a replica. In addition,
 strict mode raises StrictViolation for a query that writes to the state, for a reply or an event
-that its receiver could not decode, and for a write that bypasses the undo log.
+that its receiver could not decode, and for a write that bypasses the undo log. Warnings to the
+author (app_warnings.py) are issued as Python warnings once their entry is in the log.
 """
 
+import warnings
+from collections.abc import Generator
+from contextlib import contextmanager
 from datetime import datetime, timedelta
 from functools import cache, lru_cache, partial
 from hashlib import blake2b
@@ -21,6 +25,7 @@ import msgspec
 from attrs import define, frozen
 
 from .app import App
+from .app_warnings import AppWarning, Listener
 from .clock.instants import datetime_of, instant_ns
 from .effect import Effect, GaveUp
 from .errors import ActorsError, Rejected
@@ -87,6 +92,18 @@ def _error_class(status: int) -> type[CommandFailed]:
     return type("CommandFailed", (CommandFailed, *filter(None, [FAILURES.get(status)])), {})
 
 
+_shown: dict[Any, Any] = {}
+"""Where Python notes the warnings that it has shown, so as not to repeat them."""
+
+
+@contextmanager
+def _issuing_warnings() -> Generator[None]:
+    with Listener() as listener:
+        yield
+    for warning in listener.take():
+        warnings.warn_explicit(warning, AppWarning, warning.file, warning.line, registry=_shown)
+
+
 @frozen
 class Event:
     """An event as a subscriber sees it."""
@@ -135,7 +152,8 @@ class Folded:
         log time at the start; by default 14 November 2023, 22:13:20 UTC."""
         self.app = app
         """The App, with the ids that this log has assigned."""
-        self.machine = Machine(app, limits, seed, strict=strict)
+        with _issuing_warnings():
+            self.machine = Machine(app, limits, seed, strict=strict)
         self.log: list[LoggedEntry] = []
         self.events: list[Event] = []
         self.posts: list[Post] = []
@@ -173,7 +191,9 @@ class Folded:
 
     def _send(self, slot: bytes, caller: str) -> Any:
         if slot[4] == SlotType.QUERY:
-            return self._reply(self.machine.query(slot, self.machine.state.index))
+            with _issuing_warnings():
+                answer = self.machine.query(slot, self.machine.state.index)
+            return self._reply(answer)
         self._requests[caller] += 1
         return self._reply(slots_of(self.apply(EntryKind.COMMANDS, slot))[-1])
 
@@ -295,6 +315,10 @@ class Folded:
 
     def apply(self, kind: EntryKind, body: bytes) -> bytes:
         """Apply one entry at the current time; returns its outputs."""
+        with _issuing_warnings():
+            return self._apply(kind, body)
+
+    def _apply(self, kind: EntryKind, body: bytes) -> bytes:
         egress = self.machine.apply_entry(self.machine.state.index + 1, self.time_ns, kind, body)
         self.app = self.machine.app
         self.log.append(LoggedEntry(self.time_ns, kind, body, egress))

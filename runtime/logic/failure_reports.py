@@ -1,4 +1,5 @@
-"""Tells operators which handlers fail, and how many timers and results are parked.
+"""Tells operators which handlers fail, and how many timers and results are parked. It also passes
+on the warnings to the app's author.
 
 A broken handler may fail thousands of times a second (I10). So logic reports at most once a second,
 and sends a handler's traceback at most once a minute. The counts are exact. They restart with the
@@ -12,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 from attrs import define, field
 
+from ...actors.app_warnings import Listener
 from ...actors.codec.json_values import STATE, to_plain
 from ...actors.protocol.plain_text import one_line
 from ...shm import monotonic_ns
@@ -70,6 +72,10 @@ class FailureReports:
 
     def poll(self, machine: "Machine") -> None:
         """Report what has failed since the last report, unless that was a moment ago."""
+        if (listener := Listener.current) is not None and listener.notes:
+            with reporting("A warning about the app"):
+                for warning in listener.take():
+                    self.report({"warning": str(warning)})
         if not self.is_pending(machine) or (now_ns := self.clock_ns()) < self._due_ns:
             return
         self._due_ns = now_ns + REPORT_NS

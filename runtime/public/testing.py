@@ -1,5 +1,6 @@
 """What tests import: `from leftfold.testing import Folded, Scenario, simulate`."""
 
+from leftfold.actors.app_warnings import AppWarning
 from leftfold.actors.errors import StrictViolation
 from leftfold.actors.invariants import BrokenInvariant
 from leftfold.actors.simulation.scenario import Scenario, UpgradeRefused
@@ -8,6 +9,7 @@ from leftfold.tools.simulation.replayers import Nondeterminism, check_determinis
 from leftfold.tools.simulation.simulate import Simulation, SimulationFailed, simulate
 
 __all__ = [
+    "AppWarning",
     "BrokenInvariant",
     "CommandFailed",
     "Folded",

@@ -374,6 +374,7 @@ def _run_journal(context: ProcessContext) -> int:
 
 
 def _run_logic(context: ProcessContext) -> int:
+    from ...actors.app_warnings import Listener
     from ...actors.determinism.python_versions import untested
     from ...actors.machine.machine import Machine
     from ...actors.machine.self_test import check_interpreter
@@ -392,6 +393,7 @@ def _run_logic(context: ProcessContext) -> int:
     directory = context.config.directory
     config, sources = context.config, Path(context.config.app_directory)
     entry_bytes_max = config.limits.entry_bytes_max
+    Listener().start()
     offered = load_app(config.app, sources, config.app_settings, NO_ENVIRONMENT)
     scratch = directory / "builds"
     shutil.rmtree(scratch, ignore_errors=True)

@@ -1,0 +1,127 @@
+"""Warnings to an app's author: a handler did not behave as it would in plain Python.
+
+A warning has a code, a place in the author's code, and a remedy; docs/reference/warnings.md lists
+them. It is never state, and never changes a reply: `warn` only takes a note for whoever listens.
+`Folded` turns the notes into Python warnings, and a replica prints each once. Without a listener,
+as in the tools that replay a log, they are dropped.
+"""
+
+import inspect
+import sys
+from types import CodeType, FrameType
+from typing import Any, ClassVar, NamedTuple, Self
+
+from .protocol.plain_text import one_line
+
+WARNINGS_MAX = 256
+"""A listener ignores whatever follows this many different warnings."""
+NOT_THE_APP = frozenset({"leftfold", "attr", "attrs", "msgspec", *sys.stdlib_module_names})
+
+
+class Place(NamedTuple):
+    """A line of the author's code."""
+
+    file: str
+    line: int
+
+    def __str__(self) -> str:
+        return f"{self.file}:{self.line}"
+
+
+UNKNOWN = Place("<unknown>", 0)
+
+
+class AppWarning(UserWarning):
+    """In `Folded` and `simulate`, a handler did not behave as it would in plain Python. The message
+    starts with a `code`, and ends with the remedy; `file` and `line` say where.
+
+    ```python
+    import warnings
+
+    from leftfold.testing import AppWarning
+
+    with warnings.catch_warnings():
+        warnings.simplefilter("error", AppWarning)
+        Folded(app).at(Account, "alice").deposit(100)
+    ```
+    """
+
+    code = ""
+    file, line = UNKNOWN
+
+    def __str__(self) -> str:
+        return f"{super().__str__()} ({self.file}:{self.line})"
+
+
+class Listener:
+    """Collects each warning once, inside a `with` block or from `start` on."""
+
+    current: ClassVar["Listener | None"] = None
+
+    def __init__(self) -> None:
+        self.known: set[object] = set()
+        self.notes: list[tuple[str, str, object]] = []
+        """The code, the text and the place of those that `take` has not returned yet."""
+        self._outer: Listener | None = None
+
+    def start(self) -> None:
+        """Listen in place of the current listener."""
+        self._outer, Listener.current = Listener.current, self
+
+    def __enter__(self) -> Self:
+        self.start()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        Listener.current = self._outer
+
+    def take(self) -> list[AppWarning]:
+        """The new warnings. Call it outside of handlers, since it may read source files."""
+        notes, self.notes = self.notes, []
+        taken: list[AppWarning] = []
+        for code, text, at in notes:
+            warning = AppWarning(f"{code} {one_line(text)}")
+            warning.code = code
+            warning.file, warning.line = place_of(at)
+            taken.append(warning)
+        return taken
+
+
+def warn(code: str, problem: str, remedy: str, *, at: object = None, about: object = None) -> None:
+    """Tell the author. `problem` and `remedy` are sentences without their final period.
+
+    `at` is a Place, a function or a class; by default, the app's line that is running. Warnings
+    with the same `code`, `at` and `about` count as one, so none of the three may vary with the data.
+    """
+    listener = Listener.current
+    if listener is None or len(listener.known) >= WARNINGS_MAX:
+        return
+    at = running_line() if at is None else at
+    if (code, at, about) not in listener.known:
+        listener.known.add((code, at, about))
+        listener.notes.append((code, f"{problem}. {remedy}.", at))
+
+
+def running_line() -> Place:
+    """The innermost line of the app on the stack."""
+    frame: FrameType | None = inspect.currentframe()
+    while frame is not None:
+        package = str(frame.f_globals.get("__name__")).partition(".")[0]
+        if package not in NOT_THE_APP and not frame.f_code.co_filename.startswith("<attrs"):
+            return Place(frame.f_code.co_filename, frame.f_lineno)
+        frame = frame.f_back
+    return UNKNOWN
+
+
+def place_of(at: Any) -> Place:
+    """Where a function or a class is defined."""
+    if isinstance(at, Place):
+        return at
+    code = getattr(inspect.unwrap(at), "__code__", at)
+    if isinstance(code, CodeType):
+        return Place(code.co_filename, code.co_firstlineno)
+    file = getattr(sys.modules.get(getattr(at, "__module__", "")), "__file__", None)
+    try:
+        return Place(file or UNKNOWN.file, inspect.getsourcelines(at)[1])
+    except (OSError, TypeError, SyntaxError):  # Its source is gone, or has changed.
+        return Place(file or UNKNOWN.file, 0)
