@@ -19,7 +19,7 @@ testing.py (`Folded`) runs an App in a test, without a replica. There are four e
 ledger.py (accounts), tickets.py (timers), exchange/ (events) and cache/ (Redis's commands).
 
 The modules at this level are public, and the sources that logs store may import them: limits.py,
-errors.py and float_functions.py, besides those above. lazy_imports.py carries out an app's lazy
+errors.py, access.py (`allow=`) and float_functions.py, besides those above. lazy_imports.py carries out an app's lazy
 imports, and app_warnings.py warns its author. The rest of the implementation is in the folders:
 
 plain/          turns plain methods into messages; lookups and indexes

@@ -29,6 +29,7 @@ from uuid import UUID
 
 import attrs
 
+from .access import Allow, Guard, guard_of, set_class_guard
 from .codec.message_codec import row_codec
 from .determinism.handler_code import check_factories, check_method
 from .effect import is_effect
@@ -69,6 +70,7 @@ class Mark:
     message: type | None = None
     """The message class that it takes, if no annotation can name it."""
     creates: bool = False
+    allow: Allow | None = None
 
 
 @attrs.frozen
@@ -85,6 +87,8 @@ class Method:
     """For a plain method: builds a function that takes the actor, the message and the context."""
     creates: bool = attrs.field(default=False, repr=False)
     """Whether it is a `@command(creates=True)`."""
+    guard: Guard | None = attrs.field(default=None, repr=False)
+    """Its own `allow=`."""
 
 
 @attrs.frozen
@@ -103,11 +107,12 @@ class Declaration:
 @overload
 def handler(method: F, /) -> F: ...
 @overload
-def handler(*, internal: bool) -> Callable[[F], F]: ...
-def handler(method: Any = None, /, *, internal: bool = False) -> Any:
+def handler(*, internal: bool = False, allow: Allow | None = None) -> Callable[[F], F]: ...
+def handler(method: Any = None, /, *, internal: bool = False, allow: Allow | None = None) -> Any:
     """Mark a method that handles a message class: `(self, command, context) -> reply`.
 
     With `internal=True`, only other actors may send it, and a client gets `UnknownMessage`.
+    `allow` says which callers may, as in `@command`.
 
         @message(id=1)
         class Reset(Command[None]):
@@ -123,7 +128,7 @@ def handler(method: Any = None, /, *, internal: bool = False) -> Any:
     """
 
     def decorate(function: Any) -> Any:
-        function.__leftfold__ = Mark("handler", internal)
+        function.__leftfold__ = Mark("handler", internal, allow=allow)
         return function
 
     return decorate if method is None else decorate(method)
@@ -249,7 +254,13 @@ def state(cls: C, /) -> C:
 
 @dataclass_transform(field_specifiers=(attrs.field,))
 def actor(
-    *, id: int, key: type, emits: tuple[type, ...] = (), version: int = 0, oldest: int = 0
+    *,
+    id: int,
+    key: type,
+    emits: tuple[type, ...] = (),
+    version: int = 0,
+    oldest: int = 0,
+    allow: Allow | None = None,
 ) -> Callable[[C], C]:
     """Declare an actor type whose handlers take message classes. See `Actor` for the plain style.
 
@@ -259,6 +270,7 @@ def actor(
     - `version`: the version of its fields, including nested ones. Increase it by one on any change
       other than adding fields with defaults.
     - `oldest`: the oldest version that can still be read.
+    - `allow`: who may call it and receive its events, as for an `Actor`.
 
         @message(id=1)
         class Bid(Command[None]):
@@ -284,6 +296,7 @@ def actor(
 
     def decorate(cls: C) -> C:
         defined: Any = define_actor(cls, key, emits, eq=True)
+        set_class_guard(defined, allow, key)
         versions = versions_of(defined, version, oldest)
         defined.__actor__ = Declaration(id, key, emits, _methods(defined, key), versions)
         return defined
@@ -400,7 +413,9 @@ def checked_method(
         check_method(cls, function, where)
     if key is not None and mark.kind not in RESULT_KINDS:
         note_key(message, key, cls.__qualname__)
-    return Method(mark.kind, mark.internal, message, function, len(parameters) == counts[-1], where)
+    guard = guard_of(mark.allow, where, key or str, internal=mark.internal)
+    takes_context = len(parameters) == counts[-1]
+    return Method(mark.kind, mark.internal, message, function, takes_context, where, guard=guard)
 
 
 def _annotation(function: FunctionType, parameter: inspect.Parameter, where: str) -> object:

@@ -291,7 +291,7 @@ class Context:
     def emit(self, event: object, *, to: Iterable[str | None] | None = None) -> None:
         """Send an event to the clients that subscribe to this actor.
 
-        With `to`, or if the actor has an @audience method, only the named callers receive it.
+        With `to`, or if the actor has an @audience method or `allow=`, only those callers receive it.
         """
         if self._mode == "query":
             self._check_handler("emit")
@@ -318,7 +318,7 @@ class Context:
         actor = self._actor
         assert actor is not None
         if to is None and actor.audience is not None:
-            to = actor.audience(self._state.actors[actor.id][self._key], self)
+            to = actor.audience(self._state.actors[actor.id], self._key, self)
         audience = encode_audience(to)
         if len(audience) > AUDIENCE_BYTES_MAX:
             raise LimitExceeded(f"an audience has at most {AUDIENCE_BYTES_MAX} bytes")

@@ -6,6 +6,8 @@
     def members(self) -> list[str]:     # the default for every event of this actor type
         return self.names
 
+Without either, the class's `allow=` (access.py) names the audience.
+
 The audience is fixed when the event is emitted and is stored with it. So one rule covers live and
 retained events, subscriptions by key and to all keys, every replica and every snapshot. The gateway
 (event_subscribers.c) and the retained events (retained_events.c) enforce it.
@@ -15,15 +17,16 @@ That byte never occurs in UTF-8, so membership is a substring search.
 """
 
 import inspect
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from typing import Any, TypeVar
 
+from .access import NAMES, OWNER, Guard, class_guard
 from .errors import ContextMisuse, DefinitionError
 from .schema.class_scope import signature_of
 
 F = TypeVar("F", bound=Callable[..., Iterable[str | None]])
-DefaultAudience = Callable[[Any, Any], Iterable[str | None]]
-"""Takes the actor and the context."""
+DefaultAudience = Callable[[Mapping[bytes, Any], bytes, Any], Iterable[str | None]]
+"""Takes the actors of a type, the encoded key of one, and the context."""
 
 SEPARATOR = b"\xff"
 AUDIENCE_BYTES_MAX = 0xFFFF
@@ -47,7 +50,7 @@ def audience(method: F, /) -> F:
 
 
 def default_audience(cls: type) -> DefaultAudience | None:
-    """The class's @audience method; None if its events are public."""
+    """The class's @audience method, or else its `allow=`; None if that lists no callers."""
     names = {
         name
         for base in cls.__mro__
@@ -55,7 +58,7 @@ def default_audience(cls: type) -> DefaultAudience | None:
         if inspect.isfunction(value) and hasattr(value, "__audience__")
     }
     if not names:
-        return None
+        return _allowed_callers(class_guard(cls))
     if len(names) > 1:
         listed = " and ".join(sorted(names))
         raise DefinitionError(f"{cls.__qualname__}: {listed} are marked @audience; keep one")
@@ -64,7 +67,22 @@ def default_audience(cls: type) -> DefaultAudience | None:
     count = len(signature_of(method).parameters)
     if count not in (1, 2):
         raise DefinitionError(f"{cls.__qualname__}.{name} must take (self) or (self, context)")
-    return method if count == 2 else lambda actor, _: method(actor)
+    return lambda actors, key, context: method(*(actors[key], context)[:count])
+
+
+def _allowed_callers(guard: Guard | None) -> DefaultAudience | None:
+    if guard is not None and guard.allow == OWNER:
+        return lambda _actors, _key, context: [str(context.key)]
+    if guard is None or not guard.is_function:
+        return None
+
+    def callers(actors: Mapping[bytes, Any], key: bytes, _: object) -> list[Any]:
+        if guard.takes_actor and key not in actors:
+            raise ContextMisuse("`allow` needs the actor to name an audience: emit before `delete`")
+        names = guard.names(actors.get(key))
+        return [str(name) if isinstance(name, NAMES) else name for name in names]
+
+    return callers
 
 
 def encode_audience(callers: Iterable[object] | None) -> bytes:

@@ -20,6 +20,7 @@ from typing import Any, TypeVar
 import attrs
 
 from .. import _native
+from ..access import OWNER, USERS, Guard
 from ..app import App
 from ..codec.message_codec import codec_for
 from ..codec.set_order import SetOrder
@@ -143,6 +144,12 @@ class Executor(ABC):
             (id, target.route.versions.current): codec_for(target.route.message)
             for id, target in self._queries.items()
         }
+        self.guarded = {
+            id: target
+            for id, target in (self.commands | self._queries).items()
+            if target.route.guard
+        }
+        """What only some callers may send. execution.c leaves these to this file."""
         self._timers = targets.of(app.timers)
         imports = {id: route for id, route in app.commands.items() if route.message in app.imports}
         self._imports = self.commands | targets.of(imports, known_fields=True)
@@ -180,15 +187,41 @@ class Executor(ABC):
         target = self.commands.get(id)
         if target is not None:
             self.begin(ordinal, id)
+        if id in self.guarded and (refusal := self.check_access(id, key, self.context.caller)):
+            return refusal
         return self._run_command(target, id, version, key, body)
 
-    def run_imported(self, command: EncodedCommand, cause: object) -> Answer:
-        """Run a command from a stream, within the request that delivered it."""
-        answer = self._run_imported(command, cause)
+    def check_access(self, id: int, key: bytes, caller: str | None) -> Answer | None:
+        """The refusal of a guarded message, if its `allow=` does not admit the caller."""
+        target = self.guarded[id]
+        guard, name = target.route.guard, target.route.method.name
+        assert guard is not None
+        if not caller:
+            return self._text(Status.FORBIDDEN, f"{name} needs a caller who is logged in")
+        try:
+            owner = str(decode_key(target.actor.key, key))
+        except ValueError as error:
+            return self._text(Status.BAD_REQUEST, describe_error(error))
+        if guard.allow == USERS or (guard.allow == OWNER and caller == owner):
+            return None
+        verdict = guard.is_function and self._run_guard(guard, target, key, caller)
+        if verdict is False:
+            return self._text(Status.FORBIDDEN, f"this caller is not allowed to call {name} here")
+        return None if verdict is True else verdict
+
+    def _run_guard(self, guard: Guard, target: Target, key: bytes, caller: str) -> bool | Answer:
+        """Whether an `allow` function names the caller; or the answer, if it raised."""
+        return self._text(Status.FORBIDDEN, "an `allow` function needs cluster version 6")
+
+    def run_imported(
+        self, command: EncodedCommand, cause: object, *, is_trusted: bool = True
+    ) -> Answer:
+        """Run a command from a stream or a web server, within the request that delivered it."""
+        answer = self._run_imported(command, cause, is_trusted)
         self.witness.command(self.context.position, command, cause, answer)
         return answer
 
-    def _run_imported(self, command: EncodedCommand, cause: object) -> Answer:
+    def _run_imported(self, command: EncodedCommand, cause: object, is_trusted: bool) -> Answer:
         if self.context.position in self._skips:
             return Status.SKIPPED, 0, SKIPPED_TEXT
         id = self._position[2] = command.message_id
@@ -197,6 +230,9 @@ class Executor(ABC):
             target = self._imports.get(id)
             if target is not None:
                 self.note_actor(target.route, command.key)
+            is_checked = not is_trusted and id in self.guarded
+            if is_checked and (refusal := self.check_access(id, command.key, self.context.caller)):
+                return refusal
             return self._run_command(target, id, command.version, command.key, command.body)
         finally:
             self.context._cause = None
@@ -297,6 +333,8 @@ class Executor(ABC):
         target = self._queries.get(id)
         if target is None:
             return Status.UNKNOWN_MESSAGE, 0, b"no actor takes message %d as a query" % id
+        if id in self.guarded and (forbidden := self.check_query_access(id, key, caller)):
+            return forbidden
         actor = target.actor
         refusal = target.route.versions.refusal(version)
         if refusal is not None:
@@ -320,6 +358,14 @@ class Executor(ABC):
         finally:
             self.context._asking = nobody
 
+    def check_query_access(self, id: int, key: bytes, caller: str) -> Answer | None:
+        """As `check_access`, outside of a log entry."""
+        nobody, self.context._asking = self.context._asking, caller
+        try:
+            return self.check_access(id, key, caller)
+        finally:
+            self.context._asking = nobody
+
     def _no_such_actor(self, actor: ActorType, key: bytes) -> Answer:
         if issubclass(actor.cls, _native.ActorBase):  # The other style keeps its released message.
             with suppress(ValueError):
@@ -336,7 +382,7 @@ class Executor(ABC):
             return self._text(Status.REJECTED, reason_of(error))
         if self._strict:
             self.last_error = error
-        name = self._queries[id].route.method.name
+        name = (self._queries.get(id) or self.commands[id]).route.method.name
         text = f"{Code.RAISED} {name}: {describe_error(error)}"
         if self._rules.transactions and (stack := stack_of(error)):
             file, line, _ = stack[-1]

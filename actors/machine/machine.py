@@ -163,7 +163,11 @@ class Machine:
             sessions=state.sessions.table,
             events=state.events.kept,
             slots=self._slots,
-            targets=self._executor.targets(),
+            targets={
+                id: target
+                for id, target in self._executor.targets().items()
+                if id not in self._executor.guarded
+            },
             versions=self.app.versions,
             position=self._position,
             refusals=REFUSALS,

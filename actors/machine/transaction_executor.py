@@ -20,6 +20,7 @@ from collections.abc import Callable
 from typing import Any, TypeVar
 
 from .. import _native
+from ..access import Guard
 from ..codec.message_codec import codec_for
 from ..errors import NoHoldsLeft, NoTimersLeft, Rejected, StrictViolation
 from ..machine_state.state import State
@@ -115,6 +116,36 @@ class TransactionExecutor(Executor):
 
     def observe(self, reads: set[Any] | None, changed: set[Any] | None) -> None:
         self.context._reads, self.context._changes = reads, changed
+
+    def _run_guard(self, guard: Guard, target: Target, key: bytes, caller: str) -> bool | Answer:
+        """It runs in a transaction of its own, which is always rolled back. A missing actor is
+        created in it, so the function sees the defaults."""
+        context, actor, is_query = self.context, target.actor, self.context._asking is not None
+
+        def lists_caller() -> bool:
+            if not guard.takes_actor:
+                return guard.lists(None, caller)
+            instance = target.instances[key]
+            if not isinstance(instance, _native.ActorBase):
+                return guard.lists(instance, caller)
+            _native.set_key(instance, key)
+            return _native.call_as(instance, guard.lists, instance, caller)
+
+        try:
+            try:
+                self._transaction.begin(is_query)
+                if guard.takes_actor and key not in target.instances:
+                    context._create(actor, key, False)
+                return self._transaction.read(lists_caller)
+            finally:
+                self._transaction.roll_back()
+                context._before.clear()
+        except Rejected:  # Its reason may say which actor is missing.
+            return False
+        except BaseException as error:  # noqa: BLE001 (the function's, whatever it is)
+            if is_query:
+                return self.end_query(error, target.route.message_id)
+            return self._end(error, target, key)
 
     # Commands
 

@@ -3,8 +3,11 @@
 Web servers report at intervals who is connected, and each report moves the owner's deadline.
 Deadlines are on the session clock, which pauses during an election and while the cluster is
 stopped, so neither counts as leaving.
+
+An owner is a user or a page. Of the pages of one user that have the same will, the last one runs it.
 """
 
+from collections import Counter
 from typing import NamedTuple
 
 from attrs import Factory, define
@@ -19,6 +22,14 @@ WILL_BYTES_MAX = 256
 """For key and body together."""
 STEP_NS = SECOND_NS // 4
 """Deadlines are rounded up to this, so that they need few TIME entries."""
+
+
+Bequest = tuple[str, int, bytes, bytes]
+
+
+def bequest_of(caller: str, command: EncodedCommand) -> Bequest:
+    """What the same will of different owners has in common."""
+    return caller, command.message_id, command.key, command.body
 
 
 class OnBehalf(NamedTuple):
@@ -46,11 +57,16 @@ class Wills:
 
     by_owner: dict[bytes, WillOwner] = Factory(dict[bytes, WillOwner])
     _by_deadline: dict[int, set[bytes]] = Factory(dict[int, set[bytes]])
+    _bequests: Counter[Bequest] = Factory(Counter[Bequest])
 
     @property
     def next_deadline_ns(self) -> int | None:
         """On the session clock."""
         return min(self._by_deadline, default=None)
+
+    def holds(self, bequest: Bequest) -> bool:
+        """Whether any owner has this will."""
+        return bequest in self._bequests
 
     def add(self, owner: bytes, caller: str, command: EncodedCommand, deadline_ns: int) -> None:
         """Add a will, replacing any with the same message and key. Raises Rejected."""
@@ -63,13 +79,13 @@ class Wills:
             if len(self.by_owner) >= OWNERS_MAX:
                 raise Rejected("too many users have commands for leaving: try again later")
             self.restore(WillOwner(owner, caller, 0, []))
-        self.by_owner[owner].commands = [*others, command]
+        self._set_commands(self.by_owner[owner], [*others, command])
         self.postpone(owner, deadline_ns)
 
     def cancel(self, owner: bytes, command: EncodedCommand) -> None:
         """Remove the will with this message and key, if there is one."""
         if others := self._others(owner, command):
-            self.by_owner[owner].commands = others
+            self._set_commands(self.by_owner[owner], others)
         elif owner in self.by_owner:
             self._remove(owner)
 
@@ -80,7 +96,7 @@ class Wills:
         if will_owner is not None and deadline_ns > will_owner.deadline_ns:
             self._unschedule(will_owner)
             will_owner.deadline_ns = deadline_ns
-            self.restore(will_owner)
+            self._schedule(will_owner)
 
     def take_due(self, clock_ns: int, count_max: int) -> list[WillOwner]:
         """Remove and return those whose deadline has passed, by deadline and then by owner."""
@@ -95,6 +111,22 @@ class Wills:
     def restore(self, will_owner: WillOwner) -> None:
         """Add an owner as it is."""
         self.by_owner[will_owner.owner] = will_owner
+        self._schedule(will_owner)
+        self._count(will_owner, 1)
+
+    def _set_commands(self, will_owner: WillOwner, commands: list[EncodedCommand]) -> None:
+        self._count(will_owner, -1)
+        will_owner.commands = commands
+        self._count(will_owner, 1)
+
+    def _count(self, will_owner: WillOwner, change: int) -> None:
+        for command in will_owner.commands:
+            bequest = bequest_of(will_owner.caller, command)
+            self._bequests[bequest] += change
+            if not self._bequests[bequest]:
+                del self._bequests[bequest]
+
+    def _schedule(self, will_owner: WillOwner) -> None:
         self._by_deadline.setdefault(will_owner.deadline_ns, set()).add(will_owner.owner)
 
     def _others(self, owner: bytes, command: EncodedCommand) -> list[EncodedCommand]:
@@ -106,6 +138,7 @@ class Wills:
     def _remove(self, owner: bytes) -> WillOwner:
         will_owner = self.by_owner.pop(owner)
         self._unschedule(will_owner)
+        self._count(will_owner, -1)
         return will_owner
 
     def _unschedule(self, will_owner: WillOwner) -> None:

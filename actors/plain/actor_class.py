@@ -24,6 +24,7 @@ from typing import (
 import attrs
 
 from .. import _native
+from ..access import Allow, set_class_guard
 from ..actor import Declaration, Mark, Method, checked_method, define_actor
 from ..context import Context
 from ..errors import DefinitionError
@@ -50,6 +51,7 @@ class ActorClass(type):
         bases: tuple[type, ...],
         namespace: dict[str, Any],
         *,
+        allow: Allow | None = None,
         was: str | Iterable[str] = (),
         id: int | None = None,
         emits: Iterable[type] = (),
@@ -75,6 +77,7 @@ class ActorClass(type):
         names = (name, *former_names(was))
         methods = tuple(_methods(defined, names, key))
         defined.__key_type__ = key
+        set_class_guard(defined, allow, key)
         defined.at = vars(_native.ActorBase)["at"].__get__(
             None, defined
         )  # Bound once, not at each call.
@@ -168,6 +171,10 @@ class Actor(_native.ActorBase, Generic[K], metaclass=ActorClass):
     has a `@command(creates=True)`. Options go after the base class: `was="OldName"` after a rename;
     `id=` to keep the data of an `@actor` class; `version=` and `oldest=` with upcasters; `emits=`
     for events that the code does not name.
+
+    `allow=` says which callers may send its commands and queries, and receive its events: "owner"
+    (the caller whose name is the key), "users" (any caller with a name), "anyone", or a function of
+    the actor that returns their names. Other clients get `Forbidden`.
     """
 
     __slots__ = ()

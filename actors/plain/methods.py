@@ -27,6 +27,7 @@ from typing import (
 import attrs
 
 from .. import _native
+from ..access import Allow, guard_of
 from ..actor import Mark, Method, check_plain_function
 from ..codec.message_codec import kinds_of
 from ..context import Context
@@ -99,6 +100,7 @@ def command(
     creates: bool = False,
     internal: bool = False,
     web: bool = False,
+    allow: Allow | None = None,
     was: str | Iterable[str] = (),
     id: int | None = None,
 ) -> Decorator: ...
@@ -109,6 +111,7 @@ def command(
     creates: bool = False,
     internal: bool = False,
     web: bool = False,
+    allow: Allow | None = None,
     was: str | Iterable[str] = (),
     id: int | None = None,
 ) -> Any:
@@ -125,12 +128,13 @@ def command(
         assert Folded(App(actors=[Jar])).at(Jar, "bar").tip(50) == 50
 
     It runs as a transaction. `internal`: only other actors may call it. `web`: browsers may.
+    `allow`: which callers may, in place of its class's option; see `Actor`.
     `creates`: it creates its actor, and is rejected if that exists; the class's other commands are
     then rejected if it does not.
     `was`: its former name, after a rename. `id`: that of the message class which it replaces.
     A function has no key, and gets the context if its first parameter is a `Context`.
     """
-    mark = Mark("handler", internal, True, web, former_names(was), id, creates=creates)
+    mark = Mark("handler", internal, True, web, former_names(was), id, creates=creates, allow=allow)
     return _decorator(function, mark)
 
 
@@ -149,6 +153,7 @@ def query(
     *,
     internal: bool = False,
     web: bool = False,
+    allow: Allow | None = None,
     was: str | Iterable[str] = (),
     id: int | None = None,
 ) -> Decorator: ...
@@ -158,6 +163,7 @@ def query(  # pyright: ignore[reportInconsistentOverload]
     *,
     internal: bool = False,
     web: bool = False,
+    allow: Allow | None = None,
     was: str | Iterable[str] = (),
     id: int | None = None,
 ) -> Any:
@@ -174,7 +180,9 @@ def query(  # pyright: ignore[reportInconsistentOverload]
     The options are those of `@command`. In a class that is made with `@actor`, the method takes
     `(self, query)` or `(self, query, context)`, where `query` is a message class.
     """
-    return _decorator(method, Mark("query", internal, None, web, former_names(was), id))
+    return _decorator(
+        method, Mark("query", internal, None, web, former_names(was), id, allow=allow)
+    )
 
 
 @overload
@@ -267,8 +275,17 @@ def make_method(
     )
     update_wrapper(method, function, updated=())
     make_picklable(method, cls, name)
+    guard = guard_of(mark.allow, where, cls and (key or str), internal=mark.internal)
     method.declared = Method(
-        mark.kind, mark.internal, message, function, takes_context, where, as_handler, mark.creates
+        mark.kind,
+        mark.internal,
+        message,
+        function,
+        takes_context,
+        where,
+        as_handler,
+        mark.creates,
+        guard,
     )
     return method
 

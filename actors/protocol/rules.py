@@ -102,6 +102,8 @@ class Rules:
     annotations_name_no_events = Rule(7)
     """An actor's events and effects are found in its code. Before, also through the annotations of
     classes, if the build ran on Python 3.14 or later."""
+    wills_wait_for_last_page = Rule(7)
+    """A will does not run while another page of its caller has the same one. Before, it did."""
     restored_actors_checked = Rule(7)
     """A wrong value also fails its command if a failed call had deleted and recreated the actor.
     Before, the value stayed, and no snapshot could hold it."""

@@ -10,7 +10,7 @@ from msgspec import Meta
 
 from ..message import Command
 from ..post import EncodedCommand, Uint16
-from .system_requests import Count, Done, Uint32, system_message
+from .system_requests import Count, Done, Uint32, added, system_message
 
 OWNER_BYTES = 8
 Owner = Annotated[bytes, Meta(min_length=OWNER_BYTES, max_length=OWNER_BYTES)]
@@ -74,6 +74,8 @@ class SetWill(Command[Done]):
     grace_ns: Grace
     command: EncodedCommand
     cancel: bool = False
+    former_owner: bytes = added(since=7, default=b"")
+    """This owner loses its will of the same message and key."""
 
 
 @system_message(34, since=6, role="gateway")
@@ -160,6 +162,7 @@ class ReadBuild(Command[BuildPart]):
 @system_message()
 class Existence:
     exists: bool
+    is_forbidden: bool = False
 
 
 @system_message(38, since=6)
@@ -168,6 +171,9 @@ class FindActor(Command[Existence]):
 
     actor_type: Uint16
     key: bytes
+    message_id: Uint16 = 0
+    """Of that command, whose `allow=` is checked for `caller`."""
+    caller: str = ""
 
 
 @system_message()

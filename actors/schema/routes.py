@@ -13,6 +13,7 @@ from uuid import UUID
 import attrs
 import msgspec
 
+from ..access import ANYONE, Guard, class_guard
 from ..actor import RESULT_KINDS, Method
 from ..codec import integers
 from ..effect import Effect, is_effect
@@ -123,6 +124,17 @@ class Route:
     # The wire id of each class that the method may return; NoneType is 0.
     replies: dict[type, int]
     versions: Versions
+
+    @property
+    def allow(self) -> Guard | None:
+        """The method's `allow=`, or else its class's."""
+        return self.method.guard or class_guard(self.actor.cls)
+
+    @property
+    def guard(self) -> Guard | None:
+        """The same, unless it admits every client."""
+        guard = self.allow
+        return None if guard is None or guard.allow == ANYONE else guard
 
     def decoder(self, version: int) -> Decode:
         """A decoder for this version of the message, which upcasts to the current version."""

@@ -25,6 +25,7 @@ import attrs
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from ..access import OWNER
 from ..app import App
 from ..codec.unions import is_tagged_union
 from ..effect import GaveUp
@@ -49,6 +50,7 @@ KEYS: dict[type, Sequence[Any]] = {
     bytes: (b"a", b"b", b"c"),
     UUID: [UUID(int=number, version=4) for number in (1, 2, 3)],
 }
+NAMED_CALLERS = ("ann", "bob", "cy")
 PAUSES_S = (0, 1, 60, 3_600, 86_400)
 START = datetime.fromtimestamp(START_NS // SECOND_NS, UTC)
 POOL_SIZE = 64
@@ -174,7 +176,15 @@ class Generator:
             message = self._replace_ids(
                 route.message, message, partial(self._maybe_one_of, constants)
             )
-        return Ask(self._key(route, width), message, rng.choice(self.callers))
+        key = self._key(route, width)
+        return Ask(key, message, self._caller(route, key))
+
+    def _caller(self, route: Route, key: Key) -> str:
+        """A guard refuses anonymous clients, so its method would never run."""
+        if route.guard is not None and route.guard.allow == OWNER and self._rng.random() < 0.9:
+            return str(key)
+        needs_names = route.guard is not None and not any(self.callers)
+        return self._rng.choice(NAMED_CALLERS if needs_names else self.callers)
 
     def _pause_s(self, scenario: Scenario) -> float:
         pause_s = self._rng.choice(PAUSES_S)

@@ -389,7 +389,7 @@ class ReplyTooLarge(RequestRefused):
 
 
 class Forbidden(RequestRefused):
-    """The role of the client's token does not permit this request.
+    """The role of the client's token, or the `allow=` of the method, does not permit this request.
 
     ```python
     try:

@@ -11,7 +11,7 @@ from ...context import Context
 from ...limits import OUTSIDE_BYTES_MAX
 from ...machine_state.receipts import RETENTION_NS, Receipt
 from ...machine_state.state import State
-from ...machine_state.wills import OnBehalf
+from ...machine_state.wills import Bequest, OnBehalf, bequest_of
 from ...post import EncodedCommand
 from ...protocol import web_requests as requests
 from ...protocol.slot_layout import REPLY, Status
@@ -26,7 +26,13 @@ OWNERS_PER_ENTRY_MAX = 128
 """One TIME entry runs the wills of at most this many owners."""
 READS_MAX = 256
 """A query that reads more actors depends on their whole types."""
-NOT_RUN = (Status.UNKNOWN_MESSAGE, Status.BAD_REQUEST, Status.TOO_MANY_ACTORS, Status.QUARANTINED)
+NOT_RUN = (
+    Status.UNKNOWN_MESSAGE,
+    Status.BAD_REQUEST,
+    Status.TOO_MANY_ACTORS,
+    Status.QUARANTINED,
+    Status.FORBIDDEN,
+)
 """No handler has seen the command, so a retry with the same key may still run it."""
 
 
@@ -71,6 +77,8 @@ class WebRequests:
         else:
             caller, deadline_ns = self.executor.context.caller, state.clock_ns + request.grace_ns
             state.wills.add(request.owner, caller or "", request.command, deadline_ns)
+            if request.former_owner:
+                state.wills.cancel(request.former_owner, request.command)
         return Done(True)
 
     def keep_present(self, request: requests.KeepPresent) -> Done:
@@ -83,8 +91,16 @@ class WebRequests:
     def run_wills(self, ordinal: int) -> None:
         """Run the wills that are due, starting at this ordinal of a TIME entry. Replies are
         dropped."""
-        for testator in self.state.wills.take_due(self.state.clock_ns, OWNERS_PER_ENTRY_MAX):
+        wills, rules = self.state.wills, self.executor.context._rules  # pyright: ignore[reportPrivateUsage]
+        due = wills.take_due(self.state.clock_ns, OWNERS_PER_ENTRY_MAX)
+        done = set[Bequest]()
+        for testator in due:
             for number, command in enumerate(testator.commands):
+                if rules.wills_wait_for_last_page and testator.caller:
+                    bequest = bequest_of(testator.caller, command)
+                    if bequest in done or wills.holds(bequest):
+                        continue
+                    done.add(bequest)
                 self.executor.begin(ordinal, command.message_id)
                 cause = OnBehalf(testator.caller, testator.owner, testator.deadline_ns, number)
                 self._run(command, cause)
@@ -94,7 +110,7 @@ class WebRequests:
         route = self.app.commands.get(command.message_id)
         if route is not None and route.method.internal:
             return Status.UNKNOWN_MESSAGE, 0, b"no actor takes this message from a client"
-        return self.executor.run_imported(command, cause)
+        return self.executor.run_imported(command, cause, is_trusted=False)
 
     def _outcome(self, answer: Answer) -> Outcome:
         status, id, body = answer
@@ -151,7 +167,10 @@ class WebRequests:
         )
 
     def find_actor(self, request: requests.FindActor) -> requests.Existence:
-        """Whether the actor exists."""
+        """Whether the actor exists. A caller whom the command's guard refuses must not learn that."""
+        executor, id = self.executor, request.message_id
+        if id in executor.guarded and executor.check_query_access(id, request.key, request.caller):
+            return requests.Existence(exists=False, is_forbidden=True)
         return requests.Existence(request.key in self.state.actors.get(request.actor_type, ()))
 
     def find_keys(self, request: requests.FindKeys) -> requests.UsedKeys:

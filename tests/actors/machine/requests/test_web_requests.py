@@ -10,12 +10,13 @@ from leftfold.actors.machine.change_log import OBSERVED_MAX
 from leftfold.actors.machine.creation_log import CreationLog
 from leftfold.actors.machine_state import receipts, wills
 from leftfold.actors.machine_state.receipts import Receipt, Receipts
+from leftfold.actors.message import message_version
 from leftfold.actors.post import EncodedCommand
 from leftfold.actors.protocol import web_requests as requests
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.slot_layout import EntryKind, Status, padded
 from leftfold.actors.schema.routes import encode_body
-from leftfold.actors.testing import CommandFailed
+from leftfold.actors.testing import CommandFailed, _session
 from leftfold.runtime.protocol import client_frames as frames
 
 OWNER, GRACE_NS = b"ann.....", 10 * SECOND_NS
@@ -101,6 +102,39 @@ def test_wills_can_be_cancelled_and_are_limited() -> None:
     fold.advance(seconds=11)
 
     assert [event.key for event in fold.events] == ["0"]
+
+
+def set_will(fold: Folded, caller: str, owner: bytes, grace_s: int, **more: bytes) -> None:
+    fold._ensure_session(caller)
+    will = requests.SetWill(owner, grace_s * SECOND_NS, encoded(Leave()), **more)
+    session, number = _session(caller), fold._requests[caller] + 1
+    sent = frames.command(
+        0, session, number, 1, b"", encode_body(will), message_version(type(will))
+    )
+    fold._requests[caller] = number
+    fold.apply(EntryKind.COMMANDS, padded(sent))
+
+
+@pytest.mark.parametrize(("rules", "counts"), [(7, [1, 2]), (6, [2, 4])])
+def test_of_the_pages_of_one_user_only_the_last_runs_a_will(rules: int, counts: list[int]) -> None:
+    fold, seen = Folded(app, rules=rules), []
+    for page, (caller, grace_s) in enumerate([("ann", 1), ("ann", 9), ("ann", 9), ("bob", 1)]):
+        set_will(fold, caller, page.to_bytes(8), grace_s)
+    for _ in counts:
+        fold.advance(seconds=5)
+        seen.append(len(fold.events))
+
+    assert seen == counts
+    fold.check_replay()
+
+
+def test_a_will_moves_to_another_owner() -> None:
+    fold = Folded(app)
+    set_will(fold, "", b"present.", 60)
+    set_will(fold, "", b"leaving.", 0, former_owner=b"present.")
+    fold.advance(seconds=1)
+
+    assert (len(fold.events), fold.machine.state.wills.by_owner) == (1, {})
 
 
 def test_a_replica_stops_recording_changes_when_nobody_reads_them() -> None:
