@@ -63,6 +63,8 @@ class WebConfig:
     connect: str = "127.0.0.1:7700"
     host: str = "127.0.0.1"
     port: int = DEFAULT_WEB_PORT
+    listening_fd: int | None = None
+    """A socket on that port, which the parent process keeps open across restarts."""
     http_port: int | None = None
     """A second port that serves only the HTTP API."""
     static: Path | None = None

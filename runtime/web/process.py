@@ -9,6 +9,7 @@ import asyncio
 import contextlib
 import logging
 import secrets
+import socket
 import ssl
 import sys
 from collections.abc import Callable
@@ -401,7 +402,11 @@ class WebServer:
     ) -> int:
         host, sockets = self.config.host, len(runner.addresses)
         try:
-            await web.TCPSite(runner, host, port, ssl_context=tls, backlog=1024).start()
+            if option == "--port" and self.config.listening_fd is not None:
+                inherited = socket.socket(fileno=self.config.listening_fd)
+                await web.SockSite(runner, inherited, ssl_context=tls, backlog=1024).start()
+            else:
+                await web.TCPSite(runner, host, port, ssl_context=tls, backlog=1024).start()
         except OSError as error:
             raise OperatorError(
                 f"Cannot listen on {host}:{port}: {error.strerror}. Choose another port with {option}."

@@ -109,7 +109,8 @@ def wheels(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFact
 
 def test_three_machines_by_the_manual(wheels: Path | None, world: Machines, tmp_path: Path) -> None:
     """One is lost and replaced, and a backup is restored beside it. An hour takes five seconds."""
-    assert call(shlex.split(manual("Write the files")[0])[1:]) == 0
+    Path("bank.py").write_text(Path("bank.py").read_text().replace("@query", "@query(web=True)"))
+    assert call([*shlex.split(manual("Write the files")[0])[1:], "--web"]) == 0
     backups = tmp_path / "backups"
     backups.mkdir()
 
@@ -145,6 +146,11 @@ def test_three_machines_by_the_manual(wheels: Path | None, world: Machines, tmp_
     wait_ready(one, two, three)
     assert move(one, python, 100, "bank-2", "/etc/bank") == 100
     then = datetime.now(UTC)
+    for machine in (one, two, three):
+        machine.wait_for("For browsers on")
+        assert (
+            json.loads(machine.shell("curl -sS 127.0.0.1:8000/query/Account/alice/balance")) == 100
+        )
 
     two.end()
     assert move(one, python, -30, "bank-1", "/etc/bank") == 70

@@ -12,18 +12,22 @@ import os
 import secrets
 import shutil
 from pathlib import Path
-from typing import Literal
+from typing import Annotated, Literal
+
+from cyclopts import Parameter
 
 from ...runtime.errors import OperatorError
+from ...runtime.replica.settings_file import SettingsFile
 from ...runtime.replica.token_file import ROLES
 from ..deployment.files import IMAGE_USER, Deployment
+from ..deployment.services import services_of
 from ..replicas.temporary_directory import sibling_directory
 from .certificates import REPLICAS, certificates
 
 SECRETS = "*.key\n*.token\ntoken\ntokens\nenvironment\n"
 NEXT_STEPS = {
     "systemd": "On each machine: its folder becomes /etc/{name}, owned by the user {name}; the "
-    "application goes to /opt/{name}, with leftfold in /opt/{name}/venv; then install and start "
+    "application goes to /opt/{name}, with {requirement} in /opt/{name}/venv; then install and start "
     "{name}.service.",
     "compose": "With leftfold's wheels in dist: docker compose -f {to}/compose.yaml up --build -d",
     "kubernetes": "With leftfold's wheels in dist, build and push the image of {to}/Containerfile; "
@@ -42,6 +46,7 @@ def deploy(
     backup: str = "",
     image: str = "",
     namespace: str = "default",
+    web: Annotated[bool | None, Parameter(negative="--no-web")] = None,
     json: bool = False,
 ) -> None:
     """Print or write the files for a new cluster: systemd, Compose or Kubernetes.
@@ -67,6 +72,9 @@ def deploy(
         With Kubernetes: the image that you build from the Containerfile. Default: NAME:1.
     namespace
         With Kubernetes: the namespace, which is part of the replicas' host names.
+    web
+        Run a web server beside each replica, on port 8000. Default: if leftfold.toml has a [web]
+        section, whose settings are carried over.
     json
         Print one JSON object, with the contents of every file except the secrets.
     """
@@ -80,7 +88,8 @@ def deploy(
     hosts = host or tuple(f"{name}-{number}" for number in (1, 2, 3))
     if platform == "kubernetes":
         hosts = tuple(f"{name}-{number}.{name}.{namespace}.svc" for number in range(3))
-    deployment = Deployment(app, name, hosts, backup)
+    services = tuple(services_of(SettingsFile.find().tables, {"web": web}))
+    deployment = Deployment(app, name, hosts, backup, services)
     match platform:
         case "systemd":
             files = deployment.systemd()
@@ -98,7 +107,7 @@ def deploy(
         print(f"Wrote to {to}: {', '.join(files)}.")
         print(f"Clients need ca.pem and token from {to}/certificates. Keep ca.key there secret.")
         print("Operators, web servers, workers and readers each have a ROLE.token there.")
-        print(NEXT_STEPS[platform].format(name=name, to=to))
+        print(NEXT_STEPS[platform].format(name=name, to=to, requirement=deployment.requirement))
 
 
 def _write(folder: Path, files: dict[str, str], hosts: tuple[str, ...], platform: str) -> None:

@@ -1,20 +1,19 @@
 """`leftfold dev`: run a replica that restarts when its app is saved, and show changed answers.
 
 On each save the log's last commands are replayed twice, with the active code and with the saved
-code, and `leftfold upgrade --check` compares them; its warnings are shown too. Then the replica restarts,
-which activates the saved code and keeps the state. If the saved code cannot be imported, or cannot
-read the state, the replica keeps running unchanged.
-
-The sources are the Python files under the current directory; packages that are installed elsewhere
-are not watched.
+code, and `leftfold upgrade --check` compares them; its warnings are shown too. Then the replica
+restarts, which activates the saved code and keeps the state. If the saved code cannot be imported,
+or cannot read the state, the replica keeps running unchanged.
 """
 
+import contextlib
 import importlib.util
 import json as json_module
 import os
+import select
 import subprocess
 import sys
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -28,18 +27,18 @@ from ...runtime.web.config import DEFAULT_WEB_PORT
 from ..history.answer_difference import outputs_text
 from ..history.log_reader import open_history
 from ..history.outputs import command_text
-from ..replicas.replica_tokens import environment_without_token
-from ..replicas.sidecar import Sidecar
 from ..replicas.status_file import DEFAULT_DIRECTORY
 from ..terminal.console import stdout_console
 from ..terminal.option_ranges import Port, between
 from ..terminal.plurals import counted
 from ..terminal.sigterm import sigterm_as_interrupt
+from .dev_files import forget_compiled, is_source, set_aside, type_files
+from .dev_processes import Processes, listen_for_pages
 from .upgrade import print_different_actors, print_effects_on_data
 
-IGNORED = (".git", ".venv", "venv", "node_modules", "__pycache__", "build", "dist")
 REPLIES_SHOWN_MAX = 40
 REPLAY_S_MAX = 3_600
+KEYBOARD_POLL_MS = 200
 
 
 def dev(
@@ -53,8 +52,11 @@ def dev(
     caller: str | None = None,
     last: Annotated[int, between(1, 100_000)] = 200,
     no_console: bool = False,
+    fresh: bool = False,
 ) -> int:
     """Run a replica that restarts on every save, and show which replies the new code changes.
+
+    Saving a test changes nothing. Files that `leftfold types` wrote are regenerated.
 
     Parameters
     ----------
@@ -75,35 +77,68 @@ def dev(
         How many recent commands to compare.
     no_console
         Do not start `leftfold console`, or open it in a browser.
+    fresh
+        Start with empty data. The present data is moved to a numbered directory next to it.
     """
     watch = _watchfiles()
-    root = Path.cwd()
+    root, directory = Path.cwd(), directory.resolve()
     tables = SettingsFile.find().tables
     app = app or _configured_app(tables.get("run", {}))
     _check_sources(app, root)
-    options = ["--host", host, "--port", str(port)]
     if web is None and "web" in tables:
         web = tables["web"].get("port", DEFAULT_WEB_PORT)
-    options += [] if web is None else ["--web", str(web)]
     if caller and web is None:
         raise OperatorError("--caller is an option of the web server: add --web PORT.")
-    options += ["--caller", caller] if caller else []
-    session = Session(app, directory.resolve(), root, options, last)
-    console = Sidecar(["console", str(session.directory), "--open"], session.on_console_event)
-    with sigterm_as_interrupt():
-        try:
-            session.start()
+    web_host = tables.get("web", {}).get("host", "127.0.0.1")
+    console = stdout_console(soft_wrap=True)
+
+    def say(line: str) -> None:
+        console.print(line, markup=False)
+
+    def is_watched(change: object, path: str) -> bool:
+        del change
+        return is_source(Path(path).relative_to(root), app)
+
+    with sigterm_as_interrupt(), contextlib.ExitStack() as stack:
+        pages = None if web is None else stack.enter_context(listen_for_pages(web_host, web))
+        processes = Processes(app, directory, host, port, pages, caller, say)
+        stack.callback(processes.stop)
+        stack.callback(processes.stop_console)
+        session = Session(processes, root, last, console)
+        saves = watch(
+            root,
+            watch_filter=is_watched,
+            raise_interrupt=True,
+            yield_on_timeout=True,
+            rust_timeout=KEYBOARD_POLL_MS,
+        )
+        with contextlib.suppress(KeyboardInterrupt):
+            next(saves)  # Starts watching, so that no save is missed from here on.
+            session.begin(fresh=fresh)
             if not no_console:
-                console.start()
-            for changes in watch(root, watch_filter=session.is_source, raise_interrupt=True):
-                forget_compiled(Path(path) for _, path in changes)
-                session.on_save()
-        except KeyboardInterrupt:
-            return 0
-        finally:
-            console.stop()
-            session.stop()
+                processes.start_console(opens_browser=True)
+            for changes in saves:
+                if changes:
+                    forget_compiled(Path(path) for _, path in changes)
+                    session.on_save()
+                elif session.offers_reset and _typed_line() == "reset":
+                    session.reset()
     return 0
+
+
+def _typed_line() -> str | None:
+    """A line of input, if one is waiting."""
+    if not _has_keyboard() or not select.select([sys.stdin], [], [], 0)[0]:
+        return None
+    return os.read(sys.stdin.fileno(), 1024).decode(errors="replace").strip()
+
+
+def _has_keyboard() -> bool:
+    """A background job that reads its terminal is stopped."""
+    try:
+        return os.tcgetpgrp(sys.stdin.fileno()) == os.getpgrp()
+    except (OSError, ValueError, AttributeError):
+        return False
 
 
 def _configured_app(run_table: Mapping[str, Any]) -> str:
@@ -150,67 +185,93 @@ def _check_sources(app: str, root: Path) -> None:
 class Session:
     """One run of `leftfold dev`."""
 
-    app: str
-    directory: Path
+    processes: Processes
     root: Path
-    address: list[str]
     last: int
-    replica: subprocess.Popen[bytes] | None = field(default=None, init=False)
-    console: Console = field(factory=lambda: stdout_console(soft_wrap=True), init=False)
+    console: Console
+    offers_reset: bool = field(default=False, init=False)
+    """Whether the saved code loads, but cannot read the data."""
+
+    def begin(self, *, fresh: bool) -> None:
+        """Start the replica. The code may have changed since the last run."""
+        if fresh:
+            self.reset()
+            return
+        if self._has_log() and (result := self._check()) is not None:
+            print_effects_on_data(self.console, result)
+        self._start()
 
     def on_save(self) -> None:
         """Compare the answers, and restart the replica. If the saved code cannot continue the
         log, say why and leave the replica running.
         """
-        if self.has_log():
-            result = self.check()
+        if self._has_log():
+            result = self._check()
             if result is None:
                 return
             self.show(result)
-        self.stop()
-        self.start()
+        self.processes.stop()
+        self._start()
 
-    def on_console_event(self, event: str, fields: dict[str, Any]) -> None:
-        """Print the console's address and errors. The page shows the indexing progress."""
-        if event == "ready":
-            self.console.print(f"Console on {fields['url']}", markup=False)
-        elif event == "output":
-            self.console.print(f"Console: {fields['line']}", markup=False)
+    def reset(self) -> None:
+        """Restart with the saved code and empty data."""
+        self.offers_reset = False
+        had_console = self.processes.stop_console()
+        self.processes.stop()
+        if aside := set_aside(self.processes.directory):
+            self._say(f"Starting with empty data. The previous data is in {aside}.")
+        self._start()
+        if had_console:
+            self.processes.start_console(opens_browser=False)
 
-    def is_source(self, change: object, path: str) -> bool:
-        """Whether a changed file is one of the app's sources."""
-        del change
-        parts = Path(path).relative_to(self.root).parts
-        return path.endswith(".py") and not any(_is_ignored(part) for part in parts)
+    def _start(self) -> None:
+        self.processes.start()
+        for path, is_bigint in type_files(self.root):
+            options = ["--bigint"] if is_bigint else []
+            generated = self._run("types", self.processes.app, *options)
+            # An unchanged file is left alone, since writing it would make a bundler reload the page.
+            if generated.returncode == 0 and generated.stdout != path.read_bytes():
+                path.write_bytes(generated.stdout)
 
-    def has_log(self) -> bool:
-        """Whether there are commands to compare."""
+    def _has_log(self) -> bool:
         try:
-            return open_history(self.directory).last > 0
+            return open_history(self.processes.directory).last > 0
         except OperatorError:
             return False
 
-    def check(self) -> dict[str, Any] | None:
+    def _check(self) -> dict[str, Any] | None:
         """The result of `leftfold upgrade --check` for the saved code. If that code cannot continue
         the log, prints the reason and returns None.
         """
-        command = (sys.executable, "-P", "-m", "leftfold.tools", "upgrade", "--json")
-        process = subprocess.run(
-            [*command, "--check", self.app, f"--dir={self.directory}", f"--last={self.last}"],
+        app, directory = self.processes.app, self.processes.directory
+        process = self._run(
+            "upgrade", "--json", "--check", app, f"--dir={directory}", f"--last={self.last}"
+        )
+        result: dict[str, Any] = json_module.loads(process.stdout or b"{}")
+        self.offers_reset = bool(result.get("refused"))
+        if not result:
+            reason = process.stderr.decode(errors="replace").strip().removeprefix("leftfold: ")
+            self._say(f"Not reloaded. {reason}")
+            return None
+        if result["refused"]:
+            how = "type `reset` and Enter" if _has_keyboard() else "run `leftfold dev --fresh`"
+            self._say(f"The saved code cannot continue the log: {result['refused']}")
+            self._say(f"Change the code and save again, or {how} to start with empty data.")
+            return None
+        return result
+
+    def _run(self, *arguments: str) -> subprocess.CompletedProcess[bytes]:
+        return subprocess.run(
+            [sys.executable, "-P", "-m", "leftfold.tools", *arguments],
             cwd=self.root,
             stdin=subprocess.DEVNULL,
             capture_output=True,
             timeout=REPLAY_S_MAX,
             check=False,
         )
-        result: dict[str, Any] = json_module.loads(process.stdout or b"{}")
-        reason = result.get("refused")
-        if not result:
-            reason = process.stderr.decode(errors="replace").strip().removeprefix("leftfold: ")
-        if reason:
-            self.console.print(f"The saved code cannot continue the log: {reason}", markup=False)
-            return None
-        return result
+
+    def _say(self, line: str) -> None:
+        self.processes.say(line)
 
     def show(self, result: dict[str, Any]) -> None:
         """Print what the check has found."""
@@ -219,7 +280,7 @@ class Session:
         if replay["different"] or replay["state"]["different_actors"]:
             self.console.print(
                 "warning: The old code no longer gives the results that clients received: "
-                f"`leftfold upgrade --check {self.app}` lists them. {replay['changes']}".strip()
+                f"`leftfold upgrade --check {self.processes.app}` lists them. {replay['changes']}".strip()
             )
         if not result["build_has_sources"]:
             self.console.print("Answers are not compared: the log does not have the old sources.")
@@ -230,6 +291,9 @@ class Session:
 
     def _show_answers(self, result: dict[str, Any]) -> None:
         compared, count = counted(result["commands"], "command"), result["different_answers"]
+        compared = "command" if result["commands"] == 1 else compared
+        if not result["commands"]:
+            return
         if not count:
             self.console.print(f"The new code answers the last {compared} as before.")
             return
@@ -243,38 +307,3 @@ class Session:
             )
         if count > REPLIES_SHOWN_MAX:
             self.console.print(f"and {count - REPLIES_SHOWN_MAX} more.")
-
-    def start(self) -> None:
-        """Start the replica in its own process group, so that Ctrl-C reaches only dev. If
-        the log does not have the old sources, the saved code replays all of it."""
-        self.replica = subprocess.Popen(
-            [
-                *(sys.executable, "-P", "-m", "leftfold.tools", "run", self.app),
-                *("--dir", str(self.directory), *self.address),
-                *("--accept-build", "--unlisted", f"--end-with={os.getpid()}"),
-            ],
-            cwd=self.root,
-            env=environment_without_token(),
-            stdin=subprocess.DEVNULL,
-            process_group=0,
-        )
-
-    def stop(self) -> None:
-        """Stop the replica with SIGTERM, and wait until it exits."""
-        if self.replica is not None:
-            if self.replica.poll() is None:
-                self.replica.terminate()
-            self.replica.wait()
-            self.replica = None
-
-
-def _is_ignored(name: str) -> bool:
-    return name in IGNORED or (name.startswith(".") and name not in (".", ".."))
-
-
-def forget_compiled(sources: Iterable[Path]) -> None:
-    """Remove the compiled file of each source: Python considers it up to date if a source is saved
-    twice within a second.
-    """
-    for source in sources:
-        Path(importlib.util.cache_from_source(source)).unlink(missing_ok=True)

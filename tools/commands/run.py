@@ -319,7 +319,7 @@ def run(
     for warning in warnings:
         output.put("warning", {"sentence": warning})
 
-    def sidecars(address: str) -> Iterator["Sidecar"]:
+    def sidecars(address: tuple[str, int]) -> Iterator["Sidecar"]:
         """The child processes that start once the replica serves at this address."""
         if web is not None or (end_with is None and not alone and "web" in config_file.tables):
             from ..replicas.web_sidecar import replica_web_sidecar
@@ -346,7 +346,7 @@ def run(
                 output.put(event, fields)
                 if event == "ready" and not started:
                     started = True
-                    for sidecar in sidecars(address_text(tuple(fields["address"]))):
+                    for sidecar in sidecars(tuple(fields["address"])):
                         stack.enter_context(sidecar)
 
             notifier = Notifier.from_environment() if end_with is None else Notifier()

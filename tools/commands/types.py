@@ -25,6 +25,9 @@ PLAIN = {"None": "null", "bool": "boolean", "float": "number", "bytes": "Uint8Ar
 COMMON = Path(web.__file__).with_name("leftfold.d.ts")
 """The types before APP_PART are the same for every app."""
 APP_PART = "// The app\n"
+SIGNATURE = "by `leftfold types`."
+"""Ends the file's first line, by which `leftfold dev` finds the files to regenerate."""
+BIGINT_LINE = "type Bigint = {};\n"
 _OWN_NAMES = """
 Leftfold LeftfoldError State LiveOptions EventOptions ConnectOptions Connection Bigint
 Array Date Error Map Promise Record Set Uint8Array
@@ -81,7 +84,7 @@ class Declarations:
         """The whole file."""
         messages = self.schema["messages"]
         app = json.dumps(self.schema["app"])
-        parts = [f"// What browsers may send to App {app} and see of it, by `leftfold types`.\n"]
+        parts = [f"// What browsers may send to App {app} and see of it, {SIGNATURE}\n"]
         parts.append(
             COMMON.read_text("utf-8").partition("\n\n")[2].partition(APP_PART)[0].rstrip() + "\n"
         )
@@ -118,7 +121,7 @@ class Declarations:
                 parts.append(
                     self._interface((kind, name), name, self.schema["classes"][name], sent)
                 )
-        parts.append(f"type Bigint = {str(self.bigint).lower()};\n")
+        parts.append(BIGINT_LINE.format(str(self.bigint).lower()))
         parts.append(_block("Leftfold extends Connection", actors))
         return "\n".join(parts)
 

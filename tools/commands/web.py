@@ -13,6 +13,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Annotated
 
+from cyclopts import Parameter
+
 from ...runtime.builds.load_app import load_app, load_function
 from ...runtime.client.credentials import Credentials
 from ...runtime.errors import OperatorError
@@ -21,6 +23,7 @@ from ...runtime.replica.reporting import reporting
 from ...runtime.web.config import DEFAULT_WEB_PORT, WebConfig, WebLimits
 from ...shm import die_with_parent
 from ..replicas.replica_tokens import read_tokens
+from ..replicas.sidecar import with_heartbeat
 from ..terminal.log_lines import time_text
 from ..terminal.option_ranges import DAY_S, Pid, Port, between
 from ..terminal.sigterm import run_until_sigterm
@@ -58,6 +61,7 @@ def web(
     config: Path | None = None,
     json: bool = False,
     end_with: Pid = None,
+    listening_fd: Annotated[int | None, Parameter(show=False)] = None,
 ) -> int:
     """Serve an app to browsers, until Ctrl-C.
 
@@ -142,6 +146,7 @@ def web(
         connect=connect,
         host=host,
         port=port,
+        listening_fd=listening_fd,
         http_port=http,
         static=static or _default_pages(app),
         single_page=single_page,
@@ -189,7 +194,7 @@ def web(
         report("ready", message, url=url, address=[host, port], http_port=http_port or None)
 
     try:
-        run_until_sigterm(server.run(ready), _fastest_loop())
+        run_until_sigterm(with_heartbeat(server.run(ready)), _fastest_loop())
     except KeyboardInterrupt:
         report("stopped", "Stopped.")
     return 0

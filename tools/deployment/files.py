@@ -16,9 +16,11 @@ from attrs import field, frozen
 
 from ...runtime.errors import OperatorError
 from ...runtime.replica.host_address import address_text, host_and_port
+from .services import Service
 
 HERE = Path(__file__).parent
 IMAGE_USER = 10001
+EXTRAS = "s3,prometheus"
 LABEL = re.compile(r"[a-z]([a-z0-9-]{0,29}[a-z0-9])?")
 """Names that are valid for a user, a unit, a host and a service alike."""
 FROM_ENVIRONMENT = "# Each replica has its address and its certificate in LEFTFOLD_* variables."
@@ -38,6 +40,7 @@ class Deployment:
     name: str
     hosts: tuple[str, ...]
     backup: str
+    services: tuple[Service, ...] = ()
     cluster: str = field(factory=lambda: secrets.token_hex(16))
 
     def __attrs_post_init__(self) -> None:
@@ -58,6 +61,12 @@ class Deployment:
                 "absolute path without spaces."
             )
 
+    @property
+    def requirement(self) -> str:
+        """leftfold with the extras that these files need, for pip."""
+        extras = [EXTRAS, *(service.extra for service in self.services if service.extra)]
+        return f"leftfold[{','.join(extras)}]"
+
     def systemd(self) -> dict[str, str]:
         """A unit, and the settings of each machine."""
         writable = "# A folder for backups outside of the state directory needs ReadWritePaths=."
@@ -72,6 +81,9 @@ class Deployment:
             )
             files[f"{host}/leftfold.toml"] = self._settings(
                 f"{state}/data", f"{state}/backups", per_host
+            ) + "".join(
+                service.section(f"/opt/{self.name}", in_container=False)
+                for service in self.services
             )
         return files
 
@@ -82,11 +94,19 @@ class Deployment:
             context=json.dumps(os.path.relpath(".", folder)),
             containerfile=json.dumps(os.path.relpath(folder / "Containerfile")),
             user=f"{os.geteuid() or IMAGE_USER}:{os.getegid() or IMAGE_USER}",
-            services="".join(self._fill("compose-service.yaml", host=host) for host in self.hosts),
+            services="".join(
+                self._fill("compose-service.yaml", host=host, ports=self._published(number))
+                for number, host in enumerate(self.hosts)
+            ),
             volumes="\n".join(f"  {host}:" for host in self.hosts),
         )
         files = self._container("/backups", authority="tls/ca.pem", tokens="access/tokens")
         return files | {"compose.yaml": compose}
+
+    def _published(self, number: int) -> str:
+        """The services' ports, for a proxy on the same machine."""
+        ports = [f"127.0.0.1:{one.port + number}:{one.port}" for one in self.services]
+        return f"    ports: {json.dumps(ports)}\n" if ports else ""
 
     def kubernetes(self, namespace: str, image: str) -> dict[str, str]:
         """A StatefulSet with what it needs, for `kubectl apply -k`."""
@@ -100,8 +120,10 @@ class Deployment:
         )
         domain = self.hosts[0].partition(".")[2]
         return self._container("/data/backups") | {
-            "kubernetes.yaml": self._fill(
-                "kubernetes.yaml", image=json.dumps(image), domain=domain
+            "kubernetes.yaml": self._fill("kubernetes.yaml", image=json.dumps(image), domain=domain)
+            + "".join(
+                self._fill("kubernetes-service.yaml", service=one.name, port=str(one.port))
+                for one in self.services
             ),
             "kustomization.yaml": self._fill("kustomization.yaml", namespace=namespace, keys=keys),
         }
@@ -112,11 +134,13 @@ class Deployment:
                 f"No volume is mounted at {self.backup}: give --backup s3://BUCKET/PREFIX, or "
                 f"leave it out for {backups}."
             )
+        extras = self.requirement.removeprefix("leftfold")
         files = {
-            name: (HERE / name).read_text()
+            name: (HERE / name).read_text().replace(f"[{EXTRAS}]", extras)
             for name in ("Containerfile", "Containerfile.dockerignore")
         }
         settings = self._settings("/data/replica", backups, FROM_ENVIRONMENT, **paths)
+        settings += "".join(one.section("/app", in_container=True) for one in self.services)
         return files | {"leftfold.toml": settings}
 
     def _settings(

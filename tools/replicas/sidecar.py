@@ -3,6 +3,8 @@
 The child runs with `--json --end-with=PID`, so the kernel kills it when this process dies. Each
 line of its output becomes an event: a JSON object with the key "event" is that event, and any other
 line (an error message, something the app printed) is the event "output" with the field "line".
+
+A child that runs its event loop under `with_heartbeat` is killed if that loop hangs.
 """
 
 import contextlib
@@ -11,19 +13,25 @@ import os
 import subprocess
 import sys
 import threading
+import time
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
-from typing import Any, Self
+from typing import Any, Self, TypeVar
 
 from attrs import define, field
 
 from ...runtime.errors import OperatorError
 
+T = TypeVar("T")
 OnEvent = Callable[[str, dict[str, Any]], Any]
 STOP_S = 10.0
 READY_S = 120.0
 OUTPUT_LINES_MAX = 20
+RESTART_S_MAX = 30.0
+HEARTBEAT_S = 2.0
+MISSED_HEARTBEATS_MAX = 15
+PARENT_VARIABLE = "LEFTFOLD_SIDECAR_OF"
 
 
 @define(eq=False)
@@ -40,7 +48,11 @@ class Sidecar:
     environment: dict[str, str] = field(factory=dict[str, str], kw_only=True)
     """Variables to set in addition to this process's."""
     restart_s: float | None = field(default=None, kw_only=True)
-    """How long after an exit the child is restarted; None for never."""
+    """How long after an exit the child is restarted; None for never. While the child keeps exiting
+    soon after its start, the delay doubles, up to `RESTART_S_MAX`."""
+    stop_s: float | None = field(default=None, kw_only=True)
+    """How long the child may take to stop. Default: `STOP_S`."""
+    inherited_fds: Sequence[int] = field(default=(), kw_only=True)
     expendable: bool = field(default=False, kw_only=True)
     """Whether the kernel should kill this child first when memory runs out."""
     _process: "subprocess.Popen[str] | None" = field(default=None, init=False)
@@ -48,6 +60,8 @@ class Sidecar:
     _spawning: threading.Lock = field(factory=threading.Lock, init=False)
     _stopping: threading.Event = field(factory=threading.Event, init=False)
     _ready_or_exited: threading.Event = field(factory=threading.Event, init=False)
+    _missed_heartbeats: int | None = field(default=None, init=False)
+    """None until the child has sent one."""
     _ready: dict[str, Any] | None = field(default=None, init=False)
     _output: deque[str] = field(factory=lambda: deque[str](maxlen=OUTPUT_LINES_MAX), init=False)
 
@@ -83,21 +97,23 @@ class Sidecar:
         return self._ready
 
     def stop(self) -> None:
-        """Send SIGTERM, then SIGKILL after `STOP_S`, and wait until the child is gone."""
+        """Send SIGTERM, then SIGKILL after `stop_s`, and wait until the child is gone."""
         with self._spawning:
             self._stopping.set()
         if self._process is None or self._thread is None:
             return
         self._process.terminate()
         try:
-            self._process.wait(STOP_S)
+            self._process.wait(self.stop_s or STOP_S)
         except subprocess.TimeoutExpired:
             self._process.kill()
             self._process.wait()
         self._thread.join(STOP_S)  # Delivers its last events; a grandchild may hold the pipe open.
 
     def _supervise(self) -> None:
+        delay_s = 0.0
         while True:
+            began_s = time.monotonic()
             try:
                 reason = self._run()
             except OSError as error:
@@ -105,7 +121,11 @@ class Sidecar:
             self._ready_or_exited.set()
             if not self._stopping.is_set():
                 self.on_event("exited", {"reason": reason})
-            if self.restart_s is None or self._stopping.wait(self.restart_s):
+            if self.restart_s is None:
+                return
+            is_failing = time.monotonic() - began_s < RESTART_S_MAX
+            delay_s = max(self.restart_s, min(2 * delay_s, RESTART_S_MAX) if is_failing else 0)
+            if self._stopping.wait(delay_s):
                 return
 
     def _run(self) -> str:
@@ -122,26 +142,61 @@ class Sidecar:
                 stderr=subprocess.STDOUT,
                 text=True,
                 errors="replace",
-                env=os.environ | self.environment,
+                env=os.environ | self.environment | {PARENT_VARIABLE: str(os.getpid())},
+                pass_fds=self.inherited_fds,
                 process_group=0,  # Ctrl-C reaches only the parent, which stops things in order.
             )
         if self.expendable:
             with contextlib.suppress(OSError):
                 Path(f"/proc/{process.pid}/oom_score_adj").write_text("1000")
         assert process.stdout is not None
+        self._missed_heartbeats = None
         with process:
             for line in process.stdout:
                 self._deliver(*parse_event(line))
+        if (self._missed_heartbeats or 0) >= MISSED_HEARTBEATS_MAX:
+            return f"hung for {MISSED_HEARTBEATS_MAX * HEARTBEAT_S:g} s, and was killed"
         code = process.returncode
         return f"was killed by signal {-code}" if code < 0 else f"exited with code {code}"
 
+    def _kill_if_hung(self, process: "subprocess.Popen[str]") -> None:
+        # Counts waits, not time: a pause of the whole machine is not the child's fault.
+        while not self._stopping.wait(HEARTBEAT_S) and process.poll() is None:
+            if process is not self._process or self._missed_heartbeats is None:
+                return
+            self._missed_heartbeats += 1
+            if self._missed_heartbeats >= MISSED_HEARTBEATS_MAX:
+                process.kill()
+                return
+
     def _deliver(self, event: str, fields: dict[str, Any]) -> None:
+        if event == "heartbeat":
+            is_first, self._missed_heartbeats = self._missed_heartbeats is None, 0
+            if is_first:
+                threading.Thread(
+                    target=self._kill_if_hung, args=[self._process], name="watchdog", daemon=True
+                ).start()
+            return
         if event == "output":
             self._output.append(fields.get("line", ""))
         self.on_event(event, fields)
         if event == "ready":
             self._ready = fields
             self._ready_or_exited.set()
+
+
+async def with_heartbeat(work: Awaitable[T]) -> T:
+    """Await the work. If this process is a sidecar, keep telling its parent that the loop runs."""
+    import asyncio
+
+    def beat() -> None:
+        with contextlib.suppress(OSError):
+            print('{"event": "heartbeat"}', flush=True)
+        asyncio.get_running_loop().call_later(HEARTBEAT_S, beat)
+
+    if os.environ.get(PARENT_VARIABLE) == str(os.getppid()):
+        beat()
+    return await work
 
 
 def parse_event(line: str) -> tuple[str, dict[str, Any]]:

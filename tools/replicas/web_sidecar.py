@@ -1,4 +1,7 @@
-"""`leftfold web` as a sidecar of a replica or of a local cluster."""
+"""`leftfold web` as a sidecar of a replica or of a local cluster.
+
+If it exits or hangs, it is restarted on the same port.
+"""
 
 from collections.abc import Sequence
 from pathlib import Path
@@ -6,8 +9,11 @@ from typing import Any
 
 from ...runtime.client.credentials import AUTHORITY_VARIABLE, TOKEN_VARIABLE
 from ...runtime.replica.config import ReplicaConfig
+from ...runtime.replica.host_address import address_text, host_of, is_unspecified
 from ...runtime.replica.settings_file import SettingsFile
 from .sidecar import OnEvent, Sidecar
+
+RESTART_S = 0.5
 
 
 def has_web_section() -> bool:
@@ -27,7 +33,13 @@ def web_sidecar(
     It reads [web] from the config file itself, including the port if none is given.
     """
 
+    def arguments(port: int | None) -> list[str]:
+        listen = [] if port is None else ["--port", str(port)]
+        return ["web", app, "--connect", connect, *listen, *options]
+
     def translate(event: str, fields: dict[str, Any]) -> None:
+        if event == "ready":
+            sidecar.arguments = arguments(fields["address"][1])
         if report is None:
             return
         if event == "ready":
@@ -38,15 +50,15 @@ def web_sidecar(
         elif event == "output":
             report("warning", {"sentence": f"The web server: {fields['line']}"})
         elif event == "exited":
-            report("warning", {"sentence": f"The web server {fields['reason']}."})
+            report("warning", {"sentence": f"The web server {fields['reason']}. Restarting it."})
 
-    listen = [] if port is None else ["--port", str(port)]
-    return Sidecar(["web", app, "--connect", connect, *listen, *options], translate)
+    sidecar = Sidecar(arguments(port), translate, restart_s=RESTART_S)
+    return sidecar
 
 
 def replica_web_sidecar(
     config: ReplicaConfig,
-    address: str,
+    address: tuple[str, int],
     port: int | None,
     report: OnEvent,
     config_file: Path | None = None,
@@ -55,9 +67,18 @@ def replica_web_sidecar(
     """A web server for the replica that serves at `address`, with that replica's credentials."""
     options = [] if config_file is None else ["--config", str(config_file)]
     options += ["--caller", caller] if caller else []
-    sidecar = web_sidecar(config.app, address, port, report, options)
+    sidecar = web_sidecar(config.app, certified_address(config, address), port, report, options)
     sidecar.environment = {
         AUTHORITY_VARIABLE: config.tls_authority,
         TOKEN_VARIABLE: config.token_for("gateway"),
     }
     return sidecar
+
+
+def certified_address(config: ReplicaConfig, address: tuple[str, int]) -> str:
+    """Where a sidecar reaches its replica: with TLS, under a name that the certificate holds."""
+    host, port = address
+    if config.tls_certificate:
+        advertised = host_of(config.peer_address) or "localhost"
+        host = advertised if is_unspecified(config.host) else config.host
+    return address_text((host, port))

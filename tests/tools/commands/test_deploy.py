@@ -38,7 +38,7 @@ def test_systemd_finds_nothing_wrong_with_the_unit(capsys: pytest.CaptureFixture
 @pytest.mark.campaign
 def test_the_manifests_fit_their_schemas() -> None:
     for platform in ("compose", "kubernetes"):
-        assert call(["deploy", platform, "bank:app", "--to", platform]) == 0
+        assert call(["deploy", platform, "bank:app", "--web", "--to", platform]) == 0
 
     assert "ok" in checked(
         f"{sys.prefix}/bin/check-jsonschema",
@@ -49,7 +49,7 @@ def test_the_manifests_fit_their_schemas() -> None:
     output = checked(
         f"{sys.prefix}/bin/kubernetes-validate", "--strict", "kubernetes/kubernetes.yaml"
     )
-    assert output.count("passed") == 3, output
+    assert output.count("passed") == 4, output
 
 
 def test_a_machine_gets_its_own_secrets_and_nothing_is_overwritten() -> None:
@@ -70,6 +70,31 @@ def test_a_machine_gets_its_own_secrets_and_nothing_is_overwritten() -> None:
     )
     options = cli.parse_args(["run", "--config", "d/a/leftfold.toml"])[1].arguments
     assert (options["host"], options["member"]) == ("::", ("1=a:7800", "2=[fd00::2]:7800"))
+
+
+@pytest.mark.parametrize(
+    ("platform", "config", "host", "static"),
+    [
+        ("systemd", "d/bank-1/leftfold.toml", "127.0.0.1", "/opt/bank/site"),
+        ("compose", "d/leftfold.toml", "0.0.0.0", "/app/site"),
+        ("kubernetes", "d/leftfold.toml", "0.0.0.0", "/app/site"),
+    ],
+)
+def test_the_web_section_is_carried_over_without_its_secret(platform, config, host, static):
+    Path("leftfold.toml").write_text(
+        '[web]\nport = 8080\ncaller = "bank:who"\nstatic = "site"\ntoken = "local"\n'
+        'origin = ["https://bank.example"]\n'
+    )
+
+    assert call(["deploy", platform, "bank:app", "--to", "d"]) == 0
+    assert call(["deploy", platform, "bank:app", "--no-web", "--to", "without"]) == 0
+
+    options = cli.parse_args(["web", "--config", config])[1].arguments
+    assert (options["host"], options["port"], options["static"]) == (host, 8000, Path(static))
+    assert (options["caller"], options["origin"]) == ("bank:who", ("https://bank.example",))
+    assert "token" not in options and options["token_file"].name == "web-tokens"
+    assert platform == "systemd" or "prometheus,web]" in Path("d/Containerfile").read_text()
+    assert "[web]" not in Path(config.replace("d/", "without/", 1)).read_text()
 
 
 def test_renewed_certificates_are_in_the_folder_that_a_container_mounts() -> None:

@@ -6,6 +6,8 @@ import re
 import signal
 import subprocess
 import sys
+import threading
+import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Self
@@ -17,9 +19,12 @@ from processes.replica import DEADLINE_S, shm_leftovers, wait_until
 from leftfold.actors.schema.compatibility import Incompatibility
 from leftfold.runtime.client.blocking_client import BlockingClient
 from leftfold.tools.cli import call
-from leftfold.tools.commands.dev import Session, forget_compiled
+from leftfold.tools.commands.dev import Session
+from leftfold.tools.commands.dev_files import forget_compiled, is_source
+from leftfold.tools.commands.dev_processes import Processes
 from leftfold.tools.history.upgrade_check import UpgradeCheck
 from leftfold.tools.replicas.status_file import is_leftfold
+from leftfold.tools.terminal.console import stdout_console
 
 BANK = """
 from leftfold.actors import App, Command, Context, actor, handler, message
@@ -50,16 +55,18 @@ app = App(actors=[Account])
 class Dev:
     """One `leftfold dev` in a directory with bank.py."""
 
-    def __init__(self, root: Path) -> None:
+    def __init__(self, root: Path, *options: str, terminal: int | None = None) -> None:
         self.root = root
         self.output = root.with_suffix(".out")
         with self.output.open("wb") as output:
             self.process = subprocess.Popen(
                 [
+                    *(["setsid", "--ctty"] if terminal else []),
                     *(sys.executable, "-P", "-m", "leftfold.tools", "dev", "bank:app"),
-                    *("--port", "0"),
+                    *("--port", "0", *options),
                 ],
                 cwd=root,
+                stdin=terminal or subprocess.DEVNULL,
                 stdout=output,
                 stderr=output,
                 env={**os.environ, "COLUMNS": "200", "TMPDIR": str(root.parent), "BROWSER": "true"},
@@ -131,25 +138,139 @@ def test_a_save_shows_changed_replies_and_the_new_code_keeps_the_state(
         assert after == 150  # Earlier commands are unaffected; the fee applies from now on.
 
         (root / "bank.py").write_text("def broken(:\n")
-        output = dev.wait_for("cannot continue the log")
+        output = dev.wait_for("Not reloaded")
         with BlockingClient("127.0.0.1", dev.port) as client:
             assert client.ask("alice", bank.Move(1)).cents == 150
-        assert "SyntaxError" in output
+        assert "SyntaxError" in output and "cannot continue" not in output
 
         (root / "bank.py").write_text(BANK.replace("cents: int = 0", "cents: str = ''"))
-        output = dev.wait_for("cannot load the state")
+        output = dev.wait_for("`leftfold dev --fresh`")
+        assert "cannot load the state" in output
         with BlockingClient("127.0.0.1", dev.port) as client:
             assert client.ask("alice", bank.Move(1)).cents == 150
 
         (root / "bank.py").write_text(BANK.replace("FEE = 0", "FEE = 1  # as before"))
         output = dev.wait_for("Ready on", times=3)
-        assert re.search(r"answers the last \d+ commands? as before", output)
+        assert re.search(r"answers the last (\d+ commands|command) as before", output)
 
         pids = json.loads((root / "leftfold-data" / "replica.json").read_text())["pids"].values()
         dev.process.send_signal(signal.SIGTERM)
         assert dev.process.wait(DEADLINE_S) == 0
         assert not any(is_leftfold(pid) for pid in pids)
         assert "Traceback" not in dev.output.read_text()
+
+
+COUNTER = """
+from leftfold import Actor, App, command
+
+class Counter(Actor[str]):
+    total: int = 0
+
+    @command(web=True)
+    def add(self, step: int) -> str:
+        self.total += self.total * 0 + step
+        return repr(self.total)
+
+app = App(actors=[Counter])
+"""
+
+
+def add(url: str, body: dict[str, object]) -> str:
+    request = urllib.request.Request(
+        f"{url}/ask/Counter/a/add", json.dumps(body).encode(), {"Content-Type": "application/json"}
+    )
+    with urllib.request.urlopen(request, timeout=DEADLINE_S) as response:
+        return json.load(response)
+
+
+@pytest.mark.campaign
+def test_a_save_keeps_the_page_open_regenerates_the_types_and_prints_two_lines(root: Path):
+    (root / "bank.py").write_text(COUNTER)
+    types = root / "app.d.ts"
+    subprocess.run(
+        [sys.executable, "-m", "leftfold.tools", "types", "bank:app", "-o", types],
+        cwd=root,
+        check=True,
+    )
+    statuses, saved = [], threading.Event()
+
+    def browse():
+        while not saved.wait(0.02):
+            try:
+                with urllib.request.urlopen(f"{url}/leftfold.js", timeout=DEADLINE_S) as response:
+                    statuses.append(response.status)
+            except OSError as error:
+                statuses.append(getattr(error, "reason", error))
+
+    with Dev(root, "--web=0", "--no-console") as dev:
+        url = re.search(r"For browsers on (\S+)\.", dev.wait_for("For browsers on"))[1]
+        assert add(url, {"step": 1}) == "1"
+        before, port = dev.output.read_text(), dev.port
+        browser = threading.Thread(target=browse)
+        browser.start()
+        try:
+            (root / "bank.py").write_text(COUNTER.replace("step: int", "step: int, why: str = ''"))
+            dev.wait_for("Ready on", times=2)
+            wait_until(lambda: "why?: string" in types.read_text(), "the new types")
+            assert add(url, {"step": 1, "why": "new"}) == "2"
+        finally:
+            saved.set()
+            browser.join()
+
+        assert 200 in statuses
+        assert not any(isinstance(status, ConnectionRefusedError) for status in statuses)
+        assert dev.port == port
+        printed = dev.output.read_text().removeprefix(before).splitlines()
+        assert len([line for line in printed if not re.search("MiB|entries", line)]) == 2, printed
+
+
+@pytest.mark.campaign
+def test_an_incompatible_change_offers_empty_data_and_keeps_the_old(root: Path):
+    (root / "bank.py").write_text(COUNTER)
+    keyboard, terminal = os.openpty()
+    try:
+        with Dev(root, "--web=0", "--no-console", terminal=terminal) as dev:
+            url = re.search(r"For browsers on (\S+)\.", dev.wait_for("For browsers on"))[1]
+            assert add(url, {"step": 5}) == "5"
+            changed = COUNTER.replace("int = 0", "str = ''").replace("step: int", "step: str")
+            (root / "bank.py").write_text(changed)
+            dev.wait_for("type `reset`")
+
+            os.write(keyboard, b"reset\n")
+
+            dev.wait_for("Ready on", times=2)
+            assert add(url, {"step": "x"}) == "'x'"
+            dev.process.terminate()
+            assert dev.process.wait(DEADLINE_S) == 0
+    finally:
+        os.close(keyboard)
+        os.close(terminal)
+    (root / "bank.py").write_text(COUNTER)
+    with Dev(root, "--web=0", "--no-console", "--dir=leftfold-data.1") as dev:
+        url = re.search(r"For browsers on (\S+)\.", dev.wait_for("For browsers on"))[1]
+        assert add(url, {"step": 1}) == "6"
+        dev.process.terminate()
+        assert dev.process.wait(DEADLINE_S) == 0
+
+
+@pytest.mark.parametrize(
+    ("path", "app", "is_watched"),
+    [
+        ("bank.py", "bank:app", True),
+        ("bank/rules.py", "bank:app", True),
+        ("leftfold.toml", "bank:app", True),
+        ("test_bank.py", "bank:app", False),
+        ("bank_test.py", "bank:app", False),
+        ("tests/data.py", "bank:app", False),
+        ("conftest.py", "bank:app", False),
+        (".venv/lib/x.py", "bank:app", False),
+        ("pages/index.html", "bank:app", False),
+        ("test.py", "test:app", True),
+        ("test_drive.py", "test_drive:app", True),
+    ],
+)
+def test_tests_are_not_watched_unless_they_are_the_app(path, app, is_watched):
+    assert is_source(Path(path), app) == is_watched
 
 
 @pytest.mark.campaign
@@ -210,7 +331,8 @@ def test_a_save_passes_on_the_warnings_of_the_check(
     check.state.add(poll | {"state": {"votes": 1}}, poll | {"state": {"votes": 2}})
     check.replay.different = 1
 
-    Session("polls:app", tmp_path, tmp_path, [], 200).show(check.to_dict())
+    processes = Processes("polls:app", tmp_path, "127.0.0.1", 0, None, None, print)
+    Session(processes, tmp_path, 200, stdout_console(soft_wrap=True)).show(check.to_dict())
 
     output = capsys.readouterr().out
     assert "warning: Poll: the data of nickname is dropped." in output

@@ -1,6 +1,8 @@
-"""`leftfold run`, `dev` and `up` start a web server with the options under [web] in leftfold.toml."""
+"""`leftfold run`, `dev` and `up` supervise a web server with the options under [web] in leftfold.toml."""
 
+import os
 import re
+import signal
 import subprocess
 import sys
 import urllib.request
@@ -18,6 +20,20 @@ port = 0
 static = "site"
 prefix = "/chat"
 """
+
+
+def web_servers(parent: int) -> list[int]:
+    tasks = Path(f"/proc/{parent}/task").iterdir()
+    children = [pid for task in tasks for pid in (task / "children").read_text().split()]
+    return [int(pid) for pid in children if b"\0web\0" in Path(f"/proc/{pid}/cmdline").read_bytes()]
+
+
+def page_at(url: str) -> bytes | None:
+    try:
+        with urllib.request.urlopen(url, timeout=DEADLINE_S) as response:
+            return response.read()
+    except OSError:
+        return None
 
 
 @pytest.mark.campaign
@@ -51,6 +67,11 @@ def test_the_web_section_starts_and_configures_a_web_server(command: list[str], 
             assert response.read() == b"hello"
         with urllib.request.urlopen(f"{url}/openapi.json", timeout=DEADLINE_S) as response:
             assert (b"securitySchemes" in response.read()) == (command[0] == "dev")
+
+        (first,) = web_servers(process.pid)
+        os.kill(first, signal.SIGKILL)
+        wait_until(lambda: "The web server was killed" in log.read_text(), "the warning")
+        assert wait_until(lambda: page_at(f"{url}/chat/hello.txt"), "the same port") == b"hello"
     finally:
         process.terminate()
         try:

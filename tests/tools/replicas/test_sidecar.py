@@ -1,5 +1,6 @@
 """A sidecar reports its child's events, restarts it on request, and always stops it."""
 
+import asyncio
 import os
 import queue
 import signal
@@ -52,3 +53,26 @@ def test_a_child_is_restarted_and_is_killed_if_it_does_not_stop(monkeypatch, tmp
 
     assert not process.exists()
     assert events.empty()
+
+
+def test_a_child_whose_heartbeat_stops_is_replaced(monkeypatch, tmp_path):
+    monkeypatch.setattr(sidecar, "HEARTBEAT_S", 0.002)
+    hanging = tmp_path / "python"
+    hanging.write_text("""#!/bin/sh\necho '{"event": "heartbeat"}'; exec sleep 600\n""")
+    hanging.chmod(0o755)
+    monkeypatch.setattr(sidecar.sys, "executable", str(hanging))
+    events = queue.Queue()
+
+    with Sidecar(["web"], lambda *event: events.put(event), restart_s=0):
+        for _ in range(2):
+            expected = ("exited", {"reason": "hung for 0.03 s, and was killed"})
+            assert events.get(timeout=DEADLINE_S) == expected
+
+
+def test_only_a_sidecar_sends_heartbeats(monkeypatch, capsys):
+    assert asyncio.run(sidecar.with_heartbeat(asyncio.sleep(0, "done"))) == "done"
+    assert capsys.readouterr().out == ""
+
+    monkeypatch.setenv(sidecar.PARENT_VARIABLE, str(os.getppid()))
+    asyncio.run(sidecar.with_heartbeat(asyncio.sleep(0)))
+    assert parse_event(capsys.readouterr().out) == ("heartbeat", {})

@@ -7,7 +7,7 @@
       LEFTFOLD_TLS_CERTIFICATE: /etc/leftfold/tls/@host.pem
       LEFTFOLD_TLS_KEY: /etc/leftfold/tls/@host.key
       TMPDIR: /data
-    volumes:
+@{ports}    volumes:
       - @host:/data
       - backups:/backups
       - ./leftfold.toml:/etc/leftfold/leftfold.toml:ro,z

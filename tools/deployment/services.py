@@ -1,0 +1,75 @@
+"""The servers that a deployed replica runs beside itself, such as the web server.
+
+A project has one if its leftfold.toml has that section. The deployment keeps the section's settings,
+except those that say where to listen and connect on the developer's machine, and secrets.
+"""
+
+import json
+from collections.abc import Iterator, Mapping
+from pathlib import PurePosixPath
+from typing import Any
+
+from attrs import evolve, field, frozen
+
+LOCAL = frozenset(
+    {"app", "host", "port", "http", "connect", "tls-certificate", "tls-key", "insecure-i-know"}
+)
+SECRET = frozenset({"token", "token-file"})
+FILES = frozenset({"static"})
+"""Settings that name a path in the application's directory."""
+
+
+@frozen
+class Service:
+    """One server. `name` is its section in leftfold.toml, and its command."""
+
+    name: str
+    port: int
+    extra: str
+    """What it needs from pip, as in leftfold[web]; may be empty."""
+    advice: str
+    """Comments on what the operator still has to decide."""
+    settings: Mapping[str, Any] = field(factory=dict[str, Any])
+
+    def section(self, app_directory: str, *, in_container: bool) -> str:
+        """Its part of the deployment's leftfold.toml."""
+        return "\n".join(
+            [f"\n[{self.name}]", *self._listening(in_container), *self._own(app_directory), ""]
+        )
+
+    def _listening(self, in_container: bool) -> Iterator[str]:
+        yield f"port = {self.port}"
+        if in_container:
+            yield "# Without TLS, so only a proxy that has a certificate may reach this port."
+            yield 'host = "0.0.0.0"\ninsecure-i-know = true'
+        else:
+            yield "# For a proxy on this machine. Without one, set host, tls-certificate and tls-key."
+            yield 'host = "127.0.0.1"'
+        yield self.advice
+
+    def _own(self, app_directory: str) -> Iterator[str]:
+        if SECRET & self.settings.keys():  # Leaving it out would open the server to everybody.
+            yield "# The secret for development is not copied: provide this file."
+            yield f'token-file = "{self.name}-tokens"'
+        for name, value in self.settings.items():
+            if name in FILES:
+                yield f"{name} = {json.dumps(str(PurePosixPath(app_directory, value)))}"
+            elif name not in LOCAL | SECRET:
+                yield f"{name} = {json.dumps(value, ensure_ascii=False)}"
+
+
+WEB = Service(
+    "web",
+    8000,
+    "web",
+    '# Pages can connect only from the origins listed, as in: origin = ["https://example.com"]',
+)
+SERVICES = (WEB,)
+
+
+def services_of(tables: Mapping[str, Any], chosen: Mapping[str, bool | None]) -> Iterator[Service]:
+    """The services of a project with these settings. `chosen` overrides them by name."""
+    for service in SERVICES:
+        is_chosen = chosen.get(service.name)
+        if is_chosen or (is_chosen is None and service.name in tables):
+            yield evolve(service, settings=tables.get(service.name, {}))
