@@ -20,6 +20,7 @@ When the fields change, versions.py says how state that an older version wrote i
 (app.py) finds the actor for a message, and the machine runs it.
 """
 
+import dataclasses
 import inspect
 import sys
 from collections.abc import Callable
@@ -43,6 +44,8 @@ from .versions import Versions, check_version, upcasters, versions_of
 
 C = TypeVar("C", bound=type)
 F = TypeVar("F", bound=Callable[..., object])
+Transform = Callable[[type, list[Any]], list[Any]]
+"""Takes a class and the fields that attrs found, and returns the fields that it is to have."""
 Kind = Literal["handler", "query", "on_timer", "on_result", "on_returned"]
 KEY_CLASSES, KEY_RULE = (str, int, bytes, UUID), "the key is a UUID, str, int or bytes"
 RESULT_KINDS = ("on_result", "on_returned")
@@ -220,7 +223,7 @@ def returned(posted: object, /) -> Callable[[F], F]:
     return decorate
 
 
-@dataclass_transform(field_specifiers=(attrs.field,))
+@dataclass_transform(field_specifiers=(attrs.field, dataclasses.field))
 def state(cls: C, /) -> C:
     """Declare a class for objects nested in an actor's state, with the same field rules as an
     actor.
@@ -252,7 +255,7 @@ def state(cls: C, /) -> C:
     return defined
 
 
-@dataclass_transform(field_specifiers=(attrs.field,))
+@dataclass_transform(field_specifiers=(attrs.field, dataclasses.field))
 def actor(
     *,
     id: int,
@@ -295,7 +298,7 @@ def actor(
     check_version(version, oldest, f"@actor(id={id}, ")
 
     def decorate(cls: C) -> C:
-        defined: Any = define_actor(cls, key, emits, eq=True)
+        defined: Any = define_actor(cls, key, emits, eq=True, transform=_with_required_defaults)
         set_class_guard(defined, allow, key)
         versions = versions_of(defined, version, oldest)
         defined.__actor__ = Declaration(id, key, emits, _methods(defined, key), versions)
@@ -304,7 +307,9 @@ def actor(
     return decorate
 
 
-def define_actor(cls: C, key: type | None, emits: tuple[type, ...], *, eq: bool) -> C:
+def define_actor(
+    cls: C, key: type | None, emits: tuple[type, ...], *, eq: bool, transform: Transform
+) -> C:
     """Build and validate the attrs class of an actor of either style."""
     if key is not None and key not in KEY_CLASSES:
         raise DefinitionError(f"{cls.__qualname__}: {KEY_RULE}")
@@ -315,7 +320,7 @@ def define_actor(cls: C, key: type | None, emits: tuple[type, ...], *, eq: bool)
         eq=None if eq else False,  # pyright: ignore[reportArgumentType]
         on_setattr=attrs.setters.NO_OP,
         weakref_slot=False,
-        field_transformer=_with_required_defaults,
+        field_transformer=transform,
     )(cls)
     owner = defined.__qualname__
     check_fields(defined, owner)
@@ -329,13 +334,14 @@ def define_actor(cls: C, key: type | None, emits: tuple[type, ...], *, eq: bool)
 
 def _with_required_defaults(cls: type, fields: list[Any]) -> list[Any]:
     """This runs before attrs complains about the order of fields with and without defaults."""
+    fields = with_own_defaults(cls, fields)
     for field in fields:
         if field.default is attrs.NOTHING:
             raise DefinitionError(
                 f"{cls.__qualname__}.{field.name} needs a default: an actor is created "
                 "automatically by the first command for its key"
             )
-    return with_own_defaults(cls, fields)
+    return fields
 
 
 def declaration(cls: type) -> Declaration:

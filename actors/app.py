@@ -32,6 +32,7 @@ from .post import KEY_TYPES, Returned, decode_post
 from .protocol.assigned_ids import ACTOR, Claim, assign
 from .protocol.rules import Definitions, Rules
 from .schema.field_rules import check_types
+from .schema.required_fields import check_fields_get_values
 from .schema.resp_commands import RespCommand, resp_commands_of
 from .schema.routes import (
     ActorType,
@@ -319,6 +320,7 @@ class App:
             cls is self._contents.keyless,
             any(method.creates for method in declared.methods),
         )
+        check_fields_get_values(cls, actor.is_created_explicitly)
         self.actor_types[id] = actor
         self._types[cls] = actor
         for method in declared.methods:

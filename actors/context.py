@@ -34,7 +34,7 @@ from .machine_state.pending_effects import EFFECT, NEVER_NS, PendingEffect
 from .machine_state.state import State
 from .machine_state.timers import Schedule, TimerCause
 from .machine_state.wills import OnBehalf
-from .message import Command, message_id
+from .message import Command, as_inherited, message_id
 from .post import (
     CLUSTER_NAME,
     CLUSTER_NAME_RULE,
@@ -344,6 +344,8 @@ class Context:
             raise ContextMisuse("set_timer takes exactly one of at, after, at_ns and after_ns")
         at_ns = at_ns if at is None else instant_ns(at, "at")
         after_ns = after_ns if after is None else duration_ns(after, "after")
+        if self._actor is not None and self._rules.bases_stand_for_subclasses:
+            message = as_inherited(message, self._actor.cls)
         route = self._timer_route(message)
         deadline_ns = at_ns if after_ns is None else self.time_ns + after_ns
         if type(deadline_ns) is not int:

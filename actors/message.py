@@ -14,6 +14,7 @@ later needs a default. For any other change, increase the version and say how ol
 read (versions.py). The App knows which actor takes a message.
 """
 
+import dataclasses
 import inspect
 from collections.abc import Callable, Iterable
 from types import FunctionType
@@ -57,7 +58,7 @@ def message(cls: C, /) -> C: ...
 def message(
     *, id: int | None = None, version: int = 0, oldest: int = 0, was: str | Iterable[str] = ()
 ) -> Callable[[C], C]: ...
-@dataclass_transform(frozen_default=True, field_specifiers=(attrs.field,))
+@dataclass_transform(frozen_default=True, field_specifiers=(attrs.field, dataclasses.field))
 def message(
     cls: Any = None,
     /,
@@ -103,7 +104,7 @@ def event(
     version: int = 0,
     oldest: int = 0,
 ) -> Callable[[C], C]: ...
-@dataclass_transform(frozen_default=True, field_specifiers=(attrs.field,))
+@dataclass_transform(frozen_default=True, field_specifiers=(attrs.field, dataclasses.field))
 def event(
     cls: Any = None,
     /,
@@ -239,6 +240,16 @@ def message_names(cls: type) -> tuple[str, ...]:
 def message_class(target: Any) -> type:
     """The class itself, or that of the messages of a plain method."""
     return target.message if isinstance(target, _native.Method) else target
+
+
+def as_inherited(message: Any, actor: type) -> Any:
+    """The same call as a message of this actor class, if it was built on one of the class's bases."""
+    owner, name = getattr(message, "__method__", (None, ""))
+    method = getattr(actor, name, None) if owner in actor.__mro__[1:] else None
+    if not isinstance(method, _native.Method):
+        return message
+    fields = attrs.fields(message.__class__)
+    return method.message(**{field.alias: getattr(message, field.name) for field in fields})
 
 
 def note_key(cls: Any, key: type, actor: str) -> None:

@@ -62,6 +62,7 @@ FIELD_TYPES: Final = (
     FieldType("union", inspect.UnionType, None, None),
 )
 BY_NAME: Final = {row.name: row for row in FIELD_TYPES}
+BY_INFO: Final[dict[type, FieldType]] = {row.info: row for row in FIELD_TYPES}
 SCALARS: Final[dict[type, FieldType]] = {row.info: row for row in _SCALARS}
 """The types that have neither parts nor declared values, by the class of msgspec's description."""
 

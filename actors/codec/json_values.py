@@ -147,7 +147,7 @@ def _plain_record(value: Any, format: JsonFormat, may_have_tag: bool, depth: int
 def _encoded_order(cls: type) -> list[str]:
     """msgspec writes an attrs instance's `__dict__`, and then the slots of each class by name."""
     names = field_names(cls)
-    if not attrs.has(cls):
+    if not attrs.has(cls) or "__dataclass_fields__" in vars(cls):
         return names
     slots = [
         name

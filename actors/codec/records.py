@@ -46,6 +46,27 @@ def store_defaults_in_instances(cls: type) -> None:
             setattr(cls, field.name, _InstanceDefault(field.name, field.default))
 
 
+@attrs.frozen
+class _EncodedFields:
+    """msgspec's encoders look for `__dataclass_fields__` on an instance, and everything else looks
+    on its class, where this hides itself."""
+
+    fields: object
+
+    def __get__(self, instance: object, _owner: type) -> object:
+        if instance is None:
+            raise AttributeError("__dataclass_fields__")
+        return self.fields
+
+
+def encode_private_fields(cls: Any) -> None:
+    """msgspec leaves out an attrs class's fields with a leading underscore, but not a dataclass's."""
+    names = field_names(cls)
+    if attrs.has(cls) and any(name.startswith("_") for name in names):
+        twin: Any = dataclasses.make_dataclass("Twin", names, init=False, repr=False, eq=False)
+        cls.__dataclass_fields__ = _EncodedFields(twin.__dataclass_fields__)
+
+
 def is_frozen(cls: type) -> bool:
     """Whether a record class refuses assignments to its fields."""
     if attrs.has(cls):

@@ -11,6 +11,7 @@ from .. import _native
 from ..app import App
 from ..machine_state.state import Quarantine, State
 from ..protocol.failure import Code
+from ..schema.required_fields import blank_actor
 from ..schema.routes import ActorType
 from ..transaction.shapes import field_names
 
@@ -73,7 +74,7 @@ def _drop(instance: Any, path: list[Any]) -> None:
         del item[0][item[1]]
         return
     cls = cast(type[Any], type(instance))
-    new = cls()
+    new = blank_actor(cls)
     missing = [name for name in field_names(cls) if not hasattr(instance, name)]
     for name in path[:1] or missing or field_names(cls):
         object.__setattr__(instance, name, getattr(new, name))

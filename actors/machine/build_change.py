@@ -88,7 +88,7 @@ def as_written(actor: ActorType, instances: Table[bytes, Any], state: State) -> 
     serialization is replaced by a new one. Other replicas may have restored such a snapshot."""
     stored = ActorCodec(actor)
     replaced = {
-        key: actor.cls()
+        key: actor.blank()
         for id, key in state.quarantined
         if id == actor.id
         and key in instances

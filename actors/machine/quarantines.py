@@ -100,7 +100,7 @@ def apply(app: App, state: State, body: bytes) -> QuarantineRecord | None:
     instance = instances.pop(record.key, None)
     if instance is None:
         state.actors_count += 1
-        instance = actor.cls()
+        instance = actor.blank()
     if record.state:
         try:
             [instance] = actor.decode_states(record.version, record.state)

@@ -20,10 +20,11 @@ from ..errors import ContextMisuse, LimitExceeded, Rejected, TargetQuarantined
 from ..machine_state.pending_effects import EFFECT
 from ..message import is_boxed
 from ..plain import indexes
-from ..plain.lookups import SCAN_MAX, Lookup
+from ..plain.lookups import SCAN_MAX, CombinedLookup, Lookup
 from ..plain.missing_actor import MissingActor
 from ..protocol.failure import Undecodable, WrongReply, WrongValue
 from ..protocol.plain_text import shown
+from ..schema.required_fields import NOT_SET, UNSET
 from ..schema.routes import ActorType, Key, Route, decode_key, encode_key, key_and_message
 from . import strict_mode
 from .creation_log import CreationLog
@@ -156,18 +157,35 @@ class TransactionContext(Context):
         try:
             return self._app.actor_type(cls)
         except TypeError as error:
+            if subclasses := self._subclasses(cls):
+                raise ContextMisuse(
+                    f"{error}: call `at` on a subclass, such as {subclasses[0].__qualname__}"
+                ) from None
             raise ContextMisuse(f"{error}: list it in App(actors=[...])") from None
 
     def _encode_key(self, actor: ActorType, key: Key) -> bytes:
         return self._check_key(encode_key(actor.key, key))
 
     def _exists(self, cls: type, key: Key) -> bool:
+        if subclasses := self._subclasses(cls):
+            return any(self._exists(subclass, key) for subclass in subclasses)
         actor = self._actor_type(cls)
         encoded = encode_key(actor.key, key)
         self._note_read(actor, encoded)
         return encoded in self._state.actors[actor.id]
 
-    def _lookup(self, cls: type) -> Lookup:
+    def _subclasses(self, cls: type) -> list[type]:
+        """The App's classes that a base stands for; none if the App lists the base itself."""
+        if cls in self._app._types or not self._rules.bases_stand_for_subclasses:
+            return []
+        return [listed for listed in self._app._types if cls in listed.__mro__]
+
+    def _lookup(self, cls: type) -> Lookup | CombinedLookup:
+        if subclasses := self._subclasses(cls):
+            return CombinedLookup([self._own_lookup(subclass) for subclass in subclasses])
+        return self._own_lookup(cls)
+
+    def _own_lookup(self, cls: type) -> Lookup:
         actor = self._actor_type(cls)
         self._note_read(actor, None)
         return Lookup(actor, self._state, self._indexes[actor.id], self._scan_max)
@@ -210,7 +228,7 @@ class TransactionContext(Context):
             self._exists_already(actor, key)
         if state.actors_count >= self._limits.actors_max:
             raise Rejected("there are too many actors")
-        instance = _native.create_in_mode(self._call_mode, actor.cls)
+        instance = _native.create_in_mode(self._call_mode, actor.create)
         shape = self._app.shapes.classes[actor.cls]
         shape.adopt(instance)
         instances[key] = instance
@@ -227,7 +245,7 @@ class TransactionContext(Context):
         try:
             shape.check(instance)
         except TypeError:
-            # A default is wrong. The handler may still replace it, so the commit has to check it.
+            # A default is wrong or missing. The handler may still replace it, so the commit has to check it.
             for name in field_names(actor.cls):
                 value = getattr(instance, name)
                 object.__setattr__(instance, name, object())
@@ -307,6 +325,8 @@ def check_actor(shape: _native.Shape, name: str, instance: object) -> int:
     except Exception as error:
         steps = [f".{step}" if type(step) is str else f"[{shown(step[0])}]" for step in path[::-1]]
         where = "".join(steps[:PATH_STEPS_MAX]) + ("..." if len(steps) > PATH_STEPS_MAX else "")
+        if len(path) == 1 and getattr(instance, path[0], None) is UNSET:
+            raise WrongValue(f"{name}{where}: {NOT_SET}") from None
         raise WrongValue(f"{name}{where}: {error}") from error
 
 

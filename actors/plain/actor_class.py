@@ -7,6 +7,8 @@ slots, like an `@actor` class, so snapshots and versions are the same for both s
 # The lookups are the context's, which keeps them out of its public names:
 # pyright: reportPrivateUsage=false
 
+import dataclasses
+from abc import ABCMeta
 from collections.abc import Iterable
 from types import FunctionType
 from typing import (
@@ -32,18 +34,23 @@ from ..message import check_id, former_names, is_message, message_class
 from ..protocol.rules import Definitions
 from ..schema.aliases import has_default, without_alias
 from ..schema.class_scope import signature_of
+from ..schema.default_values import with_own_defaults
 from ..schema.field_rules import check_nothing_cached
 from ..schema.routes import decode_key
 from ..versions import check_version, versions_of
+from . import inheritance
 from .methods import make_method
 
 K = TypeVar("K")
 RESERVED = ("key", "context", "at", "exists", "all", "find")
 
 
-@dataclass_transform(eq_default=False, field_specifiers=(attrs.field,))
-class ActorClass(type):
-    """The metaclass of `Actor`."""
+@dataclass_transform(eq_default=False, field_specifiers=(attrs.field, dataclasses.field))
+class ActorClass(ABCMeta):
+    """The metaclass of `Actor`. It derives from ABCMeta only so that an ABC can be a base."""
+
+    __instancecheck__ = type.__instancecheck__
+    __subclasscheck__ = type.__subclasscheck__
 
     def __new__(
         cls,
@@ -58,16 +65,22 @@ class ActorClass(type):
         version: int = 0,
         oldest: int = 0,
     ) -> "ActorClass":
-        written = super().__new__(cls, name, bases, namespace)
         # attrs makes the class a second time, to give it slots.
         if "__attrs_attrs__" in namespace or _native.ActorBase in bases:
-            return written
+            return super().__new__(cls, name, bases, namespace)
+        inheritance.check_bases(name, bases)
+        written = super().__new__(cls, name, bases, namespace)
         where = f"class {name}(Actor[...], "
         check_id(id, where)
         check_version(version, oldest, where)
-        _check_no_hidden_state(written)
+        check_nothing_cached(written)
         key = _key_type(written)
-        defined: Any = define_actor(written, key, tuple(emits), eq=False)
+        defined: Any = define_actor(written, key, tuple(emits), eq=False, transform=_fields)
+        inheritance.keep_state_in_slots(defined)
+        if not inheritance.enforces_abstract_methods(defined):
+            defined.__abstractmethods__ = frozenset()
+        for mixin in filter(inheritance.is_mixin, defined.__mro__):
+            _declare_timers(mixin)
         for reserved in set(RESERVED) & {*namespace, *attrs.fields_dict(defined)}:
             raise DefinitionError(
                 f"{name}.{reserved}: every Actor has this name already; choose another"
@@ -86,15 +99,27 @@ class ActorClass(type):
         return defined
 
 
-def _check_no_hidden_state(cls: type) -> None:
-    """Snapshots and rollbacks cover only the fields."""
-    check_nothing_cached(cls)
-    for base in cls.__mro__:
-        if not isinstance(base, ActorClass) and "__dict__" in vars(base):
-            raise DefinitionError(
-                f"{cls.__qualname__}: its base {base.__qualname__} lets it have attributes that are not "
-                "kept; give that class `__slots__ = ()`, or derive it from Actor if it has fields"
-            )
+def _fields(cls: type, found: list[Any]) -> list[Any]:
+    """A field without a default may follow one that has one, and is then passed by keyword."""
+    fields = with_own_defaults(cls, inheritance.with_mixin_fields(cls, found, RESERVED))
+    has_default = [field.default is not attrs.NOTHING for field in fields]
+    return [
+        field.evolve(kw_only=True) if any(has_default[:at]) and not has_default[at] else field
+        for at, field in enumerate(fields)
+    ]
+
+
+def _declare_timers(mixin: type) -> None:
+    """Let `Mixin.expire()` build a message for `set_timer`, as it does on an actor class."""
+    for name, function in list(vars(mixin).items()):
+        mark = getattr(function, "__leftfold__", None)
+        if (
+            isinstance(function, FunctionType)
+            and mark
+            and mark.kind == "on_timer"
+            and mark.is_plain
+        ):
+            setattr(mixin, name, make_method(mixin, name, function, mark, [mixin.__name__], None))
 
 
 def _key_type(cls: type) -> type | None:
@@ -171,6 +196,8 @@ class Actor(_native.ActorBase, Generic[K], metaclass=ActorClass):
     has a `@command(creates=True)`. Options go after the base class: `was="OldName"` after a rename;
     `id=` to keep the data of an `@actor` class; `version=` and `oldest=` with upcasters; `emits=`
     for events that the code does not name.
+
+    It inherits fields and methods from an `Actor` base, and from any number of ordinary classes.
 
     `allow=` says which callers may send its commands and queries, and receive its events: "owner"
     (the caller whose name is the key), "users" (any caller with a name), "anyone", or a function of

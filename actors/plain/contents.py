@@ -94,6 +94,10 @@ def complete_declaration(cls: type) -> Declaration:
         return declared
     if declared.key is object:
         raise DefinitionError(f"{cls.__qualname__}: name the type of its keys, as in Actor[str]")
+    if missing := sorted(getattr(cls, "__abstractmethods__", ())):
+        raise DefinitionError(
+            f"{cls.__qualname__} is abstract: define {', '.join(missing)}, or list only its subclasses"
+        )
     return _with_mentions(declared, [cls])
 
 

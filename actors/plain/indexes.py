@@ -13,7 +13,7 @@ from functools import partial
 from math import ceil, floor, inf, isnan
 from struct import pack
 from types import NoneType
-from typing import Any, TypeVar, cast
+from typing import Any, TypeVar, cast, overload
 from uuid import UUID
 
 import attrs
@@ -47,7 +47,11 @@ class Options:
     is_ordered: bool
 
 
-def index(default: T, *, unique: bool = False, ordered: bool = False) -> T:
+@overload
+def index(default: T, *, unique: bool = False, ordered: bool = False) -> T: ...
+@overload
+def index(*, unique: bool = False, ordered: bool = False) -> Any: ...
+def index(default: Any = attrs.NOTHING, *, unique: bool = False, ordered: bool = False) -> Any:
     """Declare a field by which `find` looks actors up without a scan.
 
         class Wallet(Actor[str]):
@@ -56,6 +60,7 @@ def index(default: T, *, unique: bool = False, ordered: bool = False) -> T:
 
     `unique`: a command that leaves two actors with the same value, other than None, is rejected.
     `ordered`: the index also serves ranges and `order_by`.
+    Each class that inherits the field has its own index.
     """
     return attrs.field(default=default, metadata={Options: Options(unique, ordered)})
 

@@ -84,6 +84,24 @@ def _comparable(value: Any) -> Any:
     return value.value if isinstance(value, Enum) else value
 
 
+def _sorted(actors: list[Any], field: str, is_backward: bool, after: Any) -> list[Any]:
+    def rank(value: Any, key: Any) -> tuple[Any, ...]:
+        _check_has_order(field, value)
+        return value is not None, _comparable(value), key
+
+    def rank_of(actor: Any) -> tuple[Any, ...]:
+        return rank(getattr(actor, field) if field else None, actor.key)
+
+    try:
+        if after is not None:
+            cursor = rank(*after) if field else rank(None, after)
+            is_next = operator.lt if is_backward else operator.gt
+            actors = [actor for actor in actors if is_next(rank_of(actor), cursor)]
+        return sorted(actors, key=rank_of, reverse=is_backward)
+    except TypeError as error:
+        raise ContextMisuse(f"find: cannot order by {field or 'key'}: {error}") from None
+
+
 @define
 class Lookup:
     """The lookups of one actor type in the running transaction."""
@@ -146,7 +164,7 @@ class Lookup:
                 else self.all()
             )
             # First the conditions, which may exclude values that have no order.
-            return self._sorted([*filter(matches, candidates)], field, is_backward, after)[:limit]
+            return _sorted([*filter(matches, candidates)], field, is_backward, after)[:limit]
         return list(islice(filter(matches, actors), limit))
 
     def _condition(self, name: str, value: Any) -> Condition:
@@ -226,25 +244,27 @@ class Lookup:
             )
             yield from actors
 
-    def _sorted(self, actors: list[Any], field: str, is_backward: bool, after: Any) -> list[Any]:
-        def rank(value: Any, key: Any) -> tuple[Any, ...]:
-            _check_has_order(field, value)
-            return value is not None, _comparable(value), key
-
-        def rank_of(actor: Any) -> tuple[Any, ...]:
-            return rank(getattr(actor, field) if field else None, actor.key)
-
-        try:
-            if after is not None:
-                cursor = rank(*after) if field else rank(None, after)
-                is_next = operator.lt if is_backward else operator.gt
-                actors = [actor for actor in actors if is_next(rank_of(actor), cursor)]
-            return sorted(actors, key=rank_of, reverse=is_backward)
-        except TypeError as error:
-            raise ContextMisuse(f"find: cannot order by {field or 'key'}: {error}") from None
-
     def _too_many(self) -> LimitExceeded:
         return LimitExceeded(
             f"this lookup would scan more than {self.scan_max:,} actors of {self.actor.name}: declare an "
             "index() on the field that it filters or sorts by, and page with `limit` and `after`"
         )
+
+
+@define
+class CombinedLookup:
+    """The lookups of a base class that the App does not list: those of its subclasses, merged."""
+
+    parts: list[Lookup]
+
+    def all(self) -> list[Any]:
+        """Class by class, in the App's order."""
+        return [actor for part in self.parts for actor in part.all()]
+
+    def find(
+        self, filters: dict[str, Any], order_by: str | None, limit: int | None, after: Any
+    ) -> list[Any]:
+        """See `Actor.find`."""
+        found = [one for part in self.parts for one in part.find(filters, order_by, limit, after)]
+        field, is_backward = (order_by or "").removeprefix("-"), (order_by or "").startswith("-")
+        return _sorted(found, "" if field == "key" else field, is_backward, None)[:limit]

@@ -266,6 +266,7 @@ def make_method(
         mark.kind == "query",
         cls is None,
     )
+    message.__method__ = cls, name
     if key is not None:
         note_key(message, key, where.partition(".")[0])
     if mark.kind != "query":
@@ -274,6 +275,7 @@ def make_method(
         _with_own_defaults(function, signature), message, mark.kind == "query", MethodType
     )
     update_wrapper(method, function, updated=())
+    method.__isabstractmethod__ = getattr(function, "__isabstractmethod__", False)
     make_picklable(method, cls, name)
     guard = guard_of(mark.allow, where, cls and (key or str), internal=mark.internal)
     method.declared = Method(

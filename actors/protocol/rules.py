@@ -107,6 +107,12 @@ class Rules:
     restored_actors_checked = Rule(7)
     """A wrong value also fails its command if a failed call had deleted and recreated the actor.
     Before, the value stayed, and no snapshot could hold it."""
+    bases_stand_for_subclasses = Rule(7)
+    """A base class's timer message goes to the subclass's method, and `all`, `find` and `exists` of a
+    base that the App does not list cover its subclasses. Before, these failed the command."""
+    dataclass_defaults_read = Rule(7)
+    """`dataclasses.field(...)` gives the default of a field in an actor, a message or a @state class.
+    Before, the object that it returns was the default."""
 
 
 def __getattr__(name: str) -> int:

@@ -19,7 +19,12 @@ import msgspec
 from attrs import Factory, define
 
 from ..codec import set_order
-from ..codec.records import field_names, is_record, store_defaults_in_instances
+from ..codec.records import (
+    encode_private_fields,
+    field_names,
+    is_record,
+    store_defaults_in_instances,
+)
 from ..codec.unions import TaggedUnion, is_tagged_union
 from ..errors import DefinitionError
 from ..table import Table, dict_hint
@@ -51,6 +56,7 @@ def prepare_annotations(root: type) -> None:
         if cls not in fields:
             fields[cls] = _prepare(cls)
             store_defaults_in_instances(cls)
+            encode_private_fields(cls)
             waiting += (inner for field in fields[cls].values() for inner in field.classes)
     all_fields = [field for by_name in fields.values() for field in by_name.values()]
     if any(field.has_set for field in all_fields):

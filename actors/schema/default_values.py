@@ -9,13 +9,14 @@ Logs of older cluster versions (rules.py) were applied with the shared defaults,
 depend on that. A machine therefore sets the active rules before it creates or decodes any object.
 """
 
+import dataclasses
 from copy import deepcopy
 from typing import Any, cast
 
 import attrs
 
 from ..codec.records import is_record
-from ..protocol.rules import NEWEST, Rules
+from ..protocol.rules import NEWEST, Definitions, Rules
 from ..table import Table
 
 
@@ -40,12 +41,30 @@ def with_own_defaults(
     _: type, fields: "list[attrs.Attribute[Any]]"
 ) -> "list[attrs.Attribute[Any]]":
     """Transform the fields of a new class: a mutable default becomes a factory."""
+    fields = [_with_own_name(_from_dataclass_field(field)) for field in fields]
     return [
         field.evolve(default=attrs.Factory(DefaultValue(field.default)))
         if can_change(field.default) or _is_int_for_float(field)
         else field
         for field in fields
     ]
+
+
+def _from_dataclass_field(field: "attrs.Attribute[Any]") -> "attrs.Attribute[Any]":
+    given: Any = field.default
+    if given.__class__ is not dataclasses.Field or not Definitions.rules.dataclass_defaults_read:
+        return field
+    default = attrs.NOTHING if given.default is dataclasses.MISSING else given.default
+    if given.default_factory is not dataclasses.MISSING:
+        default = attrs.Factory(given.default_factory)
+    return field.evolve(
+        default=default, repr=given.repr, eq=given.compare, kw_only=given.kw_only is True
+    )
+
+
+def _with_own_name(field: "attrs.Attribute[Any]") -> "attrs.Attribute[Any]":
+    """attrs would call the argument for `_count` `count`, where a dataclass keeps the name."""
+    return field.evolve(alias=field.name) if field.name.startswith("_") else field
 
 
 def _is_int_for_float(field: "attrs.Attribute[Any]") -> bool:

@@ -1,12 +1,11 @@
 """Which fields messages and actors may have; checked when the class is defined.
 
-msgspec encodes attrs classes and dataclasses, but not losslessly: it drops private fields, skips
+msgspec encodes attrs classes and dataclasses, but not losslessly: it skips
 converters, and decodes an instance of a subclass as its base class. Such fields are refused here,
 with a remedy, before anything is written. A class with forward references is checked again when the
 App is created.
 """
 
-import dataclasses
 from collections.abc import Iterator
 from contextlib import suppress
 from functools import cached_property
@@ -61,7 +60,9 @@ def check_body(cls: type, kind: str) -> None:
         raise DefinitionError(f"{name}: __del__ runs at moments that differ; remove it")
     annotations = own_annotations(cls)
     for attribute, value in vars(cls).items():
-        if attribute.startswith("__") or attribute in annotations:
+        if attribute.startswith(("__", "_abc_")) or attribute in annotations:
+            continue
+        if _is_constant(cls, attribute):
             continue
         if callable(value) or hasattr(value, "__get__"):
             continue
@@ -69,6 +70,14 @@ def check_body(cls: type, kind: str) -> None:
             f"{name}.{attribute} has no annotation, so it would not be encoded; "
             f"write `{attribute}: <type> = ...`, or ClassVar for a constant"
         )
+
+
+def _is_constant(cls: type, name: str) -> bool:
+    """Whether an attribute without an annotation is meant for the class: a base declares it as a
+    ClassVar, or none declares it and its name is in capitals."""
+    inherited = (own_annotations(base) for base in cls.__mro__[1:])
+    hint = next((hints[name] for hints in inherited if name in hints), None)
+    return name.isupper() if hint is None else "ClassVar" in str(hint)
 
 
 def check_fields(cls: type, owner: str) -> None:
@@ -79,8 +88,6 @@ def check_fields(cls: type, owner: str) -> None:
         raise DefinitionError(f"{owner}: __del__ runs at moments that differ; remove it")
     for field in attrs.fields(cls):
         where = f"{owner}.{field.name}"
-        if field.name.startswith("_"):
-            raise DefinitionError(f"{where}: private fields are not encoded; rename it")
         if field.converter is not None:
             raise DefinitionError(f"{where}: converters do not run on decoding; convert outside")
         # attrs has the same type for a field that is annotated with `None`.
@@ -111,9 +118,6 @@ def _check_dataclass(cls: Any) -> None:
     check_nothing_cached(cls)
     if "__del__" in vars(cls):
         raise DefinitionError(f"{owner}: __del__ runs at moments that differ; remove it")
-    for field in dataclasses.fields(cls):
-        if field.name.startswith("_"):
-            raise DefinitionError(f"{owner}.{field.name}: private fields are not kept; rename it")
 
 
 def check_types(cls: type, *, is_last_try: bool = False) -> None:

@@ -6,6 +6,7 @@ and the machine, so none of those depends on the App.
 
 import sys
 from collections.abc import Callable
+from functools import partial
 from types import NoneType, UnionType
 from typing import Any, Union, get_args, get_origin
 from uuid import UUID
@@ -23,6 +24,7 @@ from ..private_events import DefaultAudience, default_audience
 from ..versions import Versions
 from .aliases import without_alias
 from .class_scope import referent, type_parameters
+from .required_fields import UNSET, blank_actor, required_fields
 
 Key = str | int | bytes | UUID
 Decode = Callable[[bytes], Any]
@@ -94,6 +96,18 @@ class ActorType:
         init=False,
         repr=False,
     )
+
+    create: Callable[[], Any] = attrs.field(init=False, repr=False)
+    """Makes a new actor. Its fields without a default are unset."""
+
+    @create.default  # pyright: ignore[reportFunctionMemberAccess, reportUntypedFunctionDecorator]
+    def _creator(self) -> Callable[[], Any]:
+        unset = dict.fromkeys(required_fields(self.cls), UNSET)
+        return partial(self.cls, **unset) if unset else self.cls
+
+    def blank(self) -> Any:
+        """An actor in place of one whose state is lost."""
+        return blank_actor(self.cls)
 
     def decode_states(self, version: int, payload: bytes | memoryview) -> list[Any]:
         """Decode a msgpack array of states. An older version is upcast, a newer one refused."""

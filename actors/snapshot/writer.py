@@ -244,7 +244,7 @@ class Writer:
         if quarantined or codec.splittable_fields:
             for number, (key, instance) in enumerate(zip(keys, states, strict=True)):
                 if key in quarantined and not survives_serialization(codec, instance):
-                    replaced[number] = codec.actor.cls()
+                    replaced[number] = codec.actor.blank()
                 elif large := codec.large(instance):
                     split_fields += [(key, field, container) for field, container in large]
                     paths = [field.path for field, _ in large]

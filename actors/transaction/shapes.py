@@ -4,7 +4,6 @@ msgspec defines what a snapshot can hold. A shape lists the values that are know
 unchanged. Any other value is encoded and decoded, which converts it or says what is wrong with it.
 """
 
-import dataclasses
 from collections.abc import Callable, Iterable
 from datetime import UTC, datetime
 from decimal import Decimal
@@ -68,8 +67,8 @@ class Shapes:
         for declared, name, _ in self._fields[actor]:
             default = attrs.fields_dict(actor)[name].default
             factory = getattr(default, "factory", None)
-            if factory is not None and not isinstance(factory, DefaultValue):
-                continue  # The factory runs in a command, whose commit checks the value.
+            if default is attrs.NOTHING or not isinstance(factory, DefaultValue | None):
+                continue  # The value is made in a command, whose commit checks it.
             value = default if factory is None else factory.original
             try:
                 declared.check(value)
@@ -78,8 +77,6 @@ class Shapes:
                 if type(value) in self.classes:  # The mistake may be inside of it.
                     kind += f" ({error})"
                 remedy = "give it a default of its declared type, or declare `| None`"
-                if isinstance(value, dataclasses.Field):
-                    remedy = "write the default itself, such as `= []`: each actor gets a copy"
                 raise DefinitionError(
                     f"{actor.__qualname__}.{name}: the default is of type {kind}; {remedy}"
                 ) from error

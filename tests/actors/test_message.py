@@ -71,7 +71,6 @@ def test_an_id_is_an_integer_from_1_to_65535(id: object) -> None:
 
 
 REFUSED = {
-    "private": ("class M:\n    _x: int", "private fields are not encoded; rename"),
     "converter": ("class M:\n    x: int = attrs.field(converter=int)", "convert outside"),
     "unannotated": ("class M:\n    x = attrs.field()", "no annotation"),
     "constant": ("class M:\n    x = 3", "or ClassVar"),
@@ -88,7 +87,6 @@ REFUSED = {
     "any": ("class M:\n    x: typing.Any", "name the type"),
     "object": ("class M:\n    x: object", "refused"),
     "init": ("class M:\n    x: int = attrs.field(init=False, default=1)", "reset on decoding"),
-    "nested private": ("class M:\n    x: Hidden", "Hidden._secret: private"),
     "nested cache_hash": ("class M:\n    x: list[Cached]", "cache_hash breaks"),
     "struct": ("class M:\n    x: Packed", "instead of a msgspec.Struct"),
     "attrs twice": ("@attrs.frozen\nclass M:\n    x: int", "remove attrs' decorator"),

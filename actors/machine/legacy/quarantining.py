@@ -162,7 +162,7 @@ class QuarantiningExecutor(Executor):
         return function()
 
     def _create(self, actor: ActorType, key: bytes) -> Any:
-        instance = _native.create_in_mode(self._call_mode, actor.cls)
+        instance = _native.create_in_mode(self._call_mode, actor.blank)
         self._state.actors[actor.id][key] = instance
         self._state.actors_count += 1
         return instance
@@ -233,7 +233,7 @@ class QuarantiningExecutor(Executor):
             instance = target.instances[key]
             if created:
                 before = strict_mode.encoded(
-                    actor, key, _native.create_in_mode(self._call_mode, actor.cls)
+                    actor, key, _native.create_in_mode(self._call_mode, actor.blank)
                 )
             if strict_mode.encoded(actor, key, instance) != before:
                 raise StrictViolation(

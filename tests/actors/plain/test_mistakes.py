@@ -76,6 +76,8 @@ def test_a_field_without_a_default_after_one_with_a_default_is_refused():
             name: str = ""
             count: int
 
+        App(actors=[Late])
+
 
 T = TypeVar("T")
 Json = int | list["Json"]

@@ -1,0 +1,97 @@
+"""Actors with fields that have no default, which their `@command(creates=True)` has to set.
+
+Until it does, such a field holds `UNSET`. That value fits no type, so it never outlives the command.
+"""
+
+from datetime import UTC, date, datetime
+from typing import Any, NoReturn, cast
+from uuid import UUID
+
+import attrs
+from msgspec import inspect
+
+from ..codec.field_types import BY_INFO
+from ..codec.unions import expanded
+from ..errors import DefinitionError
+from ..table import Table, table_hint
+
+NOT_SET = "the field has no default, and the creating command has not set it"
+ZEROS: dict[type, object] = {
+    inspect.DateType: date.min,
+    inspect.DateTimeType: datetime.fromtimestamp(0, UTC),
+    inspect.UUIDType: UUID(int=0),
+}
+
+
+class Unset:
+    """The value of a field without a default, before the creating command assigns one."""
+
+    __slots__ = ()
+
+    def __repr__(self) -> str:
+        return "<unset>"
+
+    def _refuse(self, *_: object) -> NoReturn:
+        raise AttributeError(NOT_SET)
+
+    __bool__ = __getattr__ = __iter__ = __format__ = __str__ = _refuse
+
+
+UNSET = Unset()
+
+
+def required_fields(cls: type) -> list[str]:
+    """The fields of an actor class that have no default."""
+    return [field.name for field in attrs.fields(cls) if field.default is attrs.NOTHING]
+
+
+def check_fields_get_values(cls: type, is_created_explicitly: bool) -> None:
+    """Refuse an actor class that would be created with nothing in a field."""
+    if (names := required_fields(cls)) and not is_created_explicitly:
+        raise DefinitionError(
+            "\n".join(
+                f"{cls.__qualname__}.{name} needs a default, since the first command for a key "
+                "creates its actor; or set it in a @command(creates=True)"
+                for name in names
+            )
+        )
+
+
+def blank_actor(cls: type) -> Any:
+    """An actor that a snapshot can hold, in place of a quarantined one whose state is lost."""
+    return _blank(inspect.type_info(cls)) if required_fields(cls) else cls()
+
+
+def _blank(info: inspect.Type) -> Any:
+    """The simplest value of a type."""
+    info = expanded(info)
+    least: int = getattr(info, "min_length", None) or 0
+    match info:
+        case _ if table_hint(info):
+            return Table[Any, Any]()
+        case inspect.DataclassType():
+            fields = (field for field in info.fields if field.required)
+            return info.cls(**{field.name: _blank(field.type) for field in fields})
+        case inspect.UnionType():
+            return None if info.includes_none else _blank(info.types[0])
+        case inspect.EnumType():
+            return next(iter(info.cls))
+        case inspect.LiteralType():
+            return info.values[0]
+        case inspect.TupleType():
+            return tuple(map(_blank, info.item_types))
+        case inspect.IntType() | inspect.FloatType():
+            return _number(info)
+        case inspect.StrType() | inspect.BytesType():
+            return ("0" if isinstance(info, inspect.StrType) else b"0") * least
+        case inspect.CollectionType():
+            return cast(Any, BY_INFO[type(info)].cls)(_blank(info.item_type) for _ in range(least))
+        case _:
+            return ZEROS.get(type(info)) or cast(Any, BY_INFO[type(info)].cls)()
+
+
+def _number(info: inspect.IntType | inspect.FloatType) -> float:
+    lows = [bound + step for bound, step in ((info.ge, 0), (info.gt, 1)) if bound is not None]
+    highs = [bound - step for bound, step in ((info.le, 0), (info.lt, 1)) if bound is not None]
+    number = min([max([0, *lows]), *highs])
+    return float(number) if isinstance(info, inspect.FloatType) else number
