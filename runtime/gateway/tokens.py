@@ -114,7 +114,7 @@ class Tokens:
         """Returns whether the tokens have changed."""
         self._loaded, before = file_stamp(path), self.from_file
         try:
-            self.from_file = read_token_file(path)
+            self.from_file = read_token_file(path, lambda text: self.report({"warning": text}))
         except OperatorError as error:
             self.report({"warning": f"{error} The previous tokens stay valid."})
         return self.from_file != before

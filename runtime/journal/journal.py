@@ -167,7 +167,7 @@ class Journal:
         directory = self.directory
         assert self.segment_bytes % BLOCK_BYTES == 0
         try:
-            create_directory(directory)
+            create_directory(directory, private=True)
             step()
             self._opened = True
         except OSError as error:

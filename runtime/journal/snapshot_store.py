@@ -90,7 +90,7 @@ class SnapshotStore:
         """
         store = cls(directory, owner, disk or Disk())
         try:
-            create_directory(directory)
+            create_directory(directory, private=True)
             store._find(store._tidy())
         except OSError as error:
             raise OperatorError(

@@ -6,6 +6,9 @@ that before it returns.
 
 import os
 from pathlib import Path
+from typing import BinaryIO
+
+PRIVATE_DIRECTORY, PRIVATE_FILE = 0o700, 0o600
 
 
 def sync_directory(directory: Path) -> None:
@@ -17,12 +20,18 @@ def sync_directory(directory: Path) -> None:
         os.close(descriptor)
 
 
-def create_directory(directory: Path) -> None:
-    """Create a directory and its missing parents, durably. It may exist already."""
+def create_directory(directory: Path, *, private: bool = False) -> None:
+    """Create a directory and its missing parents, durably. If it is `private`, only its owner may
+    enter it. One that exists already keeps its permissions."""
     missing = [path for path in (directory, *directory.parents) if not path.exists()]
-    directory.mkdir(parents=True, exist_ok=True)
+    directory.mkdir(PRIVATE_DIRECTORY if private else 0o777, parents=True, exist_ok=True)
     for path in reversed(missing):
         sync_directory(path.parent)
+
+
+def create_private(path: Path) -> BinaryIO:
+    """Create a file that only its owner may read, and open it for writing. It is not synced."""
+    return open(path, "xb", opener=lambda name, flags: os.open(name, flags, PRIVATE_FILE))
 
 
 def write_new(path: Path, content: bytes) -> bool:

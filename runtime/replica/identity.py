@@ -139,7 +139,7 @@ def open_identity(directory: Path, app: str, fresh: Identity | None = None) -> I
     `new_identity(app)`.
     """
     try:
-        create_directory(directory)
+        create_directory(directory, private=True)
         existing = _load(directory)
         if existing is not None:
             return existing
@@ -158,7 +158,7 @@ def open_identity(directory: Path, app: str, fresh: Identity | None = None) -> I
 def require_usable(directory: Path) -> None:
     """Raise OperatorError unless a replica could start in this directory, which is created."""
     try:
-        create_directory(directory)
+        create_directory(directory, private=True)
         if _load(directory) is None:
             _refuse_other_content(directory)
     except OSError as error:

@@ -4,13 +4,14 @@
     name=shop role=client token=SECRET
     SECRET
 
-A line that holds only a secret has every permission, as it did before there were roles. No error
-message quotes the file, since any part of a malformed line may be a secret.
+A line that holds only a secret has every permission, as it did before there were roles. A line
+that cannot have been meant as one, such as a heading, grants nothing and is reported by its number.
+No message quotes the file, since any part of a malformed line may be a secret.
 """
 
 import codecs
 import re
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from pathlib import Path
 
 from attrs import field, frozen
@@ -30,6 +31,18 @@ ROLES = {
 NAME = re.compile(r"[\w.@-]{1,32}", re.ASCII)
 HAS_FIELDS = re.compile(r"(^|\s)(name|role|token)\s*=\s*[^=\s]")
 COMMENT = re.compile(r"^\s*#.*|\s+#(\s.*|$)")
+NOT_A_SECRET = re.compile(
+    r"""
+      [\W_]+ (\s.*)?                              # a rule, or text after a marker: ---, // note
+    | (//+|;+|--+|==+|\*\*+|/\*|<!--|```) [A-Za-z][a-z]* (\s.*|[\W_]*)  # the same without a space
+    | \[ [\w\s."\[\]-]* \] (\s.*)? | </? [\w\s-]+ >  # a section, or a placeholder
+    | [A-Za-z][A-Za-z\s_-]* :                     # a heading
+    | (?i: (\W* (names?|roles?|tokens)\b)+ (\W+ (tokens?|secrets?))? \W* )  # the names of columns
+    | (?i: (.*[\W_])? (name|role|token) ["']? \s* (=\s*[^=\s] | :[\s"']) .* )  # fields, miswritten
+    """,
+    re.VERBOSE,
+)
+"""Random secrets may begin with // or --, so a marker alone does not make a comment."""
 
 
 @frozen
@@ -41,8 +54,9 @@ class Token:
     role: str = "operator"
 
 
-def read_token_file(path: Path) -> tuple[Token, ...]:
-    """The tokens in a file, which must have at least one. Raises OperatorError."""
+def read_token_file(path: Path, warn: Callable[[str], None] = lambda _: None) -> tuple[Token, ...]:
+    """The tokens in a file, which must have at least one. `warn` is told of each line that grants
+    nothing. Raises OperatorError."""
     try:
         data = path.read_bytes()
         is_utf_16 = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
@@ -53,6 +67,12 @@ def read_token_file(path: Path) -> tuple[Token, ...]:
     tokens: dict[str, Token] = {}
     for number, line in enumerate(lines, 1):
         if not (line := COMMENT.sub("", line).strip()):
+            continue
+        if not HAS_FIELDS.search(line) and NOT_A_SECRET.fullmatch(line):
+            warn(
+                f"{path}, line {number} does not look like a token, and grants nothing. Begin a "
+                "comment with #, and write a token as name=NAME role=ROLE token=SECRET."
+            )
             continue
         try:
             token = _parse(line, number)

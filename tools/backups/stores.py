@@ -19,7 +19,7 @@ from attrs import frozen
 
 from ...runtime.errors import OperatorError
 from ...runtime.redaction import redact
-from ...runtime.replica.durable_files import create_directory, sync_directory
+from ...runtime.replica.durable_files import PRIVATE_FILE, create_directory, sync_directory
 from ..replicas.temporary_directory import sibling_directory
 
 S3 = "s3://"
@@ -96,8 +96,9 @@ class Folder:
         # Directory locks are invisible to other machines, which may share this folder.
         writer = self.path / os.uname().nodename
         with self._errors():
-            create_directory(self.path)
+            create_directory(self.path, private=True)
             with sibling_directory(writer, "writing") as scratch:
+                (scratch / name).touch(PRIVATE_FILE)
                 shutil.copyfile(source, scratch / name)
                 with (scratch / name).open("rb") as copy:
                     os.fsync(copy.fileno())

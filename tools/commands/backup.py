@@ -32,7 +32,13 @@ from cyclopts import Parameter
 
 from ...runtime.errors import CorruptSnapshot, JournalFailed, OperatorError
 from ...runtime.journal.segments import segment_name
-from ...runtime.replica.durable_files import create_directory, sync_directory
+from ...runtime.replica.durable_files import (
+    PRIVATE_DIRECTORY,
+    PRIVATE_FILE,
+    create_directory,
+    create_private,
+    sync_directory,
+)
 from ...runtime.replica.identity import IDENTITY_NAME, load_identity
 from ...shm import die_with_parent
 from ..backups.schedule import Schedule, UnverifiedBackup, parse_period
@@ -378,7 +384,7 @@ class Directory:
         """Create the directory, or use an empty one. Raises OperatorError."""
         try:
             created = not path.exists()
-            create_directory(path)
+            create_directory(path, private=True)
             if any(path.iterdir()):
                 raise OperatorError(f"{path} is not empty: name a target that does not exist yet.")
         except OSError as error:
@@ -388,8 +394,8 @@ class Directory:
     def add(self, path: str, size: int, chunks: Iterable[bytes]) -> None:
         """Write and sync one file."""
         target = self.path / path
-        target.parent.mkdir(exist_ok=True)
-        with target.open("xb") as file:
+        target.parent.mkdir(PRIVATE_DIRECTORY, exist_ok=True)
+        with create_private(target) as file:
             for chunk in chunks:
                 file.write(chunk)
             file.flush()
@@ -446,7 +452,7 @@ class Tar:
     def add(self, path: str, size: int, chunks: Iterable[bytes]) -> None:
         """Write one member."""
         info = tarfile.TarInfo(path)
-        info.size, info.mtime, info.mode = size, int(time.time()), 0o644
+        info.size, info.mtime, info.mode = size, int(time.time()), PRIVATE_FILE
         source: Any = ChunkReader(iter(chunks))
         self.archive.addfile(info, source)
 

@@ -115,7 +115,7 @@ def _write(folder: Path, files: dict[str, str], hosts: tuple[str, ...], platform
         raise OperatorError(f"{folder} exists, and may hold a cluster's files: name a new folder.")
     try:
         folder.parent.mkdir(parents=True, exist_ok=True)
-        with sibling_directory(folder, "writing") as staging:
+        with sibling_directory(folder, "writing", private=False) as staging:
             for path, text in (files | {".gitignore": SECRETS}).items():
                 (staging / path).parent.mkdir(exist_ok=True)
                 (staging / path).write_text(text, encoding="utf-8")

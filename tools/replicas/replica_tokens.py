@@ -22,25 +22,35 @@ def read_tokens(
     arguments: Sequence[str], file: Path | None, last_start: StartOptions | None = None
 ) -> tuple[tuple[str, ...], str]:
     """Like `find_tokens`, for callers without roles: return all secrets, and the file's name."""
-    plain, from_file, name = find_tokens(arguments, file, last_start)
+    plain, from_file, name = find_tokens(arguments, file, last_start, is_reloaded=False)
     return (*plain, *(token.secret for token in from_file)), name
 
 
 def find_tokens(
-    arguments: Sequence[str], file: Path | None, last_start: StartOptions | None = None
+    arguments: Sequence[str],
+    file: Path | None,
+    last_start: StartOptions | None = None,
+    *,
+    is_reloaded: bool = True,
 ) -> tuple[tuple[str, ...], tuple[Token, ...], str]:
     """Return the secrets given outside a file, the file's tokens, and the file's name, if any.
 
     Arguments take precedence over the environment, and that over the file of the last start
-    (`last_start`). Raises OperatorError.
+    (`last_start`). A gateway that reloads the file reports the lines that grant nothing; otherwise
+    they are reported here. Raises OperatorError.
     """
+
+    def warn(message: str) -> None:
+        if not (is_reloaded and (file is None or file.is_file())):  # A pipe is read only once.
+            print(f"leftfold: {message}", file=sys.stderr)
+
     if arguments or file is not None:
         _hide(arguments)
-        return tuple(arguments), read_token_file(file) if file else (), str(file or "")
+        return tuple(arguments), read_token_file(file, warn) if file else (), str(file or "")
     if os.environ.get(TOKEN_VARIABLE):
         return (os.environ[TOKEN_VARIABLE],), (), ""
     if last_start is not None and last_start.token_file:
-        return (), read_token_file(Path(last_start.token_file)), last_start.token_file
+        return (), read_token_file(Path(last_start.token_file), warn), last_start.token_file
     if last_start is not None and last_start.had_tokens:
         raise OperatorError(
             "At its last start this replica required a token from its clients, and tokens are "

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import BinaryIO
 
 from ...runtime.errors import OperatorError
+from ...runtime.replica.durable_files import PRIVATE_DIRECTORY, create_private
 from ...runtime.replica.identity import IDENTITY_NAME, lock_directory
 from ...runtime.replica.shared_memory import remove_leftovers
 
@@ -40,13 +41,14 @@ def temporary_directory(kind: str) -> Generator[Path]:
 
 
 @contextlib.contextmanager
-def sibling_directory(target: Path, kind: str) -> Generator[Path]:
-    """A new directory next to `target`, removed at the end of the block unless it was renamed."""
+def sibling_directory(target: Path, kind: str, *, private: bool = True) -> Generator[Path]:
+    """A new directory next to `target`, removed at the end of the block unless it was renamed. If
+    it is `private`, only its owner may enter it."""
     target = target.absolute()
     for leftover in target.parent.glob(f".{glob.escape(target.name)}.[0-9]*.{kind}"):
         _remove_if_abandoned(leftover)
     path, lock = _create_locked(
-        lambda: _make_directory(target.with_name(f".{target.name}.{os.getpid()}.{kind}"))
+        lambda: _make_directory(target.with_name(f".{target.name}.{os.getpid()}.{kind}"), private)
     )
     try:
         yield path
@@ -55,7 +57,7 @@ def sibling_directory(target: Path, kind: str) -> Generator[Path]:
         os.close(lock)
 
 
-def sibling_file(target: Path) -> tuple[Path, BinaryIO]:
+def sibling_file(target: Path, *, private: bool = True) -> tuple[Path, BinaryIO]:
     """Create a file next to `target`, to be renamed later. Raises OSError.
 
     Returns its path and the file, which is safe from cleanup while it is open.
@@ -64,7 +66,7 @@ def sibling_file(target: Path) -> tuple[Path, BinaryIO]:
         _remove_file_if_abandoned(leftover)
     path = target.with_name(f"{target.name}.{os.getpid()}.tmp")
     while True:
-        file = path.open("xb")
+        file = create_private(path) if private else path.open("xb")
         with contextlib.suppress(OSError):  # Without locks, nothing is cleaned up either.
             fcntl.flock(file, fcntl.LOCK_EX)
         with contextlib.suppress(FileNotFoundError):
@@ -85,8 +87,8 @@ def _remove_file_if_abandoned(path: Path) -> None:
             path.unlink()
 
 
-def _make_directory(path: Path) -> Path:
-    path.mkdir()
+def _make_directory(path: Path, private: bool) -> Path:
+    path.mkdir(PRIVATE_DIRECTORY if private else 0o777)
     return path
 
 

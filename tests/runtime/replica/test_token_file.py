@@ -1,8 +1,12 @@
 """A token file is read however an editor saved it, and no error reveals a secret."""
 
+import base64
+import random
+
 import pytest
 
 from leftfold.runtime.errors import OperatorError
+from leftfold.runtime.gateway.tokens import Tokens
 from leftfold.runtime.replica.token_file import Token, read_token_file, secret_for
 
 TEXT = """first secret\r
@@ -52,3 +56,45 @@ def test_a_replica_uses_the_least_privileged_token_that_suffices():
     assert secret_for("gateway", tokens) == "gateway"
     assert secret_for("gateway", tokens[:2]) == "operator"
     assert secret_for("gateway", ()) == ""
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        *("[tokens]", "[[tokens.read]]", "[ops] ; since May", "---", "======", "{", "```text"),
+        *("// dashboards", "//dashboards", "; old", "-- ops --", "/* ops */", "<!-- ops -->"),
+        *("== Ops ==", "tokens:", "Read only:", "<your token>", "name,role,token", "TOKENS"),
+        *("Name=dash Role=read Token=7f3a9c41", "token: 7f3a9c41", '{"token":"7f3a9c41"}'),
+        *("export LEFTFOLD_TOKEN=7f3a9c41", "// " + "a long comment " * 10),
+    ],
+)
+def test_a_line_that_is_no_token_grants_nothing_and_is_reported_by_number(tmp_path, line):
+    path, warnings = tmp_path / "tokens", []
+    path.write_text(f"name=dash role=read token=SECRET\n{line}\n")
+
+    assert read_token_file(path, warnings.append) == (Token("SECRET", "dash", "read"),)
+    (warning,) = warnings
+    assert "line 2 does not look like a token" in warning
+    assert "7f3a9c41" not in warning
+
+    path.write_text(line)
+    with pytest.raises(OperatorError, match="has no token"):
+        read_token_file(path)
+
+
+def test_generated_secrets_and_passphrases_stay_tokens(tmp_path):
+    rng, path = random.Random(1), tmp_path / "tokens"
+    encodings = (base64.b64encode, base64.urlsafe_b64encode, base64.b32encode, base64.b16encode)
+    secrets = [encode(rng.randbytes(16)).decode() for encode in encodings for _ in range(10)]
+    secrets += ["//8Kq3ZxT0vB1w==", "--Zk3_a9QpLm2Xw7", "secret", "token", "correct horse", "a:b"]
+    path.write_text("\n".join(secrets))
+
+    assert [token.secret for token in read_token_file(path, pytest.fail)] == secrets
+
+
+def test_the_gateway_reports_such_a_line_when_it_starts(tmp_path):
+    path, reports = tmp_path / "tokens", []
+    path.write_text("[tokens]\nSECRET\n")
+
+    assert Tokens((), (), path, reports.append).active == (Token("SECRET", "line-2"),)
+    assert ["line 1" in report["warning"] for report in reports] == [True]

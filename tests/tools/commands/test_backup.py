@@ -27,7 +27,8 @@ from leftfold.actors.ledger import Deposit, app
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.runtime.journal.journal import Journal
 from leftfold.runtime.protocol.snapshot_file import contents, read_header
-from leftfold.runtime.replica.identity import load_identity
+from leftfold.runtime.replica.identity import load_identity, open_identity
+from leftfold.tools.backups.stores import Folder
 from leftfold.tools.cli import call
 from leftfold.tools.commands import backup as backup_module
 from leftfold.tools.history.backup_manifest import BLOCK_BYTES, NAME
@@ -609,3 +610,17 @@ def test_a_replica_is_backed_up_under_load_and_the_restored_one_serves(
         cwd=APPS,
     )
     assert json.loads(process.stdout)["state"]["commands"] >= before
+
+
+def test_only_the_owner_can_read_data_directories_and_backups(
+    log: WrittenLog, copy: Path, archive: Path, tmp_path: Path
+) -> None:
+    call_quietly("restore", archive, tmp_path / "restored")
+    open_identity(tmp_path / "parent" / "new", LEDGER)
+    Folder(tmp_path / "series").put(Path(__file__), "stored")
+    created = ("restored", "parent/new", "series", "series/stored", "data/journal")
+
+    for path in (copy, *copy.rglob("*"), archive, *(tmp_path / name for name in created)):
+        assert path.stat().st_mode & 0o077 == 0, path
+    with tarfile.open(archive) as members:
+        assert {member.mode for member in members} == {0o600}
