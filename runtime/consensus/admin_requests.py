@@ -24,6 +24,7 @@ from .admin_replies import AdminReplies, status
 from .log_clock import LogClock
 from .log_compaction import LogCompaction
 from .logic_feed import LogicFeed
+from .logic_lag import LagHandover
 from .peer_messages import PeerMessages
 from .skips import Skips
 from .snapshot_schedule import SnapshotSchedule
@@ -54,6 +55,7 @@ class AdminRequests:
     admin_replies: AdminReplies
     log_clock: LogClock
     skips: Skips | None = None
+    lag_handover: LagHandover | None = None
     added: Addition | None = field(default=None, init=False)
     """The addition that is not committed yet. Until it is, Raft rejects other changes."""
 
@@ -127,12 +129,13 @@ class AdminRequests:
             self.compaction.requester = control
 
     def transfer(self, control: slots.Control) -> None:
-        """Transfer leadership to the named replica, or to the one that has most of the log."""
+        """Transfer leadership to the named replica, or to the one that can serve soonest."""
         target = self._number(control, "to")
         if self.raft.role is not Role.LEADER:
             self._refuse(control, self._not_leader())
             return
-        target = target or self.raft.best_transfer_target()
+        if not target and self.lag_handover is not None:
+            target = self.lag_handover.successor()
         if target == self.raft.id:
             self._refuse(control, f"Replica {target} is already the leader.")
         elif not target:
@@ -195,6 +198,7 @@ class AdminRequests:
         addresses = self.peers.addresses()
         offers, active = self.upgrades.offers_of_voters(), self.upgrades.active
         releases = {**self.peers.releases, raft.id: Release.running()}
+        applied = {**self.peers.output_checks.peers_applied, raft.id: raft.applied_index}
         listed: list[dict[str, Any]] = []
         for id in sorted(membership.members):
             progress = raft.progress.get(id)
@@ -211,6 +215,7 @@ class AdminRequests:
                     "linked": id == raft.id or id in self.peers.serves,
                     "heard": is_responsive,
                     "match": match,
+                    "applied": applied.get(id),
                     "state": self._state(progress),
                     "offers": str(offers[id].build) if id in offers else "",
                     **asdict(releases.get(id, Release())),

@@ -42,8 +42,8 @@ class DiskHandover:
     _slow_windows: int = field(default=0, init=False)
     _retry_ns: int = field(default=0, init=False)
 
-    def poll(self, now_ns: int) -> None:
-        """Measure this disk, and hand over if it is full or slow."""
+    def poll(self, now_ns: int, lagging: frozenset[int] = frozenset()) -> None:
+        """Measure this disk, and hand over if it is full or slow, but not to one of `lagging`."""
         self.members.full = self.compaction.refusal is not None
         if now_ns < self._next_poll_ns:
             return
@@ -52,7 +52,7 @@ class DiskHandover:
         if self.raft.role is not Role.LEADER:
             self._slow_windows = 0
             return
-        faster = self._faster()
+        faster = self._faster() - lagging
         self._slow_windows = self._slow_windows + synced if faster else 0
         if now_ns < self._retry_ns:
             return
@@ -60,7 +60,7 @@ class DiskHandover:
             others = {
                 id: condition for id, condition in self.members.known.items() if not condition.full
             }
-            self._hand_over(frozenset(others), "This replica's disk is full", now_ns)
+            self._hand_over(frozenset(others) - lagging, "This replica's disk is full", now_ns)
         elif self._slow_windows >= SLOW_WINDOWS:
             best_ns = min(self.members.known[id].sync_ns for id in faster)
             reason = (

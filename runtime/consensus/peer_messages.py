@@ -254,6 +254,7 @@ class PeerMessages:
                     self.listens.pop(replica, None)
                     self.offers.pop(replica, None)
                     self.releases.pop(replica, None)
+                    self.output_checks.peers_applied.pop(replica, None)
                     self._lose_link(replica)
             else:
                 assert kind == slots.RAFT_MESSAGE, f"a link carried a slot of type {kind}"

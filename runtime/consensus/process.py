@@ -47,6 +47,7 @@ from .journal_writes import JournalWrites
 from .log_clock import LogClock
 from .log_compaction import LogCompaction
 from .logic_feed import LogicFeed
+from .logic_lag import LagHandover, Work
 from .member_addresses import MemberAddresses
 from .peer_messages import PeerMessages
 from .proposals import Proposals
@@ -121,6 +122,7 @@ class Consensus:
     ingress: Ingress
     log_clock: LogClock
     disk_handover: DiskHandover
+    lag_handover: LagHandover
     admin_requests: AdminRequests
     admin_replies: AdminReplies
     skips: Skips
@@ -242,12 +244,13 @@ class Consensus:
 
     def _housekeeping(self, now_ns: int) -> None:
         self._keep_time(now_ns)
+        self._watch_logic(now_ns)
         if not self._is_alone:
             if self.serving:  # Until then, this replica must repair a difference itself.
                 self.divergence.compare(now_ns)
             self.repair.poll(now_ns)
             self.standstill.poll(now_ns)
-            self.disk_handover.poll(now_ns)
+            self.disk_handover.poll(now_ns, self.lag_handover.lagging)
         self._settle_difference(now_ns)
         self.skips.poll(now_ns, lambda body: self._propose_skip(body, now_ns))
         interval_ns = self.tick_ns if self.divergence.urgent else HOUSEKEEPING_NS
@@ -260,6 +263,14 @@ class Consensus:
         self._leave_if_removed()
         self.admin_requests.answer_added()
         publish_fill(self.counters, self.consumers)
+
+    def _watch_logic(self, now_ns: int) -> None:
+        lag, position = self.lag_handover.lag, self.apply.position
+        done = Work(self.applied_index, position - self.apply.used())
+        lag.poll(now_ns, Work(self.feed.feedable, position), done)
+        self.lag_handover.poll(now_ns, is_serving=self.serving)
+        self.counters.counters["logic_lag_ms"].set(lag.lag_ns // NS_PER_MS)
+        self.counters.counters["logic_stalled"].set(lag.is_stalled)
 
     def ends(self) -> Ends:
         """The ring ends that wake this process: its outputs, and the inputs that there is room
@@ -322,7 +333,9 @@ class Consensus:
                 _, index, durable_bytes = slots.unpack_persisted(slot)
             elif kind == slots.SNAPSHOT_STATE:
                 self._take_applied(now_ns)  # Logic has reported the snapshot's entries before.
-                self.compaction.snapshot_ended(slots.unpack_snapshot_state(slot))
+                self.compaction.snapshot_ended(state := slots.unpack_snapshot_state(slot))
+                if state.reason == slots.WRITER_HUNG and not (self.draining or self.snapshots.busy):
+                    self.snapshots.want(slots.BY_SCHEDULE)
             elif kind == slots.RECEIVED:
                 if not self.repair.stored(received := unpack_received(slot)):
                     self.compaction.received(received)
@@ -402,7 +415,8 @@ class Consensus:
 
     def _take_ingress(self, now_ns: int) -> int:
         """Propose the commands as one entry, and pass on queries and operators' requests."""
-        split = self.ingress.take(is_stalled=self.skips.is_stalled)
+        is_stalled = self.skips.is_stalled or self.lag_handover.lag.is_stalled
+        split = self.ingress.take(is_stalled=is_stalled)
         if split is None:
             self.no_room = True
             return 0
@@ -687,7 +701,7 @@ class Consensus:
             return True
         if not self.hand_over_until_ns:
             self.hand_over_until_ns = now_ns + HAND_OVER_NS
-            target = self.raft.best_transfer_target()
+            target = self.lag_handover.successor()
             if not target or not self.raft.transfer(target):
                 return True
         return now_ns >= self.hand_over_until_ns

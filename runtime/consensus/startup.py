@@ -41,6 +41,7 @@ from .journal_writes import JournalWrites
 from .log_clock import LogClock
 from .log_compaction import LogCompaction
 from .logic_feed import LogicFeed
+from .logic_lag import STUCK_NS, LagHandover, LogicLag
 from .member_addresses import MemberAddresses
 from .member_clocks import MemberClocks
 from .peer_messages import MESSAGE_FIXED_BYTES, PeerMessages
@@ -170,6 +171,13 @@ class Startup:
         compaction = LogCompaction(
             raft, snapshots, feed, peers, journal, admin_replies, self.clock, counters, report
         )
+        lag_handover = LagHandover(
+            raft,
+            LogicLag(self.running_command),
+            output_checks.peers_applied,
+            max(STUCK_NS, 2 * config.election_ms * NS_PER_MS),
+            report,
+        )
         queries = Queries(raft, feed, peers, compaction, send, counters)
         ingress = Ingress(
             self.consumers["ingress"],
@@ -223,6 +231,7 @@ class Startup:
                 Counters.attach(config.directory / "counters", JOURNAL).histograms["fsync_ns"],
                 report,
             ),
+            lag_handover=lag_handover,
             upgrades=upgrades,
             admin_requests=AdminRequests(
                 identity,
@@ -235,6 +244,7 @@ class Startup:
                 admin_replies,
                 log_clock,
                 skips,
+                lag_handover,
             ),
             skips=skips,
             repair=peers.repair,

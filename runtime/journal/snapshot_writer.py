@@ -272,7 +272,8 @@ class SnapshotWriter:
                 if status == slots.ENDED_BY_SIGNAL
                 else f"exited with status {status}"
             )
-            self._drop(f"the writer process {ending} before it had finished")
+            reason = f"the writer process {ending} before it had finished"
+            self._drop(slots.WRITER_HUNG if status == slots.ENDED_HUNG else reason)
 
     def _sent_by(self, index: int, *, has_begun: bool) -> bool:
         """Return whether the next packet is from the child of `index` or an earlier one.

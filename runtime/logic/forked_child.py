@@ -15,14 +15,20 @@ about five times as long, and more of the shared memory is copied.
 If logic itself is idle, before a clean stop or in a quiet hour, the child does not pause. A timer
 interrupts its work between two bytecodes, so the code that does the work need not be aware of the
 pauses.
+
+A fork can hang, for example on a lock that another thread held. So logic kills a child that uses
+next to no CPU for PATIENCE_NS, or far more than the state can need. Both limits double each time,
+so that a child that was only slow finishes in the end.
 """
 
 import contextlib
 import os
+import resource
 import signal
 import time
 import traceback
 from collections.abc import Callable, Collection
+from pathlib import Path
 from types import FrameType
 from typing import NoReturn
 
@@ -30,6 +36,7 @@ from attrs import define, field
 from setproctitle import setproctitle
 
 from ...shm import die_with_parent, request_slice
+from ..replica.cpu_time import Idleness, cpu_time_ns
 
 NICENESS = 10
 EXIT_DONE, EXIT_BROKEN = range(2)
@@ -40,6 +47,14 @@ PAUSE_SHARE = 4
 PAUSE_NS_MAX = 50_000_000
 IDLE_SHARE = 50
 """Logic counts as idle if it was busy for less than 1/N of the time."""
+BLOCKED_NS = 300_000
+"""A child that worked less than this between two interrupts is waiting for something."""
+
+PATIENCE_NS = 20_000_000_000
+PROGRESS_NS = 50_000_000
+"""The CPU time that counts as progress. A loop that only polls uses less."""
+BUDGET_NS, BUDGET_NS_PER_MIB = 120_000_000_000, 1_000_000_000
+"""The CPU time after which a child is taken to loop forever, given the size of logic."""
 
 
 @define(eq=False)
@@ -50,8 +65,14 @@ class ForkedChild:
     """The name in the process list."""
     cores: frozenset[int] = field(factory=lambda: frozenset(os.sched_getaffinity(0)))
     """The cores that the child may use; logic itself may be bound to fewer."""
+    patience_ns: int = PATIENCE_NS
     pid: int = field(default=0, init=False)
     """The process id of the child, or 0 while there is none."""
+    has_hung: bool = field(default=False, init=False)
+    """Whether `kill_if_hung` has killed the last child."""
+    _hangs: int = field(default=0, init=False)
+    """How many children in a row have hung."""
+    _idleness: Idleness = field(init=False)
 
     def begin(self, work: Callable[[], int], kept: Collection[int] = ()) -> None:
         """Fork. The child does `work` and exits with the status that it returns, and keeps the
@@ -60,7 +81,23 @@ class ForkedChild:
         pid = os.fork()
         if not pid:
             self._run_child(work, kept, os.getppid())
-        self.pid = pid
+        self.pid, self.has_hung, self._idleness = pid, False, Idleness(PROGRESS_NS)
+
+    def kill_if_hung(self, now_ns: int) -> str:
+        """Call this regularly. If it kills the child, it returns what the child did."""
+        if not self.pid or self.has_hung:
+            return ""
+        spent_ns, factor = cpu_time_ns(self.pid), 1 << self._hangs
+        size_mib = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss >> 10
+        if self._idleness.poll(now_ns, spent_ns) >= factor * self.patience_ns:
+            fault = f"has made no progress for {factor * self.patience_ns / 1e9:g} s"
+        elif spent_ns >= factor * (BUDGET_NS + size_mib * BUDGET_NS_PER_MIB):
+            fault = f"has not finished after {spent_ns / 1e9:.0f} s of CPU time"
+        else:
+            return ""
+        self.has_hung = True
+        os.kill(self.pid, signal.SIGKILL)
+        return fault
 
     def kill(self) -> None:
         """Kill the child, and wait until `ended` has its status."""
@@ -76,7 +113,7 @@ class ForkedChild:
         pid, status = os.waitpid(self.pid, os.WNOHANG)
         if not pid:
             return None
-        self.pid = 0
+        self.pid, self._hangs = 0, self._hangs + 1 if self.has_hung else 0
         return os.waitstatus_to_exitcode(status)
 
     def _run_child(self, work: Callable[[], int], kept: Collection[int], parent: int) -> NoReturn:
@@ -89,6 +126,8 @@ class ForkedChild:
             Throttle(parent).begin()
             with contextlib.suppress(OSError):  # A container's cores may have changed since.
                 os.sched_setaffinity(0, self.cores)
+            with contextlib.suppress(OSError):  # If memory runs out, only this work is lost.
+                Path("/proc/self/oom_score_adj").write_text("1000")
             setproctitle(self.title)
             _keep_only(kept)
             status = work()
@@ -104,12 +143,6 @@ def _keep_only(descriptors: Collection[int]) -> None:
         if int(name) > 2 and int(name) not in descriptors:
             with contextlib.suppress(OSError):  # The listing's own descriptor is already closed.
                 os.close(int(name))
-
-
-def cpu_time_ns(pid: int) -> int:
-    """The CPU time of a process. The kernel derives the number of its clock from the process id, as
-    clock_getcpuclockid(3) does."""
-    return time.clock_gettime_ns(~pid << 3 | 2)
 
 
 @define(eq=False)
@@ -130,6 +163,7 @@ class Throttle:
     def begin(self) -> None:
         """Pause regularly from now on."""
         signal.signal(signal.SIGALRM, self._interrupt)
+        signal.signal(signal.SIGPROF, self._interrupt)
         signal.setitimer(signal.ITIMER_REAL, WORK_S)
 
     def due_ns(self) -> int:
@@ -141,6 +175,8 @@ class Throttle:
         return min(PAUSE_SHARE * worked_ns, PAUSE_NS_MAX) if busy else 0
 
     def _interrupt(self, number: int, frame: FrameType | None) -> None:
+        is_blocked = time.process_time_ns() - self._resumed_ns < BLOCKED_NS
         time.sleep(self.due_ns() / 1e9)
         self._resumed_ns = time.process_time_ns()
-        signal.setitimer(signal.ITIMER_REAL, WORK_S)
+        # A timer of CPU time is coarser, but leaves a blocked child asleep, so that it looks it.
+        signal.setitimer(signal.ITIMER_PROF if is_blocked else signal.ITIMER_REAL, WORK_S)

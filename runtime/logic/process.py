@@ -456,6 +456,12 @@ class Logic:
         self._write(self.snapshot, slot)
 
     def _collect_children(self) -> None:
+        for task, child in (("snapshot", self.child), ("state digest", self.digest_child)):
+            if fault := child.process.kill_if_hung(monotonic_ns()):
+                message = (
+                    f"The process for the {task} of entry {child.index} {fault}, and is killed."
+                )
+                self.report({"warning": message})
         status = self.child.ended()
         if status is not None:
             self._write_to_journal(slots.pack_snapshot_ended(self.child.index, status))

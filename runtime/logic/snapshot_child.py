@@ -92,7 +92,9 @@ class SnapshotChild:
     def ended(self) -> int | None:
         """The child's exit status, once; None while it works, or when there is none."""
         code = self.process.ended()
-        return slots.ENDED_BY_SIGNAL if code is not None and code < 0 else code
+        if code is None or code >= 0:
+            return code
+        return slots.ENDED_HUNG if self.process.has_hung else slots.ENDED_BY_SIGNAL
 
     @property
     def refused(self) -> tuple[int, bytes, str]:

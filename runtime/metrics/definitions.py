@@ -60,6 +60,7 @@ _SCHEMAS = {
         counters=(
             *("commands", "refused", "entries", "commit_index", "applied_index", "term"),
             *("snapshot_index", "log_first_index", "role", "leader"),
+            *("logic_lag_ms", "logic_stalled"),
         ),
         histograms=("sequenced_to_durable_ns", "sequenced_to_applied_ns", "entry_bytes"),
     ),

@@ -93,7 +93,9 @@ VERIFIED, NOT_TAKEN = range(2)
 DISK_FREE, DISK_LOW = range(2)
 """The tags of DISK_SPACE: whether the disk has enough space for more entries."""
 
-ENDED_BY_SIGNAL = 255
+ENDED_HUNG, ENDED_BY_SIGNAL = 254, 255
+WRITER_HUNG = "the writer process hung, and was killed"
+"""The reason in SNAPSHOT_STATE after ENDED_HUNG. Consensus tries again at once."""
 """The tag of SNAPSHOT_ENDED if the child was killed by a signal, so that it has no exit status."""
 
 CONTROL_SNAPSHOT = lib.CONTROL_SNAPSHOT
@@ -541,7 +543,7 @@ def unpack_snapshot_begun(slot: memoryview) -> tuple[int, int]:
 
 
 def pack_snapshot_ended(index: int, status: int) -> bytes:
-    """Logic tells the journal how the child ended: its exit status, or ENDED_BY_SIGNAL."""
+    """Logic tells the journal how the child ended: its exit status, or an ENDED constant."""
     return _INDEX.pack(_INDEX.size, SNAPSHOT_ENDED, status, index)
 
 

@@ -186,6 +186,9 @@ class ReplicaConfig:
     """A profile of placement.py. If empty, the number of cores decides."""
     handler_budget_ms: int = 1_000
     query_budget_ms: int = 5_000
+    hung_ms: int = 90_000
+    """A process that has not run for this long is killed (runtime/supervisor/watchdog.py). It exceeds
+    every wait that has a limit of its own."""
     drain_s: float = 10.0
     skip: tuple[tuple[int, int], ...] = ()
     retry_parked: bool = False

@@ -21,6 +21,7 @@ from ..errors import OperatorError
 
 TEMPLATE = "leftfold.runtime.supervisor.template"
 VARIABLE = "LEFTFOLD_PROCESSES"
+START_S_MAX = 300
 SYS_PIDFD_OPEN = 434
 """The same on x86_64 and aarch64."""
 
@@ -97,7 +98,15 @@ def fork_processes(
             pass_fds=tuple(descriptors),
             start_new_session=True,
         )
-        output, errors = template.communicate()
+        try:
+            output, errors = template.communicate(timeout=START_S_MAX)
+        except subprocess.TimeoutExpired:
+            os.killpg(template.pid, signal.SIGKILL)
+            template.wait()
+            raise OperatorError(
+                f"The replica's processes cannot start: Python has not imported leftfold within "
+                f"{START_S_MAX} s. Check the file system that it is installed on."
+            ) from None
     finally:
         adopt_orphans(False)
     pids = [int(pid) for pid in output.split()]

@@ -53,6 +53,7 @@ from .audit_log import write_audit
 from .forked_process import ForkedProcess, fork_processes, pidfd_open
 from .sd_notify import Notifier
 from .stalls import Stalls
+from .watchdog import Watchdog
 
 Observer = Callable[[str, dict[str, Any]], None]
 """A function that the supervisor calls with (event, fields). The events are starting, restoring,
@@ -340,6 +341,7 @@ class Supervisor:
         """Watch the processes. Return the name of one that died, or None for a stop or restart."""
         draining = drained = False
         idle_sync = acknowledged.IdleSync(self.config.directory)
+        watchdog = Watchdog(self.running_command, self._warn, self.config.hung_ms)
         deadline = float("inf")
         check_at = 0.0
         while True:
@@ -393,6 +395,7 @@ class Supervisor:
                 check_at = now + WATCH_S
                 self.placement.poll()
                 idle_sync.poll(now)
+                watchdog.poll({name: child.process for name, child in self.children.items()})
             stuck = self.stalls.stuck
             self.stalls.poll(now, self.children[LOGIC].process.send_signal, served=self.served)
             if self.stalls.stuck is not stuck:

@@ -15,7 +15,7 @@ from ...runtime.protocol.slots import CONTROL_MEMBERS
 from ..replicas.admin_client import Address
 from ..replicas.find_leader import ask, candidates, find_leader
 from ..replicas.local_cluster import DEFAULT_DIRECTORY
-from ..replicas.member_releases import add_releases, release_lines
+from ..replicas.member_releases import add_lags, add_releases, release_lines
 from ..terminal.console import stdout_console
 from ..terminal.option_ranges import Seconds
 from ..terminal.spellings import Connect
@@ -83,6 +83,7 @@ def members(
         if member["id"] == membership["id"]:
             member["serves"] = member["serves"] or f"{leader[0]}:{leader[1]}"
     add_releases(membership)
+    add_lags(membership)
     if json:
         print(json_module.dumps(membership))
     else:
@@ -130,7 +131,7 @@ def _show(membership: dict[str, Any]) -> None:
     for member in membership["members"]:
         is_leader = member["id"] == membership["leader"]
         state = STATES.get(member["state"], member["state"]) if member["heard"] else "unreachable"
-        lag = "" if member["match"] is None else f"{membership['last'] - member['match']:,}"
+        lag = "" if member["lag"] is None else f"{member['lag']:,}"
         offers = member.get("offers", "")
         same = ("", str(Build()), membership.get("build"))
         build = "" if offers in same else f"offers build {offers}"

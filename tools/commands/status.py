@@ -32,7 +32,7 @@ from ...runtime.supervisor.supervisor import read_status
 from ...shm import HistogramSnapshot
 from ..replicas.admin_client import AdminClient, address_of
 from ..replicas.backup_record import backup_lines, backup_status
-from ..replicas.health import health_of
+from ..replicas.health import health_of, lag_line
 from ..replicas.member_releases import add_releases, release_lines
 from ..replicas.status_file import DEFAULT_DIRECTORY, FINAL_STATES, Sample, is_leftfold, take_sample
 from ..replicas.system_client import overview_fields, overview_lines
@@ -69,7 +69,7 @@ def status(
     """Show what a replica is doing, or what a stopped one did last.
 
     Exit codes: 0, clients are served; 3, the replica is not running; 4, it is running but not
-    serving, because it is starting, stopping, stuck in a command or without a leader; 1, there is
+    serving, because it is starting, stopping, stuck, far behind or without a leader; 1, there is
     no replica.
 
     Parameters
@@ -290,6 +290,8 @@ def _headline(report: dict[str, Any]) -> Text:
         lines.append(f"its build, disk and clock are unknown: {report['unanswered']}")
     if state == "ready" and report["counters"].get("consensus", {}).get("leader") == 0:
         lines.append("no leader is known: a majority of the replicas must run and reach each other")
+    if report["alive"] and (lag := lag_line(report["counters"].get("consensus", {}))):
+        lines.append(lag)
     if report["refusing"]:
         lines.append(f"commands are refused: {report['refusing']}")
     if report["clock"]:

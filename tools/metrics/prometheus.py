@@ -74,6 +74,8 @@ HELP = {
         "log_first_index": "Index of the oldest entry retained in the log.",
         "role": "The Raft role: 0 follower, 1 pre-candidate, 2 candidate, 3 leader.",
         "leader": "The leader's id; 0 if none is known.",
+        "logic_lag_ms": "How long the oldest committed entry or query has waited for the handlers.",
+        "logic_stalled": "1 if the handlers have had work for 5 s and made no progress, else 0.",
         "sequenced_to_durable_ns": "Time from sequencing an entry until it is on disk.",
         "sequenced_to_applied_ns": "Time from sequencing an entry until it is applied.",
         "entry_bytes": "Size of each entry.",
@@ -129,6 +131,7 @@ GAUGES = {
     "broken_invariants",
     *("term", "role", "leader", "segments", "disk_bytes", "snapshot_written_bytes", "quarantined"),
     "certificate_end_s",
+    *("logic_lag_ms", "logic_stalled"),
 }
 """The counters that are really gauges, as are those that end in _used_bytes."""
 ALIASES = {

@@ -4,7 +4,8 @@
     /readyz   200 if clients are served: by this replica, or by the leader whose address it gives
     /leader   200 if this replica is the leader
 
-Otherwise the answer is 503, with the reason as a line of text. The information comes from the files
+Otherwise the answer is 503, with the reason as a line of text. A replica whose logic has stalled, or
+a follower that is far behind, does not count as serving. The information comes from the files
 in the replica's directory, so a probe costs the replica nothing. The answers reveal only whether it
 is serving, and need neither TLS nor a token.
 """
@@ -16,7 +17,7 @@ import socket
 import socketserver
 import threading
 import time
-from collections.abc import Callable, Generator
+from collections.abc import Callable, Generator, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -27,10 +28,12 @@ from ...runtime.errors import OperatorError
 from ...runtime.replica.topology import CONSENSUS
 from ...runtime.supervisor.stalls import message_name
 from ...runtime.supervisor.supervisor import read_status
+from ..terminal.plurals import counted
 from .status_file import FINAL_STATES, is_leftfold, take_sample
 
 LEADER = list(Role).index(Role.LEADER)
 """The value of consensus's `role` counter on a leader."""
+NOTICED_MS, FAR_BEHIND_MS = 1_000, 10_000
 CACHE_S = 0.2
 """How long an answer is cached, so that probes cannot hog the CPU."""
 REQUESTS_MAX = 32
@@ -66,7 +69,23 @@ def health_of(directory: Path) -> Health:
     if consensus is None or not leader:
         return Health(True, False, False, "no leader is known")
     is_leader = consensus.counters.get("role") == LEADER
-    return Health(True, True, is_leader, "leads" if is_leader else f"follows replica {leader}")
+    description = "leads" if is_leader else f"follows replica {leader}"
+    if lag := lag_line(consensus.counters):
+        description += f"; {lag}"
+    # A slow leader is still the only replica that answers.
+    is_far_behind = not is_leader and consensus.counters.get("logic_lag_ms", 0) >= FAR_BEHIND_MS
+    is_serving = not is_far_behind and not consensus.counters.get("logic_stalled")
+    return Health(True, is_serving, is_leader and is_serving, description)
+
+
+def lag_line(consensus: Mapping[str, int]) -> str:
+    """How far logic is behind, by the counters of consensus; empty if clients would not notice."""
+    lag_ms = consensus.get("logic_lag_ms", 0)
+    if lag_ms < NOTICED_MS:
+        return ""
+    entries = max(0, consensus["commit_index"] - consensus["applied_index"])
+    stalled = " and makes no progress" if consensus["logic_stalled"] else ""
+    return f"logic is {counted(entries, 'entry', 'entries')} ({lag_ms // 1000} s) behind{stalled}"
 
 
 @contextlib.contextmanager

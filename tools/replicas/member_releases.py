@@ -1,4 +1,4 @@
-"""Completes a replica's list of members with the release and the Python of each, and words them.
+"""Completes a replica's list of members with the release, the Python and the lag of each.
 
 A replica reports those of the members that it is linked to. One of release 0.1.0 reports none, so
 its peers are asked instead: during a rolling upgrade, some of them know.
@@ -10,7 +10,7 @@ from typing import Any
 
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.release import UNNUMBERED, Release
-from ...runtime.protocol.slots import CONTROL_MEMBERS
+from ...runtime.protocol.slots import CONTROL_MEMBERS, CONTROL_STATUS
 from ...runtime.replica.host_address import parse_address
 from .admin_client import AdminClient
 
@@ -32,6 +32,31 @@ def add_releases(membership: dict[str, Any]) -> None:
                 listed.setdefault("release", UNNUMBERED)
             if listed["id"] in members and listed.get("release"):
                 members[listed["id"]].update(release=listed["release"], python=listed.get("python"))
+
+
+def add_lags(membership: dict[str, Any]) -> None:
+    """Give each member the key `lag`: the entries that it has not stored, or the committed ones that
+    it has not applied, whichever are more. None if the leader knows neither."""
+    for member in membership["members"]:
+        applied, match = member.get("applied"), member["match"]
+        # The leader's figure can be a moment old, and it has none for a member that is replaying.
+        if applied is None or applied < membership["commit"]:
+            asked = _applied_by(member) if member["heard"] else None
+            applied = applied if asked is None else asked
+        lags = [] if match is None else [membership["last"] - match]
+        lags += [] if applied is None else [max(0, membership["commit"] - applied)]
+        member.update(applied=applied, lag=max(lags, default=None))
+
+
+def _applied_by(member: dict[str, Any]) -> int | None:
+    with (
+        suppress(OperatorError),
+        AdminClient(parse_address(member["serves"]), REPLY_TIMEOUT_S) as client,
+    ):
+        reply = json.loads(client.control(CONTROL_STATUS).body)
+        if reply["id"] == member["id"]:
+            return reply["applied"]
+    return None
 
 
 def release_lines(members: list[dict[str, Any]]) -> list[str]:

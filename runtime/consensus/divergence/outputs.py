@@ -74,6 +74,8 @@ class OutputChecks:
         factory=dict[int, list[tuple[int, bytes]]], init=False
     )
     """By peer: its digests of entries that this replica has not applied yet."""
+    peers_applied: dict[int, int] = field(factory=dict[int, int], init=False)
+    """By peer: the entry of its newest digest. Only a peer that serves sends any."""
 
     def applied(self, first: int, digests: bytes) -> None:
         """Add digests of this replica's own logic, from entry `first` on."""
@@ -109,6 +111,7 @@ class OutputChecks:
         count, remainder = divmod(len(message.digests), _VALUE.size)
         if self.raft.role is not Role.LEADER or remainder or not 0 < count <= DIGESTS_MAX:
             return
+        self.peers_applied[message.source] = message.first + count - 1
         waiting = self.waiting.setdefault(message.source, [])
         if len(waiting) < BLOCKS_MAX:
             waiting.append((message.first, message.digests))
@@ -142,6 +145,7 @@ class OutputChecks:
         self.agreed.clear()
         self.differs.clear()
         self.waiting.clear()
+        self.peers_applied.clear()
         self.sent_through = max(0, self.sent_through - DIGESTS_MAX)
 
     def _slice(self, first: int, count: int) -> bytes:

@@ -1,0 +1,173 @@
+"""Measures how far logic is behind, here and on the followers, and hands over leadership when this
+replica's logic keeps clients waiting and another's would not. No I/O.
+
+Raft elects by the log alone, so a replica whose logic is stuck can win. It hands over once a voter
+has applied what was committed a moment ago. If none has, all are in the same slow command or under
+the same load, and the leader stays.
+
+A follower's progress is read from the digests that it sends anyway (divergence/outputs.py). So this
+needs no message of its own, and followers of every release can take over.
+
+Four things keep leadership steady on a busy machine. Time in which consensus itself did not run is
+not counted. Nor is time in queries, which would follow the leadership. A leader that fell behind in
+its own term gets GRACE_NS to draw level. And if it is slow rather than stuck, each handover doubles
+the pause before the next.
+"""
+
+from collections import deque
+from collections.abc import Callable, Mapping
+from typing import Any, NamedTuple
+
+from attrs import define, field
+
+from ...raft import Raft, Role
+from ..replica.running_command import RunningCommand
+from .member_clocks import duration
+
+STUCK_NS = 2_000_000_000
+"""The least time without progress after which a leader hands over."""
+SLOW_FACTOR = 3
+"""Logic that makes progress may be this many times as far behind."""
+STALLED_NS = 5_000_000_000
+CAUGHT_UP_NS = 1_000_000_000
+"""A follower has caught up if it has applied what was committed this long ago."""
+GRACE_NS = 1_000_000_000
+RETRY_NS = 1_000_000_000
+SLOW_PAUSE_NS, SLOW_PAUSE_NS_MAX = 60_000_000_000, 3_600_000_000_000
+STEP_NS_MAX = 500_000_000
+BACKLOG_MAX = 1024
+
+
+class Work(NamedTuple):
+    """An amount of logic's work: entries, and bytes of `apply`, which has the queries too."""
+
+    entries: int
+    ring_bytes: int
+
+    def covers(self, other: "Work") -> bool:
+        """Whether this is at least as far in both."""
+        return self.entries >= other.entries and self.ring_bytes >= other.ring_bytes
+
+
+@define(eq=False)
+class LogicLag:
+    """How long the oldest work has waited for this replica's logic."""
+
+    running: RunningCommand | None
+    """None where no logic process runs, as in tests."""
+    lag_ns: int = field(default=0, init=False)
+    stalled_ns: int = field(default=0, init=False)
+    """How long work has waited without any progress."""
+    _polled_ns: int | None = field(default=None, init=False)
+    _counted_ns: int = field(default=0, init=False)
+    """A clock that runs only while logic can be blamed."""
+    _backlog: deque[tuple[int, Work]] = field(factory=deque[tuple[int, Work]], init=False)
+    _seen: object = field(default=None, init=False)
+
+    @property
+    def is_stalled(self) -> bool:
+        """Whether this replica should be reported as not serving."""
+        return self.stalled_ns >= STALLED_NS
+
+    def poll(self, now_ns: int, due: Work, done: Work) -> None:
+        """To be called several times a second."""
+        running = self.running and self.running.running()
+        is_querying = self.running is not None and self.running.query_number()
+        step_ns = 0 if self._polled_ns is None or is_querying else now_ns - self._polled_ns
+        step_ns, self._polled_ns = min(step_ns, STEP_NS_MAX), now_ns
+        self._counted_ns += step_ns
+        backlog = self._backlog
+        while backlog and done.covers(backlog[0][1]):
+            backlog.popleft()
+        is_stalled = bool(backlog) and (done, running) == self._seen
+        self.stalled_ns, self._seen = (
+            self.stalled_ns + step_ns if is_stalled else 0,
+            (done, running),
+        )
+        if not done.covers(due) and not (backlog and backlog[-1][1] == due):
+            if len(backlog) == BACKLOG_MAX:
+                backlog = self._backlog = deque(list(backlog)[::2])
+            backlog.append((self._counted_ns, due))
+        self.lag_ns = self._counted_ns - backlog[0][0] if backlog else 0
+
+
+@define(eq=False)
+class LagHandover:
+    """See the module docstring."""
+
+    raft: Raft
+    lag: LogicLag
+    applied: Mapping[int, int]
+    """On a leader: the last entry that each follower is known to have applied."""
+    stuck_ns: int
+    report: Callable[[dict[str, Any]], None]
+    _commits: deque[tuple[int, int]] = field(factory=deque[tuple[int, int]], init=False)
+    """(time, commit index), back to `stuck_ns` ago."""
+    _was_behind: bool = field(default=False, init=False)
+    """Whether logic was behind before this replica was elected, and has been since."""
+    _overtaken_ns: int | None = field(default=None, init=False)
+    _retry_ns: int = field(default=0, init=False)
+    _slow_retry_ns: int = field(default=0, init=False)
+    _slow_pause_ns: int = field(default=SLOW_PAUSE_NS, init=False)
+    _reported_term: int = field(default=0, init=False)
+
+    def poll(self, now_ns: int, *, is_serving: bool) -> None:
+        """To be called after each poll of `lag`."""
+        raft, lag, commits = self.raft, self.lag, self._commits
+        commits.append((now_ns, raft.commit))
+        while len(commits) > 1 and commits[1][0] <= now_ns - self.stuck_ns:
+            commits.popleft()
+        is_stuck = (lag.stalled_ns if is_serving else lag.lag_ns) >= self.stuck_ns
+        is_behind = is_stuck or lag.lag_ns >= SLOW_FACTOR * self.stuck_ns
+        leads = raft.role is Role.LEADER
+        self._was_behind = is_behind and (self._was_behind or not leads)
+        healthy = self._caught_up(now_ns) if leads and is_behind else None
+        if not healthy:
+            self._overtaken_ns = None
+            return
+        if self._overtaken_ns is None:
+            self._overtaken_ns = now_ns
+        if now_ns < self._retry_ns:
+            return
+        if not self._was_behind and now_ns - self._overtaken_ns < GRACE_NS:
+            return
+        if not self._was_behind and not is_stuck:
+            if now_ns < self._slow_retry_ns:
+                return
+            self._slow_retry_ns = now_ns + self._slow_pause_ns
+            self._slow_pause_ns = min(2 * self._slow_pause_ns, SLOW_PAUSE_NS_MAX)
+        self._hand_over(healthy, now_ns)
+
+    @property
+    def lagging(self) -> frozenset[int]:
+        """On a leader: the followers that would only hand leadership back."""
+        commit = self._commits[0][1] if self._commits else 0
+        return frozenset(id for id, applied in self.applied.items() if applied < commit)
+
+    def successor(self) -> int:
+        """The voter that should lead next: a lagging one only if no other responds. 0 if none."""
+        raft = self.raft
+        target = raft.best_transfer_target(self.lagging)
+        is_heard = target and raft.progress[target].is_heard(raft.config.election_ticks)
+        return target if is_heard else raft.best_transfer_target()
+
+    def _caught_up(self, now_ns: int) -> frozenset[int]:
+        raft = self.raft
+        earlier = [commit for at_ns, commit in self._commits if at_ns <= now_ns - CAUGHT_UP_NS]
+        return frozenset(
+            id
+            for id, progress in raft.progress.items()
+            if self.applied.get(id, 0) >= (earlier[-1] if earlier else raft.commit)
+            and progress.is_heard(raft.config.election_ticks)
+        )
+
+    def _hand_over(self, healthy: frozenset[int], now_ns: int) -> None:
+        raft = self.raft
+        target = raft.best_transfer_target(raft.membership.voters - healthy)
+        if not target or not raft.transfer(target):
+            return
+        self._retry_ns = now_ns + RETRY_NS
+        if self._reported_term != raft.term:
+            self._reported_term = raft.term
+            behind = f"This replica's logic is {duration(self.lag.lag_ns)} behind"
+            self.report({"warning": f"{behind}: replica {target} takes over as the leader."})

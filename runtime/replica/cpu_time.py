@@ -1,0 +1,33 @@
+"""Tells from a process's CPU time whether it hangs, without its help."""
+
+import time
+
+from attrs import define, field
+
+STEP_NS_MAX = 2_000_000_000
+"""A longer time between two polls is not counted: the whole machine may have stalled."""
+
+
+def cpu_time_ns(pid: int) -> int:
+    """The CPU time of a process. The kernel derives the number of its clock from the process id, as
+    clock_getcpuclockid(3) does."""
+    return time.clock_gettime_ns(~pid << 3 | 2)
+
+
+@define(eq=False)
+class Idleness:
+    """Measures how long one process has taken to use `progress_ns` of CPU time."""
+
+    progress_ns: int = 1
+    _idle_ns: int = field(default=0, init=False)
+    _spent_ns: int = field(default=0, init=False)
+    _polled_ns: int | None = field(default=None, init=False)
+
+    def poll(self, now_ns: int, spent_ns: int) -> int:
+        """Returns the time since its last progress, given its CPU time now."""
+        if self._polled_ns is None or spent_ns - self._spent_ns >= self.progress_ns:
+            self._idle_ns, self._spent_ns = 0, spent_ns
+        else:
+            self._idle_ns += min(now_ns - self._polled_ns, STEP_NS_MAX)
+        self._polled_ns = now_ns
+        return self._idle_ns
