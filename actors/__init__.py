@@ -20,7 +20,7 @@ ledger.py (accounts), tickets.py (timers), exchange/ (events) and cache/ (Redis'
 
 The modules at this level are public, and the sources that logs store may import them: limits.py,
 errors.py, access.py (`allow=`) and float_functions.py, besides those above. lazy_imports.py carries out an app's lazy
-imports, and app_warnings.py warns its author. The rest of the implementation is in the folders:
+imports, app_warnings.py warns its author, and rejections.py carries its errors to clients. The rest of the implementation is in the folders:
 
 plain/          turns plain methods into messages; lookups and indexes
 schema/         what an app may declare, and what a change of its classes breaks

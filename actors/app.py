@@ -22,15 +22,17 @@ from .codec.integers import decoder
 from .codec.set_order import holds_sets
 from .determinism.handler_code import check_method
 from .determinism.secure_random import uses_secure_rng
-from .errors import DefinitionError
+from .errors import DefinitionError, Rejected
 from .limits import OUTSIDE_BYTES_MAX
 from .machine_state.pending_effects import Outcome, PendingEffect
 from .message import is_boxed, message_class, message_id, message_names, message_versions
 from .plain.contents import Contents
 from .plain.indexes import indexed_fields
+from .plain.mentions import classes_named_by
 from .post import KEY_TYPES, Returned, decode_post
 from .protocol.assigned_ids import ACTOR, Claim, assign
 from .protocol.rules import Definitions, Rules
+from .rejections import name_of
 from .schema.field_rules import check_types
 from .schema.required_fields import check_fields_get_values
 from .schema.resp_commands import RespCommand, resp_commands_of
@@ -179,6 +181,14 @@ class App:
         return holds_sets(classes, in_aliases=rules.aliased_sets_sorted)
 
     @cached_property
+    def rejections(self) -> dict[str, type[Rejected]]:
+        """The subclasses of `Rejected` that its code names, by the names that replies give them."""
+        methods = (method for _, declared in self._contents.actors for method in declared.methods)
+        roots = [*self._types, *(method.function for method in methods)]
+        classes = [cls for cls in classes_named_by(roots) if issubclass(cls, Rejected)]
+        return dict(sorted({name_of(cls): cls for cls in classes if cls is not Rejected}.items()))
+
+    @cached_property
     def needs_entropy(self) -> bool:
         """Whether its code uses `context.secure_rng`."""
         return uses_secure_rng([actor.cls for actor in self.actor_types.values()])
@@ -246,10 +256,11 @@ class App:
         """Upcast the body of an older message version to the current version's encoding."""
         return message_versions(self.messages[id]).lift_body(version, body)
 
-    def schema(self) -> dict[str, Any]:
-        """All classes as plain values; see schema/schema.py."""
+    def schema(self, also: Mapping[int, type] = {}) -> dict[str, Any]:
+        """All classes as plain values (schema/schema.py), and `also` these message classes."""
+        messages = {**self.messages, **also}
         routes = self.commands | self.queries | self.timers
-        return schema_of(self.name, self.messages, self.actor_types, routes, self.results, self.ids)
+        return schema_of(self.name, messages, self.actor_types, routes, self.results, self.ids)
 
     def schema_json(self) -> bytes:
         """The schema as JSON. Equal schemas give identical bytes."""

@@ -7,6 +7,11 @@ or read. Their messages name the class and the remedy. An error while applying t
 to the caller: it becomes the reply.
 """
 
+from contextlib import suppress
+from typing import Any, ClassVar, get_origin
+
+from . import _native
+
 
 class Rejected(Exception):
     """Raise this in a handler, at any point, to roll the command back and give the client a reason.
@@ -20,15 +25,66 @@ class Rejected(Exception):
                     raise Rejected("already taken")
                 self.holder = name
 
-    The client raises it too, with the same `reason`.
+    The client raises it too, with the same `reason`. A subclass reaches the client as that class,
+    with the fields that it annotates. They are passed by keyword:
+
+        class TooLow(Rejected):
+            minimum: int
+
+        assert TooLow("the bid is too low", minimum=50).minimum == 50
     """
 
     applied = may_retry = False
     """For clients: see runtime/client/errors.py."""
 
-    def __init__(self, reason: str = "") -> None:
+    def __init__(self, reason: str = "", **fields: object) -> None:
+        if fields:
+            _set_fields(self, fields)
+            default = getattr(type(self), "reason", None)
+            reason = reason or (default if isinstance(default, str) else type(self).__name__)
         super().__init__(reason)
         self.reason = reason
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        # By default a copy calls the class with `args`, which a subclass need not accept.
+        return Exception.__new__, (type(self), *self.args), vars(self)
+
+
+def is_field_name(name: str) -> bool:
+    """Whether an attribute with this name belongs to a subclass of `Rejected`, and is public."""
+    return not name.startswith("_") and name != "reason" and not hasattr(Rejected, name)
+
+
+def annotated_fields(cls: type[Rejected]) -> dict[str, tuple[type, object]]:
+    """For each field of a subclass of `Rejected`, the class that annotates it, and its type."""
+    from .schema.class_scope import own_annotations  # It imports this module.
+
+    return {
+        name: (owner, hint)
+        for owner in reversed(cls.__mro__)
+        for name, hint in own_annotations(owner).items()
+        if is_field_name(name) and not _is_class_variable(hint)
+    }
+
+
+def _is_class_variable(hint: object) -> bool:
+    if isinstance(hint, str):
+        return hint.partition("[")[0].rpartition(".")[2] == "ClassVar"
+    return (get_origin(hint) or hint) is ClassVar
+
+
+def _set_fields(error: Rejected, fields: dict[str, object]) -> None:
+    cls = type(error)
+    declared = annotated_fields(cls)
+    with suppress(RuntimeError):  # No handler is running.
+        context: Any = _native.active_context()
+        if not context._rules.typed_rejections:
+            raise TypeError(f"{cls.__qualname__} takes fields from cluster version 7 on")
+    if unknown := [name for name in fields if name not in declared]:
+        raise TypeError(f"{cls.__qualname__} has no field {unknown[0]}: annotate it in a subclass")
+    if missing := [name for name in declared if name not in fields and not hasattr(error, name)]:
+        raise TypeError(f"{cls.__qualname__} needs a value for {missing[0]}")
+    vars(error).update(fields)
 
 
 class TargetQuarantined(Rejected):

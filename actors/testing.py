@@ -28,7 +28,7 @@ from .app import App
 from .app_warnings import AppWarning, Listener
 from .clock.instants import datetime_of, instant_ns
 from .effect import Effect, GaveUp
-from .errors import ActorsError, Rejected
+from .errors import ActorsError, Rejected  # noqa: F401 (it was released here)
 from .limits import SECOND_NS, Limits
 from .machine.machine import Machine, Outputs
 from .machine.requests.system import QUERIES
@@ -53,6 +53,7 @@ from .protocol.slot_layout import (
     padded,
     parse_event,
 )
+from .rejections import decode_rejection
 from .schema.routes import Key, encode_body, encode_key, key_and_message, reply_types
 from .snapshot.reader import LoadBuild
 
@@ -193,9 +194,10 @@ class Folded:
         if slot[4] == SlotType.QUERY:
             with _issuing_warnings():
                 answer = self.machine.query(slot, self.machine.state.index)
-            return self._reply(answer)
+            return self._reply(answer, HEADER.unpack_from(slot)[2])
         self._requests[caller] += 1
-        return self._reply(slots_of(self.apply(EntryKind.COMMANDS, slot))[-1])
+        reply = slots_of(self.apply(EntryKind.COMMANDS, slot))[-1]
+        return self._reply(reply, HEADER.unpack_from(slot)[2])
 
     @overload
     def query(self, key: Key, query: Command[R], *, caller: str = "") -> R: ...
@@ -367,13 +369,13 @@ class Folded:
         """The App with which a replay begins, and how it finds those of later builds."""
         return self.app, None
 
-    def _reply(self, slot: bytes) -> Any:
+    def _reply(self, slot: bytes, message_id: int = 0) -> Any:
         length, _, tag, _, _, index, ordinal, status, version = REPLY.unpack_from(slot)
         body = slot[REPLY.size : length]
         if status == Status.OK:
             return self.app.decode(tag, body, version)
         if status == Status.REJECTED:
-            raise Rejected(body.decode())
+            raise decode_rejection(body, self.app.messages.get(message_id))
         is_command = slot[4] == SlotType.REPLY
         failure = self.machine.failures.recent.get((index, ordinal)) if is_command else None
         text = body.decode() if failure is None else str(failure)

@@ -117,8 +117,6 @@ int run(struct command_loop *self, const struct execution *execution);
 PyObject *answer_slot(struct command_loop *self, const uint8_t *slot, size_t bytes, uint64_t index);
 /* The same for Python: (slot, index). */
 PyObject *answer_query(PyObject *self, PyObject *arguments);
-/* Clear the exception that is set, and return it as an object. */
-PyObject *take_raised(void);
 /* Send and keep the reply to a command that was applied. */
 int answer(struct command_loop *self, const struct execution *execution, enum status status, uint16_t id,
            const uint8_t *text, size_t text_bytes);

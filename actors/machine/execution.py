@@ -27,7 +27,7 @@ from ..codec.set_order import SetOrder
 from ..context import CancelTimer, Context, EmitTo, Lifetime, Output, SetTimer
 from ..determinism import handler_calls, python_versions
 from ..errors import Rejected, StrictViolation
-from ..limits import HOLDS_MAX, Limits
+from ..limits import HOLDS_MAX, OUTSIDE_BYTES_MAX, Limits
 from ..machine_state.state import State
 from ..machine_state.streams import Hold
 from ..machine_state.timers import Timer, TimerCause
@@ -46,6 +46,7 @@ from ..protocol.file_paths import file_name
 from ..protocol.rules import Rules
 from ..protocol.slot_layout import AUDIENCE_SHIFT, Status
 from ..protocol.system_requests import SYSTEM
+from ..rejections import encode_rejection
 from ..schema.default_values import DefaultValue
 from ..schema.routes import ActorType, Route, decode_key, encode_body
 from . import lifetimes, strict_mode
@@ -379,7 +380,7 @@ class Executor(ABC):
         if isinstance(error, FATAL):
             raise error
         if isinstance(error, Rejected):
-            return self._text(Status.REJECTED, reason_of(error))
+            return self._rejection(error)
         if self._strict:
             self.last_error = error
         name = (self._queries.get(id) or self.commands[id]).route.method.name
@@ -521,6 +522,12 @@ class Executor(ABC):
     def wrong_reply(self, result: object) -> None:
         """Raise the error for a handler's invalid return value."""
         raise WrongReply(f"returned {type(result).__name__}, which it does not promise")
+
+    def _rejection(self, error: Rejected) -> Answer:
+        if type(error) is Rejected or not self._rules.typed_rejections:
+            return self._text(Status.REJECTED, reason_of(error))
+        bytes_max = min(self._limits.reply_bytes_max, OUTSIDE_BYTES_MAX)
+        return Status.REJECTED, 0, encode_rejection(error, self._limits.reason_bytes_max, bytes_max)
 
     def _text(self, status: Status, text: object) -> Answer:
         return status, 0, encoded_text(text, self._limits.reason_bytes_max)

@@ -4,7 +4,7 @@
 #include "tracked.h"
 #include "type_object.h"
 
-enum { ADMIT, CREATE, CHECK_ACTORS, WRONG_REPLY, TOO_DEEP, WATCH_ACTOR, COPY_ANSWER, HANDLER_MODE, QUERY_MODE, NAMES };
+enum { ADMIT, CREATE, CHECK_ACTORS, WRONG_REPLY, TOO_DEEP, WATCH_ACTOR, COPY_ANSWER, KEEP_FIELDS, HANDLER_MODE, QUERY_MODE, NAMES };
 static PyObject *names[NAMES];
 
 struct transaction *active_transaction(void)
@@ -268,10 +268,24 @@ int commit_transaction(struct transaction *self)
     return done;
 }
 
+/* The fields of a subclass of Rejected may refer to what is about to be rolled back. The exception stays set. */
+static void keep_fields(struct transaction *self)
+{
+    PyObject *type = PyErr_Occurred();
+    if (!type || PyType_GetSlot((PyTypeObject *)type, Py_tp_base) == PyExc_Exception)
+        return; /* such as Rejected itself */
+    PyObject *new_error = take_raised(), *new_touched = list_touched(&self->touched);
+    if (!new_touched || !call_context(self, KEEP_FIELDS, new_error, new_touched, NULL))
+        PyErr_Clear();
+    Py_XDECREF(new_touched);
+    PyErr_Restore(Py_NewRef((PyObject *)Py_TYPE(new_error)), new_error, PyException_GetTraceback(new_error));
+}
+
 static int roll_back(struct transaction *self, size_t changes, Py_ssize_t outputs)
 {
     if (self->log.count == changes && Py_SIZE(self->outputs) == outputs)
         return 1;
+    keep_fields(self);
     PyObject *new_type, *new_error, *new_traceback;
     PyErr_Fetch(&new_type, &new_error, &new_traceback);
     PyObject *new_dicts = active_log ? dicts_rearranged_since(&self->log, changes) : NULL; /* a caller may be in a loop */
@@ -495,7 +509,7 @@ static PyObject *transaction_new(PyTypeObject *type, PyObject *arguments, PyObje
                                  "classes", "actors", "actors_numbers", "routes", "route_numbers", "outputs_max",
                                  "message_bytes_max", "key_bytes_max", "send_depth_max", "is_strict", NULL};
     static const char *strings[NAMES] = {"_admit",       "_create",      "_check_actors", "_wrong_reply", "_too_deep",
-                                       "_watch_actor", "_copy_answer", "handler",       "query"};
+                                       "_watch_actor", "_copy_answer", "_keep_fields", "handler",       "query"};
     for (int at = 0; at < NAMES; at++)
         if (!names[at] && !(names[at] = PyUnicode_InternFromString(strings[at])))
             return NULL;

@@ -121,6 +121,9 @@ static inline void copy_decimal_settings(const struct transaction *self, void *t
     memcpy((char *)to + tail, (const char *)from + tail, HALF);
 }
 
+/* Clear the exception that is set, and return it as an object. */
+PyObject *take_raised(void);
+
 /* NULL with RuntimeError: no handler runs. */
 struct transaction *active_transaction(void);
 

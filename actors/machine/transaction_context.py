@@ -6,6 +6,8 @@ or a machine that is replaced would wait for a garbage collection.
 """
 # pyright: reportPrivateUsage=false
 
+from contextlib import suppress
+from copy import Error as CopyError
 from copy import deepcopy
 from functools import partial
 from typing import Any
@@ -14,9 +16,10 @@ from attrs import Factory, define, field, setters
 
 from .. import _native
 from ..codec.records import field_names
+from ..codec.unions import UNTOUCHED
 from ..context import Context, Lifetime, SetTimer
 from ..effect import Effect
-from ..errors import ContextMisuse, LimitExceeded, Rejected, TargetQuarantined
+from ..errors import ContextMisuse, LimitExceeded, Rejected, TargetQuarantined, is_field_name
 from ..machine_state.pending_effects import EFFECT
 from ..message import is_boxed
 from ..plain import indexes
@@ -279,6 +282,16 @@ class TransactionContext(Context):
     def _copy_answer(self, answer: object, touched: Touched) -> object:
         """A copy in which the actors are still themselves."""
         return deepcopy(answer, {id(instance): instance for _, _, instance in touched})
+
+    def _keep_fields(self, error: BaseException, touched: Touched) -> None:
+        """Copy the fields of a rejection, which may be parts of the state, before the rollback."""
+        if not isinstance(error, Rejected) or not self._rules.typed_rejections:
+            return
+        for name in filter(is_field_name, [*vars(error)]):
+            value = vars(error)[name]
+            if type(value) not in UNTOUCHED:
+                with suppress(TypeError, CopyError):  # Then it is not part of the state.
+                    vars(error)[name] = self._copy_answer(value, touched)
 
     def _wrong_reply(self, reply: object) -> None:
         raise WrongReply(f"returned {type(reply).__name__}, which it does not promise")

@@ -26,8 +26,9 @@ from ..errors import NoHoldsLeft, NoTimersLeft, Rejected, StrictViolation
 from ..machine_state.state import State
 from ..machine_state.timers import Timers
 from ..message import is_boxed
-from ..protocol.failure import Code, RefusedCall, reason_of
+from ..protocol.failure import Code, RefusedCall
 from ..protocol.slot_layout import Status
+from ..rejections import fields_of
 from ..schema.routes import ActorType, encode_body
 from ..table import Table
 from ..transaction import shapes
@@ -59,6 +60,10 @@ class TransactionExecutor(Executor):
     def _prepare(self) -> None:
         app, state, limits = self._app, self._state, self._limits
         shapes.prepare_process()
+        for cls in app.rejections.values() if self._rules.typed_rejections else ():
+            fields_of(
+                cls
+            )  # It prepares the classes in them, which no query must be the first to do.
         app.shapes.track_fields()
         shapes.track_field(State, "actors_count", State)
         shapes.track_field(Timers, "next_id", Timers)
@@ -182,7 +187,8 @@ class TransactionExecutor(Executor):
             body = encode_body(reply) if reply_id else b""
             del reply  # The commit copies whatever has a second reference.
             transaction.prepare()
-        except BaseException:
+        except BaseException as error:
+            self.context._keep_fields(error, [])
             transaction.roll_back()
             if self._strict:
                 self._check_unchanged("was changed in a way that cannot be rolled back")
@@ -209,7 +215,7 @@ class TransactionExecutor(Executor):
         if isinstance(error, FATAL):
             raise error
         if isinstance(error, Rejected):
-            return self._text(Status.REJECTED, reason_of(error))
+            return self._rejection(error)
         if isinstance(error, NoTimersLeft | NoHoldsLeft):
             return self._text(Status.REJECTED, f"{error}: try again later")
         failure = self._record(error, target, key, is_parked=False)

@@ -24,6 +24,11 @@ MAPPINGS = (dict, getattr(builtins, "frozendict", dict))
 
 def messages_named_by(roots: Iterable[object]) -> list[type]:
     """The message classes that these classes and functions lead to, without those of methods."""
+    return [cls for cls in classes_named_by(roots) if is_message(cls)]
+
+
+def classes_named_by(roots: Iterable[object]) -> list[type]:
+    """All classes that these classes and functions lead to."""
     reached: dict[int, object] = {id(root): root for root in roots}
     waiting = list(reached.values())
     packages = {_package(base) for root in waiting for base in getattr(root, "__mro__", (root,))}
@@ -33,7 +38,7 @@ def messages_named_by(roots: Iterable[object]) -> list[type]:
             if id(named) not in reached and not is_other_actor:
                 reached[id(named)] = named
                 waiting.append(named)
-    return [value for value in reached.values() if isinstance(value, type) and is_message(value)]
+    return [value for value in reached.values() if isinstance(value, type)]
 
 
 def _package(thing: object) -> str:

@@ -6,6 +6,7 @@ web_requests.py      what web servers ask of the machine
 build_record.py      which build of the app is active as of an entry
 rules.py             which of leftfold's behaviors are active as of an entry
 failure.py           the codes and the text of failures
+rejection.py         the reason and the details in a REJECTED reply
 plain_text.py        shows untrusted strings safely
 file_paths.py        the paths of source files, on any system
 """

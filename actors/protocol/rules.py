@@ -113,6 +113,9 @@ class Rules:
     dataclass_defaults_read = Rule(7)
     """`dataclasses.field(...)` gives the default of a field in an actor, a message or a @state class.
     Before, the object that it returns was the default."""
+    typed_rejections = Rule(7)
+    """A rejection's reply names the subclass of `Rejected` and holds its fields, with the values that
+    they had before the rollback (rejection.py). Before, it held only the reason."""
 
 
 def __getattr__(name: str) -> int:

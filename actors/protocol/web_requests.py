@@ -47,6 +47,8 @@ class RunOnce(Command[Outcome]):
     keys_max: Count
     """The quota of the session's caller."""
     command: EncodedCommand
+    with_details: bool = added(since=7, default=False)
+    """Whether the web server can read the details of a rejection (rejection.py)."""
 
 
 @system_message()
@@ -116,6 +118,8 @@ class TrackQuery(Command[Tracked]):
     key: bytes
     body: bytes
     caller: str
+    with_details: bool = added(since=7, default=False)
+    """As for `RunOnce`."""
 
 
 @system_message()

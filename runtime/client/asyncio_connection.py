@@ -29,7 +29,7 @@ class Connection(asyncio.BufferedProtocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         # Other event loops, such as uvloop's, have transports that do not inherit from asyncio's.
         self.transport = cast(asyncio.Transport, transport)
-        self.transport.write(frames.hello(self.client.session.cluster_id, self.client.token))
+        self.transport.write(frames.greeting(self.client.session.cluster_id, self.client.token))
 
     def get_buffer(self, sizehint: int) -> memoryview:
         return self.link.buffer

@@ -490,7 +490,7 @@ class BlockingClient(ClusterClient):
             return False
         self._wait_for_socket = waiter(self._socket)
         self._link = Link()
-        self._unsent = frames.hello(self.session.cluster_id, self.token)
+        self._unsent = frames.greeting(self.session.cluster_id, self.token)
         now_s = time.monotonic()
         self._greet_by_s = now_s + attempt_s
         self._liveness.several = self._addresses.several

@@ -35,6 +35,7 @@ from ...actors.post import KEY_TYPES, POST
 from ...actors.protocol.assigned_ids import ACTOR
 from ...actors.protocol.slot_layout import Status
 from ...actors.protocol.system_requests import SYSTEM
+from ...actors.rejections import decode_rejection
 from ...actors.schema.annotations import prepare_annotations
 from ...actors.schema.routes import Key, decode_key, encode_body, encode_key, reply_types
 from ..protocol import client_frames as frames
@@ -114,6 +115,8 @@ class Call:
             if hasattr(self.message, "__is_query__"):  # A plain method.
                 hint += "; only actors may call internal methods and timers"
             raise failure_of(reply, hint)
+        if reply.status == Status.REJECTED:
+            raise decode_rejection(reply.body, self.message)
         if reply.status:
             raise failure_of(reply)
         return self.decode(reply)

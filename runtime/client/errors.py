@@ -21,13 +21,15 @@ ClientError
 All of them say what is known: `applied` says whether the command changed anything, and `may_retry`
 whether it may be sent again.
 
-`Rejected` is the actors' own class, so that handler tests and clients catch the same exception.
+`Rejected` is the actors' own class, so that handler tests and clients catch the same exception. A
+subclass of it arrives as that class (actors/rejections.py).
 """
 
 from typing import Any
 
 from ...actors.errors import Rejected
 from ...actors.protocol.slot_layout import Status
+from ...actors.rejections import decode_rejection
 from ..errors import LeftfoldError
 from ..protocol.client_frames import END_OF_INDEX, Answer, Position, Reply
 
@@ -468,7 +470,7 @@ def failure(status: int, body: bytes, index: int, ordinal: int) -> Exception:
     """The exception for a status other than OK."""
     reason = body.decode(errors="replace")
     if status == Status.REJECTED:
-        return Rejected(reason)
+        return decode_rejection(body)
     if status == Status.SESSION_EXPIRED:
         return SessionExpired(reason)
     error = FAILURES.get(status, RequestRefused)(reason, index, ordinal)

@@ -190,6 +190,7 @@ struct connection {
     uint8_t stalled;                     /* the first slot of its leftover had no room */
     uint8_t forget, shut;
     uint8_t token;                       /* 1 + the index of the token that it presented, or 0 */
+    uint8_t reads_details;               /* it gets the class and the fields of a rejection */
     uint32_t leftover_bytes;
     uint8_t *leftover;                   /* received bytes that the protocol has not taken yet */
     uint8_t *output;

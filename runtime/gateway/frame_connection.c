@@ -26,6 +26,7 @@ static int greet(struct gateway *gateway, struct connection *connection, const u
 static void pong(struct gateway *gateway, struct connection *connection, const uint8_t *frame)
 {
     uint8_t answer[WIRE_PING_BYTES];
+    connection->reads_details |= (wire_u16(frame + WIRE_TAG_AT) & WIRE_READS_DETAILS) != 0;
     memcpy(answer, frame, sizeof answer);
     wire_header(answer, sizeof answer, WIRE_PONG, wire_u16(frame + WIRE_TAG_AT));
     connection_send(gateway, connection, answer, sizeof answer);
@@ -128,7 +129,16 @@ static uint64_t take(struct gateway *gateway, struct connection *connection, uin
 
 static void deliver(struct gateway *gateway, struct connection *connection, const uint8_t *slot)
 {
-    connection_send(gateway, connection, slot, wire_length(slot));
+    uint32_t length = connection->reads_details ? wire_length(slot) : wire_without_details(slot);
+    if (length == wire_length(slot)) {
+        connection_send(gateway, connection, slot, length);
+        return;
+    }
+    uint8_t shortened[WIRE_REPLY_BYTES + UINT16_MAX];
+    length = length < sizeof shortened ? length : sizeof shortened;
+    memcpy(shortened, slot, length);
+    wire_header(shortened, length, wire_type(slot), wire_u16(slot + WIRE_TAG_AT));
+    connection_send(gateway, connection, shortened, length);
 }
 
 static uint32_t write_error(uint8_t *at, int error, const char *reason)

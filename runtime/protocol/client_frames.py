@@ -11,6 +11,7 @@ from typing import TypeAlias
 
 from attrs import define, field
 
+from ...actors.protocol.rejection import reason_in
 from ...actors.protocol.slot_layout import (
     CALLER_FOLLOWS,
     COMMAND,
@@ -32,6 +33,8 @@ from ..errors import LeftfoldError
 
 PROTOCOL_VERSION = 1
 MAGIC = b"leftfold"
+READS_DETAILS = 0x8000
+"""The client can read the details of a rejection (actors/protocol/rejection.py)."""
 ANY_CLUSTER = bytes(16)
 FRAME_BYTES_MAX = 16 * 1024 * 1024
 """The longest frame that a client accepts. The gateway's own limit is in its WELCOME."""
@@ -313,6 +316,12 @@ def hello(cluster_id: bytes = ANY_CLUSTER, token: str = "") -> bytes:
     return HELLO.pack(length, SlotType.HELLO, PROTOCOL_VERSION, cluster_id, MAGIC) + secret
 
 
+def greeting(cluster_id: bytes = ANY_CLUSTER, token: str = "") -> bytes:
+    """HELLO, and then the features that this client supports. They are in the tag of a PING, which
+    older gateways ignore."""
+    return hello(cluster_id, token) + PING.pack(PING.size, SlotType.PING, READS_DETAILS, 0)
+
+
 def open_session(session: bytes, caller: bytes = b"") -> bytes:
     """Create the session in the cluster, or resume it if it exists. `caller` (UTF-8) is the
     identity that it acts for, and must be the same each time."""
@@ -391,7 +400,7 @@ def ping(number: int) -> bytes:
 
 def failure_text(body: bytes) -> str:
     """The reason in a reply whose status is not OK."""
-    return body.decode(errors="replace")
+    return reason_in(body)
 
 
 __all__ = [
@@ -414,6 +423,7 @@ __all__ = [
     "close_session",
     "command",
     "failure_text",
+    "greeting",
     "hello",
     "open_session",
     "ping",

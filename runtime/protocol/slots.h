@@ -150,7 +150,10 @@ enum {
     WIRE_KEY_LENGTH_AT = 36,
     WIRE_VERSION_AT = 38,
     WIRE_STATUS_AT = 44,       /* in a REPLY or an ANSWER */
+    WIRE_STATUS_REJECTED = 1,
     WIRE_STATUS_FORBIDDEN = 15,
+    WIRE_DETAILS_FOLLOW = 0xff,  /* in a rejection, after the reason (actors/protocol/rejection.py) */
+    WIRE_READS_DETAILS = 0x8000, /* in the tag of a PING: the client wants them */
     WIRE_SUBSCRIBE_KEY_LENGTH_AT = 50,
     WIRE_SUBSCRIBE_FLAGS_AT = 52,
     WIRE_SUBSCRIBE_FROM_NOW = 1,

@@ -146,6 +146,17 @@ static inline void wire_header(uint8_t *at, uint32_t length, uint16_t type, uint
     memcpy(at + 6, &tag, 2);
 }
 
+/* The length of a slot for a client that cannot read the details of a rejection. */
+static inline uint32_t wire_without_details(const uint8_t *slot)
+{
+    uint32_t length = wire_length(slot);
+    int is_answer = wire_type(slot) == WIRE_REPLY || wire_type(slot) == WIRE_ANSWER;
+    if (!is_answer || wire_u16(slot + WIRE_STATUS_AT) != WIRE_STATUS_REJECTED)
+        return length;
+    const uint8_t *end = memchr(slot + WIRE_REPLY_BYTES, WIRE_DETAILS_FOLLOW, length - WIRE_REPLY_BYTES);
+    return end ? (uint32_t)(end - slot) : length;
+}
+
 /* Copy an unpadded frame to an aligned address as a padded slot. Returns the padded size. */
 static inline uint64_t wire_copy_padded(uint8_t *to, const uint8_t *frame, uint64_t length)
 {

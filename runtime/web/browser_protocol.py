@@ -13,9 +13,10 @@ Binary messages hold frames, as clients and replicas exchange them (actors/proto
     to the browser    REPLY, ANSWER, REFUSED, PONG
                       LIVE: as ANSWER, for a live query
                       EVENTS: the EVENT frames for one subscription
+                      REJECTION: after a reply, the name and the fields of its error, as two values
 
 A web server that names the caller in its Welcome also supports Token, Sync and wills. The script ignores
-text messages that it does not know.
+messages and frames that it does not know.
 """
 
 from struct import Struct
@@ -35,6 +36,7 @@ LIVE = 64
 EVENTS = 65
 WILL = 66
 CANCEL_WILL = 67
+REJECTION = 68
 TOO_MANY_REQUESTS = 429
 """The status of a request that exceeds a limit of the web server."""
 EVENTS_HEAD = Struct("<IHHII")

@@ -62,7 +62,7 @@ class _Connection(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast(asyncio.Transport, transport)
         self.transport.set_write_buffer_limits(high=OUTPUT_BYTES_MAX)
-        self.write(frames.hello(token=self.link.credentials.token))
+        self.write(frames.greeting(token=self.link.credentials.token))
 
     def write(self, data: bytes) -> None:
         """Drop the data if the connection is closing: uvloop would raise."""

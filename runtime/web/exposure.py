@@ -12,7 +12,9 @@ from attrs import define, field
 
 from ...actors.app import App
 from ...actors.message import is_boxed
+from ...actors.protocol.rejection import details_in, without_details
 from ...actors.protocol.slot_layout import EVENT, SlotType, Status
+from ...actors.rejections import boxes_of, read_fields
 from ...actors.schema.routes import Route, encode_body
 from ..protocol.client_frames import EventFrame
 from .web_schema import web_schema
@@ -88,6 +90,18 @@ class Exposure:
             return body
         value, cls = self.decode(id, version, body), self.app.messages[id]
         return encode_body(cls(value) if is_boxed(cls) else value)
+
+    def rejection(self, status: int, body: bytes) -> tuple[str, dict[str, Any]] | None:
+        """The name and the declared fields of a subclass of `Rejected`."""
+        details = details_in(body) if status == Status.REJECTED else None
+        if details is None or is_internal(status, without_details(body)):
+            return None
+        name = next((name for name in details.names if name in self.app.rejections), None)
+        if name is None:
+            return details.names[0], {}
+        cls = self.app.rejections[name]
+        values = read_fields(cls, details)
+        return name, {field: values[field] for field in boxes_of(cls) if field in values}
 
     def event_frame(self, event: EventFrame, *, may_be_old: bool) -> bytes:
         """An event as pages get it. Raises Unreadable."""

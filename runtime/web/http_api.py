@@ -197,7 +197,9 @@ class HttpApi:
         request = route.actor.id, key, command.message_id, fields, token
         fingerprint = _digest(msgspec.json.encode(request, order="sorted"))
         keys_max = server.limits.caller_keys_max if name else server.limits.anonymous_keys_max
-        reply = await self._keys.run_once(RunOnce(digest, fingerprint, keys_max, command), caller)
+        reply = await self._keys.run_once(
+            RunOnce(digest, fingerprint, keys_max, command, with_details=True), caller
+        )
         if reply is None:
             raise too_many("This caller has used too many idempotency keys within an hour.", 60)
         if reply.status in (Status.UNKNOWN_MESSAGE, Status.FORBIDDEN):
@@ -221,7 +223,11 @@ class HttpApi:
         if status != Status.OK:
             title = Status(status).name.title().replace("_", "")
             detail = server.reason(status, outcome.body).decode(errors="replace")
-            raise Problem(STATUSES.get(status, HTTPStatus.INTERNAL_SERVER_ERROR), title, detail)
+            problem = Problem(STATUSES.get(status, HTTPStatus.INTERNAL_SERVER_ERROR), title, detail)
+            if rejection := server.exposure.rejection(status, outcome.body):
+                fields = msgspec.Raw(encode_json(rejection[1]))
+                problem.members["rejection"] = {"name": rejection[0], "fields": fields}
+            raise problem
         reply = outcome.message_id, outcome.version, outcome.body
         try:
             try:

@@ -34,13 +34,15 @@ class Problem(Exception):
     ) -> None:
         super().__init__(detail)
         self.status, self.title, self.detail, self.headers = status, title, detail, headers
+        self.members: dict[str, object] = {}
+        """Further members of the JSON object."""
 
     def response(self) -> web.Response:
         """The HTTP response that reports it."""
         detail = self.detail.encode(errors="replace").decode()
         return web.Response(
             body=msgspec.json.encode(
-                {"title": self.title, "status": self.status, "detail": detail}
+                {"title": self.title, "status": self.status, "detail": detail, **self.members}
             ),
             status=self.status,
             headers=self.headers,

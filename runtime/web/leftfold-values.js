@@ -322,10 +322,13 @@ export class Reader {
   message(id) {
     if (id === 0) return null;
     const description = this.schema.messages[id];
-    const first = this.view.getUint8(this.take(1));
-    const length = first < 0x90 ? first & 15 : this.size(16 << (first - 0xde));
-    const message = this.fields(length, description.fields, description.name);
+    const message = this.record(description.fields, description.name);
     return description.boxed ? message.value : message;
+  }
+
+  record(fields, name) {
+    const first = this.view.getUint8(this.take(1));
+    return this.fields(first < 0x90 ? first & 15 : this.size(16 << (first - 0xde)), fields, name);
   }
 }
 

@@ -4,7 +4,10 @@
 export type State = "live" | "reconnecting" | "behind" | "lost";
 
 /** `name` says why a call failed: Rejected, Unknown, TooManyRequests, ActorFailed and others. */
-export class LeftfoldError extends Error {}
+export class LeftfoldError extends Error {
+  /** Set if the handler raised a subclass of Rejected. */
+  readonly rejection: Rejection | null;
+}
 
 export interface LiveOptions {
   error?: (error: LeftfoldError) => void;
@@ -47,6 +50,7 @@ export function connect(options?: ConnectOptions): Leftfold;
 // The app
 
 type Bigint = boolean;
+export type Rejection = { name: string; fields: any };
 export type Key = string | number | bigint | Uint8Array;
 
 export interface AnyActors {

@@ -24,7 +24,7 @@ const PATH = "/leftfold";
 const VERSION = 1;
 
 const TYPE = { OPEN: 2, COMMAND: 3, CLOSE: 4, QUERY: 5, PING: 8, REPLY: 17, ANSWER: 18, EVENT: 19, REFUSED: 22,
-  LIVE: 64, EVENTS: 65, WILL: 66, CANCEL_WILL: 67 };
+  LIVE: 64, EVENTS: 65, WILL: 66, CANCEL_WILL: 67, REJECTION: 68 };
 
 // The offsets of the fields in frames, as in actors/protocol/slot_layout.py.
 const COMMAND = { session: 8, request: 24, unanswered: 32, key_length: 36, version: 38, size: 40 };
@@ -56,6 +56,9 @@ const ALL_KEYS = Symbol("all keys");
 /** A call that ended without a reply. `name` says why: Rejected (the handler refused), Unknown (it may or may
  *  not have run), ActorFailed, BadRequest and the other errors of leftfold's clients. */
 export class LeftfoldError extends Error {
+  /** If the handler raised a subclass of Rejected: its `name` and its `fields`. */
+  rejection = null;
+
   constructor(name, message) {
     super(message || name);
     this.name = name;
@@ -493,11 +496,26 @@ class Client {
       const type = view.getUint16(at + 4, true);
       if (type === TYPE.EVENTS) this.events(frame);
       else if (type === TYPE.REFUSED) this.refused(frame);
-      else if (type === TYPE.REPLY || type === TYPE.ANSWER || type === TYPE.LIVE) this.replied(type, frame);
+      else if (type === TYPE.REPLY || type === TYPE.ANSWER || type === TYPE.LIVE) {
+        this.replied(type, frame, bytes.subarray(at + frame.length));
+      }
     }
   }
 
-  replied(type, frame) {
+  /** The name and the fields of a subclass of Rejected, if the frame at the start of `bytes` has them. */
+  rejection(bytes) {
+    const HEADER_SIZE = 8;
+    if (bytes.length < HEADER_SIZE || new DataView(bytes.buffer, bytes.byteOffset).getUint16(4, true) !== TYPE.REJECTION) return null;
+    const reader = new Reader(bytes.subarray(HEADER_SIZE), this.schema, this.options.bigint);
+    const name = reader.value("str");
+    try {
+      return { name, fields: reader.record(this.schema.rejections?.[name] ?? [], name) };
+    } catch (cause) {  // Such as an integer that needs BigInt. The call was still rejected.
+      return { name, get fields() { throw cause; } };
+    }
+  }
+
+  replied(type, frame, following) {
     const view = new DataView(frame.buffer, frame.byteOffset);
     const id = view.getUint16(6, true);
     const number = getUint64(view, REPLY.request);
@@ -506,6 +524,7 @@ class Client {
     const status = code === TOO_MANY_REQUESTS ? "TooManyRequests" : STATUS[code] ?? "RequestRefused";
     const body = frame.subarray(REPLY.size);
     const error = status && new LeftfoldError(status, new TextDecoder().decode(body));
+    if (status === "Rejected") error.rejection = this.rejection(following);
     const read = () => new Reader(body, this.schema, this.options.bigint).message(id);
     if (type === TYPE.LIVE) {
       this.subscriptions.get(number)?.render(error, read, this.position([at[0], END, END]));

@@ -181,7 +181,7 @@ class LiveQueries:
         id, version, key, body, caller = query.request
         if self._is_tracking:
             id, version, key, caller = SYSTEM, message_version(TrackQuery), NO_KEY, ""
-            body = encode_body(TrackQuery(*query.request))
+            body = encode_body(TrackQuery(*query.request, with_details=True))
         return frames.query(id, self.session, query.number, key, body, version, caller.encode())
 
     def take(self, frame: frames.Frame, now_s: float) -> None:

@@ -11,6 +11,7 @@ from msgspec import inspect
 from ...actors.codec.json_input import alternatives, may_be_pairs
 from ...actors.codec.unions import TAG, TaggedUnion
 from ...actors.message import is_boxed
+from ...actors.rejections import boxes_of
 from ...actors.schema.routes import ActorType, Route
 from ...actors.transaction.shapes import hint_of
 from .config import WebConfig
@@ -18,7 +19,7 @@ from .exposure import Exposure
 from .json_requests import is_json, parameter_forms
 
 VERSION = "3.1.0"
-PROBLEM = {
+PROBLEM: dict[str, Any] = {
     "type": "object",
     "properties": {
         "title": {"type": "string"},
@@ -47,6 +48,8 @@ def openapi(exposure: Exposure, config: WebConfig) -> dict[str, Any]:
         cls for route in exposure.routes.values() for cls in (route.message, *route.replies)
     )
     classes |= dict.fromkeys(app.messages[id] for _, id in exposure.events.values())
+    boxes = {name: boxes_of(cls) for name, cls in app.rejections.items()}
+    classes |= dict.fromkeys(box for fields in boxes.values() for box in fields.values())
     references, components = _schema_components(list(classes))
     schemas = dict(zip(classes, references, strict=True))
     for cls in filter(is_boxed, classes):
@@ -80,12 +83,31 @@ def openapi(exposure: Exposure, config: WebConfig) -> dict[str, Any]:
         "info": {"title": app.name, "version": app.build or "1"},
         "servers": [{"url": "."}],
         "paths": paths,
-        "components": {"schemas": components | {problem: PROBLEM}},
+        "components": {"schemas": components | {problem: _problem(boxes, schemas)}},
     }
     if config.tokens or config.caller_of:
         document["components"]["securitySchemes"] = {"token": {"type": "http", "scheme": "bearer"}}
         document["security"] = [{"token": []}]
     return document
+
+
+def _problem(boxes: dict[str, dict[str, type]], schemas: dict[type, Any]) -> dict[str, Any]:
+    """The schema of an error, given the fields of each subclass of `Rejected`."""
+
+    def record(properties: dict[str, Any]) -> dict[str, Any]:
+        return {"type": "object", "properties": properties, "required": [*properties]}
+
+    rejections = [
+        record(
+            {
+                "name": {"const": name},
+                "fields": record({f: schemas[box] for f, box in fields.items()}),
+            }
+        )
+        for name, fields in boxes.items()
+    ]
+    extra = {"rejection": {"anyOf": rejections}} if rejections else {}
+    return PROBLEM | {"properties": PROBLEM["properties"] | extra}
 
 
 def _operation(route: Route, id: str, schemas: dict[type, Any]) -> dict[str, Any]:

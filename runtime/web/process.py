@@ -19,15 +19,17 @@ import msgspec
 from aiohttp import web
 
 from ...actors.app import App
-from ...actors.protocol.slot_layout import REPLY, SlotType, Status
+from ...actors.protocol.rejection import without_details
+from ...actors.protocol.slot_layout import HEADER, REPLY, SlotType, Status
 from ...actors.protocol.web_requests import Outcome, ReadChanges
+from ...actors.schema.routes import encode_body
 from ..client.reconnect import Addresses, parse
 from ..errors import OperatorError
 from ..protocol import client_frames as frames
 from .active_build import ActiveBuild
 from .actor_quota import ActorQuota
 from .browser_connection import SESSION, BrowserConnection, reply_frame
-from .browser_protocol import LIVE, Lost, Welcome
+from .browser_protocol import LIVE, REJECTION, Lost, Welcome
 from .certificate import Certificate
 from .cluster_calls import ClusterCalls
 from .cluster_link import ClusterLink
@@ -151,6 +153,7 @@ class WebServer:
 
     def reason(self, status: int, text: bytes) -> bytes:
         """Why a request failed. The text of an exception goes to the operator instead."""
+        text = without_details(text)
         if not is_internal(status, text):
             return text
         self.warn(f"A request failed: {text.decode(errors='replace')!r}")
@@ -192,7 +195,11 @@ class WebServer:
                 return None
             status, id, body = Status.ANSWER_FORGOTTEN, 0, UNREADABLE
         version = self.exposure.app.versions.get(id, 0)
-        return reply_frame(kind, number, position, status, id, version, body)
+        frame = reply_frame(kind, number, position, status, id, version, body)
+        if rejection := self.exposure.rejection(status, outcome.body):
+            details = encode_body(rejection[0]) + encode_body(rejection[1])
+            frame += HEADER.pack(HEADER.size + len(details), REJECTION, 0) + details
+        return frame
 
     def _send_live(self, watcher: Watcher, outcome: Outcome, index: int) -> None:
         connection, number = watcher

@@ -5,6 +5,7 @@
      "messages": {"100": {"name": "Limit", "version": 0, "fields": [["order_id", "int", false], ...],
                           "actor": "OrderBook", "kind": "command", "replies": [110]},
                   "121": {"name": "Traded", ..., "emitted": ["OrderBook"]}},
+     "rejections": {"TooLow": [["minimum", "int", false]]},
      "classes": {"Hold": [["cents", "int", true]]},
      "enums": {"Side": {"BUY": "buy"}}}
 
@@ -15,9 +16,12 @@ is `keyless` for the functions of the app. Ids are those of one cluster, so page
 """
 
 from collections.abc import Iterator
+from itertools import chain
 from typing import Any, cast
 
 from ...actors.app import App
+from ...actors.message import ID_MAX
+from ...actors.rejections import boxes_of
 from ...actors.schema.schema import split_type
 from ..errors import OperatorError
 
@@ -31,7 +35,16 @@ def web_schema(app: App) -> dict[str, Any]:
             f"App {app.name!r} exposes nothing to browsers: list its commands, queries and events, as in "
             "App(actors=[...], web=[...]), or mark them, as in @command(web=True)."
         )
-    schema = app.schema()
+    boxes = {name: boxes_of(cls) for name, cls in app.rejections.items()}
+    ids = {box: id for id, box in enumerate(chain(*map(dict.values, boxes.values())), ID_MAX + 1)}
+    schema = app.schema({id: box for box, id in ids.items()})
+    rejections = {
+        name: [
+            [field, _fields(schema["messages"][str(ids[box])])[0][1], False]
+            for field, box in of.items()
+        ]
+        for name, of in boxes.items()
+    }
     messages: dict[str, Any] = {}
     actors: dict[str, Any] = {}
     for cls in app.web:
@@ -53,13 +66,16 @@ def web_schema(app: App) -> dict[str, Any]:
         for reply in message.get("replies", ()):
             if reply and str(reply) not in messages:
                 messages[str(reply)] = _message(schema["messages"][str(reply)])
-    classes, enums = _parts(schema, messages)
+    classes, enums = _parts(
+        schema, [*(entry["fields"] for entry in messages.values()), *rejections.values()]
+    )
     return {
         "app": app.name,
         "actors": actors,
         "messages": messages,
         "classes": classes,
         "enums": enums,
+        **({"rejections": rejections} if rejections else {}),
     }
 
 
@@ -102,12 +118,12 @@ def _plain(type_: Any) -> Any:
 
 
 def _parts(
-    schema: dict[str, Any], messages: dict[str, Any]
+    schema: dict[str, Any], records: list[list[Any]]
 ) -> tuple[dict[str, Any], dict[str, Any]]:
-    """The classes and enums that the messages use."""
+    """The classes and enums that these lists of fields use."""
     classes: dict[str, Any] = {}
     enums: dict[str, Any] = {}
-    pending = [field[1] for message in messages.values() for field in message["fields"]]
+    pending = [field[1] for fields in records for field in fields]
     while pending:
         for kind, name in _names(pending.pop()):
             if kind == "enum":

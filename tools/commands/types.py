@@ -29,7 +29,7 @@ SIGNATURE = "by `leftfold types`."
 """Ends the file's first line, by which `leftfold dev` finds the files to regenerate."""
 BIGINT_LINE = "type Bigint = {};\n"
 _OWN_NAMES = """
-Leftfold LeftfoldError State LiveOptions EventOptions ConnectOptions Connection Bigint
+Leftfold LeftfoldError State LiveOptions EventOptions ConnectOptions Connection Bigint Rejection
 Array Date Error Map Promise Record Set Uint8Array
 """
 _KEYWORDS = """
@@ -111,6 +111,13 @@ class Declarations:
             is_property = re.match("[A-Z]", name)
             member = name if is_property else f"actor(name: {json.dumps(name)})"
             actors.append(f"{member}: {by_key};")
+        rejections: list[str] = []
+        for name, fields in self.schema.get("rejections", {}).items():
+            parts.append(self._interface(("rejection", name), name, fields, False))
+            rejections.append(
+                f"{{ name: {json.dumps(name)}; fields: {self._names['rejection', name]} }}"
+            )
+        parts.append(f"export type Rejection = {' | '.join(rejections) or 'never'};\n")
         done: set[tuple[str, bool]] = set()
         while self._undeclared:
             pending = self._undeclared.pop()

@@ -29,6 +29,7 @@ from ..history.checked_replay import Replay
 from ..history.fold import begin, check_index
 from ..history.fold_worker import FROM_LOG
 from ..history.log_reader import History, open_history
+from ..history.outputs import rejection_text
 from ..history.steps import OK, Step, Steps, Via
 from ..terminal.progress_bar import progress
 from .checkpoints import Checkpoints
@@ -223,6 +224,8 @@ class Indexer:
     def _add_run(self, entry: EntryHeader, step: Step) -> None:
         name = step.name or (f"message {step.message_id}" if step.message_id else "unknown command")
         outcome = step.reason if step.reply is None else step.reply[1]
+        if step.rejection is not None:
+            outcome = f"{step.reason} [{rejection_text(step.rejection)}]"
         kind, actor = KINDS.get(step.via, "command"), step.actor or ""
         row = kind, name, actor, step.key_text, step.caller, step.status, step.body, outcome
         result = None if step.result is None else text_of(step.result)

@@ -6,7 +6,9 @@ from ...actors.message import is_boxed
 from ...actors.post import POST, decode_post
 from ...actors.private_events import decode_audience
 from ...actors.protocol.plain_text import one_line
+from ...actors.protocol.rejection import reason_in
 from ...actors.protocol.slot_layout import EVENT, REPLY, EntryKind, SlotType, Status, parse_event
+from ...actors.rejections import describe_rejection
 from ...runtime.protocol.slots import EntryHeader, slots_of
 from .decoding import Line, actor_name
 
@@ -48,7 +50,8 @@ def describe(slot: memoryview, app: App, renamed: App | None = None) -> Line:
 def answer(app: App, tag: int, status: Status, content: bytes, version: int | None = None) -> Line:
     """A reply: OK with its message or its plain value, or another status with the reason."""
     if status != Status.OK:
-        return {"status": status.name, "reason": content.decode(errors="replace")}
+        line = {"status": status.name, "reason": reason_in(content)}
+        return line | {"rejection": typed} if (typed := describe_rejection(content)) else line
     if tag == 0:
         return {"status": "OK"}
     if is_boxed(app.messages[tag]):
@@ -88,7 +91,8 @@ def output_text(output: Line | None) -> str:
     if output is None:
         return "nothing"
     if "status" in output and output["status"] != "OK":
-        return f"{output['status']}: {one_line(output['reason'])}"
+        typed = f" [{rejection_text(output['rejection'])}]" if "rejection" in output else ""
+        return f"{output['status']}: {one_line(output['reason'])}{typed}"
     if "value" in output:
         return repr(output["value"])
     if "reply" in output:
@@ -96,6 +100,11 @@ def output_text(output: Line | None) -> str:
     if "event" in output:
         return f"event {output['event']}({arguments(output['fields'])})"
     return "OK"
+
+
+def rejection_text(rejection: Line) -> str:
+    """A subclass of `Rejected` with its fields."""
+    return f"{rejection['name']}({arguments(rejection['fields'])})"
 
 
 def command_text(line: Line) -> str:

@@ -18,6 +18,7 @@ from ...actors.invariants import BrokenInvariant, Invariants
 from ...actors.machine.machine import Machine, Outputs
 from ...actors.machine.requests.system import inner_command
 from ...actors.machine_state.state import State
+from ...actors.protocol.rejection import reason_in
 from ...actors.protocol.slot_layout import COMMAND, REPLY, EntryKind, SlotType, Status
 from ...actors.snapshot.reader import LoadBuild
 from ...runtime.errors import OperatorError
@@ -283,7 +284,7 @@ class Search:
         content = slot[REPLY.size : length]
         if status == Status.OK:
             return {"status": "OK", "reply": self.machine.app.decode(tag, content, version)}
-        return {"status": Status(status).name, "reason": content.decode(errors="replace")}
+        return {"status": Status(status).name, "reason": reason_in(content)}
 
     def _new_answers(self) -> Iterator[bytes]:
         """The replies of the entry in order, while they are being written: one for each command."""

@@ -25,7 +25,8 @@ from ...actors.machine_state.pending_effects import EFFECT, decode_effect
 from ...actors.machine_state.timers import Timer
 from ...actors.machine_state.wills import OnBehalf
 from ...actors.post import EncodedCommand, Returned, by_id
-from ...actors.protocol.failure import encoded_text, reason_of
+from ...actors.protocol.failure import encoded_text
+from ...actors.protocol.rejection import reason_in
 from ...actors.protocol.slot_layout import COMMAND, REPLY, EntryKind, SlotType, Status
 from ...actors.protocol.system_requests import (
     REQUESTS,
@@ -36,6 +37,7 @@ from ...actors.protocol.system_requests import (
     RetryDeadLetter,
 )
 from ...actors.protocol.web_requests import KEY_REUSED, NO_KEYS_LEFT, Outcome, RunOnce
+from ...actors.rejections import describe_rejection, encode_rejection
 from ...actors.schema.routes import Route, decode_key
 from ...runtime.protocol.slots import EntryHeader, slots_of
 from .decoding import Line, actor_name, fields_of
@@ -84,6 +86,8 @@ class Step:
     status: str = OK
     """The name of a `Status`, DUPLICATE, or one of KEY_REFUSALS."""
     reason: str = ""
+    rejection: Line | None = field(default=None, kw_only=True)
+    """The `name` and `fields` of a subclass of `Rejected`."""
     reply: tuple[int, bytes, int] | None = None
     """The message id, the body and the version of a successful command's reply."""
     result: Any = None
@@ -188,14 +192,17 @@ class Steps(Witness):
 
     def failed(self, position: Position, status: Status, reason: object) -> None:
         """The first failure of a position is its cause."""
+        limits = self.machine.limits
         if isinstance(reason, Rejected):
-            reason = reason_of(reason)
-        text = encoded_text(reason, self.machine.limits.reason_bytes_max).decode()
+            body = encode_rejection(reason, limits.reason_bytes_max, limits.reply_bytes_max)
+        else:
+            body = encoded_text(reason, limits.reason_bytes_max)
+        text = reason_in(body)
         step = self._seen.get(position[1])
         if step is None:
             self._refusals.setdefault(position[1], (status.name, text))
         elif step.status == OK:
-            step.status, step.reason = status.name, text
+            step.status, step.reason, step.rejection = status.name, text, describe_rejection(body)
 
     def _see(self, position: Position, step: Step) -> Step:
         step.ordinal = position[1]
@@ -249,7 +256,7 @@ class Steps(Witness):
         elif status == Status.FAILED and (failure := self.machine.failures.recent.get(position)):
             step.reason = encoded_text(failure, self.machine.limits.reason_bytes_max).decode()
         else:
-            step.reason = reply[1].decode(errors="replace")
+            step.reason, step.rejection = reason_in(reply[1]), describe_rejection(reply[1])
 
     def _unwrapped(self, outer: Step, ordinal: int) -> Step:
         """The application's step within a system request, or else the request itself."""

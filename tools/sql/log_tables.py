@@ -12,6 +12,7 @@ from attrs import define, field
 
 from ...actors import App
 from ...actors.codec.json_values import STATE, encode_json, to_plain
+from ...actors.codec.unions import TAG
 from ...actors.machine.machine import Machine
 from ...actors.post import POST
 from ...actors.protocol.slot_layout import HEADER, SlotType
@@ -156,6 +157,8 @@ class Recorder:
         if self.needs.column("reply") and step.reply is not None:
             id, body, version = step.reply
             row["reply"] = to_plain(app.decode(id, body, version))
+        if step.rejection is not None:
+            row["reply"] = {TAG: step.rejection["name"], **step.rejection["fields"]}
         return row
 
 

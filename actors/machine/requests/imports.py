@@ -32,6 +32,7 @@ from ...machine_state.timers import Timer
 from ...post import CLUSTER_NAME, CLUSTER_NAME_RULE, POST, EncodedCommand, Post, by_id
 from ...protocol.failure import describe_error, shortened
 from ...protocol.plain_text import shown
+from ...protocol.rejection import reason_in
 from ...protocol.slot_layout import Status
 from ...protocol.system_requests import (
     DiscardDeadLetters,
@@ -219,7 +220,7 @@ class Imports:
         status, _, text = self.executor.run_imported(command, cause)
         if status in (Status.OK, Status.REPLY_TOO_LARGE):
             return None
-        reason = text.decode()
+        reason = reason_in(text)
         return reason if status == Status.REJECTED else f"{Status(status).name}: {reason}"
 
     def _return_post(self, post: Post, cause: object) -> str | None:

@@ -4,7 +4,7 @@ from functools import cache
 from typing import Any
 from zlib import crc32
 
-from attrs import define
+from attrs import define, evolve
 
 from ...app import App
 from ...context import Context
@@ -14,6 +14,7 @@ from ...machine_state.state import State
 from ...machine_state.wills import Bequest, OnBehalf, bequest_of
 from ...post import EncodedCommand
 from ...protocol import web_requests as requests
+from ...protocol.rejection import without_details
 from ...protocol.slot_layout import REPLY, Status
 from ...protocol.system_requests import Done
 from ...protocol.web_requests import DIGEST_BYTES, OWNER_BYTES, Outcome, actor_hash
@@ -46,6 +47,9 @@ class WebRequests:
 
     def run_once(self, request: requests.RunOnce) -> Outcome:
         """Run a command with an idempotency key, or repeat its reply."""
+        return _for_server(self._run_once(request), request.with_details)
+
+    def _run_once(self, request: requests.RunOnce) -> Outcome:
         state, caller = self.state, self.executor.context.caller or ""
         state.receipts.expire(state.clock_ns)
         receipt = state.receipts.by_key.get(request.key)
@@ -139,7 +143,7 @@ class WebRequests:
         actors = [
             actor_hash(id, key) for id, key in reads if key is not None and id not in whole_types
         ]
-        outcome = self._outcome(answer)
+        outcome = _for_server(self._outcome(answer), request.with_details)
         return requests.Tracked(
             outcome, actors, [*types - whole_types], [*whole_types], watched.has_read_time
         )
@@ -191,6 +195,12 @@ class WebRequests:
         context = self.executor.context
         assert isinstance(context, TransactionContext), "these requests need cluster version 6"
         return context._creations  # pyright: ignore[reportPrivateUsage]
+
+
+def _for_server(outcome: Outcome, with_details: bool) -> Outcome:
+    if with_details or outcome.status != Status.REJECTED:
+        return outcome
+    return evolve(outcome, body=without_details(outcome.body))
 
 
 @cache

@@ -225,7 +225,8 @@ static void answer_part(struct gateway *gateway, struct connection *connection,
         }
         return;
     case STATUS_REJECTED:
-        resp_fail_part(gateway, connection, part, "REJECTED", body, bytes);
+        resp_fail_part(gateway, connection, part, "REJECTED", body,
+                       wire_without_details(slot) - WIRE_REPLY_BYTES);
         return;
     case STATUS_NO_SUCH_ACTOR:
         if (part->kind == RESP_CACHE) { /* A COMMAND creates the cache's actor. */

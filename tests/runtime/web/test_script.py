@@ -52,7 +52,8 @@ def test_fields_are_where_the_script_reads_them(name: str) -> None:
 def test_frame_types_and_statuses_match_python() -> None:
     types = {kind.name: kind.value for kind in slot_layout.SlotType}
     types |= {
-        name: getattr(browser_protocol, name) for name in ("LIVE", "EVENTS", "WILL", "CANCEL_WILL")
+        name: getattr(browser_protocol, name)
+        for name in ("LIVE", "EVENTS", "WILL", "CANCEL_WILL", "REJECTION")
     }
     in_script = constants("TYPE")
     (names,) = re.findall(r"^const STATUS = \[(.*?)\];", SCRIPT, re.MULTILINE | re.DOTALL)

@@ -1,0 +1,44 @@
+"""The body of a REJECTED reply: the reason, and for a subclass of `Rejected` its *details*.
+
+    reason in UTF-8 │ 0xFF │ msgpack: [the names of the class and of its bases, its fields by name]
+
+No UTF-8 text holds that byte. Gateways and web servers cut the details off for clients that have not
+asked for them, so those of older releases get the reason alone. rejections.py converts between
+details and exceptions.
+"""
+
+from typing import NamedTuple
+
+import msgspec
+
+DETAILS_FOLLOW = b"\xff"
+
+
+class Details(NamedTuple):
+    """Which subclass of `Rejected` was raised, and with what."""
+
+    names: list[str]
+    """The class first, then its bases."""
+    fields: dict[str, msgspec.Raw]
+
+
+_decode = msgspec.msgpack.Decoder(Details).decode
+
+
+def reason_in(body: bytes) -> str:
+    """The text in the body of any reply whose status is not OK."""
+    return without_details(body).decode(errors="replace")
+
+
+def without_details(body: bytes) -> bytes:
+    """Such a body, as older releases expect it."""
+    return body.partition(DETAILS_FOLLOW)[0]
+
+
+def details_in(body: bytes) -> Details | None:
+    """None for a plain `Rejected`."""
+    try:
+        details = _decode(body.partition(DETAILS_FOLLOW)[2])
+    except msgspec.DecodeError:
+        return None
+    return details if details.names else None

@@ -1,0 +1,193 @@
+"""Typed errors: carries a subclass of `Rejected` from a handler to a client (protocol/rejection.py).
+
+Its fields are its annotations, and the parameters that its `__init__` keeps under the same name. They
+may have any type that a message's field may have. Any other public attribute travels if it is a
+number, a string or None. Whatever cannot travel is left out with a warning: a rejection never becomes
+a failure. A client finds the class by name among those that it has imported, and imports nothing.
+"""
+
+import inspect
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from functools import lru_cache
+from typing import Any, NamedTuple
+
+import msgspec
+
+from . import _native
+from .app_warnings import warn
+from .codec.integers import decode_untyped, decoder, encode
+from .codec.json_values import to_plain
+from .codec.message_codec import CLASSES_MAX
+from .errors import Rejected, annotated_fields, is_field_name
+from .message import make_message
+from .protocol.failure import describe_error, encoded_text, reason_of
+from .protocol.rejection import DETAILS_FOLLOW, Details, details_in, reason_in
+from .protocol.rules import code_of_a_log
+from .schema.class_scope import signature_of
+from .schema.field_rules import check_types
+
+PLAIN = int | float | str | bool | None
+"""The type of an attribute without an annotation."""
+_BOX_HEAD = msgspec.msgpack.encode({"value": None})[:-1]
+
+
+class FieldCodec(NamedTuple):
+    """Encodes the values of one field, as a message with that one field would."""
+
+    box: type
+    decode_box: Callable[[bytes], Any]
+
+    def encode(self, value: object) -> msgspec.Raw:
+        """Raises if the value is not of the field's type."""
+        body = _native.with_sorted_sets(encode, self.box(value))
+        self.decode_box(body)
+        return msgspec.Raw(body.removeprefix(_BOX_HEAD))
+
+    def decode(self, raw: msgspec.Raw) -> object:
+        """Raises in the same case."""
+        return self.decode_box(_BOX_HEAD + bytes(raw)).value
+
+
+def _codec(module: str, name: str, hint: object) -> FieldCodec:
+    body = {"__module__": module, "__annotations__": {"value": hint}, "__boxed__": True}
+    with code_of_a_log():  # The verdict must not depend on where this replica got the code.
+        box = make_message(type(name, (), body), None, (name,))
+        check_types(box, is_last_try=True)
+    return FieldCodec(box, decoder(box))
+
+
+_PLAIN_CODEC = _codec(__name__, "attribute", PLAIN)
+
+
+@lru_cache(CLASSES_MAX)
+def fields_of(cls: type[Rejected]) -> dict[str, FieldCodec | str]:
+    """For each declared field, its codec, or why its type is not supported."""
+    fields: dict[str, FieldCodec | str] = {}
+    for name, (owner, hint) in (dict(_kept_parameters(cls)) | annotated_fields(cls)).items():
+        try:
+            fields[name] = _codec(owner.__module__, f"{name_of(cls)}.{name}", hint)
+        except (TypeError, NameError) as error:
+            fields[name] = str(error).replace(".value: ", ": ", 1)
+    return fields
+
+
+def boxes_of(cls: type[Rejected]) -> dict[str, type]:
+    """For each declared field of a supported type, a message class whose `value` has that type."""
+    codecs = fields_of(cls).items()
+    return {name: codec.box for name, codec in codecs if isinstance(codec, FieldCodec)}
+
+
+def _kept_parameters(cls: type) -> Iterator[tuple[str, tuple[type, object]]]:
+    for owner in reversed(cls.__mro__):
+        init = vars(owner).get("__init__")
+        if owner is not Rejected and inspect.isfunction(init):
+            for name, parameter in signature_of(init).parameters.items():
+                if is_field_name(name) and name in init.__code__.co_names:
+                    hint = parameter.annotation
+                    yield name, (owner, PLAIN if hint is parameter.empty else hint)
+
+
+def name_of(cls: type) -> str:
+    """How replies name the class: without its module, which clients may call something else."""
+    return cls.__qualname__.rpartition("<locals>.")[2]
+
+
+def _attribute_names(error: Rejected) -> list[str]:
+    """Its declared fields, and then its other public attributes."""
+    return [*dict.fromkeys((*fields_of(type(error)), *filter(is_field_name, vars(error))))]
+
+
+def encode_rejection(error: Rejected, reason_bytes_max: int, bytes_max: int) -> bytes:
+    """The body of the reply."""
+    reason, cls = encoded_text(reason_of(error), reason_bytes_max), type(error)
+    if cls is Rejected:
+        return reason
+    classes = (base for base in cls.__mro__ if issubclass(base, Rejected) and base is not Rejected)
+    details = Details([*map(name_of, classes)], {})
+    room = bytes_max - len(reason) - len(DETAILS_FOLLOW) - len(encode(details)) - 4
+    for name in _attribute_names(error):
+        try:
+            raw = _encode_field(error, name)
+            size = len(raw) + len(encode(name))
+            if size > room:
+                raise ValueError(f"a reply has at most {bytes_max:,} bytes")
+        except MemoryError:
+            raise
+        except Exception as problem:  # noqa: BLE001 (a property or a validator may raise anything)
+            warn(
+                "W201",
+                f"Clients get {name_of(cls)} without its `{name}` ({describe_error(problem)})",
+                "Annotate the field with a type that a message can hold, and pass its value by "
+                "keyword; or start its name with an underscore",
+                at=cls,
+                about=name,
+            )
+        else:
+            details.fields[name], room = raw, room - size
+    return reason + DETAILS_FOLLOW + encode(details) if room >= 0 else reason
+
+
+def _encode_field(error: Rejected, name: str) -> msgspec.Raw:
+    codec = fields_of(type(error)).get(name, _PLAIN_CODEC)
+    if isinstance(codec, str):
+        raise TypeError(codec)
+    return codec.encode(getattr(error, name))
+
+
+def decode_rejection(body: bytes, message: type | None = None) -> Rejected:
+    """The exception for a reply to a message of this class. If the handler's class is unknown here,
+    it is an instance of the nearest base that is known."""
+    details = details_in(body)
+    known = (_class_named(name, message) for name in (details.names if details else ()))
+    cls = next(filter(None, known), None)
+    if details is None or cls is None:
+        return Rejected(reason_in(body))
+    error = Exception.__new__(cls)  # Its `__init__` may take anything.
+    values = {"args": (reason_in(body),), "reason": reason_in(body)} | read_fields(cls, details)
+    for name, value in values.items():
+        with suppress(AttributeError):  # It is a property.
+            object.__setattr__(error, name, value)
+    return error
+
+
+def read_fields(cls: type[Rejected], details: Details) -> dict[str, Any]:
+    """The values that fit this version of the class."""
+    values: dict[str, Any] = {}
+    for name, raw in details.fields.items():
+        codec = fields_of(cls).get(name, _PLAIN_CODEC)
+        if isinstance(codec, FieldCodec) and is_field_name(name):
+            with suppress(Exception):  # The field has another type here, or a validator raises.
+                values[name] = codec.decode(raw)
+    return values
+
+
+def _class_named(name: str, message: type | None) -> type[Rejected] | None:
+    """Of several classes with this name, the one that the message's module has imported, or else
+    one from its package, or else the newest."""
+    module = getattr(message, "__module__", "")
+    imported = getattr(sys.modules.get(module), "__dict__", {}).get(name.partition(".")[0])
+    for part in name.split(".")[1:]:
+        imported = getattr(imported, part, None)
+
+    def closeness(cls: type) -> tuple[bool, bool, bool]:
+        is_in_package = cls.__module__.partition(".")[0] == module.partition(".")[0]
+        return cls is imported, cls.__module__ == module, is_in_package
+
+    named = [cls for cls in _subclasses(Rejected) if name_of(cls) == name]
+    return max(reversed(named), key=closeness, default=None)
+
+
+def _subclasses(cls: type[Rejected]) -> Iterator[type[Rejected]]:
+    for subclass in cls.__subclasses__():
+        yield subclass
+        yield from _subclasses(subclass)
+
+
+def describe_rejection(body: bytes) -> dict[str, Any] | None:
+    """The `name` and `fields` in a reply, ready for JSON. It needs no class."""
+    if (details := details_in(body)) is None:
+        return None
+    fields = {name: to_plain(decode_untyped(raw)) for name, raw in details.fields.items()}
+    return {"name": details.names[0], "fields": fields}

@@ -1,0 +1,98 @@
+"""A subclass of `Rejected` arrives as that class, with its fields."""
+
+import pickle
+from decimal import Decimal
+
+import pytest
+from refusing import Cart, CartError, Line, OverBudget, SoldOut, TooMany, app
+
+from leftfold import Actor, App, Folded, Rejected, command
+from leftfold.actors.protocol.rejection import reason_in
+from leftfold.actors.rejections import decode_rejection, describe_rejection, encode_rejection
+from leftfold.testing import AppWarning, CommandFailed
+
+
+def raised_by(error: Rejected) -> Rejected:
+    class Thrower(Actor[str]):
+        @command
+        def throw(self) -> None:
+            raise error
+
+    with pytest.raises(Rejected) as raised:
+        Folded(App(actors=[Thrower])).at(Thrower, "a").throw()
+    assert raised.value is not error
+    return raised.value
+
+
+@pytest.mark.parametrize("strict", [True, False])
+def test_fields_have_the_values_from_before_the_rollback(strict):
+    fold = Folded(app, strict=strict)
+    cart = fold.at(Cart, "a")
+    cart.add("tea", Decimal(4))
+    with pytest.raises(OverBudget, match=r"^over budget$") as raised:
+        cart.add("pot", Decimal("6.50"))
+
+    tea, pot = Line("tea", Decimal(4)), Line("pot", Decimal("6.50"))
+    error = raised.value
+    assert (error.excess, error.lines, error.currency) == (Decimal("0.50"), [tea, pot], "EUR")
+    assert fold.at(Cart, "b").add_to("a", "cup", Decimal(7)) == ["tea", "cup"]
+    assert fold.actor(Cart, "a").lines == [tea]
+    fold.check_replay()
+
+
+def test_a_dataclass_a_constructor_and_a_query():
+    cart = Folded(app).at(Cart, "a")
+    cart.add("tea", Decimal(1))
+    with pytest.raises(SoldOut) as sold_out:
+        cart.add("unicorn", Decimal(1))
+    with pytest.raises(TooMany) as too_many:
+        cart.add("tea", Decimal(1), 5)
+    with pytest.raises(OverBudget, match=r"^OverBudget$"):
+        cart.check()
+
+    assert (sold_out.value.item, sold_out.value.reason) == ("unicorn", "no unicorn left")
+    for error in (too_many.value, pickle.loads(pickle.dumps(too_many.value))):
+        assert (str(error), error.allowed, error.surplus) == ("5 are too many", {1, 2, 3}, 2)
+
+
+def test_version_6_answers_as_it_did():
+    cart = Folded(app, rules=6).at(Cart, "a")
+    with pytest.raises(Rejected, match="no unicorn left") as raised:
+        cart.add("unicorn", Decimal(1))
+    assert type(raised.value) is Rejected
+    with pytest.raises(CommandFailed, match="TypeError"):
+        cart.add("pot", Decimal(11))
+
+
+def test_a_client_without_the_class_gets_its_nearest_base():
+    body = encode_rejection(SoldOut("tea"), 512, 4_096).replace(b"SoldOut", b"Missing")
+    error = decode_rejection(body)
+    assert (type(error), error.reason) == (CartError, "no tea left")
+    assert type(decode_rejection(body.replace(b"CartError", b"Elsewhere"))) is Rejected
+    assert describe_rejection(body) == {"name": "Missing", "fields": {"item": "tea"}}
+    assert (reason_in(body), describe_rejection(b"plain")) == ("no tea left", None)
+
+
+def test_of_two_classes_with_one_name_the_module_of_the_message_decides():
+    newer = type("SoldOut", (Rejected,), {})
+    body = encode_rejection(newer("gone"), 512, 4_096)
+    assert type(decode_rejection(body, type(Cart.close()))) is SoldOut
+
+
+@pytest.mark.parametrize(
+    ("hint", "value", "problem"),
+    [(int, "five", "Expected `int`"), (complex, 1j, "complex"), (str, "x" * 60_000, "at most")],
+    ids=["wrong value", "unsupported type", "too large"],
+)
+def test_a_field_that_cannot_travel_is_left_out_with_a_warning(hint, value, problem):
+    cls = type("Odd", (Rejected,), {"__annotations__": {"odd": hint, "fine": int}})
+    with pytest.warns(AppWarning, match=f"W201 Clients get Odd without its `odd`.*{problem}"):
+        error = raised_by(cls("no", odd=value, fine=1))
+    assert (error.reason, error.fine, hasattr(error, "odd")) == ("no", 1, False)
+
+
+def test_the_constructor_names_a_wrong_field():
+    with pytest.raises(TypeError, match="OverBudget has no field exces"):
+        OverBudget(exces=1, lines=[])
+    with pytest.raises(TypeError, match="OverBudget needs a value for lines"):
+        OverBudget(excess=1)
