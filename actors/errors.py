@@ -120,10 +120,10 @@ class DefinitionError(ActorsError, TypeError):
     """A message class, an actor class or an App is invalid. The message says how to fix it.
 
     ```python
-    with pytest.raises(DefinitionError, match="default"):
+    with pytest.raises(DefinitionError, match="Wallet.cents"):
 
         class Wallet(Actor[str]):
-            cents: int
+            cents: object = 0
     ```
     """
 

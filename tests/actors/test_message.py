@@ -103,9 +103,6 @@ from leftfold.actors import message
 class One: pass
 @attrs.frozen
 class Two: pass
-@attrs.frozen
-class Hidden:
-    _secret: int
 @attrs.frozen(cache_hash=True)
 class Cached:
     x: int

@@ -103,7 +103,7 @@ class Square:
 
 
 class Mixin:
-    pass
+    __slots__ = ("__dict__",)
 
 
 def test_state_outside_of_fields_is_refused():
@@ -118,7 +118,7 @@ def test_state_outside_of_fields_is_refused():
         class Shapes(Actor[str]):
             squares: list[Square] = []  # noqa: RUF012
 
-    with pytest.raises(DefinitionError, match=r"Mixin .* `__slots__ = \(\)`"):
+    with pytest.raises(DefinitionError, match=r"Mixin .* remove `__dict__`"):
 
         class Mixed(Mixin, Actor[str]):
             pass

@@ -7,11 +7,11 @@ import pytest
 from leftfold.runtime.builds.load_app import load_app
 from leftfold.runtime.errors import OperatorError
 
-NO_DEFAULT = """\
+UNTYPED = """\
 from leftfold import Actor
 
 class Shelf(Actor[str]):
-    books: int
+    books: object
 """
 
 
@@ -20,9 +20,9 @@ def test_a_broken_rule_is_reported_at_the_line_of_the_app(tmp_path, monkeypatch,
     monkeypatch.setattr(sys, "path", list(sys.path))
     source = tmp_path / folder / "shelves.py"
     source.parent.mkdir()
-    source.write_text(NO_DEFAULT)
+    source.write_text(UNTYPED)
 
-    with pytest.raises(OperatorError, match="books needs a default") as refused:
+    with pytest.raises(OperatorError, match="books: object is refused") as refused:
         load_app("shelves:app", source.parent)
 
     assert f"({source}:3)" in str(refused.value)
