@@ -22,6 +22,7 @@ The modules at this level are public, and the sources that logs store may import
 errors.py, access.py (`allow=`) and float_functions.py, besides those above. lazy_imports.py carries out an app's lazy
 imports, app_warnings.py warns its author, and rejections.py carries its errors to clients. The rest of the implementation is in the folders:
 
+fix/            FIX messages as classes, and the session as an actor
 plain/          turns plain methods into messages; lookups and indexes
 schema/         what an app may declare, and what a change of its classes breaks
 determinism/    what a handler may call

@@ -65,6 +65,10 @@ PLUMBING = {
     ),
     "Folded": "app ask_system slot apply",
     "Retry": "pause_ns",
+    "Session": (
+        "fix_logon fix_open fix_heartbeat fix_sequence_reset fix_logout fix_reject fix_refuse"
+        " fix_resend fix_prompt fix_disconnect fix_abandon fix_flush"
+    ),
     "Scenario": "app_of apply",
 }
 """Members that only leftfold itself uses, which the reference leaves out."""
@@ -89,6 +93,9 @@ def api_page() -> str:
         blocks.append(f"## {heading}")
         for name in sorted(names, key=lambda name: (name.lower(), name)):
             blocks += [f"### {name}", *_name_blocks(name, (main | testing)[name])]
+    blocks += ["## FIX\n\nImport `fix` from `leftfold`."]
+    for name, value in sorted(_exports("leftfold.fix").items(), key=lambda item: item[0].lower()):
+        blocks += [f"### fix.{name}", *_name_blocks(name, value)]
     return EXAMPLE.sub(_fenced, "\n\n".join(filter(None, blocks)) + "\n")
 
 

@@ -88,7 +88,8 @@ def unchecked() -> Generator[None]:
 def check_method(cls: type, function: Callable[..., object], where: str) -> None:
     """Refuse a method that is nondeterministic. `where` is for the error message."""
     if Definitions.are_checked and isinstance(function, FunctionType):
-        _check_function(cls, function, where, set())
+        # `@fix.on` wraps the app's method in a command of its own.
+        _check_function(cls, vars(function).get("__handler__", function), where, set())
 
 
 def check_factories(cls: type) -> None:

@@ -5,6 +5,7 @@ from leftfold.actors.errors import StrictViolation
 from leftfold.actors.invariants import BrokenInvariant
 from leftfold.actors.simulation.scenario import Scenario, UpgradeRefused
 from leftfold.actors.testing import CommandFailed, Folded, carry
+from leftfold.runtime.fix.testing import FixMember
 from leftfold.tools.simulation.replayers import Nondeterminism, check_determinism
 from leftfold.tools.simulation.simulate import Simulation, SimulationFailed, simulate
 
@@ -12,6 +13,7 @@ __all__ = [
     "AppWarning",
     "BrokenInvariant",
     "CommandFailed",
+    "FixMember",
     "Folded",
     "Nondeterminism",
     "Scenario",

@@ -31,6 +31,8 @@ ALLOWED = {  # Random is seeded from the position.
     # Only as values, which come from log time or from fields.
     ("actors/context.py", "datetime"),
     ("cards/__init__.py", "datetime"),
+    ("fix/session.py", "datetime"),
+    ("fix/values.py", "datetime"),
     ("clock/instants.py", "datetime"),
     ("clock/schedules.py", "datetime"),
     ("codec/field_types.py", "datetime"),

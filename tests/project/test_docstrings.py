@@ -20,11 +20,12 @@ from paths import ROOT
 from processes.replica import replica
 
 import leftfold
+import leftfold.fix
 import leftfold.testing
 from leftfold import BlockingClient, Client, ClientError, EventsLost, Unknown
 
 PAGE = (ROOT / "docs/reference/api.md").read_text()
-SECTIONS = dict(re.findall(r"^### (\w+)\n(.*?)(?=^##|\Z)", PAGE, re.MULTILINE | re.DOTALL))
+SECTIONS = dict(re.findall(r"^### ([\w.]+)\n(.*?)(?=^##|\Z)", PAGE, re.MULTILINE | re.DOTALL))
 EXAMPLE = re.compile(r"^```python\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 SHARED_APP, *_ = EXAMPLE.findall(PAGE)
 EXAMPLES = [(name, text) for name, section in SECTIONS.items() for text in EXAMPLE.findall(section)]
@@ -32,9 +33,11 @@ METHOD_EXAMPLES = re.findall(r":\n`(.+)`\.$", PAGE, re.MULTILINE)
 """The one-line examples that end the first sentence about a method."""
 IMPORTS = """\
 from datetime import timedelta
-from typing import Any
+from decimal import Decimal
+from typing import Any, Literal
 import pytest
 from leftfold import *
+from leftfold import fix
 from leftfold.testing import *
 from shared_app import Account, SendMail, app
 """
@@ -43,7 +46,8 @@ IMPLICIT = ("Context", "Event", "Simulation")
 
 
 def test_every_public_name_has_a_description_and_an_example():
-    assert set(SECTIONS) == {*leftfold.__all__, *leftfold.testing.__all__}
+    for_fix = (f"fix.{name}" for name in leftfold.fix.__all__)
+    assert set(SECTIONS) == {*leftfold.__all__, *leftfold.testing.__all__, *for_fix}
     assert len(EXAMPLES) == len(EXAMPLE.findall(PAGE)) - 1
     for name, section in SECTIONS.items():
         description, _, rest = section.partition("```python\n")

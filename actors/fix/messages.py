@@ -1,0 +1,276 @@
+"""FIX messages as classes, and how they are read from fields and written as text.
+
+A class declares the tags that the app cares about, and reading skips all others. Writing follows
+the order of the class, with header fields first. The instances are ordinary `@state` objects, so
+actors can store them and pass them on.
+"""
+
+from collections.abc import Callable, Sequence
+from types import NoneType, UnionType
+from typing import (
+    Annotated,
+    Any,
+    NamedTuple,
+    TypeVar,
+    Union,
+    dataclass_transform,
+    get_args,
+    get_origin,
+    get_type_hints,
+)
+
+import attrs
+
+from leftfold import DefinitionError, state
+
+from .values import FORMATS, SOH, Format, Invalid, Reason, format_of
+
+C = TypeVar("C", bound=type)
+Fields = Sequence[tuple[int, str]]
+
+ADMINISTRATIVE = frozenset("012345A")
+SESSION_TAGS = frozenset((8, 9, 10, 34, 35, 43, 49, 52, 56, 122))
+"""The session writes these itself."""
+PASSWORD_TAGS = frozenset((554, 925))
+HEADER_TAGS = (SESSION_TAGS - {10}) | {
+    *(50, 57, 90, 91, 97, 115, 116, 128, 129, 142, 143, 144, 145, 212, 213, 347, 369),
+    *(627, 628, 629, 630),
+}
+REFERENCE_TAGS = (11, 262, 131, 117)
+"""The ids by which a BusinessMessageReject names a message: of an order, a subscription, a request
+for a quote, and a quote."""
+SUPPORTED = "str, int, bool, Decimal, datetime, date, bytes, an Enum or a Literal"
+
+
+class Tagged(NamedTuple):
+    """One field of a class."""
+
+    name: str
+    tag: int
+    is_required: bool
+    format: Format
+    """For a group, that of its count."""
+    length_tag: int | None
+    group: "Layout | None"
+
+
+@attrs.frozen(eq=False)
+class Layout:
+    """How the instances of one class travel."""
+
+    cls: type
+    type: str
+    """MsgType; empty for a group."""
+    is_resent: bool
+    tagged: dict[int, Tagged]
+    """By tag, in the order in which they are written."""
+    tags: frozenset[int]
+    """Including those of lengths, and those within groups."""
+
+    def read(self, fields: Fields) -> Any:
+        """The message that these fields hold. Raises Invalid."""
+        return self._read(fields, 0, frozenset())[0]
+
+    def _read(self, fields: Fields, start: int, outer: frozenset[int]) -> tuple[Any, int]:
+        """A message or one entry of a group, and where it ends. `outer`: the tags that end a group."""
+        tagged, values, at = self.tagged, dict[str, Any](), start
+        delimiter = None if self.type else self.first_tag
+        while at < len(fields):
+            tag, text = fields[at]
+            if tag in outer or (tag == delimiter and at > start):
+                break
+            at += 1
+            if (each := tagged.get(tag)) is None:
+                continue
+            if each.name in values:
+                raise Invalid(Reason.REPEATED, tag)
+            try:
+                value = each.format.read(text)
+            except ValueError:
+                raise Invalid(Reason.FORMAT, tag) from None
+            except KeyError:
+                raise Invalid(Reason.OUT_OF_RANGE, tag) from None
+            if (group := each.group) is not None:
+                count, (value, at) = value, group._entries(fields, at, outer | self.tags)
+                if count != len(value):
+                    raise Invalid(Reason.GROUP_COUNT, tag)
+            values[each.name] = value
+        for each in tagged.values():
+            if each.is_required and each.name not in values:
+                raise Invalid(Reason.MISSING, each.tag)
+        return self.cls(**values), at
+
+    def _entries(self, fields: Fields, at: int, outer: frozenset[int]) -> tuple[list[Any], int]:
+        entries: list[Any] = []
+        while at < len(fields) and fields[at][0] == self.first_tag:
+            entry, at = self._read(fields, at, outer - self.tags)
+            entries.append(entry)
+        if at < len(fields) and fields[at][0] in self.tags:
+            raise Invalid(Reason.GROUP_ORDER, fields[at][0])
+        return entries, at
+
+    @property
+    def first_tag(self) -> int:
+        """The tag that begins each entry of a group."""
+        first = next(iter(self.tagged.values()))
+        return first.length_tag or first.tag
+
+    def write(self, instance: object) -> str:
+        """The fields, each ended by SOH. Raises ValueError for a value that FIX cannot carry."""
+        if type(instance) is not self.cls:
+            raise ValueError(f"expected {self.cls.__qualname__}, got {type(instance).__qualname__}")
+        written = ""
+        for name, tag, is_required, (_, write), length_tag, group in self.tagged.values():
+            value = getattr(instance, name)
+            try:
+                if value is None:
+                    text = ""
+                elif group is None:
+                    text = write(value)
+                else:
+                    entries = "".join(map(group.write, value))
+                    text = f"{len(value)}{SOH}{entries}"[:-1] if value or is_required else ""
+                if text and length_tag:
+                    written += f"{length_tag}={len(text)}{SOH}"
+                if text:
+                    written += f"{tag}={text}{SOH}"
+                elif is_required:
+                    raise ValueError("it needs a value")
+            except (TypeError, ValueError) as error:
+                raise ValueError(f"{self.cls.__qualname__}.{name}: {error}") from None
+        return written
+
+    def reference(self, instance: object) -> str:
+        """The sender's own id of a message; empty if it has none."""
+        tagged = (self.tagged[tag] for tag in REFERENCE_TAGS if tag in self.tagged)
+        values = (getattr(instance, each.name) for each in tagged)
+        return next((str(value) for value in values if isinstance(value, str | int)), "")
+
+    def data_tags(self) -> dict[int, int]:
+        """For the tag of each length, that of its data."""
+        found: dict[int, int] = {}
+        for each in self.tagged.values():
+            found |= each.group.data_tags() if each.group else {}
+            found |= {each.length_tag: each.tag} if each.length_tag else {}
+        return found
+
+
+def layout_of(cls: type) -> Layout:
+    """Raises DefinitionError unless the class is a FIX message."""
+    layout: Layout | None = getattr(cls, "__fix__", None)
+    if layout is None or layout.cls is not cls or not layout.type:
+        raise DefinitionError(f'{cls!r} is not a FIX message: decorate it with @fix.message("...")')
+    return layout
+
+
+def tag(number: int, *, default: Any = attrs.NOTHING, length: int | None = None) -> Any:
+    """Give a field of a message or a group its tag. Without a default, the field is required.
+
+        @fix.message("B")
+        class News:
+            headline: str = fix.tag(148)
+            urgency: Literal["0", "1", "2"] = fix.tag(61, default="0")
+            raw: bytes | None = fix.tag(96, length=95, default=None)
+
+    `length` is the tag that carries the length of a `bytes` field. A field that is None, or empty,
+    is not sent.
+    """
+    return attrs.field(default=default, kw_only=True, metadata={"fix": (number, length)})
+
+
+@dataclass_transform(kw_only_default=True, field_specifiers=(tag,))
+def message(type: str, /, *, resend: bool = True) -> Callable[[C], C]:
+    """Declare a FIX application message with this MsgType.
+
+        @fix.message("D")
+        class NewOrder:
+            client_id: str = fix.tag(11)
+            price: Decimal | None = fix.tag(44, default=None)
+
+    Fields may be `str`, `int`, `bool`, `Decimal`, `datetime`, `date`, `bytes`, an `Enum`, a
+    `Literal`, or a list of a group. `resend=False` is for messages that go stale, such as quotes:
+    they are dropped while the member is away, and a resend skips them.
+    """
+    if not (isinstance(type, str) and type.isascii() and type.isalnum()):  # pyright: ignore[reportUnnecessaryIsInstance]
+        raise DefinitionError('@fix.message takes the MsgType, as in @fix.message("D")')
+    if type in ADMINISTRATIVE:
+        raise DefinitionError(f"MsgType {type} is administrative: the session handles it itself")
+    return lambda cls: _declare(cls, type, resend)
+
+
+@dataclass_transform(kw_only_default=True, field_specifiers=(tag,))
+def group(cls: C, /) -> C:
+    """Declare the entries of a repeating group. The first field begins each entry.
+
+        @fix.group
+        class Instrument:
+            symbol: str = fix.tag(55)
+
+        @fix.message("R")
+        class QuoteRequest:
+            instruments: list[Instrument] = fix.tag(146)
+
+    The tag of the list is that of the group's count.
+    """
+    return _declare(cls, "", False)
+
+
+def _declare(written: C, type: str, is_resent: bool) -> C:
+    cls: Any = state(written)
+    try:
+        hints = get_type_hints(cls)
+    except NameError as error:
+        raise DefinitionError(f"{cls.__qualname__}: {error}; define it above this class") from None
+    tagged = [_member(cls, field, hints[field.name]) for field in attrs.fields(cls)]
+    if not type and not (tagged and tagged[0].is_required):
+        raise DefinitionError(
+            f"{cls.__qualname__}: the first field of a group begins each entry, so it has no default"
+        )
+    tags: list[int] = []
+    for each in tagged:
+        inner = each.group.tags if each.group else ()
+        tags += filter(None, (each.tag, each.length_tag, *inner))
+    if repeated := sorted(tag for tag in tags if tags.count(tag) > 1):
+        raise DefinitionError(f"{cls.__qualname__} has tag {repeated[0]} twice, groups included")
+    if type:
+        tagged.sort(key=lambda each: each.tag not in HEADER_TAGS)
+    by_tag = {each.tag: each for each in tagged}
+    cls.__fix__ = Layout(cls, type, is_resent, by_tag, frozenset(tags))
+    return cls
+
+
+def _member(cls: type, field: "attrs.Attribute[Any]", hint: Any) -> Tagged:
+    where = f"{cls.__qualname__}.{field.name}"
+    if "fix" not in field.metadata:
+        raise DefinitionError(f"{where} has no tag: write `= fix.tag(NUMBER)`")
+    number, length = field.metadata["fix"]
+    if not all(type(each) is int and each > 0 for each in (number, length or 1)):
+        raise DefinitionError(f"{where}: a tag is a positive integer")
+    if number in SESSION_TAGS:
+        raise DefinitionError(f"{where}: tag {number} belongs to the session; leave it out")
+    if number in PASSWORD_TAGS:
+        raise DefinitionError(f"{where}: tag {number} is a password, which must not reach the log")
+    hint, is_required = _value_type(hint), field.default is attrs.NOTHING
+    if (hint is bytes) != (length is not None):
+        raise DefinitionError(f"{where}: bytes, and only bytes, need `length=`, the length's tag")
+    if get_origin(hint) is list:
+        entry: Layout | None = getattr(_value_type(get_args(hint)[0]), "__fix__", None)
+        if entry is None or entry.type:
+            raise DefinitionError(f"{where}: the entries of a list are a @fix.group class")
+        return Tagged(field.name, number, is_required, FORMATS[int], None, entry)
+    if (format := format_of(hint)) is None:
+        advice = "Decimal, which is exact" if hint is float else SUPPORTED
+        raise DefinitionError(f"{where}: FIX cannot carry this type; use {advice}")
+    return Tagged(field.name, number, is_required, format, length, None)
+
+
+def _value_type(hint: Any) -> Any:
+    """The type without None, aliases and annotations."""
+    if type(hint).__name__ == "TypeAliasType":
+        return _value_type(hint.__value__)
+    parts = [part for part in get_args(hint) if part is not NoneType]
+    if get_origin(hint) is Annotated or (
+        get_origin(hint) in (Union, UnionType) and len(parts) == 1
+    ):
+        return _value_type(parts[0])
+    return hint

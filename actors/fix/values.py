@@ -1,0 +1,192 @@
+"""The text of each type of field. A byte on the wire is one character, as in ISO 8859-1.
+
+Readers accept only what FIX defines, which is less than Python's constructors do: no exponent, plus
+sign, underscore or NaN. Writers never produce text that would end a field early.
+"""
+
+import re
+from collections.abc import Callable
+from datetime import UTC, date, datetime, timedelta
+from decimal import Decimal
+from enum import Enum, EnumType, IntEnum
+from operator import methodcaller
+from typing import Any, Literal, NamedTuple, get_args, get_origin
+
+SOH = "\x01"
+ENCODING = "latin-1"
+DIGITS_MAX = 40
+
+is_integer = re.compile(r"-?[0-9]{1,18}").fullmatch
+is_decimal = re.compile(r"-?([0-9]+\.?[0-9]*|\.[0-9]+)").fullmatch
+is_date = re.compile(r"[0-9]{8}").fullmatch
+is_timestamp = re.compile(r"[0-9]{8}-[0-9]{2}:[0-9]{2}:[0-9]{2}(\.[0-9]{1,12})?").fullmatch
+
+
+class Reason(IntEnum):
+    """SessionRejectReason (373)."""
+
+    INVALID_TAG = 0
+    MISSING = 1
+    NOT_IN_MESSAGE = 2
+    NO_VALUE = 4
+    OUT_OF_RANGE = 5
+    FORMAT = 6
+    COMP_ID = 9
+    SENDING_TIME = 10
+    INVALID_TYPE = 11
+    REPEATED = 13
+    OUT_OF_ORDER = 14
+    GROUP_ORDER = 15
+    GROUP_COUNT = 16
+    TOO_LARGE = 99
+
+
+REASON_TEXTS: dict[int, str] = {
+    Reason.INVALID_TAG: "Invalid tag number",
+    Reason.MISSING: "Required tag missing",
+    Reason.NOT_IN_MESSAGE: "Tag not defined for this message type",
+    Reason.NO_VALUE: "Tag specified without a value",
+    Reason.OUT_OF_RANGE: "Value is incorrect (out of range) for this tag",
+    Reason.FORMAT: "Incorrect data format for value",
+    Reason.COMP_ID: "CompID problem",
+    Reason.SENDING_TIME: "SendingTime accuracy problem",
+    Reason.INVALID_TYPE: "Invalid MsgType",
+    Reason.REPEATED: "Tag appears more than once",
+    Reason.OUT_OF_ORDER: "Tag specified out of required order",
+    Reason.GROUP_ORDER: "Repeating group fields out of order",
+    Reason.GROUP_COUNT: "Incorrect NumInGroup count for repeating group",
+    Reason.TOO_LARGE: "Message too large",
+}
+
+
+class Invalid(Exception):
+    """A received message breaks a rule, and gets a Reject."""
+
+    def __init__(self, reason: Reason, tag: int | None = None) -> None:
+        super().__init__(REASON_TEXTS[reason] + ("" if tag is None else f": tag {tag}"))
+        self.reason, self.tag = reason, tag
+
+
+class Format(NamedTuple):
+    """`read` raises ValueError for malformed text, and KeyError for a value that is not listed.
+    `write` raises ValueError or TypeError."""
+
+    read: Callable[[str], Any]
+    write: Callable[[Any], str]
+
+
+def read_integer(text: str) -> int:
+    if not is_integer(text):
+        raise ValueError(text)
+    return int(text)
+
+
+def read_decimal(text: str) -> Decimal:
+    if len(text) > DIGITS_MAX or not is_decimal(text):
+        raise ValueError(text)
+    return Decimal(text)
+
+
+def read_flag(text: str) -> bool:
+    if text not in ("Y", "N"):
+        raise ValueError(text)
+    return text == "Y"
+
+
+def read_date(text: str) -> date:
+    if not is_date(text):
+        raise ValueError(text)
+    return date.fromisoformat(text)
+
+
+def read_timestamp(text: str) -> datetime:
+    """Digits beyond microseconds are dropped, and a leap second becomes the second after it."""
+    if not is_timestamp(text) or text[9:11] == "24":
+        raise ValueError(text)
+    if text[9:17] == "23:59:60" and not text.startswith("99991231"):
+        return read_timestamp(f"{text[:15]}59{text[17:]}") + timedelta(seconds=1)
+    return datetime.fromisoformat(f"{text[:4]}-{text[4:6]}-{text[6:8]}T{text[9:24]}Z")
+
+
+def write_timestamp(value: datetime) -> str:
+    """In milliseconds, the most that FIX 4.4 has."""
+    if _checked(value, datetime).tzinfo is None:
+        raise ValueError("a datetime needs a time zone")
+    text = value.astimezone(UTC).isoformat("-", "milliseconds")
+    return f"{text[:4]}{text[5:7]}{text[8:23]}"
+
+
+def printable(text: str) -> str:
+    """Any text as the value of a field, with "?" for what FIX cannot carry."""
+    return text.replace(SOH, "?").encode(ENCODING, "replace").decode(ENCODING)
+
+
+def _checked(value: Any, kind: type) -> Any:
+    if type(value) is not kind:
+        raise TypeError(f"expected {kind.__name__}, got {type(value).__name__}")
+    return value
+
+
+def _write_text(value: str) -> str:
+    if SOH in _checked(value, str) or not (value.isascii() or max(value) <= "\xff"):
+        raise ValueError("text must be ISO 8859-1, without SOH: use a bytes field for other data")
+    return value
+
+
+def _write_decimal(value: Any) -> str:
+    if type(value) is int:
+        return str(value)
+    if not _checked(value, Decimal).is_finite() or abs(value.adjusted()) > DIGITS_MAX:
+        raise ValueError(f"FIX cannot carry the number {value}")
+    return format(value, "f")
+
+
+def _write_integer(value: int) -> str:
+    return str(_checked(value, int))
+
+
+def _write_flag(value: bool) -> str:
+    return "Y" if _checked(value, bool) else "N"
+
+
+def _write_date(value: date) -> str:
+    return _checked(value, date).isoformat().replace("-", "")
+
+
+def _write_data(value: bytes) -> str:
+    return _checked(value, bytes).decode(ENCODING)
+
+
+FORMATS: dict[object, Format] = {
+    str: Format(str, _write_text),
+    int: Format(read_integer, _write_integer),
+    bool: Format(read_flag, _write_flag),
+    Decimal: Format(read_decimal, _write_decimal),
+    datetime: Format(read_timestamp, write_timestamp),
+    date: Format(read_date, _write_date),
+    bytes: Format(methodcaller("encode", ENCODING), _write_data),
+}
+
+
+def format_of(hint: Any) -> Format | None:
+    """None if FIX has no text for this type."""
+    if get_origin(hint) is Literal:
+        return _choice({value: value for value in get_args(hint)})
+    if isinstance(hint, EnumType):
+        members: list[Enum] = list(hint)
+        return _choice({member: member.value for member in members})
+    return FORMATS.get(hint)
+
+
+def _choice(codes: dict[Any, Any]) -> Format | None:
+    if not all(type(code) in (str, int) for code in codes.values()):
+        return None
+    texts = {value: _write_text(str(code)) for value, code in codes.items()}
+    values = {text: value for value, text in texts.items()}
+
+    def write(value: object) -> str:
+        if value not in texts:
+            raise ValueError(f"{value!r} is not one of {', '.join(map(str, texts))}")
+        return texts[value]
+
+    return Format(values.__getitem__, write)

@@ -1,0 +1,152 @@
+"""Strict validation against a data dictionary in QuickFIX's XML format.
+
+It checks that a message has only the tags of its type, all that are required, well-formed and listed
+values, and groups with the right counts.
+"""
+
+import re
+from collections.abc import Callable
+from pathlib import Path
+from xml.etree import ElementTree
+
+from attrs import define, field
+
+from ...actors.fix import values
+from ...actors.fix.messages import Fields
+from ...actors.fix.values import Invalid, Reason
+from ..errors import OperatorError
+
+FRAMING_TAGS = (8, 9, 10)
+"""The parser has checked and removed these."""
+
+
+def _reads(read: Callable[[str], object]) -> Callable[[str], bool]:
+    def is_valid(text: str) -> bool:
+        try:
+            read(text)
+        except ValueError:
+            return False
+        return True
+
+    return is_valid
+
+
+CHECKS: dict[str, Callable[[str], object]] = {
+    "INT": values.is_integer,
+    **dict.fromkeys(("LENGTH", "NUMINGROUP", "SEQNUM"), re.compile("[0-9]{1,18}").fullmatch),
+    **dict.fromkeys(
+        ("FLOAT", "QTY", "PRICE", "PRICEOFFSET", "AMT", "PERCENTAGE"), values.is_decimal
+    ),
+    **dict.fromkeys(("LOCALMKTDATE", "UTCDATEONLY"), _reads(values.read_date)),
+    "UTCTIMESTAMP": _reads(values.read_timestamp),
+    "UTCTIMEONLY": _reads(lambda text: values.read_timestamp(f"20000101-{text}")),
+    "BOOLEAN": _reads(values.read_flag),
+    "CHAR": lambda text: len(text) == 1,
+}
+
+
+@define(eq=False)
+class Part:
+    """A message, or the entry of a group."""
+
+    tags: dict[int, "Part | None"] = field(factory=dict[int, "Part | None"])
+    """In order. The count of a group has the group's entry."""
+    required: list[int] = field(factory=list[int])
+
+
+@define(eq=False)
+class Dictionary:
+    """The messages and fields of one file."""
+
+    messages: dict[str, Part] = field(factory=dict[str, Part])
+    data_tags: dict[int, int] = field(factory=dict[int, int])
+    _types: dict[int, str] = field(factory=dict[int, str])
+    _choices: dict[int, set[str]] = field(factory=dict[int, set[str]])
+    _numbers: dict[str, int] = field(factory=dict[str, int])
+    _components: dict[str, ElementTree.Element] = field(factory=dict[str, ElementTree.Element])
+
+    @classmethod
+    def read(cls, path: Path) -> "Dictionary":
+        """Raises OperatorError."""
+        dictionary = cls()
+        try:
+            dictionary._load(ElementTree.parse(path).getroot())
+        except OSError as error:
+            raise OperatorError(f"Cannot read {path}: {error.strerror}.") from None
+        except (ElementTree.ParseError, KeyError, ValueError, RecursionError) as error:
+            problem = f"{error} is missing" if isinstance(error, KeyError) else error
+            raise OperatorError(
+                f"{path} is not a FIX 4.4 dictionary in QuickFIX's format: {problem}."
+            ) from None
+        return dictionary
+
+    def _load(self, root: ElementTree.Element) -> None:
+        if (root.get("major"), root.get("minor")) != ("4", "4"):
+            raise ValueError('its root is not <fix major="4" minor="4">')
+        for element in root.iterfind("fields/field"):
+            tag = self._numbers[element.attrib["name"]] = int(element.attrib["number"])
+            self._types[tag] = element.attrib["type"]
+            if len(element):
+                self._choices[tag] = {value.attrib["enum"] for value in element}
+        for element in root.iterfind("components/component"):
+            self._components[element.attrib["name"]] = element
+        for element in root.iterfind("messages/message"):
+            part = self.messages[element.attrib["msgtype"]] = Part()
+            for section in (*root.iterfind("header"), element, *root.iterfind("trailer")):
+                self._add(part, section, is_required=True)
+
+    def _add(self, part: Part, parent: ElementTree.Element, *, is_required: bool) -> Part:
+        for element in parent:
+            name, is_needed = element.attrib["name"], is_required and element.get("required") == "Y"
+            if element.tag == "component":
+                self._add(part, self._components[name], is_required=is_needed)
+                continue
+            tag, previous = self._numbers[name], next(reversed(part.tags), 0)
+            if tag in FRAMING_TAGS:
+                continue
+            if self._types[tag] == "DATA" and self._types.get(previous) == "LENGTH":
+                self.data_tags[previous] = tag
+            is_group = element.tag == "group" and len(element) > 0
+            part.tags[tag] = self._add(Part(), element, is_required=True) if is_group else None
+            part.required += [tag] if is_needed else []
+        return part
+
+    def check(self, type: str, fields: Fields) -> None:
+        """Raises Invalid."""
+        self._check(self.messages[type], fields, 0, None)
+
+    def _check(self, part: Part, fields: Fields, at: int, delimiter: int | None) -> int:
+        """Check a message, or one entry of a group. Returns where it ends."""
+        seen: set[int] = set()
+        while at < len(fields):
+            tag, text = fields[at]
+            if delimiter is not None and (tag not in part.tags or (seen and tag == delimiter)):
+                break
+            if tag not in part.tags:
+                is_known = tag in self._types
+                raise Invalid(Reason.NOT_IN_MESSAGE if is_known else Reason.INVALID_TAG, tag)
+            if tag in seen:
+                raise Invalid(Reason.REPEATED, tag)
+            seen.add(tag)
+            self._check_value(tag, text)
+            at += 1
+            if (entry := part.tags[tag]) is not None:
+                first, count = next(iter(entry.tags), 0), 0
+                while at < len(fields) and fields[at][0] == first:
+                    at, count = self._check(entry, fields, at, first), count + 1
+                if at < len(fields) and fields[at][0] in entry.tags:
+                    raise Invalid(Reason.GROUP_ORDER, fields[at][0])
+                if not values.is_integer(text) or count != int(text):
+                    raise Invalid(Reason.GROUP_COUNT, tag)
+        for tag in part.required:
+            if tag not in seen:
+                raise Invalid(Reason.MISSING, tag)
+        return at
+
+    def _check_value(self, tag: int, text: str) -> None:
+        kind = self._types[tag]
+        if kind in CHECKS and not CHECKS[kind](text):
+            raise Invalid(Reason.FORMAT, tag)
+        chosen = text.split(" ") if kind.startswith("MULTIPLE") else [text]
+        if tag != 35 and tag in self._choices and not self._choices[tag].issuperset(chosen):
+            raise Invalid(Reason.OUT_OF_RANGE, tag)

@@ -1,0 +1,172 @@
+"""Drives FIX sessions in `Folded`, through the acceptor's own code but without sockets."""
+
+from collections.abc import Iterable
+from typing import Any
+
+from attrs import define, field, frozen
+
+from ...actors.errors import Rejected
+from ...actors.fix.messages import Fields, layout_of
+from ...actors.fix.session import FixHangUp, FixOutgoing
+from ...actors.fix.values import SOH
+from ...actors.testing import CommandFailed, Folded
+from .conversation import Conversation
+from .requests import Translator, session_class
+from .wire import Parser, frame
+
+VENUE = "VENUE"
+
+
+@define(eq=False)
+class FoldedConnection:
+    """A connection whose cluster is a `Folded`, and whose clock is the log's."""
+
+    fold: Folded
+    conversation: Conversation
+    failures: list[CommandFailed] = field(factory=list[CommandFailed], init=False)
+    _events_read: int = field(default=0, init=False)
+
+    def exchange(self, data: bytes = b"") -> bytes:
+        """Take the member's bytes, do all that is due, and return the bytes for the member."""
+        conversation, now_s = self.conversation, self.fold.time_ns / 1e9
+        conversation.feed(data, now_s, now_s)
+        written = self._write(now_s)
+        conversation.tick(now_s)
+        while batch := conversation.next_batch():
+            conversation.settle([self._ask(command) for command in batch], now_s)
+            written += self._write(now_s)
+        return written
+
+    def _ask(self, command: Any) -> object:
+        try:
+            return self.fold.ask(self.conversation.member, command)
+        except Rejected as rejected:
+            return rejected
+        except CommandFailed as failure:
+            self.failures.append(failure)
+            return failure
+
+    def _write(self, now_s: float) -> bytes:
+        events, self._events_read = self.fold.events[self._events_read :], len(self.fold.events)
+        return b"".join(
+            self.conversation.write(event.message, event.time_ns, now_s)
+            for event in events
+            if isinstance(event.message, FixOutgoing | FixHangUp)
+            and event.message.connection == self.conversation.id
+        )
+
+
+@frozen
+class Received:
+    """A message that a `FixMember` has received. `message[58]` is the first value of that tag."""
+
+    type: str
+    fields: Fields
+
+    def __getitem__(self, tag: int) -> str:
+        return dict(reversed(self.fields))[tag]
+
+
+class FixMember:
+    """A member's FIX engine, for testing a session in `Folded`.
+
+        @fix.message("B")
+        class News:
+            headline: str = fix.tag(148)
+
+        class Member(fix.Session):
+            @fix.on(News)
+            def repeat(self, news: News) -> None:
+                self.send(news)
+
+        bank = FixMember(Folded(App(actors=[Member])), "BANK", reads=[News])
+        bank.send(News(headline="Open"))
+        assert bank.receive() == [News(headline="Open")]
+
+    It logs on at once. Its messages are written, parsed and validated as on a real connection. If a
+    handler fails, the member gets its reject, and the call raises `CommandFailed`.
+    """
+
+    def __init__(self, fold: Folded, comp_id: str, *, reads: Iterable[type] = ()) -> None:
+        """`reads`: the classes of the messages that the app sends."""
+        self._fold, self._comp_id = fold, comp_id
+        self._layouts = {layout.type: layout for layout in map(layout_of, reads)}
+        self._next_in = self._next_out = 1
+        self._inbox: list[Any] = []
+        self._connection: FoldedConnection | None = None
+        self.log_on()
+
+    @property
+    def is_logged_on(self) -> bool:
+        """Whether the connection is still open."""
+        self._exchange()
+        return self._connection is not None and self._connection.conversation.is_logged_on
+
+    def log_on(self) -> None:
+        """Connect again, and ask for the messages that were missed."""
+        self.disconnect()
+        translator = Translator(session_class(self._fold.app), VENUE)
+        id = len(self._fold.log)
+        conversation = Conversation(translator, id)
+        self._connection = FoldedConnection(self._fold, conversation)
+        self._send("A", f"98=0{SOH}108=0{SOH}")
+
+    def disconnect(self) -> None:
+        """Drop the connection without a Logout."""
+        if self._connection is not None:
+            self._exchange()
+            self._connection.conversation.close("It closed the connection")
+            self._exchange()
+            self._connection = None
+
+    def send(self, message: object) -> None:
+        """Send an instance of a `@fix.message` class."""
+        layout = layout_of(type(message))
+        if not self.is_logged_on:
+            raise ValueError(f"{self._comp_id} is not logged on: call log_on()")
+        self._send(layout.type, layout.write(message))
+
+    def receive(self) -> list[Any]:
+        """The messages since the last call, except for logons, heartbeats and resend requests.
+
+        One whose class is not in `reads`, such as a reject or a Logout, has its MsgType as `type`
+        and its values by tag: `reject[58]`.
+        """
+        self._exchange()
+        messages, self._inbox = self._inbox, []
+        return messages
+
+    def _send(self, type: str, body: str) -> None:
+        self._next_out += 1
+        time_ns = self._fold.time_ns
+        self._exchange(frame(type, self._next_out - 1, self._comp_id, VENUE, time_ns, body))
+
+    def _exchange(self, data: bytes = b"") -> None:
+        if (connection := self._connection) is None:
+            return
+        data_tags = dict(connection.conversation.translator.data_tags)
+        for layout in self._layouts.values():
+            data_tags |= layout.data_tags()
+        frames = list(filter(None, Parser(data_tags).feed(connection.exchange(data))))
+        messages = [Received(each.fields[0][1], each.fields) for each in frames]
+        is_in_turn = [self._take(message) for message in messages]
+        for request in (message for message in messages if message.type == "2"):
+            fill, time_ns = f"36={self._next_out}{SOH}123=Y{SOH}", self._fold.time_ns
+            self._exchange(
+                frame("4", int(request[7]), self._comp_id, VENUE, time_ns, fill, time_ns)
+            )
+        if not all(is_in_turn):
+            self._send("2", f"7={self._next_in}{SOH}16=0{SOH}")
+        if connection.failures:
+            raise connection.failures.pop(0)
+
+    def _take(self, message: Received) -> bool:
+        """Whether no message is missing before this one."""
+        number, layout = int(message[34]), self._layouts.get(message.type)
+        if number != self._next_in and message.type != "5":
+            return number < self._next_in
+        if number == self._next_in:
+            self._next_in = int(message[36]) if message.type == "4" else number + 1
+        if message.type not in ("0", "1", "2", "4", "A"):
+            self._inbox.append(layout.read(message.fields) if layout else message)
+        return True
