@@ -17,6 +17,7 @@ from leftfold import Actor, App, Context, Rejected, command, event, index, query
 WELCOME_CHIPS, ANTE, RAISE_MAX, SEATS_MAX = 1000, 10, 100, 6
 TURN_TIMEOUT, IDLE_TIMEOUT = timedelta(seconds=30), timedelta(minutes=10)
 RANKS, SUITS = "23456789TJQKA", "shdc"
+RANK_NAMES = (*"23456789", "10", "jack", "queen", "king", "ace")
 
 
 @dataclass
@@ -30,6 +31,7 @@ class Won:
     winners: list[str]
     pot: int
     shown: dict[str, list[str]]  # Empty if all others have folded.
+    reason: str = ""
 
 
 @dataclass
@@ -98,6 +100,8 @@ class CardTable(Actor[str]):
 
     @command(web=True)
     def fold(self) -> None:
+        if not self.seats:  # A rejection also undoes the creation of the table.
+            raise Rejected("nobody sits at this table")
         self.drop_out(player(self.context))
 
     @command(web=True)
@@ -151,7 +155,7 @@ class CardTable(Actor[str]):
         share, odd_chips = divmod(self.pot, len(winners))
         for number, name in enumerate(winners):
             Wallet.at(name).change(share + (number < odd_chips))
-        self.context.emit(Won(winners, self.pot, hands if len(hands) > 1 else {}))
+        self.context.emit(Won(winners, self.pot, hands if len(hands) > 1 else {}, reason(hands)))
         first, *others = self.seats  # The next player opens the next hand.
         self.seats, self.turns, self.pot = {name: Seat() for name in (*others, first)}, [], 0
         return self.restart_timer(IDLE_TIMEOUT)
@@ -190,6 +194,26 @@ def strength(cards: list[str]) -> list[tuple[int, int]]:
     """Three of a kind beat a pair, and a pair beats single cards; then the higher ranks win."""
     ranks = [RANKS.index(card[0]) for card in cards]
     return sorted(((ranks.count(rank), rank) for rank in ranks), reverse=True)
+
+
+def describe(hand: list[tuple[int, int]]) -> str:
+    count, rank = hand[0]
+    return ("{} high", "a pair of {}s", "three {}s")[count - 1].format(RANK_NAMES[rank])
+
+
+def reason(hands: dict[str, list[str]]) -> str:
+    """Why the best of these hands wins."""
+    if len(hands) == 1:
+        return "everybody else folded"
+    best, second, *_ = sorted(map(strength, hands.values()), reverse=True)
+    if best == second:
+        return f"a tie with {describe(best)}"
+    if best[0] != second[0]:
+        return f"{describe(best)} over {describe(second)}"
+    ranks = next(
+        (ours[1], other[1]) for ours, other in zip(best, second, strict=True) if ours != other
+    )
+    return f"{describe(best)} each, then {' over '.join(RANK_NAMES[rank] for rank in ranks)}"
 
 
 app = App(actors=[Wallet, CardTable], name="showdown")

@@ -118,6 +118,7 @@ def settle(hands: dict[Tab, set[str]], folder: Tab, ante: int, chips: dict[Tab, 
     ranking = ",".join(map(str, sorted(chips.values(), reverse=True)))
     for page in hands:
         page.wait(f"news.textContent.endsWith('won {pot} chips')")
+        page.wait("/ over |a tie/.test(why.textContent)")
         page.wait(f"chips.textContent === '{chips[page]}'")
         page.wait(f"[...leaders.querySelectorAll('b')].map(b => b.textContent) == {ranking!r}")
         assert faces(page, "felt") == set().union(*revealed.values())

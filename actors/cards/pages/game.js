@@ -109,6 +109,7 @@ function draw() {
   ui.mine.replaceChildren(...own ? [drawSeat(app.caller, own, won)] : []);
   ui.pot.textContent = turn ? view.pot : "";
   ui.news.textContent = view === undefined ? "" : headline(turn, won, callers);
+  ui.why.textContent = won?.reason ?? "";
   document.title = turn && turn === app.caller ? "Your turn · Showdown" : "Showdown";
   drawClock();
 

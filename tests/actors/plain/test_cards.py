@@ -42,18 +42,44 @@ def test_a_raise_must_be_answered_and_the_best_hand_takes_the_pot(fold):
     seat(fold, "eve").fold()
     seat(fold, "ann").bet()
     winner, loser = sorted(hands, key=lambda name: strength(hands[name]), reverse=True)
-    assert [event.message for event in fold.events] == [Won([winner], 130, hands)]
+    assert [event.message for event in fold.events] == [
+        Won([winner], 130, hands, cards.reason(hands))
+    ]
     assert fold.query(leaderboard()) == [(winner, 1070), ("eve", 990), (loser, 940)]
 
 
 def test_silent_players_fold_and_an_idle_table_disappears(fold):
     fold.advance(seconds=60)
-    assert [event.message for event in fold.events] == [Won(["eve"], 30, {})]
+    assert [event.message for event in fold.events] == [
+        Won(["eve"], 30, {}, "everybody else folded")
+    ]
     assert fold.query(lobby()) == {"oak": ["bob", "eve", "ann"]}
     fold.advance(seconds=600)
     assert fold.query(lobby()) == {} and fold.query(chips(), caller="eve") == 1020
     with pytest.raises(NoSuchActor):
         seat(fold, "ann").view()
+
+
+@pytest.mark.parametrize("method", ["fold", "leave", "deal", "bet"])
+def test_only_sitting_down_creates_a_table(method):
+    fold = Folded(app)
+    with suppress(Rejected):
+        getattr(fold.at(CardTable, "new", caller="ann"), method)()
+    assert fold.query(lobby()) == {}
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "expected"),
+    [
+        ("2s 2h 2d", "As Ah Kd", "three 2s over a pair of aces"),
+        ("Ts Th 3d", "As Kh Qd", "a pair of 10s over ace high"),
+        ("Ks Kh 9d", "Kd Kc 4d", "a pair of kings each, then 9 over 4"),
+        ("As Jh 5d", "Ad Jc 3d", "ace high each, then 5 over 3"),
+        ("As Jh 5d", "Ad Jc 5s", "a tie with ace high"),
+    ],
+)
+def test_the_reason_names_what_decided(first, second, expected):
+    assert cards.reason({"ann": second.split(), "ben": first.split()}) == expected
 
 
 def test_hands_rank_by_kind_and_then_by_high_card():
