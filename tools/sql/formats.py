@@ -6,7 +6,7 @@ spreadsheet would run as a formula gets an apostrophe in front.
 
 import json
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from decimal import Decimal
 from typing import IO, Any
 
@@ -27,6 +27,7 @@ FORMULA = re.compile(r"[\t\r\n]|\s*[=+\-@\uff1d\uff0b\uff0d\uff20]")
 NEGATIVE_NUMBER = re.compile(r"-(([0-9]+\.?[0-9]*|\.[0-9]+)([eE][-+]?[0-9]+)?|Infinity|inf)")
 NEEDS_QUOTES = re.compile(r'[",\r\n]|\A(\\\.)?\Z')
 """Also the empty string, which is not NULL, and the line with which PostgreSQL's COPY ends."""
+STRING_OR_NON_FINITE = re.compile(r'"(?:[^"\\]|\\.)*"|(NaN|-?Infinity)')
 ENCODER = msgspec.json.Encoder(decimal_format="number")
 
 
@@ -101,13 +102,24 @@ def write_csv(table: Any, columns: list[Column], output: IO[bytes]) -> None:
 
     The csv module can tell these two apart only from Python 3.12 on, by quoting every string.
     """
-    is_text = [column.type == "VARCHAR" or column.type.startswith("ENUM") for column in columns]
+    writers = [*map(_cell_writer, columns)]
     output.write(_csv_line(_escape_formula(column.name) for column in columns))
     for row in rows_of(table):
-        cells = zip(is_text, row, strict=True)
-        output.write(
-            _csv_line(cell and _escape_formula(cell) if text else cell for text, cell in cells)
-        )
+        cells = zip(writers, row, strict=True)
+        output.write(_csv_line(cell and write(cell) for write, cell in cells))
+
+
+def _cell_writer(column: Column) -> Callable[[str], str]:
+    if column.type == "VARCHAR" or column.type.startswith("ENUM"):
+        return _escape_formula
+    return _strict_json if NESTED.fullmatch(column.type) else str
+
+
+def _strict_json(text: str) -> str:
+    """DuckDB writes NaN and the infinities without quotes, which JSON parsers refuse."""
+    if "NaN" not in text and "Infinity" not in text:
+        return text
+    return STRING_OR_NON_FINITE.sub(lambda match: f'"{match[1]}"' if match[1] else match[0], text)
 
 
 def _csv_line(cells: Iterable[str | None]) -> bytes:

@@ -338,3 +338,11 @@ def test_a_running_replica_of_plain_actors(tmp_path: Path) -> None:
         ["30", "OK", "ann", "70", "1"],
     ]
     assert "deposit" in rows[0][0] and "transfer" in rows[1][0]
+
+
+def test_a_nested_value_in_csv_is_valid_json(query: Query) -> None:
+    statement = """select ['nan'::double, '-inf', 1.5] as a, ['NaN', 'x" NaN'] as b"""
+
+    _, row = csv.reader(io.StringIO(query(statement, format="csv").decode()))
+
+    assert row == ['["NaN","-Infinity",1.5]', '["NaN","x\\" NaN"]']

@@ -116,7 +116,9 @@ def _typescript(world):
             expression = expression.replace(f"app.actor({json.dumps(name)})", f"app.{name}", 1)
         if any(type_.kind == "union" for type_ in model.message(call)[0].walk()):
             # The compiler infers no union from the items of a Map or a Set.
-            expression = expression.replace("Map(", "Map<any, any>(").replace("Set(", "Set<any>(")
+            expression = expression.replace("new Map(", "new Map<any, any>(").replace(
+                "new Set(", "new Set<any>("
+            )
         # TypeScript 4 confuses these fields of a union's classes with the members of Object.
         if not ("$type" in expression and re.search("(toString|constructor): ", expression)):
             lines.append(f"{expression};")
