@@ -5,6 +5,7 @@ socket, so a request that arrives during a restart waits for the next web server
 only what is new, and whatever goes wrong.
 """
 
+import re
 import socket
 import threading
 import time
@@ -22,6 +23,7 @@ from ..replicas.web_sidecar import web_sidecar
 from .run_display import PROGRESS, Display
 
 ROUTINE_EVENTS = frozenset({"starting", "role", "draining", "snapshot", "stopped"})
+ROUTINE_NOTICE = re.compile(r"From entry \d+ on, build \S+ of the app is active")
 QUIET_S = 3.0
 """Progress is shown only once a start or a stop has taken this long."""
 REPLICA_STOP_S = 60.0
@@ -122,7 +124,7 @@ class Processes:
     def _show(self, event: str, fields: dict[str, Any]) -> None:
         with self._showing:
             if event == "notice":
-                if fields["sentence"] in self._notices:
+                if fields["sentence"] in self._notices or ROUTINE_NOTICE.match(fields["sentence"]):
                     return
                 if len(self._notices) < NOTICES_MAX:
                     self._notices.add(fields["sentence"])

@@ -17,5 +17,6 @@ time_travel.py   the requests that a checkpoint serves
 tracing.py       the calls, lines and local values of one step
 reproduction.py  one step as a pytest function
 values.py        state as rows of text
+ordering.py      the order of a column in the grid of actors
 page/            the page itself; it loads nothing from elsewhere
 """

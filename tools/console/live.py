@@ -1,6 +1,8 @@
 """The live tab: what `leftfold top` shows, as plain values, at no cost to the replica."""
 
 import threading
+import time
+from collections import deque
 from pathlib import Path
 
 import attrs
@@ -15,6 +17,8 @@ from .values import Row
 ROLES = ("follower", "pre-candidate", "candidate", "leader")
 WINDOW_NS_MIN, WINDOW_NS_MAX = 500_000_000, 10_000_000_000
 HANDLERS_SHOWN = 12
+HISTORY_S = 300
+SAMPLE_S = 1.0
 
 
 @define
@@ -25,6 +29,37 @@ class Live:
     _windows: dict[Path, Window] = field(factory=dict[Path, Window], init=False)
     _names: HandlerNames | None = field(default=None, init=False)
     _lock: threading.Lock = field(factory=threading.Lock, init=False)
+    _history: deque[tuple[float, Row]] = field(
+        factory=lambda: deque[tuple[float, Row]](maxlen=int(HISTORY_S / SAMPLE_S)), init=False
+    )
+    _sampled: Reading | None = field(default=None, init=False)
+
+    def sample(self) -> None:
+        """Add a point to the charts if one is due, whether or not a page is open."""
+        now_s = time.monotonic()
+        if self._history and now_s - self._history[-1][0] < SAMPLE_S:
+            return
+        before = self._sampled
+        try:
+            self._sampled = now = take_reading(self.directory)
+        except OperatorError:
+            self._sampled = now = None
+        point: Row = dict.fromkeys(("commands_per_s", "latency_ns", "logic_percent", "connections"))
+        if before is not None and now is not None and now.alive:
+            window = Window(before, now)
+            latency_ns = sum(
+                window.histogram(hop.process, name).percentile(50)
+                for hop in HOPS
+                for name in (hop.wait_histogram, hop.service_histogram)
+            )
+            point = {
+                "commands_per_s": window.rate(CONSENSUS, "commands"),
+                "latency_ns": latency_ns or None,
+                "logic_percent": window.cpu_percent(LOGIC),
+                "connections": now.counter(GATEWAY, "connections"),
+            }
+        with self._lock:
+            self._history.append((now_s, point))
 
     def report(self, cluster: list[Path]) -> Row:
         """Rates since the last call. Without traffic, times are those since the replica started."""
@@ -44,6 +79,10 @@ class Live:
                     if (row := self._replica(directory, window)) is not None
                 ],
                 "recent": is_busy,
+                "history_s": HISTORY_S,
+                "history": [
+                    point | {"age_s": time.monotonic() - at_s} for at_s, point in self._history
+                ],
                 "processes": [
                     {"name": name, "cpu_percent": window.cpu_percent(name)} for name in PROCESSES
                 ],

@@ -6,6 +6,7 @@ import sqlite3
 import time
 from bisect import bisect_right
 from collections.abc import Callable
+from heapq import nlargest, nsmallest
 from itertools import islice
 from pathlib import Path
 from typing import Any
@@ -16,6 +17,7 @@ from ...runtime.errors import OperatorError
 from ..history.log_position import parse_position
 from . import checkpoints, values
 from .index_files import EXISTS
+from .ordering import TOO_LARGE, sort_key
 from .values import ABSENT, Row
 
 PAGE_ROWS = 100
@@ -27,6 +29,8 @@ STEP_COLUMNS = """
     step, entry, ordinal, time_ns, kind, message, actor, key, caller, status, body, outcome, via, result
 """
 OF_THE_APP = "kind != 'internal'"
+IS_ALIVE = """length((select value from changes where actor = listed.id and field = :exists
+    and step <= :at order by step desc limit 1))"""
 
 
 @define
@@ -61,22 +65,45 @@ class Queries:
         )
         return {"step": steps[0] if steps else self._last_step() if forward else 0}
 
-    def actors(self, at: int, actor: str = "", search: str = "", skip: int = 0) -> Row:
-        """The actors that exist after a step, with a preview of their state."""
+    def counts(self, at: int) -> Row:
+        """How many actors of each type exist after a step."""
+        statement = f"select actor, count(*) from actors as listed where {IS_ALIVE} group by actor"
+        return {"counts": dict(self.database.execute(statement, {"at": at, "exists": EXISTS}))}
+
+    def actors(
+        self,
+        at: int,
+        actor: str = "",
+        search: str = "",
+        skip: int = 0,
+        order: str = "",
+        descending: bool = False,
+    ) -> Row:
+        """The actors that exist after a step, by key or by the field `order`, with a preview of
+        their state. For one type, each row also has a cell for each of `fields`."""
         matches = self.database.execute(
-            """select id, actor, key from actors as listed
-            where (:actor = '' or actor = :actor) and instr(lower(key), lower(:search))
-            and length((select value from changes where actor = listed.id and field = :exists
-                and step <= :at order by step desc limit 1))
-            order by actor, key limit :rows offset :skip""",
-            {"actor": actor, "search": search, "at": at, "skip": skip}
-            | {"exists": EXISTS, "rows": PAGE_ROWS + 1},
-        ).fetchall()
-        rows = [
-            {"actor": name, "key": key, "text": self._preview(id, name, at)}
-            for id, name, key in matches[:PAGE_ROWS]
-        ]
-        return {"rows": rows, "more": len(matches) > PAGE_ROWS}
+            f"""select id, actor, key, iif(:order = '', x'', coalesce((
+                select coalesce(value, 0) from changes where actor = listed.id and field = :order
+                and step <= :at order by step desc limit 1), x''))
+            from actors as listed where (:actor = '' or actor = :actor)
+            and instr(lower(key), lower(:search)) and {IS_ALIVE}""",
+            {"actor": actor, "search": search, "at": at, "order": order, "exists": EXISTS},
+        )
+
+        def rank(match: tuple[int, str, str, bytes | int]) -> tuple[object, ...]:
+            _, name, key, body = match
+            value = sort_key(values.decoded(body)) if isinstance(body, bytes) else TOO_LARGE
+            return value, name, sort_key(key), key
+
+        first = (nlargest if descending else nsmallest)(skip + PAGE_ROWS + 1, matches, rank)[skip:]
+        names = self._column("select field from fields where actor = ? order by rowid", actor)
+        rows: list[Row] = []
+        for id, name, key, _ in first[:PAGE_ROWS]:
+            texts = self._texts(id, name, at)
+            preview = ", ".join(f"{label}={text}" for label, text in texts.items())
+            cells = {"cells": [*map(texts.get, names)]} if actor else {}
+            rows.append({"actor": name, "key": key, "text": preview} | cells)
+        return {"rows": rows, "more": len(first) > PAGE_ROWS, "fields": names}
 
     def actor(self, at: int, actor: str, key: str, path: list[str], search: str = "") -> Row:
         """A value of an actor after a step. What the actor's latest step changed is marked."""
@@ -287,11 +314,11 @@ class Queries:
         names = self._column("select field from fields where actor = ? order by rowid", actor)
         return {name: body for name in names if (body := self._field(id, name, at)[1]) != b""}
 
-    def _preview(self, id: int, actor: str, at: int) -> str:
-        return ", ".join(
-            f"{name}={LARGE if body is None else values.text_of(values.decoded(body), 1)}"
+    def _texts(self, id: int, actor: str, at: int) -> dict[str, str | None]:
+        return {
+            name: LARGE if body is None else values.text_of(values.decoded(body), 1)
             for name, body in self._fields(id, actor, at).items()
-        )
+        }
 
 
 def _step_row(row: tuple[Any, ...]) -> Row:

@@ -40,6 +40,7 @@ PAGE = Path(__file__).parent / "page"
 FILES = {
     "/": ("index.html", "text/html"),
     "/console.css": ("console.css", "text/css"),
+    "/dom.js": ("dom.js", "text/javascript"),
     "/console.js": ("console.js", "text/javascript"),
 }
 HEADERS = {
@@ -51,11 +52,12 @@ HEADERS = {
 }
 ROUTES = (
     *("overview", "locate", "actors", "actor", "change", "steps", "summary", "explain", "pytest"),
-    *("neighbor", "live", "sql"),
+    *("counts", "neighbor", "live", "sql"),
 )
 BODY_BYTES_MAX = 1 << 16
 REQUESTS_MAX = 8
 SQL_ROWS_MAX = 1_000
+SQL_COLUMNS_MAX = 20_000
 
 
 class ConsoleServer(ThreadingHTTPServer):
@@ -90,6 +92,7 @@ class ConsoleServer(ThreadingHTTPServer):
 
     def service_actions(self) -> None:
         """Called on the main thread, which matters: the indexer dies with its parent thread."""
+        self.live.sample()
         if self._indexer.poll() == EXIT_LOG_REWRITTEN:
             with self._lock:
                 self._stop_indexer()
@@ -123,8 +126,10 @@ class ConsoleServer(ThreadingHTTPServer):
                     cluster.append(identity.parent)
         return self.live.report(cluster or [self.directory])
 
-    def _sql(self, statement: str, at: str | None = None) -> Row:
-        result = run_sql(self.directory, statement, at=at, app=self.app, rows_max=SQL_ROWS_MAX)
+    def _sql(self, statement: str | None = None, at: str | None = None) -> Row:
+        """Without a statement, the columns of all tables."""
+        rows_max = SQL_ROWS_MAX if statement is not None else SQL_COLUMNS_MAX
+        result = run_sql(self.directory, statement, at=at, app=self.app, rows_max=rows_max)
         return {
             "columns": [column.name for column in result.columns],
             "rows": result.rows,

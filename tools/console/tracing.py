@@ -7,14 +7,15 @@ Frames of leftfold's machinery and of libraries are skipped, but what they call 
 import linecache
 import sys
 from collections.abc import Mapping
+from contextlib import suppress
 from types import FrameType
-from typing import Any
+from typing import Any, cast
 
 from attrs import define, field
 
-from ...actors import App, Context
+from ...actors import Actor, App, Context
 from ...actors.simulation.source import is_record
-from .values import Row, children, is_container, text_of
+from .values import Row, children, is_container, label_of, text_of
 
 CALLS_MAX = 200
 LINES_MAX = 20_000
@@ -29,6 +30,8 @@ class Call:
     depth: int
     arguments: dict[str, str]
     last: dict[str, str]
+    actor: tuple[str, str] | tuple[None, None]
+    """The type and the key, if the function is a method of an actor."""
     line: int = 0
     hits: dict[int, int] = field(factory=dict[int, int])
     values: dict[int, dict[str, str]] = field(factory=dict[int, dict[str, str]])
@@ -83,7 +86,7 @@ class Tracer:
                 return None
             values = self._locals(frame)
             arguments = {name: text for name, text in values.items() if "." not in name}
-            call = Call(frame, len(self._stack), arguments, values)
+            call = Call(frame, len(self._stack), arguments, values, self._actor_of(frame))
             self.calls.append(call)
         self._stack.append(call)
         return self._on_event
@@ -108,6 +111,20 @@ class Tracer:
             self._stack.pop()
         return self._on_event
 
+    def _actor_of(self, frame: FrameType) -> tuple[str, str] | tuple[None, None]:
+        code, variables = frame.f_code, frame.f_locals
+        instance: Any = variables.get(code.co_varnames[0]) if code.co_argcount else None
+        types = self.app.actor_types.values()
+        name = next((actor.name for actor in types if actor.cls is type(instance)), None)
+        contexts = (value for value in variables.values() if isinstance(value, Context))
+        holder = instance if isinstance(instance, Actor) else next(contexts, None)
+        if name is None or holder is None:
+            return None, None
+        # An object that the handler made itself has no key, and nor has a function's context.
+        with suppress(Exception):
+            return name, label_of(cast(Any, holder).key)
+        return None, None
+
     def _locals(self, frame: FrameType) -> dict[str, str]:
         """The local variables as text; an actor counts as one variable for each field."""
         variables: dict[str, str] = {}
@@ -126,6 +143,8 @@ class Tracer:
         return {
             "name": code.co_qualname,
             "module": module,
+            "actor": call.actor[0],
+            "key": call.actor[1],
             "depth": call.depth,
             "arguments": call.arguments,
             "result": None if call.raised else call.result,

@@ -153,6 +153,8 @@ class Loader:
         names = converter.names()
         tables: dict[str, Any] = {}
         for name, table in actor_tables(app, names).items():
+            if table.actor.is_keyless and self.job.statement is None:
+                continue  # The owner of the app's functions has no state to list.
             if machine is not None and needs.table(name):
                 tables[name] = table.load(machine.state.actors[table.actor.id], converter)
             else:

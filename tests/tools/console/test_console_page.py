@@ -17,6 +17,7 @@ from leftfold.testing import Folded
 from leftfold.tools.metrics.sample import HOPS
 
 MARKUP = '<img src="x" onerror="window.injected = true">'
+DESKTOP = {"width": 1400, "height": 800, "deviceScaleFactor": 1, "mobile": False}
 BARS = """[...document.querySelectorAll('#live .track')].map((track) => {
   const [wait, work] = [...track.children].map(({style}) => style);
   return [track.closest('tr').cells[1].textContent, parseFloat(wait.marginLeft),
@@ -29,8 +30,7 @@ BARS = """[...document.querySelectorAll('#live .track')].map((track) => {
 def page() -> Iterator[Page]:
     with browser() as tabs:
         opened = tabs.open()
-        size = {"width": 1400, "height": 800}
-        opened.call("Emulation.setDeviceMetricsOverride", **size, deviceScaleFactor=1, mobile=False)
+        opened.call("Emulation.setDeviceMetricsOverride", **DESKTOP)
         yield opened
 
 
@@ -159,6 +159,47 @@ def test_the_list_says_how_each_command_arrived_and_hides_ours(page: Page, tmp_p
 
 
 @pytest.mark.campaign
+def test_the_grid_sorts_and_no_value_breaks_the_layout(page: Page, tmp_path: Path):
+    long, hebrew = "x" * 200, "שלום עולם\u202e"
+    fold = Folded(rounding.app)
+    for key, cents in (("9", 1000), ("10", 9), (long, 10), (hebrew, 200)):
+        fold.ask(key, rounding.Deposit(cents), caller=key)
+    fold.ask("9", rounding.Split(2, long, hebrew), caller="ann")
+    column = "[...document.querySelectorAll('#actors tbody tr')].map((row) => row.cells[1].textContent).join()"
+    with console(save_log(fold, "planted.rounding:app", tmp_path / "data")) as running:
+        running.indexed()
+        page.go(running.url)
+        shows(page, "#types", "Account 4")
+        page.wait(f"{column} === '998,9,11,201'")
+        click(page, "#actors th button", "cents")
+        page.wait(f"{column} === '9,11,201,998'")
+        click(page, "#actors th button", "cents")
+        page.wait(f"{column} === '998,201,11,9'")
+        shows(page, "#actors", "שלום עולם\\u202e")
+        click(page, "#actors .row", long)
+
+        press(page, "2")
+        shows(page, "#steps .row .caller", "ann")
+        click(page, "#steps .row", "Split")
+        shows(page, "#detail .call .target", "Account 9")
+        shows(page, "#detail .call:last-of-type .target", "Account שלום")
+        press(page, "3")
+        click(page, "#tables button", "Account")
+        shows(page, "#result", "4 rows")
+
+        page.emulate_phone(375, 700)
+        try:
+            for tab in "1234":
+                page.run("document.activeElement.blur()")
+                press(page, tab)
+                page.wait("!document.querySelector('[aria-busy=true]')")
+                assert page.run("document.documentElement.scrollWidth") <= 375, tab
+        finally:
+            page.call("Emulation.setDeviceMetricsOverride", **DESKTOP)
+        assert page.errors == []
+
+
+@pytest.mark.campaign
 def test_the_live_tab_shows_rates_a_waterfall_and_recent_failures(page: Page, tmp_path: Path):
     directory = tmp_path / "data"
     with (
@@ -187,6 +228,8 @@ def test_the_live_tab_shows_rates_a_waterfall_and_recent_failures(page: Page, tm
 
         wait_until(shows_rates, "rates above zero")
         shows(page, "#live", "Account.deposit")
+        shows(page, "#live .chart", "peak")
+        page.wait("document.querySelector('#live .chart path').getAttribute('d').includes('L')")
 
         def waterfall() -> list[list] | None:
             bars = page.run(BARS)

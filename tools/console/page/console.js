@@ -1,5 +1,7 @@
-// The console's page. Everything from the server enters the document through `h`, as text and never
-// as markup. The view is a function of `state`, which is kept in the URL, so Back and links work.
+// The console's page. The view is a function of `state`, which is kept in the URL, so Back and links
+// work.
+
+import { badge, chart, count, duration, empty, h, link, table, time } from "./dom.js";
 
 const $ = (selector) => document.querySelector(selector);
 const POLL_MS = 1000;
@@ -7,7 +9,9 @@ const TABS = ["actors", "commands", "sql", "live"];
 
 // at: a step, or null to follow the end of the log. step: the command that is shown in detail.
 // field: the label, below `path`, whose last change that command is.
-const INITIAL = { tab: "actors", at: null, actor: null, key: null, path: [], field: null, step: null };
+// type, order, descending: the grid of actors. An order is a field's name, or "" for the key.
+const INITIAL = { tab: "actors", at: null, actor: null, key: null, path: [], field: null, step: null,
+  type: "", order: "", descending: false };
 let state = { ...INITIAL };
 let overview = { steps: 0, types: [] };
 const ARRIVALS = {
@@ -15,35 +19,6 @@ const ARRIVALS = {
   timer: "timer", schedule: "schedule", effect: "effect result", returned_post: "returned post",
 };
 const now = () => Math.min(state.at ?? Infinity, overview.steps);
-
-function h(tag, properties, ...children) {
-  const [name, ...classes] = tag.split(".");
-  const element = Object.assign(document.createElement(name), properties);
-  element.classList.add(...classes);
-  element.append(...children.flat(2).filter((child) => child || child === 0));
-  return element;
-}
-
-const empty = (text) => h("p.empty", {}, text);
-const link = (text, onclick) => h("button.link", { onclick }, text);
-const count = (number) => Math.round(number).toLocaleString("en-US");
-const badge = (status) => h(`span.fixed.status.${status}`, {}, status);
-
-function table(tag, headings, rows) {
-  const row = (cells, cell) => h("tr", {}, cells.map((content) => h(cell, {}, content)));
-  return h(tag, {}, headings && row(headings, "th"), rows.map((cells) => row(cells, "td")));
-}
-
-function time(ms) {
-  const local = new Date(ms - new Date(ms).getTimezoneOffset() * 60_000);
-  return local.toISOString().replace("T", " ").slice(0, -1);
-}
-
-function duration(ns) {
-  if (!ns) return "–";
-  const [unit, size] = [["s", 1e9], ["ms", 1e6], ["µs", 1e3], ["ns", 0]].find(([, factor]) => ns >= factor);
-  return `${Number((ns / (size || 1)).toPrecision(3))} ${unit}`;
-}
 
 async function api(route, parameters = {}) {
   const response = await fetch(`/api/${route}`, { method: "POST", body: JSON.stringify(parameters) })
@@ -119,18 +94,40 @@ function openActor(actor, key, more = {}) {
   go({ tab: "actors", actor, key, path: [], field: null, ...more });
 }
 
-const drawActors = pane("#actors", (query) =>
-  paged(
-    (before) => api("actors", { ...query, skip: before.length }),
-    ({ actor, key, text }) => {
-      const row = h("button.row.stacked", { onclick: () => openActor(actor, key, { step: null }) },
-        h("span", {}, h("span.dim", {}, `${actor} `), h("b", {}, key)), h("span.mono.dim", {}, text));
-      row.dataset.actor = JSON.stringify([actor, key]);
-      queueMicrotask(() => markChosen(row));
-      return row;
-    },
-    "No actors match at this position.",
-  ));
+const drawTypes = pane("#types", async ({ at, type }) => {
+  const { counts } = await api("counts", { at });
+  const choice = (name, label, number) => h("button", {
+    ariaPressed: name === type, onclick: () => go({ type: name, order: "", descending: false }),
+  }, label, " ", h("span.dim", {}, count(number)));
+  const total = Object.values(counts).reduce((sum, number) => sum + number, 0);
+  return [overview.types.length > 1 && choice("", "All", total), overview.types.map((name) => choice(name, name, counts[name] ?? 0))];
+});
+
+const drawActors = pane("#actors", async (query) => {
+  const load = (skip) => api("actors", { ...query, skip });
+  const first = await load(0);
+  if (!first.rows.length) return empty("No actors match at this position.");
+  const heading = (order, label) => {
+    const isSorted = order === query.order, descending = isSorted && !query.descending;
+    return h("th", { ariaSort: isSorted ? (query.descending ? "descending" : "ascending") : "none" },
+      link(label, () => go({ order, descending })));
+  };
+  const draw = ({ actor, key, text, cells }) => {
+    const open = h("button.row", { title: key }, h("span", {}, !query.actor && h("span.dim", {}, `${actor} `), h("b", {}, key)));
+    open.dataset.actor = JSON.stringify([actor, key]);
+    queueMicrotask(() => markChosen(open));
+    const cell = (content) => h("td", { title: content ?? "" }, content);
+    return h("tr", { onclick: () => openActor(actor, key, { step: null }) }, h("td", {}, open), (cells ?? [text]).map(cell));
+  };
+  const body = h("tbody", {}, first.rows.map(draw));
+  const more = link("Show more", async () => {
+    const page = await load(body.rows.length);
+    body.append(...page.rows.map(draw));
+    more.hidden = !page.more;
+  });
+  const columns = query.actor ? first.fields.map((name) => heading(name, name)) : h("th", {}, "state");
+  return [h("table.grid.values.actors", {}, h("thead", {}, h("tr", {}, heading("", "key"), columns)), body), first.more && more];
+});
 
 function markChosen(row) {
   const { actor, step } = row.dataset;
@@ -138,9 +135,10 @@ function markChosen(row) {
 }
 
 const drawTitle = pane("#actor-title", async ({ actor, key, path }) => {
-  if (actor === null) return empty("Choose an actor to see its state.");
+  if (actor === null) return [];
   const crumb = (text, length) => link(text, () => openActor(actor, key, { path: path.slice(0, length) }));
-  return h("h2", {}, crumb(`${actor} ${key}`, 0), path.map((label, at) => [" › ", crumb(label, at + 1)]));
+  const close = h("button.close", { title: "Back to the grid", ariaLabel: "Close", onclick: () => openActor(null, null, { step: null }) }, "×");
+  return [close, h("h2", {}, crumb(`${actor} ${key}`, 0), path.map((label, at) => [" › ", crumb(label, at + 1)]))];
 });
 
 const drawFields = pane("#fields", async ({ field, ...query }) => {
@@ -168,10 +166,12 @@ const findChange = (field, step) => go({ field, step });
 
 function stepRow(step, isWide) {
   const row = h("button.row", { title: step.text, onclick: () => go({ step: step.step, field: null }) },
-    h("span.fixed.mono.dim", {}, step.position),
-    isWide && h("span.fixed.dim", {}, time(step.time_ms).slice(11, 19)),
-    (isWide || step.key !== state.key) && h("span", {}, h("span.dim", {}, `${step.actor} `), step.key),
+    h("span.fixed.mono.dim.position", {}, step.position),
+    isWide && h("span.fixed.dim.time", {}, time(step.time_ms).slice(11, 19)),
+    isWide && h("span.caller", { title: step.caller ?? "" }, step.caller ?? h("span.dim", {}, "–")),
+    (isWide || step.key !== state.key) && h("span.actor", {}, h("span.dim", {}, `${step.actor} `), step.key),
     h("span.grow.mono", {}, step.text),
+    !isWide && step.caller && h("span.dim.caller", {}, step.caller),
     ARRIVALS[step.via] && h("span.fixed.dim", {}, ARRIVALS[step.via]),
     step.status !== "OK" && badge(step.status));
   row.dataset.step = step.step;
@@ -244,7 +244,8 @@ function drawCall(call, at) {
       h("span.number", {}, number), h("code", {}, text.slice(indent)),
       h("span.locals", {}, hits > 1 && `×${hits} `, assignments(values)));
   const element = h("details.call", { open: at < 8 },
-    h("summary.mono", {}, h("b", {}, call.name), h("span.dim", {}, ` ${assignments(call.arguments)}`),
+    h("summary.mono", {}, h("b", {}, call.name), call.key !== null && [" on ", h("span.target", {}, `${call.actor} ${call.key}`)],
+      h("span.dim", {}, ` ${assignments(call.arguments)}`),
       call.raised ? h("span.status", {}, ` raised ${call.raised}`) : call.result !== "None" && ` → ${call.result}`),
     h("div.source", {}, call.lines.map(line)));
   element.style.marginLeft = `${Math.min(call.depth, 8) * 16}px`;
@@ -273,6 +274,19 @@ const drawResult = pane("#result", async ({ statement, step }) => {
     [`${size} at ${position}`, ...notes].map((text) => h("p.dim", {}, text))];
 });
 
+const drawTables = pane("#tables", async () => {
+  const { rows } = await api("sql");
+  const select = (name) => {
+    $("#statement").value = `select * from "${name.replaceAll('"', '""')}" limit 20`;
+    runStatement();
+  };
+  const names = [...new Set(rows.map(([name]) => name))];
+  const columns = (name) => rows.filter((row) => row[0] === name)
+    .map(([, column, type]) => h("div.row.mono", { title: type }, h("span", {}, column), h("span.grow.dim", {}, type.toLowerCase())));
+  return [h("h3", {}, "Tables"),
+    names.map((name) => h("details", {}, h("summary", {}, link(name, (event) => (event.preventDefault(), select(name)))), columns(name)))];
+});
+
 async function runStatement() {
   $("#run").disabled = true;
   $("#result").replaceChildren(empty("Running…"));
@@ -295,11 +309,15 @@ const drawLive = pane("#live", async () => {
     elapsed += hop.wait_p50_ns + hop.work_p50_ns;
     return h("div.track", {}, wait, work);
   };
-  const card = (title, content) => h("div", {}, h("h3", {}, title), content);
+  const card = (title, content) => h("div.card", {}, h("h3", {}, title), content);
   const percent = (value) => (value === null ? "–" : `${value.toFixed(1)} %`);
   const failure = (step) => [link(step.position, () => go({ tab: "commands", step: step.step, field: null })),
     `${step.actor} ${step.key}`, [badge(step.status), " ", step.outcome]];
+  const spanS = Math.min(live.history_s, 60 * Math.ceil((live.history[0]?.age_s ?? 1) / 60));
+  const trend = (title, name, format) => chart(title, live.history, name, format, spanS);
   return [
+    h("div.charts", {}, trend("Commands per second", "commands_per_s", count), trend("Latency of a batch", "latency_ns", duration),
+      trend("CPU of logic", "logic_percent", percent), trend("Connections", "connections", count)),
     card("Replicas", table("table.grid", ["Replica", "State", "Role", "Term", "Commands/s", "Entries/s", "Connections"],
       live.replicas.map((replica) => [replica.name, replica.state, replica.role || "–", replica.term,
         count(replica.commands_per_s), count(replica.entries_per_s), count(replica.connections)]))),
@@ -328,6 +346,9 @@ function render() {
   document.body.dataset.tab = tab;
   for (const button of document.querySelectorAll("nav button")) button.ariaCurrent = button.dataset.tab === tab;
   for (const section of document.querySelectorAll("section")) section.hidden = !section.dataset.tabs.split(" ").includes(tab);
+  // The grid has the whole width until an actor is chosen.
+  if (tab === "actors") $("#inspector").hidden = actor === null;
+  if (tab === "actors") $("#detail").hidden = actor === null && step === null;
   document.querySelectorAll(".row[data-actor], .row[data-step]").forEach(markChosen);
   $("#timeline").hidden = tab === "live";
   Object.assign($("#slider"), { max: overview.steps, value: at });
@@ -335,13 +356,17 @@ function render() {
   if (overview.indexed_entry === undefined) return;
   drawMoment(at);
   if (tab === "actors") {
-    drawActors({ at, ...filters($("#actor-filters")) });
+    const { order, descending } = state;
+    const type = overview.types.length === 1 ? overview.types[0] : state.type;
+    drawTypes({ at, type });
+    drawActors({ at, actor: type, order, descending, ...filters($("#actor-filters")) });
     drawTitle({ actor, key, path });
     drawFields({ at, actor, key, path, field, search: $("#item-search").value });
     drawHistory({ at, actor, key });
   }
   if (tab === "commands") drawSteps({ at, ...filters($("#step-filters")) });
   if (tab === "actors" || tab === "commands") drawDetail(field === null ? { step, field } : { step, field, actor, key, path });
+  if (tab === "sql") drawTables(overview.build);
   if (tab === "live") drawLive(Math.floor(Date.now() / POLL_MS));
 }
 
