@@ -8,8 +8,10 @@ import sys
 from collections.abc import Generator
 from contextlib import contextmanager
 
-CALLS_MAX = 20_000
-"""msgspec needs two calls for each level, and a stack of 8 MiB has room for twice as many."""
+from .. import _native
+
+CALLS_MAX = _native.DEPTH_MAX * 5 // 2
+"""msgspec needs two calls for each level, and the stack has room for twice as many."""
 
 
 @contextmanager

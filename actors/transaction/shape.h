@@ -11,8 +11,13 @@
 #include "undo_log.h"
 
 /* The maximum depth of containers and objects within an actor. It is replicated state: changing it requires a new
- * rule. */
-enum { DEPTH_MAX = 8000, TRACKED_METHODS_MAX = 12 };
+ * rule. Windows runs no replicas, and its stack is a quarter the size. */
+#ifndef _WIN32
+enum { DEPTH_MAX = 8000 };
+#else
+enum { DEPTH_MAX = 1600 };
+#endif
+enum { TRACKED_METHODS_MAX = 12 };
 
 /* A PLACE is a field, an item or a key: its parts are the kinds of values that it may hold. */
 enum shape_kind { ANYTHING, PLACE, LEAF, LIST, DICT, SET, FROZENSET, TABLE, TUPLE, SEQUENCE, OBJECT };

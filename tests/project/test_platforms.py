@@ -36,8 +36,6 @@ NEED_LINUX = {
     "test_private_events.py": "starts replicas",
 }
 """What does not run on Windows, of tests/actors."""
-TOO_DEEP = "nested_deeper or depth_limit or (fails_the_command_that_wrote_it and nested)"
-"""These overflow the stack, which is a quarter of Linux's. The README lists this limit."""
 
 VOTER = """
 import asyncio, os, sys
@@ -130,7 +128,7 @@ def test_the_actor_tests_pass_on_windows(windows: OtherPython) -> None:
     left_out += [f"--ignore=tests/actors/{name}" for name in NEED_LINUX if "::" not in name]
     pytest_ = ("-P", "-m", "pytest", "-q", "-p", "no:cacheprovider")
 
-    print(windows.run(*pytest_, "tests/actors", *left_out, "-k", f"not ({TOO_DEEP})", cwd=ROOT))
+    print(windows.run(*pytest_, "tests/actors", *left_out, cwd=ROOT))
 
 
 @pytest.mark.parametrize("platform", ["windows", "arm"])

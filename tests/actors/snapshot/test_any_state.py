@@ -13,7 +13,7 @@ from campaign_length import seeds
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from leftfold.actors import App, Command, Context, actor, handler, message, state
+from leftfold.actors import App, Command, Context, _native, actor, handler, message, state
 from leftfold.actors.errors import SnapshotRefused
 from leftfold.actors.machine.machine import Machine
 from leftfold.actors.protocol.build_record import BuildRecord
@@ -141,7 +141,8 @@ def test_random_values_of_every_type_survive_a_snapshot(
 
 def test_state_nested_deeper_than_any_command_survives_a_snapshot() -> None:
     fold = Folded(app, strict=False)
-    for _ in range(30):
+    commands = _native.DEPTH_MAX * 3 // 800
+    for _ in range(commands):
         fold.ask(1, Deeper(100))
     chunks = list(fold.machine.snapshot())
     restored = Machine.restore(app, None, 1, chunks)
@@ -149,7 +150,7 @@ def test_state_nested_deeper_than_any_command_survives_a_snapshot() -> None:
     while part.more:
         part, depth = part.more[0], depth + 1
 
-    assert depth == 3_000
+    assert depth == commands * 100
     assert list(restored.snapshot()) == chunks
 
 

@@ -23,6 +23,7 @@ from leftfold import (
     message,
     query,
 )
+from leftfold.actors import _native
 from leftfold.actors.errors import StrictViolation
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.rules import NEWEST
@@ -102,7 +103,7 @@ def upgrade(fold, name, rules=NEWEST):
         ("self.link.next = Link(1, 'x')", r"\.link\.next\.next: 'x', of type str"),
         ("object.__setattr__(self.link, 'size', -1)", r"\.link: .*'size' must be >= 0"),
         ("self.link.next = self.link", "nested"),
-        (CHAIN.format(8_001), "nested"),
+        (CHAIN.format(_native.DEPTH_MAX + 1), "nested"),
     ],
 )
 def test_a_value_of_the_wrong_type_fails_the_command_that_wrote_it(code, message):
@@ -117,10 +118,11 @@ def test_a_value_of_the_wrong_type_fails_the_command_that_wrote_it(code, message
 
 def test_the_depth_limit_holds_across_commands():
     fold = filled()
+    eighth = _native.DEPTH_MAX // 8
     for _ in range(7):
-        fold.ask("a", Run(CHAIN.format(1_000)))
+        fold.ask("a", Run(CHAIN.format(eighth)))
     with pytest.raises(ActorFailed, match="nested"):
-        fold.ask("a", Run(CHAIN.format(1_001)))
+        fold.ask("a", Run(CHAIN.format(eighth + 1)))
 
 
 @pytest.mark.parametrize("last", ["[[0.5]]", "0", "first; first[0].append(0.5)"])
